@@ -6,5 +6,5 @@ export default [
   { files: ["console/page/*.js"], languageOptions: { globals: globals.browser } },
   { files: ["tests/**/*.cjs"], languageOptions: { globals: globals.node } },
   // The browser test passes functions to the page, where they run.
-  { files: ["tests/console/pages.cjs"], languageOptions: { globals: globals.browser } },
+  { files: ["tests/console/*.cjs"], languageOptions: { globals: globals.browser } },
 ];

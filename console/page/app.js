@@ -4,17 +4,18 @@ import { t, language, setLanguage } from "./words.js";
 import { post, session } from "./ask.js";
 import { overview, broker } from "./overview.js";
 import { topics, topic } from "./topics.js";
-import { groups, group, dead } from "./groups.js";
+import { groups, group } from "./groups.js";
+import { dead } from "./dead.js";
 import { messages, message } from "./messages.js";
 
 // Each view builds a page from the path segments and query options of its URL. A page may set `refresh`, a function
-// that is called every `interval` milliseconds.
+// that is called every `interval` milliseconds, and `leave`, which is called when the user leaves it.
 const VIEWS = { "": overview, broker, topics, topic, groups, group, dead, messages, message };
 const NAV = [["", "Overview"], ["topics", "Topics"], ["groups", "Groups"], ["messages", "Messages"], ["dead", "Dead letters"]];
 const NAV_PARENT = { broker: "", topic: "topics", group: "groups", message: "messages" };
 
 const main = document.getElementById("main");
-let timer;
+let timer, leave;
 
 function currentRoute() {
   const [path, query = ""] = location.hash.replace(/^#\/?/, "").split("?");
@@ -34,6 +35,7 @@ function renderHeader(name, auth) {
 
 async function show() {
   clearInterval(timer);
+  leave?.();
   document.querySelectorAll("dialog").forEach((dialog) => dialog.close());
   let route, auth;
   try {
@@ -46,6 +48,7 @@ async function show() {
   if (auth.signsIn && !auth.user) return signIn();
   const view = VIEWS[route.name] || overview;
   const page = view(...route.parts, route.options);
+  leave = page.leave;
   fill(main, page.node);
   document.title = `${page.title || "RingMQ"} · RingMQ`;
   window.scrollTo(0, 0);

@@ -160,6 +160,9 @@ const CHINESE = {
   "write only": "只写",
 };
 
+/** Adds the translations of a page, which keeps them in a file named words-PAGE.js. */
+export const addWords = (words) => Object.assign(CHINESE, words);
+
 const STORAGE_KEY = "ringmq-language";
 
 /** Returns "en" or "zh": the saved choice, or else the browser's language. */

@@ -25,6 +25,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/overview.js", SCRIPT, include_str!("../page/overview.js")),
     ("/topics.js", SCRIPT, include_str!("../page/topics.js")),
     ("/groups.js", SCRIPT, include_str!("../page/groups.js")),
+    ("/dead.js", SCRIPT, include_str!("../page/dead.js")),
     ("/messages.js", SCRIPT, include_str!("../page/messages.js")),
 ];
 const HTML: &str = "text/html; charset=utf-8";
@@ -106,7 +107,8 @@ mod tests {
         let texts =
             texts.filter(|(_text, before)| !before.ends_with(|letter: char| letter.is_alphanumeric() || letter == '.'));
         let texts: Vec<&str> = texts.filter_map(|(text, _before)| text.split('"').next()).collect();
-        let (_path, _kind, words) = FILES.iter().find(|(path, ..)| *path == "/words.js").unwrap();
+        let words = FILES.iter().filter(|(path, ..)| path.starts_with("/words"));
+        let words: String = words.map(|(_path, _kind, text)| *text).collect();
         let missing: Vec<&&str> = texts
             .iter()
             .filter(|text| !words.contains(&format!("\n  \"{text}\": \"")))

@@ -4,134 +4,20 @@
 // or, for a cluster with authentication enabled: pages.cjs --url URL --user NAME --password SECRET
 // --brief yes tests only a cluster with one topic and group, in English at phone width and in Chinese at desktop width.
 // --pages FOLDER serves the console's files from that directory, so that page changes need no broker rebuild.
+// --suite NAME runs the scenarios that NAME.cjs exports instead.
 // Prints "PASS name (ms)" or "FAIL name: reason" per scenario, then "TOTAL passed=N failed=M ms=T".
 // Exits with status 1 if any scenario failed.
 'use strict';
 
-const { execFile } = require('node:child_process');
 const fs = require('node:fs');
 const os = require('node:os');
 const path = require('node:path');
-const { promisify } = require('node:util');
-const { chromium } = require('playwright-core');
+const { WIDTHS, MARKUP, options, check, mqadmin, launch, open, go, settle, faults, everyPage, confirmChange } = require('./browser.cjs');
 const { Remoting } = require('./remoting.cjs');
 
-const LIMIT_MS = 90_000;
 const MANY = 10_000;
 /** More than the list of groups loads at once. */
 const MANY_GROUPS = 600;
-const WIDTHS = [380, 1400];
-const MARKUP = '<img src=x onerror="window.hacked=1"><b id=hacked>bold</b>';
-
-const options = {};
-for (let i = 2; i + 1 < process.argv.length; i += 2) {
-  options[process.argv[i].replace(/^--/, '')] = process.argv[i + 1];
-}
-
-/** The viewport widths to test in each language. */
-const LANGUAGES = options.brief ? { en: [380], zh: [1400] } : { en: WIDTHS, zh: WIDTHS };
-
-function check(condition, what) {
-  if (!condition) throw new Error(what);
-}
-
-/** Returns RINGMQ_BROWSER if it is set, or else the Chromium found in PATH. */
-function browserPath() {
-  const folders = process.env.PATH.split(':');
-  const names = ['chromium', 'chromium-browser', 'google-chrome', 'google-chrome-stable'];
-  const found = names.flatMap((name) => folders.map((folder) => path.join(folder, name))).find(fs.existsSync);
-  const chosen = process.env.RINGMQ_BROWSER || found;
-  check(chosen, 'Chromium not found; install chromium, or set RINGMQ_BROWSER');
-  return chosen;
-}
-
-async function mqadmin(command, ...more) {
-  const { stdout } = await promisify(execFile)(options.mqadmin, [command, '-n', options.namesrv, ...more], { maxBuffer: 1 << 28 });
-  return stdout;
-}
-
-let browser;
-
-/** Opens a page in a new browser context, and records its errors, external requests and changes. */
-async function open(width, language) {
-  const context = await browser.newContext({ viewport: { width, height: 900 }, locale: language === 'zh' ? 'zh-CN' : 'en-GB' });
-  context.setDefaultTimeout(LIMIT_MS);
-  const page = await context.newPage();
-  const seen = { problems: [], changes: [], close: () => context.close() };
-  page.on('pageerror', (error) => seen.problems.push(`error: ${error.message}`));
-  page.on('console', (message) => {
-    // The browser also logs failed API calls, which the page already displays.
-    if (message.type() === 'error' && !/status of 50[23]/.test(message.text())) seen.problems.push(message.text());
-  });
-  page.on('request', (request) => {
-    const url = request.url();
-    if (!url.startsWith(options.url) && !url.startsWith('data:')) seen.problems.push(`external request to ${url}`);
-    if (url.includes('/api/do/')) seen.changes.push(url.split('/').at(-1));
-  });
-  if (options.pages) {
-    const types = { '.js': 'text/javascript', '.css': 'text/css', '.html': 'text/html' };
-    await page.route((url) => /^\/(\w+\.\w+)?$/.test(url.pathname), (route) => {
-      const file = path.join(options.pages, new URL(route.request().url()).pathname.slice(1) || 'index.html');
-      return route.fulfill({ path: file, contentType: types[path.extname(file)] });
-    });
-  }
-  return [page, seen];
-}
-
-/** Navigates to a console page and waits until all its data has loaded. */
-async function go(page, hash) {
-  const url = `${options.url}/#/${hash}`;
-  if (page.url().startsWith(options.url) && page.url() !== url) {
-    await page.evaluate((to) => { document.querySelector('#main > *').dataset.old = ''; location.href = to; }, url);
-  } else {
-    await page.goto('about:blank');
-    await page.goto(url);
-  }
-  await settle(page);
-}
-
-async function settle(page) {
-  await page.locator('#main > :not([data-old])').first().waitFor({ timeout: LIMIT_MS });
-  const done = () => !/Loading…|查询中…/.test(document.body.innerText) && ![...document.querySelectorAll('td span')].some((cell) => cell.textContent === '…');
-  await page.waitForFunction(done, undefined, { timeout: LIMIT_MS });
-}
-
-/** Finds layout overflows, injected markup and error alerts. Runs in the page. */
-function faults() {
-  const found = [], name = (node) => `${node.tagName.toLowerCase()}.${node.className || ''} ${JSON.stringify((node.textContent || node.value || '').slice(0, 40))}`;
-  const wide = document.documentElement.scrollWidth;
-  if (wide > window.innerWidth) found.push(`the page is ${wide} wide`);
-  for (const node of document.querySelectorAll('body *')) {
-    const box = node.getBoundingClientRect();
-    if (!box.width || node.closest('svg')) continue;
-    if (box.right > window.innerWidth + 1 && !node.closest('pre')) found.push(`${name(node)} ends at ${Math.round(box.right)}`);
-    const clipped = node.scrollWidth > node.clientWidth + 1 && node.clientWidth > 0 && getComputedStyle(node).display !== 'inline';
-    if (clipped && !/^(INPUT|TEXTAREA|SELECT|METER)$/.test(node.tagName)) found.push(`${name(node)} needs ${node.scrollWidth} and has ${node.clientWidth}`);
-  }
-  if (window.hacked || document.getElementById('hacked')) found.push('text was rendered as markup');
-  for (const alert of document.querySelectorAll('[role=alert]')) found.push(`error alert: ${alert.textContent}`);
-  return found.slice(0, 5);
-}
-
-async function everyPage(stage, pages) {
-  const problems = [];
-  for (const [language, widths] of Object.entries(LANGUAGES)) {
-    const [page, seen] = await open(widths[0], language);
-    for (const [name, hash] of Object.entries(pages)) {
-      await go(page, hash);
-      for (const width of widths) {
-        await page.setViewportSize({ width, height: 900 });
-        const where = `${stage}-${name}-${language}-${width}`;
-        if (options.shots) await page.screenshot({ path: path.join(options.shots, `${where}.png`), fullPage: true });
-        const found = await page.evaluate(faults);
-        problems.push(...found.concat(seen.problems.splice(0)).map((problem) => `${where}: ${problem}`));
-      }
-    }
-    check(seen.changes.length === 0, `viewing a page made changes: ${seen.changes}`);
-    await seen.close();
-  }
-  check(problems.length === 0, problems.join('; '));
-}
 
 const PAGES = { overview: '', topics: 'topics', groups: 'groups', messages: 'messages', dead: 'dead' };
 
@@ -162,26 +48,6 @@ async function one_of_each() {
   await everyPage('one', {
     ...PAGES, topic: 'topic/orders', group: 'group/billing', letters: 'dead/billing', found, message: `message/orders/${stored[0].offsetMessageId}`,
   });
-}
-
-/** Clicks a button and checks that nothing changes until its dialog is confirmed. */
-async function confirmChange(page, seen, button, fill) {
-  seen.changes.length = 0;
-  const window = page.locator('dialog');
-  await page.getByRole('button', { name: button, exact: true }).first().click();
-  await window.waitFor();
-  await window.getByRole('button', { name: 'Cancel' }).click();
-  await window.waitFor({ state: 'detached' });
-  await page.getByRole('button', { name: button, exact: true }).first().click();
-  await window.waitFor();
-  await fill(window);
-  const problems = await page.evaluate(faults);
-  check(problems.length === 0, `${button}: ${problems}`);
-  if (options.shots) await page.screenshot({ path: path.join(options.shots, `ask-${button.replaceAll(' ', '-')}-${page.viewportSize().width}.png`) });
-  check(seen.changes.length === 0, `${button} changes something before it is confirmed: ${seen.changes}`);
-  await window.locator('button[type=submit]').click();
-  await window.waitFor({ state: 'detached', timeout: LIMIT_MS });
-  check(seen.changes.length === 1, `${button} made ${seen.changes.length} changes`);
 }
 
 async function changes_ask_first() {
@@ -273,12 +139,10 @@ async function sign_in() {
 }
 
 async function main() {
-  browser = await chromium.launch({
-    executablePath: browserPath(),
-    args: ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync'],
-  });
+  const browser = await launch();
   const all = [nothing_there, one_of_each, changes_ask_first, very_many];
-  const scenarios = options.user ? [sign_in] : options.brief ? [one_of_each, changes_ask_first] : all;
+  const suite = options.suite && require(`./${options.suite}.cjs`);
+  const scenarios = suite ? suite : options.user ? [sign_in] : options.brief ? [one_of_each, changes_ask_first] : all;
   const begin = Date.now();
   let passed = 0, failed = 0;
   for (const scenario of scenarios) {
