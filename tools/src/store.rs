@@ -1,6 +1,7 @@
 //! mqstore: reads the files of a RingMQ or Apache store, even while its broker is running. Only `repair --apply`
-//! modifies a store; `import`, `export` and `reshard` create new ones.
+//! modifies a store; `import`, `export`, `reshard` and `backup restore` create new ones.
 
+pub mod backup;
 pub mod cli;
 pub mod diff;
 pub mod dump;

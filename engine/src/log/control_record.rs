@@ -262,6 +262,16 @@ pub(crate) fn set_batch_crc(seal: &mut [u8], batch_crc: u32) {
     }
 }
 
+/// Changes a seal's store id without changing the seal's own CRC, as [`set_batch_crc`] does.
+pub(crate) fn set_store_id(seal: &mut [u8], store_id: u64) {
+    let Ok((layout, _)) = SealLayout::mut_from_prefix(seal) else {
+        return;
+    };
+    layout.store_id.set(store_id);
+    let batch_crc = layout.batch_crc.get();
+    set_batch_crc(seal, batch_crc);
+}
+
 /// Runs a CRC-32 backwards: returns the register's value before it processed `bytes`.
 fn crc_before(mut register: u32, bytes: &[u8]) -> u32 {
     const POLYNOMIAL: u32 = 0xedb8_8320;

@@ -114,6 +114,11 @@ impl LogWalk {
         }
     }
 
+    /// Continues at the start of a batch. `previous` is the CRC of the seal before it, if known.
+    pub fn continue_at(&mut self, position: u64, previous: Option<u32>) {
+        (self.position, self.previous) = (position, previous);
+    }
+
     /// Whether an intact batch has been appended since the walk reached the end.
     ///
     /// # Errors

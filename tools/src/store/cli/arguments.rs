@@ -1,6 +1,7 @@
 //! The arguments and help texts of mqstore.
 
 use crate::output::Format;
+use crate::store::backup::command::BackupArgs;
 use crate::store::dump::{Form, Kind};
 use crate::store::filter::{self, Filter};
 use crate::store::migrate::plan::PlanArgs;
@@ -195,6 +196,8 @@ Exit codes: 0 complete, 1 incomplete, 2 usage.")]
     RestoreUsers(RestoreUsersArgs),
     /// Copy the store of a stopped broker into a new store with another number of shards
     Reshard(ReshardArgs),
+    /// Create, list, verify, prune and restore incremental backups; the broker can be running
+    Backup(BackupArgs),
 }
 
 #[derive(Debug, Args)]
