@@ -1,5 +1,6 @@
 //! Masters and slaves of different versions replicate each other, for every earlier release.
 
+mod backup;
 mod reshard;
 
 use std::path::Path;

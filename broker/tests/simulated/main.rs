@@ -4,6 +4,7 @@
 
 mod admin;
 mod apache_master;
+mod backup;
 mod checkpoints;
 mod clients;
 mod clock_steps;

@@ -2,6 +2,8 @@
 //!
 //! `mqstore` reads real files, so the store moves between the simulated disk and a temporary directory.
 
+mod backup;
+
 use crate::admin::{create_group, create_topic, delete_group, delete_topic, max_offset, min_offset, ok, runtime_info};
 use crate::pending_messages::{COMMIT, end, half};
 use crate::pop::{acknowledge, change_time, pop};

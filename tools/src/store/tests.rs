@@ -1,5 +1,6 @@
 //! Tests on stores written by the engine, both intact and corrupt.
 
+mod backup;
 mod cuts;
 mod diagnosis;
 mod import;
