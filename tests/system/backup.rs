@@ -1,6 +1,6 @@
 //! `mqstore backup` with real processes.
 
-use super::{LIMIT, broker, tool};
+use super::{LIMIT, tool};
 use client::{Client, Message, Producer, PullConsumer};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -77,6 +77,20 @@ fn a_store_of_each_format_is_backed_up_verified_pruned_and_restored() {
     }
 }
 
+fn start_broker(store: &Path, ports: PortBlock) -> Process {
+    let conf = format!(
+        "brokerName=a\nlistenPort={}\nbindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nnamesrvAddr={}\n\
+         storePathRootDir={}\nmaxMessageSize=65536\nmappedFileSizeCommitLog=1048576\nshards=4\n",
+        ports.broker,
+        ports.namesrv_address(),
+        store.display()
+    );
+    let file = store.with_extension("conf");
+    std::fs::write(&file, conf).expect("the file can be written");
+    let mut broker = Command::new(binary("mqbroker"));
+    boot("mqbroker", broker.env_remove("NAMESRV_ADDR").arg("-c").arg(file))
+}
+
 /// Sends a timer message that is due in 20 s, and commits a consumer offset.
 fn create_state(namesrv: &str, offset: i64) {
     run_on_loop(async {
@@ -113,13 +127,7 @@ fn backups_under_load_restore_everything_that_was_acknowledged_before_them() {
     let _namesrv = boot("mqnamesrv", Command::new(binary("mqnamesrv")).arg("-c").arg(file));
     let (namesrv, address) = (ports.namesrv_address(), ports.broker_address());
     let [store, backups] = ["store", "backups"].map(|name| dir.path().join(name));
-    let four_shards = engine::StoreOptions {
-        segment_size: 1 << 20,
-        ..engine::StoreOptions::new(&store, 4)
-    };
-    drop(run_on_loop(engine::prepare_store(&four_shards)).expect("the store is created"));
-    let program = binary("mqbroker");
-    let start = |name: &str| broker(&program, dir.path(), (name, "ASYNC_MASTER", 0), ports.broker, &namesrv);
+    let start = |name: &str| start_broker(&dir.path().join(name), ports);
     let original = start("store");
     let options = Options {
         gap: Duration::from_millis(10),
