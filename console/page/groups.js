@@ -1,38 +1,39 @@
 // Consumer group pages: lag per queue, offset reset and settings.
-import { el, fill, section, field, table, paged, count, number, time, whenLoaded, openDialog, link, errorNote } from "./parts.js";
+import { el, fill, section, field, table, paged, count, number, time, whenLoaded, openDialog, link, errorNote, action, searchBox } from "./parts.js";
 import { t } from "./words.js";
-import { runQuery, change, brokers } from "./ask.js";
+import { runQuery, change, clusters } from "./ask.js";
+import { loadSettings, settingsView, createDialog, editDialog, clusterField } from "./settings.js";
+import { rateChart } from "./rates.js";
+import { clientList } from "./clients.js";
 
 const RETRY = "%RETRY%";
 const REFRESH_MS = 5000;
 
 /** The number of groups that one query returns. If there are more, the broker applies the filter. */
 const LISTED_MAX = 500;
-/** How long typing must pause before the filter is sent to the broker. */
-const TYPING_PAUSE_MS = 400;
 
 export function groups() {
-  const filter = el("input", { type: "search", placeholder: t("Filter by name"), "aria-label": t("Filter by name"), input: () => search() });
+  const filter = searchBox(t("Filter by name"), () => search());
   const container = el("div");
   const load = (text) => runQuery("group-summary", { filter: text, limit: LISTED_MAX });
   const all = load();
-  let timer, latest = 0;
+  let latest = 0;
   const draw = (work) => {
     const own = ++latest;
     work.then(groupList, errorNote).then((node) => own === latest && fill(container, node));
   };
   const search = () => {
     const wanted = filter.value.trim().toLowerCase();
-    clearTimeout(timer);
-    timer = setTimeout(() => draw(all.then((summary) => {
+    draw(all.then((summary) => {
       if (wanted && summary.groupCount > summary.groups.length) return load(wanted);
       const groups = summary.groups.filter((row) => row.consumerGroup.toLowerCase().includes(wanted));
       return { ...summary, groups, groupCount: wanted ? groups.length : summary.groupCount };
-    })), TYPING_PAUSE_MS);
+    }));
   };
   fill(container, el("p", { class: "soft" }, t("Loading…")));
   draw(all);
-  const node = el("div", {}, el("h1", {}, t("Consumer groups")), el("section", {}, el("div", { class: "bar" }, filter), container));
+  const create = action(t("New group"), () => createDialog("group", t("New group"), (result) => { location.hash = link("group", JSON.parse(result).name); }), "main");
+  const node = el("div", {}, el("h1", {}, t("Consumer groups")), el("section", {}, el("div", { class: "bar" }, filter, el("span", { class: "fill" }), create), container));
   return { node, title: t("Consumer groups") };
 }
 
@@ -54,19 +55,21 @@ function groupList({ groups, groupCount, unreachableMasters }) {
 
 export function group(name) {
   const lag = el("div", {}, el("p", { class: "soft" }, t("Loading…")));
-  let topics = [];
+  const container = el("div"), position = { page: 0 };
+  let topics = [], ownClusters = [], chart;
   const refresh = async () => {
+    if (!chart) return;
+    chart.refresh();
     try {
-      const progress = await runQuery("consumerProgress", { groupName: name });
-      topics = [...new Set(progress.queues.map((queue) => queue.topic))].filter((topic) => !topic.startsWith(RETRY));
-      fill(lag, progressTable(progress));
+      // A group that never had a consumer has no retry topic, so name its clusters.
+      const parts = await Promise.all(ownClusters.map((cluster) => runQuery("consumerProgress", { groupName: name, cluster })));
+      const queues = parts.flatMap((part) => part.queues), sum = (key) => parts.reduce((all, part) => all + part[key], 0);
+      topics = [...new Set(queues.map((queue) => queue.topic))].filter((topic) => !topic.startsWith(RETRY));
+      fill(lag, progressTable({ queues, diffTotal: sum("diffTotal"), inflightTotal: sum("inflightTotal"), consumeTps: sum("consumeTps") }, position));
     } catch (error) {
       fill(lag, errorNote(error));
     }
   };
-  refresh();
-  const clients = runQuery("consumerConnection", { consumerGroup: name }).then(clientTable);
-  const showOffline = (error) => el("p", { class: "warn" }, /^no client of /.test(error.message) ? t("no consumer is connected") : error.message);
   const chooseTopic = () => field(t("Topic"), el("select", { name: "topic", required: true }, topics.map((topic) => el("option", { value: topic }, topic))));
   const reset = () => {
     const to = el("select", { name: "to", change: () => { at.hidden = to.value !== "time"; } },
@@ -82,24 +85,31 @@ export function group(name) {
     });
   };
   const remove = async () => {
-    const known = [...new Set((await brokers()).map((broker) => broker.clusterName))];
+    const known = await clusters();
     openDialog({
       title: t("Delete group"),
       text: t("The group's configuration and consumer offsets will be deleted on every broker of the cluster."),
-      fields: [field(t("Cluster"), el("select", { name: "clusterName" }, known.map((cluster) => el("option", { value: cluster }, cluster))))],
+      fields: [clusterField(known)],
       confirmation: name,
       danger: true,
       act: (values) => change("deleteSubGroup", { groupName: name, removeOffset: true, ...values }),
       done: () => { location.hash = "#/groups"; },
     });
   };
-  const settings = runQuery("getConsumerConfig", { groupName: name }).then((found) => found.map(({ brokerName, config }) => el("details", {},
-    el("summary", {}, brokerName), el("pre", {}, JSON.stringify(config, null, 2)))));
-  const node = el("div", {}, el("h1", {}, name),
-    el("div", { class: "bar" }, el("button", { click: reset }, t("Reset offsets")), el("a", { href: link("dead", name) }, t("Dead letters")),
-      el("span", { class: "fill" }), el("button", { click: remove }, t("Delete"))),
-    section(t("Consumer progress"), lag),
-    el("div", { class: "sides" }, section(t("Consumers"), whenLoaded(clients, showOffline)), section(t("Settings"), whenLoaded(settings))));
+  const load = () => fill(container, whenLoaded(loadSettings("group", name).then((settings) => {
+    ownClusters = [...new Set(settings.map(({ clusterName }) => clusterName))];
+    chart = rateChart({ group: name });
+    refresh();
+    return [
+      el("div", { class: "bar" }, action(t("Reset offsets"), reset), action(t("Edit"), () => editDialog("group", name, load)),
+        el("a", { href: link("dead", name) }, t("Dead letters")), el("span", { class: "fill" }), action(t("Delete"), remove)),
+      section(t("Consumer progress"), lag),
+      section(t("Consumers"), whenLoaded(runQuery("cluster-clients", { group: name }).then(clientList))),
+      el("div", { class: "sides" }, section(t("Messages per second"), chart.node), section(t("Settings"), settingsView("group", settings))),
+    ];
+  })));
+  load();
+  const node = el("div", {}, el("h1", {}, name), container);
   return { node, refresh, interval: REFRESH_MS, title: name };
 }
 
@@ -109,7 +119,7 @@ export function localNow(more = 0) {
   return new Date(now.getTime() - now.getTimezoneOffset() * 60000).toISOString().slice(0, 19);
 }
 
-function progressTable({ queues, diffTotal, inflightTotal, consumeTps }) {
+function progressTable({ queues, diffTotal, inflightTotal, consumeTps }, position) {
   const byLag = [...queues].sort((one, other) => other.diff - one.diff);
   const most = Math.max(1, ...queues.map((queue) => queue.diff));
   return [
@@ -122,18 +132,6 @@ function progressTable({ queues, diffTotal, inflightTotal, consumeTps }) {
       [t("Consumer offset"), (row) => number(row.consumerOffset), "n"],
       [t("Broker offset"), (row) => number(row.brokerOffset), "n"],
       [t("Consumed up to"), (row) => time(row.lastTimestamp), "time"],
-    ], rows), 32),
-  ];
-}
-
-function clientTable(connection) {
-  const subscriptions = Object.values(connection.subscriptionTable || {});
-  return [
-    paged(connection.connectionSet, (rows) => table([
-      [t("Client"), (row) => row.clientId, "name"],
-      [t("Address"), (row) => row.clientAddr],
-      [t("Language"), (row) => row.language],
-    ], rows)),
-    paged(subscriptions, (rows) => table([[t("Topic"), (row) => row.topic, "name"], [t("Filter expression"), (row) => el("code", {}, row.subString)]], rows)),
+    ], rows), 32, position),
   ];
 }

@@ -82,19 +82,56 @@ export function properties(rows) {
 /** Formats a count with its singular or plural noun. */
 export const count = (value, one, more) => `${number(value)} ${t(value === 1 ? one : more)}`;
 
-/** Paginates rows, `size` per page. `show` renders the table of one page. */
-export function paged(rows, show, size = 50) {
-  const container = el("div");
-  const showPage = (page) => {
-    const last = Math.max(0, Math.ceil(rows.length / size) - 1);
-    page = Math.min(Math.max(0, page), last);
-    const step = (to, text) => el("button", { click: () => showPage(to), disabled: to < 0 || to > last }, text);
-    const bar = last > 0 && el("div", { class: "bar" }, step(page - 1, "←"), step(page + 1, "→"),
-      el("span", { class: "soft" }, `${number(page * size + 1)}–${number(Math.min(rows.length, (page + 1) * size))} / ${number(rows.length)}`));
-    fill(container, show(rows.slice(page * size, (page + 1) * size)), bar);
+/** Paginates rows, `size` per page. `show` renders the table of one page. `position` keeps the page across redraws. */
+export function paged(rows, show, size = 50, position = { page: 0 }) {
+  const content = el("div"), range = el("span", { class: "soft" });
+  const last = Math.max(0, Math.ceil(rows.length / size) - 1);
+  const step = (by, text, label) => el("button", { type: "button", "aria-label": label, click: () => showPage(position.page + by) }, text);
+  const previous = step(-1, "←", t("Previous page")), next = step(1, "→", t("Next page"));
+  const showPage = (wanted) => {
+    const page = position.page = Math.min(Math.max(0, wanted), last);
+    [previous.disabled, next.disabled] = [page === 0, page === last];
+    fill(range, `${number(page * size + 1)}–${number(Math.min(rows.length, (page + 1) * size))} / ${number(rows.length)}`);
+    fill(content, show(rows.slice(page * size, (page + 1) * size)));
   };
-  showPage(0);
-  return container;
+  showPage(position.page);
+  return el("div", {}, content, last > 0 && el("div", { class: "bar" }, previous, next, range));
+}
+
+/** A select element. Each option is `[value, title]`. */
+export function choice(name, options, current) {
+  return el("select", { name }, options.map(([value, title]) => el("option", { value, selected: value === current }, title)));
+}
+
+const TYPING_PAUSE_MS = 400;
+
+/** A search input that calls `search` when typing pauses. */
+export function searchBox(label, search) {
+  let timer;
+  const input = () => {
+    clearTimeout(timer);
+    timer = setTimeout(search, TYPING_PAUSE_MS);
+  };
+  return el("input", { type: "search", placeholder: label, "aria-label": label, input });
+}
+
+/** A button. If `work` fails, such as the lookup that fills a form, a dialog shows the error. */
+export function action(title, work, kind) {
+  const click = async () => {
+    try {
+      await work();
+    } catch (error) {
+      showModal(title, errorNote(error), el("div", { class: "bar" }, el("button", { click: (event) => event.target.closest("dialog").close() }, t("Cancel"))));
+    }
+  };
+  return el("button", { class: kind, click }, title);
+}
+
+function showModal(title, ...content) {
+  const dialog = el("dialog", { "aria-label": title, close: () => dialog.remove() }, content);
+  document.body.append(dialog);
+  dialog.showModal();
+  return dialog;
 }
 
 export function section(title, ...children) {
@@ -136,6 +173,7 @@ export function openDialog({ title, text, fields = [], confirmation, danger, act
         if (done) done(result);
       } catch (error) {
         fill(note, errorNote(error));
+        note.scrollIntoView({ block: "nearest" });
         submitButton.disabled = false;
       }
     },
@@ -143,9 +181,7 @@ export function openDialog({ title, text, fields = [], confirmation, danger, act
   el("h2", {}, title), text && el("p", {}, text), fields,
   confirmation && field(`${t("Type this to confirm:")} ${confirmation}`, typed), note,
   el("div", { class: "bar" }, el("button", { type: "button", click: () => dialog.close() }, t("Cancel")), submitButton));
-  const dialog = el("dialog", { close: () => dialog.remove() }, form);
-  document.body.append(dialog);
-  dialog.showModal();
+  const dialog = showModal(title, form);
   return dialog;
 }
 

@@ -1,5 +1,5 @@
 // Time series charts, drawn as SVG. A chart keeps its recent points, so it continues when the user returns to the page.
-import { el, fill } from "./parts.js";
+import { el, fill, time } from "./parts.js";
 
 const HEIGHT = 170, LEFT = 52, BOTTOM = 20, TOP = 8;
 const HISTORY_MS = 15 * 60 * 1000;
@@ -26,6 +26,12 @@ export class Plot {
     this.draw();
   }
 
+  /** Replaces all points, each `{ now, values }`. */
+  replace(points) {
+    this.points = points;
+    this.draw();
+  }
+
   draw() {
     const last = this.points.at(-1);
     if (!last) return;
@@ -41,7 +47,7 @@ export class Plot {
       svg("line", { class: "grid", x1: LEFT, x2: width, y1: y(tick), y2: y(tick) }),
       svg("text", { x: LEFT - 6, y: y(tick) + 4, "text-anchor": "end" }, this.show(tick)),
     ]);
-    const clock = (now) => new Date(now).toTimeString().slice(0, 8);
+    const clock = (now) => (span > 12 * 3600000 ? time(now).slice(5, 16) : time(now).slice(11, 19));
     parts.push(svg("text", { x: LEFT, y: HEIGHT - 4 }, clock(last.now - span)));
     parts.push(svg("text", { x: width - 2, y: HEIGHT - 4, "text-anchor": "end" }, clock(last.now)));
     this.names.forEach((_, number) => {

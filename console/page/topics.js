@@ -1,14 +1,17 @@
 // Topic pages: the topic list, and a topic's queues, consumer groups and newest messages.
-import { el, fill, section, field, table, paged, count, number, time, whenLoaded, openDialog, link, errorNote } from "./parts.js";
+import { el, fill, section, field, table, paged, count, number, time, whenLoaded, openDialog, link, errorNote, action } from "./parts.js";
 import { t } from "./words.js";
 import { runQuery, runLinesQuery, change, clusters } from "./ask.js";
 import { messageTable } from "./messages.js";
+import { loadSettings, settingsView, createDialog, editDialog, clusterField } from "./settings.js";
+import { rateChart } from "./rates.js";
 
 const SYSTEM = /^(%RETRY%|%DLQ%|rmq_sys_|RMQ_SYS_|SCHEDULE_TOPIC_XXXX$|TBW102$|BenchmarkTest$|SELF_TEST_TOPIC$|OFFSET_MOVED_EVENT$|TRANS_CHECK_MAX_TIME_TOPIC$|.*_REPLY_TOPIC$)/;
 
 export const isOrdinary = (topic) => !SYSTEM.test(topic);
 
 const SUGGESTIONS_MAX = 200;
+const REFRESH_MS = 5000;
 
 /** Keeps a datalist filled with the topic names that match the text of its input. */
 export async function suggestTopics(list) {
@@ -47,7 +50,7 @@ export function topics() {
   load();
   const node = el("div", {}, el("h1", {}, t("Topics")), el("section", {},
     el("div", { class: "bar" }, filter, el("label", {}, all, " ", t("Include system topics")), el("span", { class: "fill" }),
-      el("button", { class: "main", click: () => edit(undefined, load) }, t("New topic"))), container));
+      action(t("New topic"), () => createDialog("topic", t("New topic"), load), "main")), container));
   return { node, title: t("Topics") };
 }
 
@@ -80,12 +83,20 @@ function topicTable(names) {
 const retainedCount = (queues) => queues.reduce((all, queue) => all + queue.maxOffset - queue.minOffset, 0);
 
 export function topic(name) {
-  const status = el("div"), groups = el("div"), newest = el("div");
-  const load = () => {
-    fill(status, whenLoaded(runQuery("topicStatus", { topic: name }).then(queueTable)));
-    fill(groups, whenLoaded(runQuery("statsAll", { topic: name }).then(groupTable)));
-    fill(newest, whenLoaded(runLinesQuery("printMsg", { topic: name, newest: 20 }).then((found) => messageTable(found))));
-  };
+  const container = el("div");
+  let chart;
+  const load = () => fill(container, whenLoaded(loadSettings("topic", name).then((settings) => {
+    chart = rateChart({ topic: name });
+    return [
+      el("div", { class: "bar" }, action(t("Send a message"), send, "main"), action(t("Edit"), () => editDialog("topic", name, load)),
+        el("a", { href: link("messages", { topic: name }) }, t("Find messages")), el("span", { class: "fill" }), action(t("Refresh"), load), action(t("Delete"), remove)),
+      el("div", { class: "sides" }, section(t("Messages per second"), chart.node), section(t("Settings"), settingsView("topic", settings))),
+      el("div", { class: "sides" },
+        section(t("Queues"), whenLoaded(runQuery("topicStatus", { topic: name }).then(queueTable))),
+        section(t("Subscribed groups"), whenLoaded(runQuery("statsAll", { topic: name }).then(groupTable)))),
+      section(t("Newest messages"), whenLoaded(runLinesQuery("printMsg", { topic: name, newest: 20 }).then((found) => messageTable(found)))),
+    ];
+  })));
   load();
   const send = () => openDialog({
     title: t("Send a message"),
@@ -106,12 +117,7 @@ export function topic(name) {
       done: () => { location.hash = "#/topics"; },
     });
   };
-  const node = el("div", {}, el("h1", {}, name),
-    el("div", { class: "bar" }, el("button", { class: "main", click: send }, t("Send a message")), el("button", { click: () => edit(name, load) }, t("Edit")),
-      el("a", { href: link("messages", { topic: name }) }, t("Find messages")), el("span", { class: "fill" }), el("button", { click: load }, t("Refresh")), el("button", { click: remove }, t("Delete"))),
-    el("div", { class: "sides" }, section(t("Queues"), status), section(t("Subscribed groups"), groups)),
-    section(t("Newest messages"), newest));
-  return { node, title: name };
+  return { node: el("div", {}, el("h1", {}, name), container), refresh: () => chart?.refresh(), interval: REFRESH_MS, title: name };
 }
 
 function queueTable({ queues, putTps }) {
@@ -132,23 +138,4 @@ function groupTable(found) {
     [t("Out / s"), (row) => number(row.outTps, 1), "n"],
     [t("Out in 24 h"), (row) => number(row.outMsg24Hour), "n"],
   ], rows, t("No subscribed groups.")), 16);
-}
-
-const clusterField = (known) => field(t("Cluster"), el("select", { name: "clusterName" }, known.map((name) => el("option", { value: name }, name))));
-
-/** Opens the dialog that creates or edits a topic. */
-async function edit(name, done) {
-  const [known, route] = await Promise.all([clusters().catch(() => []), name ? runQuery("topicRoute", { topic: name }).catch(() => undefined) : undefined]);
-  const now = route?.queueDatas?.[0] || { readQueueNums: 8, writeQueueNums: 8, perm: 6 };
-  const count = (key, title) => field(title, el("input", { name: key, type: "number", min: 1, max: 1024, value: now[key], required: true }));
-  const perms = [[6, t("read and write")], [4, t("read only")], [2, t("write only")]];
-  openDialog({
-    title: name ? t("Edit") : t("New topic"),
-    text: name ? `${t("Topic")}: ${name}` : t("The queues are created on every master of the cluster."),
-    fields: [!name && field(t("Name"), el("input", { name: "topic", required: true, maxlength: 127 })), clusterField(known),
-      count("writeQueueNums", t("Write queues")), count("readQueueNums", t("Read queues")),
-      field(t("Permission"), el("select", { name: "perm" }, perms.map(([value, title]) => el("option", { value, selected: value === now.perm }, title))))],
-    act: (values) => change("updateTopic", { topic: name, ...values }),
-    done,
-  });
 }

@@ -1,0 +1,51 @@
+// Quotas and their usage on each master.
+import { el, fill, section, field, choice, table, paged, number, bytes, whenLoaded, openDialog, searchBox, action } from "./parts.js";
+import { t } from "./words.js";
+import { runQuery, change } from "./ask.js";
+import { ofCluster } from "./users.js";
+
+const kinds = () => ({ topic: t("Topic"), group: t("Group"), user: t("User") });
+const directions = () => ({ send: t("send"), consume: t("consume") });
+const usage = (show, rate, limit) => `${show(rate ?? 0)} / ${limit === undefined ? "∞" : show(limit)}`;
+
+const limitFields = (quota) => [
+  field(t("Messages per second (empty for no limit)"), el("input", { name: "messages", type: "number", min: 1, value: quota?.messagesPerSecond ?? "" })),
+  field(t("Bytes per second (empty for no limit)"), el("input", { name: "bytes", type: "number", min: 1, value: quota?.bytesPerSecond ?? "" })),
+];
+
+export const quotas = (options) => ofCluster("quotas", t("Quotas"), options, (clusterName) => {
+  const container = el("div");
+  let all;
+  const list = () => runQuery("quota-list", { clusterName });
+  const load = () => { all = list(); draw(); };
+  const identify = (row) => ({ brokerAddr: row.broker, [row.kind]: row.name, direction: row.direction });
+  const describe = (row) => `${kinds()[row.kind]} ${row.name}, ${directions()[row.direction]}, ${row.broker}`;
+  const edit = (row) => openDialog({ title: t("Edit"), text: describe(row), fields: limitFields(row), act: (values) => change("quota-update", { ...identify(row), ...values }), done: load });
+  const remove = (row) => openDialog({ title: t("Delete"), text: describe(row), danger: true, act: () => change("quota-delete", identify(row)), done: load });
+  const create = () => openDialog({
+    title: t("New quota"),
+    text: t("It is created on every master of the cluster."),
+    fields: [field(t("Type"), choice("kind", Object.entries(kinds()))), field(t("Name"), el("input", { name: "name", required: true })), field(t("Direction"), choice("direction", Object.entries(directions()))), limitFields()],
+    act: async ({ kind, name, ...values }) => {
+      const exists = (await list()).some((row) => row.kind === kind && row.name === name.trim() && row.direction === values.direction);
+      if (exists) throw new Error(t("This quota already exists. Edit it instead."));
+      await change("quota-update", { clusterName, [kind]: name.trim(), ...values });
+    },
+    done: load,
+  });
+  const draw = () => fill(container, whenLoaded(all.then((found) => paged(found.filter(({ name }) => name.toLowerCase().includes(filter.value.trim().toLowerCase())), (rows) => table([
+    [t("Name"), (row) => el("span", {}, row.name, row.inactive && el("div", { class: "warn" }, row.inactive)), "name"],
+    [t("Type"), (row) => kinds()[row.kind]],
+    [t("Direction"), (row) => directions()[row.direction]],
+    [t("Broker"), (row) => row.broker],
+    [t("Messages / s"), (row) => usage(number, row.messageRate, row.messagesPerSecond), "n"],
+    [t("Bytes / s"), (row) => usage(bytes, row.byteRate, row.bytesPerSecond), "n"],
+    [t("Delayed"), (row) => number(row.delayed), "n"],
+    [t("Refused"), (row) => number(row.refused), "n"],
+    [t("Dropped"), (row) => number(row.dropped), "n"],
+    ["", (row) => el("span", {}, action(t("Edit"), () => edit(row), "plain"), action(t("Delete"), () => remove(row), "plain"))],
+  ], rows, t("No quotas."))))));
+  const filter = searchBox(t("Filter by name"), draw);
+  load();
+  return section("", el("div", { class: "bar" }, filter, el("span", { class: "fill" }), action(t("Refresh"), load), action(t("New quota"), create, "main")), container);
+});

@@ -1,0 +1,116 @@
+// Users and their ACL rules. A password is only ever sent, in the body of a POST request.
+import { el, fill, section, field, choice, table, paged, pairs, whenLoaded, openDialog, link, searchBox, action } from "./parts.js";
+import { t } from "./words.js";
+import { runQuery, change, clusters, session, post } from "./ask.js";
+
+const ACTIONS = ["Pub", "Sub", "Get", "List", "Create", "Update", "Delete", "All"];
+
+const types = () => [["Normal", t("normal user")], ["Super", t("super user")]];
+const statuses = () => [["enable", t("enabled")], ["disable", t("disabled")]];
+const titleOf = (choices, value) => choices.find(([own]) => own === value)?.[1] ?? value;
+const password = (required) => el("input", { name: "password", type: "password", autocomplete: "new-password", required });
+
+/** Builds a page for the cluster in the URL, or else the first one, with links to the others. */
+export function ofCluster(view, title, options, build) {
+  const content = clusters().then((known) => {
+    const cluster = options.cluster ?? known[0];
+    const links = known.map((name) => (name === cluster ? el("b", {}, name) : el("a", { href: link(view, { cluster: name }) }, name)));
+    return [known.length > 1 && el("div", { class: "bar" }, links), cluster ? build(cluster) : t("No broker is registered.")];
+  });
+  return { node: el("div", {}, el("h1", {}, title), whenLoaded(content)), title };
+}
+
+export const users = (options) => ofCluster("users", t("Users"), options, async (clusterName) => {
+  if (!(await session()).signsIn) return section("", el("p", { class: "soft" }, t("Authentication is disabled on this broker. Set authenticationEnabled=true to manage users.")));
+  const container = el("div");
+  let all;
+  const draw = () => fill(container, whenLoaded(all.then((found) => {
+    const wanted = filter.value.trim().toLowerCase();
+    return paged(found.filter(({ username }) => username.toLowerCase().includes(wanted)), (rows) => table([
+      [t("User"), (row) => el("a", { href: link("user", clusterName, row.username) }, row.username), "name"],
+      [t("Type"), (row) => titleOf(types(), row.userType)],
+      [t("State"), (row) => titleOf(statuses(), row.userStatus)],
+    ], rows));
+  })));
+  const load = () => { all = runQuery("listUser", { clusterName }); draw(); };
+  const filter = searchBox(t("Filter by name"), draw);
+  const create = () => openDialog({
+    title: t("New user"),
+    text: t("It is created on every master of the cluster."),
+    fields: [field(t("Name"), el("input", { name: "username", required: true, autocomplete: "off" })), field(t("Password (secret key)"), password(true)), field(t("Type"), choice("userType", types()))],
+    act: (values) => change("createUser", { clusterName, ...values }),
+    done: load,
+  });
+  load();
+  return section("", el("div", { class: "bar" }, filter, el("span", { class: "fill" }), el("button", { class: "main", click: create }, t("New user"))), container);
+});
+
+export function user(clusterName, username) {
+  const subject = `User:${username}`, container = el("div");
+  const loadRules = async () => (await runQuery("getAcl", { clusterName, subject }))
+    .flatMap((acl) => acl.policies).flatMap(({ policyType, entries }) => entries.map((entry) => ({ ...entry, policyType })));
+  const load = () => fill(container, whenLoaded(runQuery("getUser", { clusterName, username }).then(([found]) => [
+    el("div", { class: "bar" }, el("button", { click: () => edit(found) }, t("Edit")), el("span", { class: "fill" }), el("button", { click: remove }, t("Delete"))),
+    section("", pairs([[t("Cluster"), clusterName], [t("Type"), titleOf(types(), found.userType)], [t("State"), titleOf(statuses(), found.userStatus)]])),
+    section(t("ACL rules"), el("div", { class: "bar" }, el("button", { class: "main", click: () => editRule() }, t("New rule"))), whenLoaded(loadRules().then(ruleTable))),
+  ])));
+  const edit = (before) => openDialog({
+    title: t("Edit"),
+    text: `${username}: ${t("only the fields that you edit are changed.")}`,
+    fields: [field(t("New password (empty keeps the current one)"), password(false)), field(t("Type"), choice("userType", types(), before.userType)), field(t("State"), choice("userStatus", statuses(), before.userStatus))],
+    act: async (values) => {
+      const edits = Object.entries(values).filter(([key, value]) => value && value !== before[key]);
+      if (edits.length) await change("updateUser", { clusterName, username, ...Object.fromEntries(edits) });
+      // The session signs its requests with the previous password.
+      if (values.password && (await session()).user === username) await post("api/sign-out", {});
+    },
+    done: load,
+  });
+  const remove = () => openDialog({
+    title: t("Delete user"),
+    text: t("The user and its ACL rules will be deleted on every broker of the cluster."),
+    confirmation: username,
+    danger: true,
+    act: () => change("deleteUser", { clusterName, username }),
+    done: () => { location.hash = link("users", { cluster: clusterName }); },
+  });
+  const editRule = (rule) => {
+    const boxes = ACTIONS.map((name) => el("input", { type: "checkbox", value: name, checked: Boolean(rule?.actions.includes(name)) }));
+    openDialog({
+      title: rule ? t("Edit rule") : t("New rule"),
+      text: `${t("User")}: ${username}`,
+      fields: [
+        field(t("Resource: Topic:NAME, Group:NAME or Cluster:NAME; a trailing * matches a prefix"), el("input", { name: "resources", required: true, pattern: "[^,]+", readonly: Boolean(rule), value: rule?.resource ?? "" })),
+        el("fieldset", {}, el("legend", {}, t("Actions")), boxes.map((box) => el("label", {}, box, " ", box.value))),
+        field(t("Source addresses, comma-separated (empty for any)"), el("input", { name: "sourceIp", value: rule?.sourceIps?.join(",") ?? "" })),
+        field(t("Decision"), choice("decision", [["Allow", t("allow")], ["Deny", t("deny")]], rule?.decision)),
+      ],
+      act: async ({ resources, sourceIp, decision }) => {
+        const actions = boxes.filter((box) => box.checked).map((box) => box.value).join(",");
+        if (!actions) throw new Error(t("Select at least one action."));
+        const isSame = (other) => other.policyType !== "Default" && other.resource.toLowerCase().split(":")[0] === resources.trim().toLowerCase().split(":")[0]
+          && other.resource.replace(/^[^:]*/, "") === resources.trim().replace(/^[^:]*/, "");
+        if (!rule && (await loadRules()).some(isSame)) throw new Error(t("This resource already has a rule. Edit it instead."));
+        await change("createAcl", { clusterName, subject, resources, actions, sourceIp: sourceIp.replaceAll(" ", ""), decision });
+      },
+      done: load,
+    });
+  };
+  const removeRule = ({ resource }) => openDialog({
+    title: t("Delete rule"),
+    text: `${username}: ${resource}`,
+    danger: true,
+    act: () => change("deleteAcl", { clusterName, subject, resources: resource }),
+    done: load,
+  });
+  const ruleTable = (rules) => paged(rules, (rows) => table([
+    [t("Resource"), (row) => row.resource, "name"],
+    [t("Actions"), (row) => row.actions.join(", ")],
+    [t("Source addresses"), (row) => row.sourceIps?.join(", ") || t("any")],
+    [t("Decision"), (row) => (row.decision === "Deny" ? el("span", { class: "bad" }, t("deny")) : t("allow"))],
+    // mqadmin changes only custom policies.
+    ["", (row) => (row.policyType === "Default" ? t("default policy") : el("span", {}, action(t("Edit rule"), () => editRule(row), "plain"), action(t("Delete rule"), () => removeRule(row), "plain")))],
+  ], rows, t("No rules. A normal user is denied everything.")));
+  load();
+  return { node: el("div", {}, el("h1", {}, t("User"), " ", username), container), title: username };
+}
