@@ -3,20 +3,20 @@ import { el, fill, section, table, pairs, properties, number, milliseconds, span
 import { t } from "./words.js";
 import { runQuery, brokers, metrics } from "./ask.js";
 import { Plot, Percentiles } from "./plots.js";
+import { rateChart } from "./rates.js";
 
 const REFRESH_MS = 3000;
 /** An age in hours above this means that there are no messages: such a broker reports the Unix epoch. */
 const AGE_MAX_HOURS = 400000;
 const LATENCY = "rocketmq_rpc_latency_milliseconds";
 
-// Module-level state, so that the charts keep their history while other pages are open.
+// Module-level state, so that the latency chart keeps its history while other pages are open.
 const sends = new Percentiles([0.5, 0.99, 0.999]);
-let rates, latencies;
+let latencies;
 
 export function overview() {
-  rates ??= new Plot([t("in"), t("out")], (value) => number(value));
+  const rates = rateChart();
   latencies ??= new Plot(["p50", "p99", "p99.9"], milliseconds, { log: true });
-  rates.names = [t("in"), t("out")];
   const tiles = el("div", { class: "tiles" });
   const list = el("div");
   const refresh = async () => {
@@ -24,7 +24,7 @@ export function overview() {
       const found = await brokers();
       fill(tiles, summary(found));
       fill(list, brokerTable(found));
-      rates.add([sum(found, "inTps"), sum(found, "outTps")]);
+      rates.refresh();
     } catch (error) {
       fill(list, errorNote(error));
     }
