@@ -1,0 +1,100 @@
+// Scenarios for settings, clients, replica state, rate history and quotas.
+'use strict';
+
+const { MARKUP, options, check, mqadmin, open, go, everyPage, confirmChange } = require('./browser.cjs');
+const { Remoting } = require('./remoting.cjs');
+
+const json = async (...command) => JSON.parse(await mqadmin(...command, '-o', 'json'));
+
+/** Calls the console's API, as a page does. */
+async function query(command, parameters) {
+  const response = await fetch(`${options.url}/api/ask/${command}?${new URLSearchParams(parameters)}`);
+  check(response.ok, `${command}: ${response.status} ${await response.clone().text()}`);
+  return response.json();
+}
+
+const settings = async (kind, name) => (await query(`${kind}-settings`, { name })).map(({ config }) => config);
+const checkSame = (found, expected) => check(JSON.stringify(found) === JSON.stringify(expected), `${JSON.stringify(found)} is not ${JSON.stringify(expected)}`);
+
+/** Submits the open dialog, and expects it to show an error. */
+async function expectRefusal(page, text) {
+  await page.locator('dialog button[type=submit]').click();
+  await page.locator('dialog [role=alert]', { hasText: text }).waitFor();
+  await page.keyboard.press('Escape');
+}
+
+async function forms_change_only_what_was_edited() {
+  await mqadmin('updateTopic', '-c', 'DefaultCluster', '-t', 'ledger', '-r', '32', '-w', '32', '-o', 'true', '-a', '+message.type=FIFO');
+  // If there are several masters, one differs.
+  await mqadmin('updateTopic', '-b', options.broker, '-t', 'ledger', '-r', '40', '-w', '32', '-o', 'true');
+  const before = await settings('topic', 'ledger');
+  const [page, seen] = await open(380, 'en');
+  await go(page, 'topics');
+  await page.getByRole('button', { name: 'New topic' }).click();
+  await page.locator('[name=topic]').fill('ledger');
+  await expectRefusal(page, 'already exists');
+  await go(page, 'topic/ledger');
+  await confirmChange(page, seen, 'Edit', (window) => window.locator('[name=perm]').selectOption('4'));
+  checkSame(await settings('topic', 'ledger'), before.map((config) => ({ ...config, perm: 4 })));
+
+  await go(page, 'group/mistyped');
+  await page.getByText('consumer group mistyped not found').waitFor();
+  await query('getConsumerConfig', { groupName: 'mistyped' }).catch(() => undefined);
+  const after = await settings('group', 'mistyped').catch((error) => error.message);
+  check(/not found/.test(after), 'viewing a group created it');
+  await seen.close();
+}
+
+async function groups_are_created_edited_and_deleted() {
+  const [page, seen] = await open(1400, 'en');
+  await go(page, 'groups');
+  await confirmChange(page, seen, 'New group', async (window) => {
+    await window.locator('[name=group]').fill('audit');
+    await window.locator('[name=groupRetryPolicy]').fill('{"type":"CUSTOMIZED","customizedRetryPolicy":{"next":[1000,5000]}}');
+    await window.locator('[name=attributes]').fill('priority.factor=50');
+  });
+  await page.waitForURL(/group\/audit$/);
+  const before = await settings('group', 'audit');
+  checkSame([before[0].groupRetryPolicy.customizedRetryPolicy.next, before[0].attributes], [[1000, 5000], { 'priority.factor': '50' }]);
+  await confirmChange(page, seen, 'Edit', (window) => window.locator('[name=retryMaxTimes]').fill('3'));
+  checkSame(await settings('group', 'audit'), before.map((config) => ({ ...config, retryMaxTimes: 3 })));
+  await confirmChange(page, seen, 'Delete', (window) => window.locator('input:not([name])').fill('audit'));
+  check(/not found/.test(await settings('group', 'audit').catch((error) => error.message)), 'the group was not deleted');
+  await seen.close();
+}
+
+async function quotas_are_created_and_deleted() {
+  const [page, seen] = await open(1400, 'en');
+  await go(page, 'quotas');
+  await page.getByRole('button', { name: 'New quota' }).click();
+  await page.locator('[name=name]').fill('ledger');
+  await page.locator('[name=messages]').fill('1000');
+  await page.keyboard.press('Enter');
+  await page.getByText('0 / 1,000').first().waitFor();
+  await everyPage('admin', { quotas: 'quotas' });
+  const count = async () => (await query('quota-list', { clusterName: 'DefaultCluster' })).length;
+  const before = await count();
+  await confirmChange(page, seen, 'Delete', async () => {});
+  check(await count() === before - 1, 'the quota was not deleted');
+  await seen.close();
+}
+
+async function viewing_shows_clients_and_rates_and_writes_nothing() {
+  await mqadmin('updateTopic', '-c', 'DefaultCluster', '-t', 'visits');
+  await mqadmin('sendMessage', '-t', 'visits', '-p', 'hello');
+  const consumer = await Remoting.connect(options.broker);
+  await consumer.consume(`10.0.0.8@${MARKUP}`, 'viewers', 'visits');
+  const { clients } = await query('cluster-clients', { filter: 'VISITS' });
+  checkSame(clients.map(({ group, subscriptions }) => [group, subscriptions.visits]), [['viewers', '*']]);
+  // Topics, groups and offsets are all stored in the commitlog.
+  const end = async () => Object.values(await json('brokerStatus', '-b', options.broker))[0].commitLogMaxOffset;
+  const before = await end();
+  await everyPage('admin', { overview: '', clients: 'clients', replicas: 'replicas', users: 'users', topic: 'topic/visits', ledger: 'topic/ledger', group: 'group/viewers' });
+  checkSame(await end(), before);
+  const { points, missingBrokers } = await query('cluster-rates', { topic: 'visits' });
+  check(missingBrokers.length === 0 && points.length === 61 && points.at(-1).inTps !== null, `no rate history: ${JSON.stringify(points.at(-1))}`);
+}
+
+module.exports = options.brief
+  ? [forms_change_only_what_was_edited]
+  : [forms_change_only_what_was_edited, groups_are_created_edited_and_deleted, quotas_are_created_and_deleted, viewing_shows_clients_and_rates_and_writes_nothing];
