@@ -47,6 +47,12 @@ fn the_console_renders_data_as_text_and_confirms_changes() {
 }
 
 #[test]
+#[ignore = "long: drives a browser through every administration form"]
+fn administration_forms_change_only_what_was_edited() {
+    browse_without_authentication(&["--suite", "admin"], 4);
+}
+
+#[test]
 #[ignore = "takes minutes where there is no graphics card"]
 fn every_page_in_both_languages_on_a_phone_and_a_large_screen() {
     browse_without_authentication(&[], 4);
@@ -75,15 +81,8 @@ fn a_signed_in_user_sees_a_secured_cluster() {
         value.to_owned()
     };
     let url = format!("http://127.0.0.1:{port}");
-    browse(
-        &[
-            "--url",
-            &url,
-            "--user",
-            &value("accessKey"),
-            "--password",
-            &value("secretKey"),
-        ],
-        1,
-    );
+    let (user, password) = (value("accessKey"), value("secretKey"));
+    let arguments = ["--url", &url, "--user", &user, "--password", &password];
+    browse(&arguments, 1);
+    browse(&[&arguments[..], &["--suite", "accounts"]].concat(), 1);
 }
