@@ -7,12 +7,20 @@ import { topics, topic } from "./topics.js";
 import { groups, group } from "./groups.js";
 import { dead } from "./dead.js";
 import { messages, message } from "./messages.js";
+import { clients } from "./clients.js";
+import { replicas } from "./replicas.js";
+import { users, user } from "./users.js";
+import { quotas } from "./quotas.js";
+import "./words-admin.js";
 
 // Each view builds a page from the path segments and query options of its URL. A page may set `refresh`, a function
 // that is called every `interval` milliseconds, and `leave`, which is called when the user leaves it.
-const VIEWS = { "": overview, broker, topics, topic, groups, group, dead, messages, message };
-const NAV = [["", "Overview"], ["topics", "Topics"], ["groups", "Groups"], ["messages", "Messages"], ["dead", "Dead letters"]];
-const NAV_PARENT = { broker: "", topic: "topics", group: "groups", message: "messages" };
+const VIEWS = { "": overview, broker, topics, topic, groups, group, dead, messages, message, clients, replicas, users, user, quotas };
+const NAV = [
+  ["", "Overview"], ["topics", "Topics"], ["groups", "Groups"], ["messages", "Messages"], ["dead", "Dead letters"],
+  ["clients", "Clients"], ["replicas", "Replicas"], ["users", "Users"], ["quotas", "Quotas"],
+];
+const NAV_PARENT = { user: "users", broker: "", topic: "topics", group: "groups", message: "messages" };
 
 const main = document.getElementById("main");
 let timer, leave;
