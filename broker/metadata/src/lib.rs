@@ -12,6 +12,7 @@ pub mod limits;
 pub mod meta;
 pub mod name_index;
 pub mod pair_map;
+pub mod pending_query;
 pub mod pending_registration;
 pub mod request_modes;
 pub mod split_map;

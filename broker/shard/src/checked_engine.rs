@@ -16,6 +16,9 @@ use protocol::message::properties::names;
 use protocol::model::{PhysicalOffset, QueueId, names as topics};
 use std::ops::Deref;
 
+/// The system topics in which messages wait for their delivery to `REAL_TOPIC`.
+pub const WAITING_TOPICS: [&str; 3] = [topics::TIMER_TOPIC, topics::SCHEDULE_TOPIC, topics::TRANS_HALF_TOPIC];
+
 /// The engine of a shard. Dereferences to [`engine::Shard`] for everything except access to messages.
 #[derive(Debug)]
 pub struct CheckedEngine(engine::Shard);
@@ -107,6 +110,36 @@ impl CheckedEngine {
         found.map_err(|error| Error::store("searching by key", &error))
     }
 
+    /// Like [`CheckedEngine::query`], but for the topic's messages in one of the [`WAITING_TOPICS`]. `max` also counts
+    /// the messages of other topics; the flag is whether it was reached.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub async fn query_waiting(
+        &self,
+        (permit, waiting_topic): (&Permit<impl Deref<Target = str>>, &str),
+        key: &str,
+        store_time_ms: (i64, i64),
+        max: usize,
+    ) -> Result<(Vec<Bytes>, bool), Error> {
+        assert!(
+            WAITING_TOPICS.contains(&waiting_topic),
+            "no messages wait in this topic"
+        );
+        let request = KeyRequest {
+            topic: waiting_topic,
+            key,
+            store_time_ms,
+            max,
+        };
+        let found = self.0.query(&request).await;
+        let mut records = found.map_err(|error| Error::store("searching by key", &error))?.records;
+        let is_full = records.len() >= max;
+        let topic: &str = permit.topic();
+        records.retain(|record| decode(record).is_ok_and(|view| view.property(names::REAL_TOPIC) == Some(topic)));
+        Ok((records, is_full))
+    }
+
     /// The record at a physical offset supplied by a client.
     ///
     /// # Errors
@@ -165,6 +198,17 @@ impl LockedRecord {
         let view = decode(&self.record).ok()?;
         let topic = view.property(names::REAL_TOPIC)?.to_owned();
         (self.topic == topics::TRANS_HALF_TOPIC).then_some(LockedRecord { topic, ..self })
+    }
+
+    /// Applies the permissions of the real topic if the record is a timer, delayed or half message of `topic`.
+    #[must_use]
+    pub fn waiting_for(mut self, topic: &str) -> LockedRecord {
+        if WAITING_TOPICS.contains(&self.topic.as_str())
+            && decode(&self.record).is_ok_and(|view| view.property(names::REAL_TOPIC) == Some(topic))
+        {
+            topic.clone_into(&mut self.topic);
+        }
+        self
     }
 
     /// The topic whose permissions apply.
