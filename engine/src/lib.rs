@@ -8,6 +8,7 @@
 pub mod backup;
 mod checkpoint;
 mod checkpointer;
+mod commitlog_paths;
 mod components;
 pub mod consume_queue;
 mod error;
@@ -41,6 +42,7 @@ mod tests;
 mod transitions;
 mod writer;
 
+pub use commitlog_paths::{CommitlogPath, ListedPath, PATH_ID_NAME, PATH_LIST_NAME, emptiest};
 pub use consume_queue::{Entry, QueueSlot};
 pub use error::{AppendError, Error, FenceReason, ReadError};
 pub use imported::{ImportError, Imported};
@@ -63,5 +65,5 @@ pub use retention::shared_disk::DiskShare;
 pub use role::{EpochStart, Role};
 pub use shard::Shard;
 pub use stats::ShardStats;
-pub use store::{StoreLayout, finish_import, prepare_store, prepare_store_with_limits};
+pub use store::{StoreLayout, finish_import, prepare_store, prepare_store_on_paths, prepare_store_with_limits};
 pub use writer::copied_log::CopyError;

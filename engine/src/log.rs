@@ -7,6 +7,7 @@ pub(crate) mod batches;
 pub(crate) mod control_record;
 pub(crate) mod crash_memory;
 pub(crate) mod cut;
+pub(crate) mod directories;
 pub(crate) mod health;
 pub(crate) mod log_walk;
 pub(crate) mod log_writer;

@@ -110,7 +110,7 @@ pub(crate) async fn open_shard(
     let created = file::create_directory(&directory).await;
     created.map_err(Error::io("create the directory", &directory))?;
     Reserve::new(&directory).release_for_startup().await;
-    let log = SegmentedLog::open(layout.commitlog_dir(id), layout.segment_size(), layout.is_direct()).await?;
+    let log = SegmentedLog::open(layout, id).await?;
     log.set_open_limit(layout.limits().open_segments_max);
     let mut found = Recovered::default();
     let boot_id = boot_id().await?;

@@ -11,6 +11,7 @@ pub(crate) mod watermarks;
 use crate::checkpointer::Checkpointer;
 use crate::error::{AppendError, Error};
 use crate::indexes::Indexes;
+use crate::log::directories::full_ratio;
 use crate::log::health::Activity;
 use crate::log::{CommitLog, percent};
 use crate::options::Retention;
@@ -118,13 +119,10 @@ impl Cleaner<'_> {
         let physical = retention.log.segments().disk_space().await.map_err(failed())?;
         let space = without_preallocation(
             physical,
-            retention.log.layout().shared_disk().unused_bytes(device),
+            retention.log.layout().shared_disk().unused_bytes(device) / retention.writable_paths(),
             retention.log.layout().shards().get(),
         );
-        let tight = rules
-            .force_ratio
-            .map_or(rules.stop_ratio, |force| force.min(rules.stop_ratio));
-        let recycle = physical.used_ratio() < tight && !retention.writer.allocation_failed();
+        let recycle = physical.used_ratio() < full_ratio(&rules) && !retention.writer.allocation_failed();
         let cleaned = self.clean(&rules, (device, space), recycle).await;
         self.publish(device).await;
         let used = space.used_ratio();
@@ -149,7 +147,7 @@ impl Cleaner<'_> {
             Some(end) if !gave_up => retention.completed_at(*end).await.ok().flatten(),
             _ => None,
         };
-        let shares_disk = retention.log.options().commitlog_dir.is_none();
+        let shares_disk = retention.log.layout().is_log_in_root();
         let index_bytes = if shares_disk {
             retention.indexes.queues().unused_bytes()
         } else {
@@ -179,7 +177,8 @@ impl Cleaner<'_> {
         if !recycle {
             retention.log.segments().drop_spares().await?;
         }
-        let share = retention.log.layout().shared_disk().share(device, space.total);
+        let capacity = space.total.saturating_mul(retention.writable_paths());
+        let share = retention.log.layout().shared_disk().share(device, capacity);
         let own_space = share.map_or(space, |(own_space, _force)| own_space);
         let is_due = space.used_ratio().max(own_space.used_ratio()) >= rules.clean_ratio
             || rules.delete_hours.contains(&local_hour(rules));
@@ -297,7 +296,13 @@ impl LogRetention {
         self.rules.borrow().clone()
     }
 
+    /// The number of disks over which segments rotate. Retention measures one of them.
+    fn writable_paths(&self) -> u64 {
+        self.log.segments().directories().writable().count() as u64
+    }
+
     pub(crate) fn set_rules(&self, rules: Retention) {
+        self.log.segments().directories().follow(&rules);
         *self.rules.borrow_mut() = rules;
         self.signal.wake();
     }

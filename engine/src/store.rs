@@ -7,9 +7,11 @@
 //! shard-NN/consumequeue/    shard-NN/index/    shard-NN/checkpoint    shard-NN/queue-floors
 //! ```
 //! With a separate commitlog directory, segments are in `<commitlog directory>/shard-NN/`. That directory also holds a
-//! `lock` and a copy of `store.json`, so that directories of different stores cannot be mixed up.
+//! `lock` and a copy of `store.json`, so that directories of different stores cannot be mixed up. A store can have
+//! several such directories ([`crate::commitlog_paths`]).
 
 use crate::checkpoint::Checkpoint;
+use crate::commitlog_paths::{self, CommitlogPath};
 use crate::error::Error;
 use crate::limits::ResourceLimits;
 use crate::log::LogIdentity;
@@ -69,6 +71,8 @@ pub struct StoreLayout(Arc<Layout>);
 struct Layout {
     options: StoreOptions,
     limits: ResourceLimits,
+    /// The writable paths come first.
+    paths: Vec<CommitlogPath>,
     shards: ShardCount,
     identity: StoreIdentity,
     direct: bool,
@@ -157,10 +161,21 @@ impl StoreLayout {
         written.saturating_add((at_once + record).saturating_mul(2))
     }
 
-    /// The directory of a shard's segments.
+    /// The directory of a shard's segments in the first writable commitlog path.
     #[must_use]
     pub fn commitlog_dir(&self, shard: ShardId) -> PathBuf {
-        commitlog_dir(&self.0.options, shard)
+        self.0.paths[0].of_shard(&self.0.options.root, shard)
+    }
+
+    /// All places of the commitlog.
+    #[must_use]
+    pub fn commitlog_paths(&self) -> &[CommitlogPath] {
+        &self.0.paths
+    }
+
+    /// Whether the whole commitlog is in the store's root, where it competes for space with the indexes.
+    pub(crate) fn is_log_in_root(&self) -> bool {
+        self.0.paths.iter().all(|path| path.directory.is_none())
     }
 
     /// The directory of a shard.
@@ -170,14 +185,7 @@ impl StoreLayout {
     }
 }
 
-fn commitlog_dir(options: &StoreOptions, shard: ShardId) -> PathBuf {
-    match &options.commitlog_dir {
-        Some(directory) => directory.join(shard_name(shard)),
-        None => options.root.join(shard_name(shard)).join("commitlog"),
-    }
-}
-
-fn shard_name(shard: ShardId) -> String {
+pub(crate) fn shard_name(shard: ShardId) -> String {
     format!("shard-{:02}", shard.get())
 }
 
@@ -195,7 +203,30 @@ pub async fn prepare_store(options: &StoreOptions) -> Result<StoreLayout, Error>
 /// # Errors
 /// Same as [`prepare_store`].
 pub async fn prepare_store_with_limits(options: &StoreOptions, limits: ResourceLimits) -> Result<StoreLayout, Error> {
+    let path = CommitlogPath::writable(options.commitlog_dir.clone());
+    prepare_store_on_paths(options, limits, vec![path]).await
+}
+
+/// Like [`prepare_store_with_limits`], but spreads the commitlog over `paths`, which replace
+/// [`StoreOptions::commitlog_dir`].
+///
+/// # Errors
+/// Same as [`prepare_store`]. [`Error::BadOption`] also reports a path that the store needs and `paths` lacks.
+pub async fn prepare_store_on_paths(
+    options: &StoreOptions,
+    limits: ResourceLimits,
+    mut paths: Vec<CommitlogPath>,
+) -> Result<StoreLayout, Error> {
     check_options(options)?;
+    paths.sort_by_key(|path| path.read_only);
+    if paths.first().is_none_or(|path| path.read_only) {
+        return Err(Error::BadOption {
+            option: "the number of writable commitlog paths",
+            value: "0".to_owned(),
+            reason: "a store needs at least one",
+        });
+    }
+    let separate: Vec<PathBuf> = paths.iter().filter_map(|path| path.directory.clone()).collect();
     let mut locks = vec![lock_directory(&options.root).await?];
     let description = read_description(&options.root).await?;
     check_import(options, description.is_some()).await?;
@@ -208,7 +239,9 @@ pub async fn prepare_store_with_limits(options: &StoreOptions, limits: ResourceL
             description
         }
         None => {
-            refuse_logs_of_another(options).await?;
+            for commitlog in &separate {
+                refuse_logs_of_another(&options.root, commitlog).await?;
+            }
             create(options).await?
         }
     };
@@ -223,16 +256,6 @@ pub async fn prepare_store_with_limits(options: &StoreOptions, limits: ResourceL
             expected: original.store_id,
         });
     }
-    for shard in ShardCount::new(description.shards)
-        .into_iter()
-        .flat_map(ShardCount::shards)
-    {
-        check_log_exists(options, store_id, shard).await?;
-    }
-    if let Some(commitlog) = &options.commitlog_dir {
-        locks.push(lock_directory(commitlog).await?);
-        check_commitlog(commitlog, &options.root, &description, store_id).await?;
-    }
     let shards = ShardCount::new(description.shards).ok_or_else(|| Error::BadDescription {
         path: path.clone(),
         reason: format!("invalid shard count {}; it must be 1 to 128", description.shards),
@@ -241,6 +264,15 @@ pub async fn prepare_store_with_limits(options: &StoreOptions, limits: ResourceL
         let reason = format!("invalid segment size of {} bytes", description.segment_size);
         return Err(Error::BadDescription { path, reason });
     }
+    commitlog_paths::check_listed(&options.root, shards, &paths).await?;
+    for shard in shards.shards() {
+        check_log_exists(&options.root, &paths, store_id, shard).await?;
+    }
+    for commitlog in &separate {
+        locks.push(lock_directory(commitlog).await?);
+        check_commitlog(commitlog, &options.root, &description, store_id).await?;
+    }
+    commitlog_paths::update_list(&options.root, &paths).await?;
     if description.shards != options.shards || description.segment_size != options.segment_size {
         tracing::warn!(
             store = %options.root.display(),
@@ -249,8 +281,8 @@ pub async fn prepare_store_with_limits(options: &StoreOptions, limits: ResourceL
             "ignoring the configured shard count and segment size; the store keeps the values it was created with"
         );
     }
-    let direct = is_direct(options, description.segment_size).await?;
-    let volume = options.commitlog_dir.as_ref().unwrap_or(&options.root);
+    let direct = is_direct(options, &paths, description.segment_size).await?;
+    let volume = paths[0].volume(&options.root);
     let space = file::disk_space(volume).await;
     let volume_bytes = space.map_err(Error::io("inspect the file system of", volume))?.total;
     let allocation_step = allocation_step(
@@ -262,6 +294,7 @@ pub async fn prepare_store_with_limits(options: &StoreOptions, limits: ResourceL
     Ok(StoreLayout(Arc::new(Layout {
         options: options.clone(),
         limits,
+        paths,
         shards,
         identity: StoreIdentity {
             format: description.format,
@@ -311,16 +344,17 @@ pub async fn finish_import(layout: &StoreLayout) -> Result<(), Error> {
 }
 
 /// Whether direct I/O is both configured and supported.
-async fn is_direct(options: &StoreOptions, segment_size: u64) -> Result<bool, Error> {
+async fn is_direct(options: &StoreOptions, paths: &[CommitlogPath], segment_size: u64) -> Result<bool, Error> {
     if !options.write_path.is_direct(options.flush) {
         return Ok(false);
     }
-    let directory = options.commitlog_dir.as_ref().unwrap_or(&options.root);
     let refused = if segment_size.is_multiple_of(runtime::BLOCK_SIZE as u64) {
-        runtime::direct_refusal(directory)
-            .await
-            .map_err(Error::io("try direct writes in", directory))?
-            .map(|refusal| refusal.to_string())
+        let mut refused = None;
+        for directory in paths.iter().map(|path| path.volume(&options.root)) {
+            let tried = runtime::direct_refusal(directory).await;
+            refused = refused.or(tried.map_err(Error::io("try direct writes in", directory))?);
+        }
+        refused.map(|refusal| refusal.to_string())
     } else {
         Some(format!(
             "the segment size {segment_size} is not a multiple of {}; fix: create the store with such a size",
@@ -498,17 +532,19 @@ async fn refuse_foreign(root: &Path) -> Result<(), Error> {
 /// Fails if a shard's commitlog directory is missing although its checkpoint shows data. The log may be on an unmounted
 /// disk or at another path. Treating it as empty would hide its messages, and would hide newly written ones once the
 /// original log is restored.
-async fn check_log_exists(options: &StoreOptions, store_id: u64, shard: ShardId) -> Result<(), Error> {
-    let missing = commitlog_dir(options, shard);
-    if path_exists(&missing).await? {
-        return Ok(());
+async fn check_log_exists(root: &Path, paths: &[CommitlogPath], store_id: u64, shard: ShardId) -> Result<(), Error> {
+    for path in paths {
+        if path_exists(&path.of_shard(root, shard)).await? {
+            return Ok(());
+        }
     }
-    let reached = Checkpoint::reached(&options.root.join(shard_name(shard)), store_id, shard.get()).await?;
+    let missing = paths[0].of_shard(root, shard);
+    let reached = Checkpoint::reached(&root.join(shard_name(shard)), store_id, shard.get()).await?;
     if reached == 0 {
         return Ok(());
     }
     Err(Error::NoLog {
-        root: options.root.clone(),
+        root: root.to_owned(),
         shard,
         reached,
         missing,
@@ -517,17 +553,14 @@ async fn check_log_exists(options: &StoreOptions, store_id: u64, shard: ShardId)
 
 /// Like `check_log_exists`, but for a missing root directory: fails if the commitlog directory already belongs to a
 /// store.
-async fn refuse_logs_of_another(options: &StoreOptions) -> Result<(), Error> {
-    let Some(commitlog) = &options.commitlog_dir else {
-        return Ok(());
-    };
+async fn refuse_logs_of_another(root: &Path, commitlog: &Path) -> Result<(), Error> {
     let Some(found) = read_description(commitlog).await? else {
         return Ok(());
     };
     Err(Error::NoStore {
         found: parse_id(&commitlog.join("store.json"), &found)?,
-        commitlog: commitlog.clone(),
-        root: options.root.clone(),
+        commitlog: commitlog.to_owned(),
+        root: root.to_owned(),
     })
 }
 

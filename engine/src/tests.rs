@@ -28,6 +28,7 @@ mod reading;
 mod recycled;
 mod released;
 mod retention;
+mod several_paths;
 mod simulated;
 mod snapshots;
 mod together;

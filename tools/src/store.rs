@@ -3,6 +3,7 @@
 
 pub mod backup;
 pub mod cli;
+mod commitlog_paths;
 pub mod diff;
 pub mod dump;
 mod entry_sums;

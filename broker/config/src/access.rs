@@ -38,12 +38,8 @@ pub async fn protect_secrets(config: &BrokerConfig) {
     }
     if names_accounts || config.authentication_enabled {
         runtime::file::deny_others(&config.store_path_root_dir).await;
-        let commitlog = config
-            .store_path_commit_log
-            .as_deref()
-            .map(std::path::Path::to_string_lossy);
-        for directory in commitlog.iter().flat_map(|directories| directories.split(',')) {
-            runtime::file::deny_others(directory.trim().as_ref()).await;
+        for directory in config.commitlog_directories() {
+            runtime::file::deny_others(&directory).await;
         }
     }
 }

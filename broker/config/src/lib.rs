@@ -10,6 +10,7 @@ pub mod access;
 mod add_on_keys;
 mod broker_keys;
 pub mod collector;
+mod commitlog_paths;
 pub mod dledger;
 mod error;
 mod finding;
@@ -48,7 +49,6 @@ pub use used_keys::{
 use remoting::config_table::{ConfigTable, Key, Kind, Status};
 use remoting::tls::TlsOptions;
 use std::fmt;
-use std::path::PathBuf;
 use std::sync::LazyLock;
 
 /// Returns the table of all keys.
@@ -158,14 +158,6 @@ impl BrokerConfig {
     pub fn delete_hours(&self) -> Vec<u8> {
         // Validated when the configuration was loaded.
         parse_hours(&self.delete_when).unwrap_or_default()
-    }
-
-    /// The commitlog directory, unless it is the default one inside the data directory.
-    #[must_use]
-    pub fn commitlog_directory(&self) -> Option<PathBuf> {
-        self.store_path_commit_log
-            .clone()
-            .filter(|path| *path != self.store_path_root_dir.join("commitlog"))
     }
 
     /// Returns the effective keys and values, sorted by key, for `-p` and GET_BROKER_CONFIG. Obsolete keys and those of

@@ -116,7 +116,7 @@ fn finish(mut settings: Settings, findings: &mut Vec<Finding>) -> Option<BrokerC
     if settings.bool("enableDLegerCommitLog") {
         findings.extend(apply_dledger_defaults(&mut settings).err().map(stop));
     }
-    for key in ["storePathRootDir", "storePathCommitLog"] {
+    for key in ["storePathRootDir", "storePathCommitLog", "readOnlyCommitLogStorePaths"] {
         findings.extend(expand_path(&mut settings, key).err().map(stop));
     }
     let config = match BrokerConfig::from_settings(settings) {
@@ -154,9 +154,18 @@ fn apply_dledger_defaults(settings: &mut Settings) -> Result<(), ConfigError> {
 
 /// Expands `~` and variables in a path. RocketMQ would create a directory named `~`, which is never intended.
 fn expand_path(settings: &mut Settings, key: &str) -> Result<(), ConfigError> {
-    if let Some(path) = settings.path(key, |name| std::env::var(name).ok())? {
-        let origin = settings.origin(key).clone();
-        settings.set(key, &path, origin)?;
+    let (text, origin) = (settings.text(key).to_owned(), settings.origin(key).clone());
+    let parts = match key {
+        "storePathRootDir" => vec![text.as_str()],
+        _ => text.split(',').map(str::trim).collect(),
+    };
+    let mut expanded = Vec::new();
+    for part in parts.into_iter().filter(|part| !part.is_empty()) {
+        settings.set(key, part, origin.clone())?;
+        expanded.extend(settings.path(key, |name| std::env::var(name).ok())?);
+    }
+    if !expanded.is_empty() {
+        settings.set(key, &expanded.join(","), origin)?;
     }
     Ok(())
 }

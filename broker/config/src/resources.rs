@@ -100,17 +100,19 @@ pub struct ResourcePlan {
 impl Host {
     /// Measures this host.
     pub async fn detect(config: &BrokerConfig) -> Host {
-        let directory = config.commitlog_directory();
-        let directory = directory.unwrap_or_else(|| config.store_path_root_dir.clone());
-        let existing = match machine::directory_state(&directory) {
-            DirectoryState::Missing(above) => above,
-            _ => directory,
-        };
+        let mut spaces = Vec::new();
+        for directory in config.commitlog_volumes() {
+            let existing = match machine::directory_state(&directory) {
+                DirectoryState::Missing(above) => above,
+                _ => directory,
+            };
+            spaces.extend(file::disk_space(&existing).await.ok());
+        }
         Host {
             cpus: machine::cpus(),
             memory: plan::memory(),
             open_files: machine::open_files_max(),
-            volume: file::disk_space(&existing).await.ok(),
+            volume: engine::emptiest(spaces),
         }
     }
 

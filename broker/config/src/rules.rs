@@ -281,42 +281,49 @@ impl Findings<'_> {
                 "set a directory that only this broker uses, or remove the line",
             );
         }
-        let Some(commitlog) = &self.config.store_path_commit_log else {
-            return;
-        };
-        let text = commitlog.to_string_lossy();
-        if text.contains(',') {
-            self.stop(
-                "storePathCommitLog",
-                "lists several directories, but only one is supported",
-                "set one directory; to use several disks, combine them with RAID or LVM, or run one broker per disk",
-            );
-            return;
+        for (key, list) in [
+            ("storePathCommitLog", &self.config.store_path_commit_log),
+            (
+                "readOnlyCommitLogStorePaths",
+                &self.config.read_only_commit_log_store_paths,
+            ),
+        ] {
+            let listed = crate::commitlog_paths::split(list.as_deref());
+            let listed: Vec<PathBuf> = listed.iter().map(|path| normalize(path)).collect();
+            for (index, commitlog) in listed.iter().enumerate() {
+                self.commitlog_path(key, &root, commitlog);
+                let overlaps = |other: &&PathBuf| other.starts_with(commitlog) || commitlog.starts_with(other);
+                if let Some(other) = listed[..index].iter().find(overlaps) {
+                    let what = format!("lists {} and {}, which overlap", other.display(), commitlog.display());
+                    self.stop(key, &what, "list one directory per disk");
+                }
+            }
         }
-        let commitlog = normalize(commitlog);
+        if self.config.commitlog_volumes().is_empty() {
+            self.stop(
+                "readOnlyCommitLogStorePaths",
+                "leaves no directory for new segments",
+                "add another directory to storePathCommitLog",
+            );
+        }
+    }
+
+    fn commitlog_path(&mut self, key: &'static str, root: &Path, commitlog: &Path) {
         if commitlog == root {
             self.stop(
-                "storePathCommitLog",
+                key,
                 "is the same directory as storePathRootDir",
                 "use a subdirectory or a separate directory, or remove the line to use the default",
             );
-        } else if root.starts_with(&commitlog) {
+        } else if root.starts_with(commitlog) {
             let what = format!("contains storePathRootDir={}", root.display());
-            self.stop(
-                "storePathCommitLog",
-                &what,
-                "move storePathRootDir out of storePathCommitLog",
-            );
-        } else if let Ok(inside) = commitlog.strip_prefix(&root)
+            self.stop(key, &what, &format!("move storePathRootDir out of {key}"));
+        } else if let Ok(inside) = commitlog.strip_prefix(root)
             && let Some(Component::Normal(first)) = inside.components().next()
             && is_reserved(&first.to_string_lossy())
         {
             let what = format!("conflicts with other files in storePathRootDir={}", root.display());
-            self.stop(
-                "storePathCommitLog",
-                &what,
-                "remove the line to use the default commitlog directory",
-            );
+            self.stop(key, &what, "remove the line to use the default commitlog directory");
         }
     }
 

@@ -334,17 +334,9 @@ pub(super) const ACCEPTED: &[Key] = &[
 ];
 
 /// Keys of unimplemented features, accepted only with their default value.
-pub(super) const REFUSED: &[Key] = &[
-    Key::refused(
-        "readOnlyCommitLogStorePaths",
-        Kind::Text,
-        "",
-        "the commitlog must be in one directory, so messages in the others would be missing",
-    ),
-    Key::refused(
-        "duplicationEnable",
-        Kind::Bool,
-        "false",
-        "this recovery mode is not implemented; every record is verified against its own position instead",
-    ),
-];
+pub(super) const REFUSED: &[Key] = &[Key::refused(
+    "duplicationEnable",
+    Kind::Bool,
+    "false",
+    "this recovery mode is not implemented; every record is verified against its own position instead",
+)];

@@ -460,7 +460,7 @@ fn variables_in_paths_are_expanded() {
 }
 
 #[test]
-fn paths_must_be_one_directory_each_and_not_inside_each_other() {
+fn paths_must_not_be_inside_each_other() {
     let root = "storePathRootDir=/data/a\n";
     stops_once(
         &format!("{root}storePathCommitLog=/data/a/../a/"),
@@ -472,10 +472,16 @@ fn paths_must_be_one_directory_each_and_not_inside_each_other() {
     );
     stops_once(&format!("{root}storePathCommitLog=/data/a/shard-00"), &["other files"]);
     stops_once(&format!("{root}storePathCommitLog=/data/a/config/x"), &["other files"]);
+    stops_once(&format!("{root}storePathCommitLog=/d1/log,/d1/log/"), &["overlap"]);
     stops_once(
-        &format!("{root}storePathCommitLog=/d1/log,/d2/log"),
-        &["several directories"],
+        &format!("{root}storePathCommitLog=/d1\nreadOnlyCommitLogStorePaths=/d1"),
+        &["no directory for new segments"],
     );
+    let (config, _notices) = load(&format!(
+        "{root}storePathCommitLog=/d1, /data/a/commitlog,/d2\nreadOnlyCommitLogStorePaths=/d1"
+    ));
+    assert_eq!(config.commitlog_volumes(), ["/data/a", "/d2"].map(PathBuf::from));
+    assert_eq!(config.commitlog_directories(), ["/d2", "/d1"].map(PathBuf::from));
     stops_once("storePathRootDir=", &["is empty"]);
     let (config, _notices) = load(&format!("{root}storePathCommitLog=/data/a/commitlog"));
     assert_eq!(config.commitlog_directory(), None);

@@ -348,8 +348,11 @@ used_keys! {
     /// Data directory. It contains the whole store, except for a commitlog moved by storePathCommitLog. Each broker
     /// needs its own.
     store_path_root_dir: PathBuf = "storePathRootDir", Kind::Path, "", important;
-    /// Commitlog directory, for placing the commitlog on another disk. Only one directory is supported.
+    /// Commitlog directories, separated by commas, for placing the commitlog on other disks. Each new segment goes to
+    /// the next directory that has space.
     store_path_commit_log: Option<PathBuf> = "storePathCommitLog", Kind::Path, "", important;
+    /// Commitlog directories, separated by commas, that receive no new segments. Use it to retire a disk.
+    read_only_commit_log_store_paths: Option<PathBuf> = "readOnlyCommitLogStorePaths", Kind::Path, "";
     /// ASYNC_MASTER acknowledges sends without waiting for slaves. SYNC_MASTER waits for slaves (see inSyncReplicas).
     /// SLAVE replicates the master with the same brokerName.
     broker_role: BrokerRole = "brokerRole", Kind::Choice(BrokerRole::WORDS), "ASYNC_MASTER", important;

@@ -167,7 +167,8 @@ impl Comparison<'_> {
             "restart this broker with brokerId=0 and the master's brokerRole".to_owned()
         };
         let root = &config.store_path_root_dir;
-        let commitlog = config.commitlog_directory().filter(|path| !path.starts_with(root));
+        let mut commitlog = config.commitlog_directories();
+        commitlog.retain(|path| !path.starts_with(root));
         let moves = std::iter::once(root).chain(&commitlog);
         let moves: Vec<String> = moves
             .map(|path| format!("mv {0} {0}.diverged", path.display()))

@@ -150,9 +150,7 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &MetricFi
         snapshot.response_times.merge(&response_times);
     }
     let config = &snapshot.settings.config;
-    let directory = config.commitlog_directory();
-    let directory = directory.unwrap_or_else(|| config.store_path_root_dir.clone());
-    snapshot.disk = runtime::file::disk_space(&directory).await.ok();
+    snapshot.disk = config.commitlog_space().await.ok();
     for store in core.call_all(store_stats).await {
         snapshot.store.add(&store);
     }

@@ -64,7 +64,7 @@ pub(crate) async fn clear_metadata_wanted(directory: &Path) -> Result<(), Error>
 /// On an I/O error, after which the truncation must be repeated.
 pub async fn cut_log(layout: &StoreLayout, id: ShardId, at: LogPosition) -> Result<CutLog, Error> {
     let directory = layout.shard_dir(id);
-    let log = SegmentedLog::open(layout.commitlog_dir(id), layout.segment_size(), layout.is_direct()).await?;
+    let log = SegmentedLog::open(layout, id).await?;
     let owner = Owner::of(layout, id);
     crash_memory::settle(&directory, owner, &log, &boot_id().await?, &mut Recovered::default()).await?;
     if log.min().is_some_and(|min| at.position < min) {

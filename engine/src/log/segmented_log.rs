@@ -5,9 +5,12 @@
 
 use crate::error::Error;
 use crate::limits::ResourceLimits;
+use crate::log::directories::Directories;
 use crate::log::spare_segments::SpareSegments;
 use crate::open_files::OpenFiles;
+use crate::store::StoreLayout;
 use bytes::Bytes;
+use protocol::model::ShardId;
 use runtime::file::{self, DiskSpace};
 use runtime::{DirectFile, File, OpenOptions};
 use std::cell::{Cell, RefCell};
@@ -23,6 +26,8 @@ pub(crate) struct Segment {
     /// Position of its first byte.
     pub(crate) base: u64,
     path: PathBuf,
+    /// The index of its directory.
+    directory: usize,
     files: Rc<SegmentFiles>,
     /// The length of the segment file. Assumed to be the segment size until [`SegmentedLog::prepare`] has checked it.
     allocated: Cell<u64>,
@@ -160,11 +165,13 @@ impl Segment {
 /// All segments of a shard's log. No borrow outlives a call.
 #[derive(Debug)]
 pub(crate) struct SegmentedLog {
-    directory: PathBuf,
+    directories: Directories,
+    /// A segment's base and the directory in which a failed attempt may have left its file. It must not be created in
+    /// another one, or recovery would find it twice.
+    unfinished: Cell<Option<(u64, usize)>>,
     segment_size: u64,
     /// Reads and writes bypass the page cache.
     direct: bool,
-    spares: SpareSegments,
     segments: RefCell<BTreeMap<u64, Rc<Segment>>>,
     /// Segments below the log's start whose files still exist, oldest first.
     expired: RefCell<VecDeque<Rc<Segment>>>,
@@ -172,21 +179,14 @@ pub(crate) struct SegmentedLog {
 }
 
 impl SegmentedLog {
-    /// Finds the segments in `directory`, which is created if it does not exist.
-    pub(crate) async fn open(directory: PathBuf, segment_size: u64, direct: bool) -> Result<SegmentedLog, Error> {
-        file::create_directory(&directory)
-            .await
-            .map_err(Error::io("create the directory", &directory))?;
-        // The listing must be stable across a crash, but the previous process may not have synced its creations and
-        // deletions.
-        let synced = file::sync_directory(&directory).await;
-        synced.map_err(Error::io("sync the directory", &directory))?;
-        let paths = file::list(&directory).await.map_err(Error::io("list", &directory))?;
+    /// Finds the segments of a shard. Its directories are created if they do not exist.
+    pub(crate) async fn open(layout: &StoreLayout, shard: ShardId) -> Result<SegmentedLog, Error> {
+        let direct = layout.is_direct();
         let log = SegmentedLog {
-            directory,
-            segment_size,
+            directories: Directories::of(layout, shard),
+            unfinished: Cell::default(),
+            segment_size: layout.segment_size(),
             direct,
-            spares: SpareSegments::default(),
             segments: RefCell::default(),
             expired: RefCell::default(),
             files: Rc::new(SegmentFiles {
@@ -195,17 +195,41 @@ impl SegmentedLog {
             }),
         };
         log.set_open_limit(ResourceLimits::default().open_segments_max);
-        for path in paths {
+        for index in 0..log.directories.all().len() {
+            log.load(index).await?;
+        }
+        Ok(log)
+    }
+
+    async fn load(&self, index: usize) -> Result<(), Error> {
+        let directory = &self.directories.all()[index];
+        let created = file::create_directory(&directory.path).await;
+        created.map_err(Error::io("create the directory", &directory.path))?;
+        // The listing must be stable across a crash, but the previous process may not have synced its creations and
+        // deletions.
+        directory.sync().await?;
+        let listed = file::list(&directory.path).await;
+        for path in listed.map_err(Error::io("list", &directory.path))? {
             match base_of_name(&path) {
-                Some(base) if base % segment_size == 0 => log.insert(base, path, segment_size),
+                Some(base) if base % self.segment_size == 0 => {
+                    if let Some(other) = self.get(base) {
+                        return Err(Error::BadOption {
+                            option: "a duplicate segment",
+                            value: format!("{} and {}", other.path.display(), path.display()),
+                            reason: "only one commitlog path may hold it; fix: move the incomplete or foreign copy away",
+                        });
+                    }
+                    self.insert(base, index, self.segment_size);
+                }
                 _ if SpareSegments::is_spare(&path) => {
-                    let adopted = log.spares.adopt(path.clone(), direct).await;
+                    let wanted = self.direct && !directory.read_only;
+                    let adopted = directory.spares.adopt(path.clone(), wanted).await;
                     adopted.map_err(Error::io("delete the spare segment", &path))?;
                 }
                 _ => tracing::warn!(path = %path.display(), "unexpected file in the commitlog directory; ignoring it"),
             }
         }
-        Ok(log)
+        Ok(())
     }
 
     pub(crate) fn set_open_limit(&self, limit: usize) {
@@ -243,13 +267,23 @@ impl SegmentedLog {
         let segments = self.segments.borrow();
         let ahead = segments.range(self.base_of(written)..);
         let unwritten = ahead.map(|(base, segment)| (base + segment.allocated()).saturating_sub(written.max(*base)));
-        unwritten.sum::<u64>() + self.spares.count() as u64 * self.segment_size
+        let spares: usize = self
+            .directories
+            .writable()
+            .map(|directory| directory.spares.count())
+            .sum();
+        unwritten.sum::<u64>() + spares as u64 * self.segment_size
     }
 
-    fn insert(&self, base: u64, path: PathBuf, allocated: u64) {
+    fn path_in(&self, directory: usize, base: u64) -> PathBuf {
+        self.directories.all()[directory].path.join(format!("{base:020}"))
+    }
+
+    fn insert(&self, base: u64, directory: usize, allocated: u64) {
         let segment = Segment {
             base,
-            path,
+            path: self.path_in(directory, base),
+            directory,
             files: Rc::clone(&self.files),
             allocated: Cell::new(allocated),
             first_store_time: Cell::default(),
@@ -262,8 +296,13 @@ impl SegmentedLog {
         self.direct
     }
 
+    pub(crate) fn directories(&self) -> &Directories {
+        &self.directories
+    }
+
+    /// The first writable directory, which stands for the log in messages.
     pub(crate) fn directory(&self) -> &Path {
-        &self.directory
+        &self.directories.all()[0].path
     }
 
     /// The start of the segment that contains `position`.
@@ -307,35 +346,73 @@ impl SegmentedLog {
     /// Makes the segment that begins at `base` ready for writing its first `size` bytes: created, allocated and open.
     pub(crate) async fn prepare(&self, base: u64, size: u64) -> Result<(), Error> {
         assert!(base.is_multiple_of(self.segment_size), "no segment begins at {base}");
-        let path = self.directory.join(format!("{base:020}"));
-        if let Some(segment) = self.get(base) {
-            self.extend(&segment, size)
-                .await
-                .map_err(Error::io("allocate", &path))?;
-        } else {
-            match self.make(&path, size).await {
-                Ok(allocated) => self.insert(base, path.clone(), allocated),
-                Err(error) => {
-                    // Recovery must not find a segment whose space is not allocated.
-                    if let Err(left) = remove_if_exists(&path).await {
-                        tracing::warn!(path = %path.display(), error = %left, "failed to delete an incomplete segment");
-                    }
-                    return Err(Error::io("create the segment", &path)(error));
-                }
-            }
-        }
         match self.get(base) {
-            Some(segment) => segment.open_for_writing().await.map_err(Error::io("open", &path)),
-            None => Ok(()),
+            Some(segment) => {
+                let extended = self.extend(&segment, size).await;
+                extended.map_err(Error::io("allocate", &segment.path))?;
+            }
+            // A segment cannot continue on another disk, so it takes all its space at once.
+            None if self.directories.are_several() => self.create(base, self.segment_size).await?,
+            None => self.create(base, size).await?,
         }
+        let Some(segment) = self.get(base) else { return Ok(()) };
+        let opened = segment.open_for_writing().await;
+        opened.map_err(Error::io("open", &segment.path))
+    }
+
+    /// Creates a segment in the next directory that has space for it.
+    async fn create(&self, base: u64, size: u64) -> Result<(), Error> {
+        let candidates = match self.unfinished.get() {
+            Some((unfinished, directory)) if unfinished == base => vec![directory],
+            _ => {
+                let previous = base.checked_sub(1).and_then(|position| self.get(position));
+                let previous = previous.map(|segment| segment.directory);
+                self.directories.candidates(previous).await
+            }
+        };
+        let mut failure = None;
+        for directory in candidates {
+            let path = self.path_in(directory, base);
+            let error = match self.make(directory, &path, size).await {
+                Ok(allocated) => {
+                    self.unfinished.set(None);
+                    self.insert(base, directory, allocated);
+                    return Ok(());
+                }
+                Err(error) => Error::io("create the segment", &path)(error),
+            };
+            // Recovery must not find a segment whose space is not allocated.
+            if let Err(left) = self.undo(directory, &path).await {
+                tracing::warn!(path = %path.display(), error = %left, "failed to delete an incomplete segment");
+                self.unfinished.set(Some((base, directory)));
+                return Err(error);
+            }
+            self.unfinished.set(None);
+            failure.get_or_insert(error);
+        }
+        Err(failure.expect("a store has a writable path"))
+    }
+
+    async fn undo(&self, directory: usize, path: &Path) -> io::Result<()> {
+        if !self.directories.are_several() {
+            return remove_if_exists(path).await;
+        }
+        // A disk that became read-only refuses to delete even a file that does not exist.
+        if file::try_exists(path).await? {
+            file::remove(path).await?;
+        } else if self.unfinished.get().is_none() {
+            return Ok(());
+        }
+        file::sync_directory(&self.directories.all()[directory].path).await
     }
 
     /// Returns the length of the new file.
-    async fn make(&self, path: &Path, size: u64) -> io::Result<u64> {
+    async fn make(&self, directory: usize, path: &Path, size: u64) -> io::Result<u64> {
         #[cfg(test)]
         faults::on_allocate().await?;
-        if self.direct && self.spares.provide(path, self.segment_size).await? {
-            file::sync_directory(&self.directory).await?;
+        let directory = &self.directories.all()[directory];
+        if self.direct && directory.spares.provide(path, self.segment_size).await? {
+            file::sync_directory(&directory.path).await?;
             return Ok(self.segment_size);
         }
         let opened = File::open(path, OpenOptions::read_write()).await?;
@@ -343,7 +420,7 @@ impl SegmentedLog {
         opened.set_len(0).await?;
         opened.allocate(size).await?;
         opened.sync_data().await?;
-        file::sync_directory(&self.directory).await?;
+        file::sync_directory(&directory.path).await?;
         Ok(size)
     }
 
@@ -402,8 +479,19 @@ impl SegmentedLog {
 
     /// Makes the creation and deletion of segments durable.
     pub(crate) async fn sync_names(&self) -> Result<(), Error> {
-        let synced = file::sync_directory(&self.directory).await;
-        synced.map_err(Error::io("sync the directory", &self.directory))
+        for directory in self.directories.all() {
+            directory.sync().await?;
+        }
+        Ok(())
+    }
+
+    /// Orders a deletion before the next one. Separate file systems persist their changes in any order, and a crash
+    /// must leave no gap in the log.
+    async fn order_deletion(&self, segment: &Segment) -> Result<(), Error> {
+        if self.directories.are_several() {
+            self.directories.all()[segment.directory].sync().await?;
+        }
+        Ok(())
     }
 
     /// Takes the segments below `min` out of the log and returns how many. [`SegmentedLog::delete_first_expired`]
@@ -428,20 +516,26 @@ impl SegmentedLog {
         let Some(segment) = first else { return Ok(None) };
         segment.close();
         // A file that cannot be renamed is deleted instead.
-        let is_spare = recycle && self.direct && self.spares.keep(&segment.path).await.is_ok_and(|kept| kept);
+        let directory = &self.directories.all()[segment.directory];
+        let recycle = recycle && self.direct && !directory.read_only;
+        let is_spare = recycle && directory.spares.keep(&segment.path).await.is_ok_and(|kept| kept);
         if !is_spare {
             remove_if_exists(&segment.path)
                 .await
                 .map_err(Error::io("delete", &segment.path))?;
         }
+        self.order_deletion(&segment).await?;
         self.expired.borrow_mut().pop_front();
         Ok(Some(segment.base))
     }
 
     /// Deletes the spare segments.
     pub(crate) async fn drop_spares(&self) -> Result<(), Error> {
-        let cleared = self.spares.clear().await;
-        cleared.map_err(Error::io("delete a spare segment in", &self.directory))
+        for directory in self.directories.writable() {
+            let cleared = directory.spares.clear().await;
+            cleared.map_err(Error::io("delete a spare segment in", &directory.path))?;
+        }
+        Ok(())
     }
 
     /// Deletes the segment that begins at `base`.
@@ -452,6 +546,7 @@ impl SegmentedLog {
             file::remove(&segment.path)
                 .await
                 .map_err(Error::io("delete", &segment.path))?;
+            self.order_deletion(&segment).await?;
         }
         Ok(())
     }
@@ -478,7 +573,7 @@ impl SegmentedLog {
     }
 
     pub(crate) async fn disk_space(&self) -> io::Result<DiskSpace> {
-        file::disk_space(&self.directory).await
+        self.directories.disk_space().await
     }
 }
 
@@ -489,7 +584,7 @@ pub(crate) async fn remove_if_exists(path: &Path) -> io::Result<()> {
     }
 }
 
-fn base_of_name(path: &Path) -> Option<u64> {
+pub(crate) fn base_of_name(path: &Path) -> Option<u64> {
     let name = path.file_name()?.to_str()?;
     let digits = name.len() == 20 && name.bytes().all(|byte| byte.is_ascii_digit());
     digits.then(|| name.parse().ok())?

@@ -163,8 +163,12 @@ fn no_reader_skips_a_deleted_message_before_the_min_offset_advances() {
 fn a_stale_handle_does_not_recreate_a_deleted_segment() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
-        let opened = SegmentedLog::open(directory.path().to_owned(), 1 << 16, false);
-        let log = opened.await.unwrap();
+        let options = StoreOptions {
+            segment_size: 1 << 16,
+            ..StoreOptions::new(directory.path(), 1)
+        };
+        let layout = prepare_store(&options).await.unwrap();
+        let log = SegmentedLog::open(&layout, ShardId::ZERO).await.unwrap();
         log.prepare(0, 1 << 16).await.unwrap();
         let segment = log.get(0).unwrap();
         log.expire_below(1 << 16);

@@ -91,7 +91,10 @@ fn number_of(record: &MetaRecord) -> u32 {
 
 /// The node's process: opens the store, checks it against the model, and appends until it is killed or fenced.
 async fn process(model: Shared, options: StoreOptions, seed: u64) {
-    let Ok(layout) = prepare_store(&options).await else {
+    // Seeds 4 to 7 of every 8 spread the log over three paths.
+    let directories = [None, Some("/a".into()), Some("/b".into())].map(CommitlogPath::writable);
+    let paths = directories[..if seed % 8 < 4 { 1 } else { 3 }].to_vec();
+    let Ok(layout) = prepare_store_on_paths(&options, ResourceLimits::default(), paths).await else {
         return;
     };
     let state: Rc<RefCell<Vec<u32>>> = Rc::default();

@@ -178,7 +178,7 @@ impl Writer {
     /// Rejects an allocation that would use the disk-full reserve. A commitlog on a separate disk does not use that
     /// reserve.
     async fn check_reserve(&self, bytes: u64) -> Result<(), Error> {
-        if self.log.options().commitlog_dir.is_some() || self.reserve.has_room_for(bytes).await {
+        if !self.log.layout().is_log_in_root() || self.reserve.has_room_for(bytes).await {
             return Ok(());
         }
         let full = io::Error::from(io::ErrorKind::StorageFull);

@@ -1,6 +1,8 @@
 //! Locates and reads the files of a store. Files are opened read-only and never locked, so a running broker is
 //! unaffected.
 
+use super::commitlog_paths;
+use engine::CommitlogPath;
 use engine::inspect::Description;
 use protocol::model::ShardId;
 use std::collections::BTreeMap;
@@ -22,9 +24,9 @@ pub enum Error {
     /// `store.json` or `quarantine.json` cannot be parsed.
     #[error("{} is invalid: {reason}; restore a valid copy", path.display())]
     BadDescription { path: PathBuf, reason: String },
-    /// A RingMQ store has only one commitlog directory.
-    #[error("unexpected second --commitlog {}: only Apache RocketMQ stores can have several commitlog directories", directory.display())]
-    TooManyDirectories { directory: PathBuf },
+    /// One of several commitlog paths was not named, or is not mounted.
+    #[error("the commitlog path {} of this store is missing; fix: mount it, and pass --commitlog {all}", directory.display())]
+    MissingPath { directory: PathBuf, all: String },
     /// A repair was requested on an Apache store.
     #[error("{} is an Apache RocketMQ store, which is never written to; repair supports only RingMQ stores", directory.display())]
     NotRingMq { directory: PathBuf },
@@ -81,13 +83,13 @@ impl Error {
 #[derive(Clone, Debug)]
 pub struct StoreFiles {
     root: PathBuf,
-    commitlog: Option<PathBuf>,
+    commitlogs: Vec<PathBuf>,
     /// The content of `store.json`.
     pub description: Description,
 }
 
 impl StoreFiles {
-    /// Opens the store in `root`. `commitlog` overrides the segment directory.
+    /// Opens the store in `root`. `commitlog` overrides the segment directories, and separates them with commas.
     ///
     /// # Errors
     /// [`Error::NoStore`], [`Error::BadDescription`], [`Error::Io`].
@@ -100,7 +102,7 @@ impl StoreFiles {
         let description = Description::decode(&text).map_err(|reason| Error::BadDescription { path, reason })?;
         Ok(StoreFiles {
             root: root.to_owned(),
-            commitlog: commitlog.map(Path::to_owned),
+            commitlogs: commitlog_paths::split(commitlog),
             description,
         })
     }
@@ -139,15 +141,16 @@ impl StoreFiles {
     /// # Errors
     /// [`Error::NoCommitlog`], [`Error::Io`].
     pub fn log(&self, shard: ShardId) -> Result<LogFiles, Error> {
-        let directory = match &self.commitlog {
-            Some(commitlog) => commitlog.join(format!("shard-{:02}", shard.get())),
-            None => self.shard_dir(shard).join("commitlog"),
-        };
-        // A shard that was never opened has neither a commitlog nor a checkpoint.
-        if !exists(&directory)? && exists(&self.shard_dir(shard).join("checkpoint"))? {
-            return Err(Error::NoCommitlog { directory });
+        let paths: Vec<CommitlogPath> = commitlog_paths::resolve(&self.root, &self.commitlogs)?;
+        let directories: Vec<PathBuf> = paths.iter().map(|path| path.of_shard(&self.root, shard)).collect();
+        for directory in &directories {
+            // A shard that was never opened has neither a commitlog nor a checkpoint.
+            if !exists(directory)? && exists(&self.shard_dir(shard).join("checkpoint"))? {
+                let directory = directory.clone();
+                return Err(Error::NoCommitlog { directory });
+            }
         }
-        LogFiles::find(vec![directory], self.description.segment_size)
+        LogFiles::find(directories, self.description.segment_size)
     }
 }
 

@@ -6,6 +6,7 @@ use super::verify::checkpoint_of;
 use super::walk::LogWalk;
 use crate::apache_store::ApacheStore;
 use protocol::model::{ShardCount, ShardId};
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 /// A store of either type.
@@ -24,16 +25,9 @@ impl Store {
     /// [`Error::NoStore`] if the directory is neither type of store.
     pub fn find(root: &Path, commitlogs: &[PathBuf]) -> Result<Store, Error> {
         if exists(&root.join("store.json"))? {
-            let commitlog = match commitlogs {
-                [] => None,
-                [one] => Some(one.as_path()),
-                [_, second, ..] => {
-                    return Err(Error::TooManyDirectories {
-                        directory: second.clone(),
-                    });
-                }
-            };
-            return Ok(Store::RingMq(StoreFiles::find(root, commitlog)?));
+            let list: Vec<&OsStr> = commitlogs.iter().map(|path| path.as_os_str()).collect();
+            let list = PathBuf::from(list.join(OsStr::new(",")));
+            return Ok(Store::RingMq(StoreFiles::find(root, Some(&list))?));
         }
         if ApacheStore::is_at(root) || !commitlogs.is_empty() {
             return Ok(Store::Apache(ApacheStore::open(root, commitlogs)?));

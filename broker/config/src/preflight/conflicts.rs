@@ -113,7 +113,7 @@ impl Pair<'_> {
 /// The directories that a broker writes to.
 fn directories(config: &BrokerConfig) -> Vec<(&'static str, PathBuf)> {
     let mut directories = vec![("storePathRootDir", normalize(&config.store_path_root_dir))];
-    if let Some(commitlog) = config.commitlog_directory() {
+    for commitlog in config.commitlog_directories() {
         directories.push(("storePathCommitLog", normalize(&commitlog)));
     }
     directories

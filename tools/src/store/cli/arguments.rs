@@ -205,7 +205,7 @@ pub(super) struct StoreLocation {
     /// Store directory (the broker's storePathRootDir)
     #[arg(value_name = "DIR")]
     pub(super) directory: PathBuf,
-    /// Commitlog directory, if outside the store (storePathCommitLog); repeat it for an Apache store that has several
+    /// Commitlog directory, if outside the store (storePathCommitLog); repeat it for a store that has several
     #[arg(long, value_name = "DIR")]
     pub(super) commitlog: Vec<PathBuf>,
     /// Only this shard

@@ -30,7 +30,8 @@ const CONSUMER_OFFSETS: &str = "consumerOffset.json";
 /// The prefix of the files in `config/` with the offsets that a slave's shard has not passed on to its master.
 const SLAVE_OFFSETS: &str = "offsetsForMaster-";
 /// The files of a store that are copied, or that the new store has its own version of.
-const IN_ROOT: [&str; 6] = [
+const IN_ROOT: [&str; 7] = [
+    engine::PATH_LIST_NAME,
     "lock",
     "store.json",
     "reshard.json",
@@ -70,7 +71,8 @@ impl Source {
     /// Opens a complete store that no broker is using. `outputs` must be outside it.
     pub(super) fn lock(root: &Path, commitlog: Option<&Path>, outputs: &[&Path]) -> Result<Source, Error> {
         let files = StoreFiles::find(root, commitlog)?;
-        let sources: Vec<PathBuf> = std::iter::once(root).chain(commitlog).map(Path::to_owned).collect();
+        let mut sources = crate::store::commitlog_paths::split(commitlog);
+        sources.push(root.to_owned());
         for output in outputs {
             check_separate(&sources, output)?;
         }

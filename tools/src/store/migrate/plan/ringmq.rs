@@ -23,6 +23,7 @@ const KNOWN: KnownFiles = KnownFiles {
         "apache-*",
         "brokerIdentity.json",
         "commitlog",
+        engine::PATH_LIST_NAME,
         "config",
         "config-overrides.properties",
         "controller",
@@ -117,7 +118,7 @@ pub(in crate::store) fn plan(root: &Path, commitlog: Option<&Path>, progress: Pr
         plan.loses(Loss::CorruptMessages, None, found);
     }
     unrecognized.finish(&mut plan);
-    let named: Vec<PathBuf> = commitlog.into_iter().map(Path::to_owned).collect();
+    let named: Vec<PathBuf> = crate::store::commitlog_paths::split(commitlog);
     KNOWN.check(root, &named, &mut plan)?;
     Ok(plan)
 }

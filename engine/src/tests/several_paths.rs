@@ -1,0 +1,108 @@
+//! A commitlog on several paths.
+
+use super::*;
+use crate::log::segmented_log::SegmentedLog;
+use runtime::file;
+use std::path::PathBuf;
+
+fn path(directory: &str) -> CommitlogPath {
+    CommitlogPath::writable(Some(PathBuf::from(directory)))
+}
+
+fn read_only(path: CommitlogPath) -> CommitlogPath {
+    CommitlogPath {
+        read_only: true,
+        ..path
+    }
+}
+
+async fn open_on(paths: &[CommitlogPath]) -> Result<(StoreLayout, SegmentedLog), Error> {
+    let options = options(Path::new("/store"));
+    let layout = prepare_store_on_paths(&options, ResourceLimits::default(), paths.to_vec()).await?;
+    let log = SegmentedLog::open(&layout, ShardId::ZERO).await?;
+    Ok((layout, log))
+}
+
+/// Adds `count` segments, and returns the top directory of each segment of the log.
+async fn grow(paths: &[CommitlogPath], count: usize) -> Vec<String> {
+    let (layout, log) = open_on(paths).await.unwrap();
+    for _ in 0..count {
+        let base = log.bases().last().map_or(0, |last| log.end_of(*last));
+        log.prepare(base, layout.segment_size()).await.unwrap();
+    }
+    let top = |base| {
+        log.get(base)
+            .unwrap()
+            .path()
+            .iter()
+            .nth(1)
+            .unwrap()
+            .to_str()
+            .unwrap()
+            .to_owned()
+    };
+    log.bases().into_iter().map(top).collect()
+}
+
+async fn refusal(paths: &[CommitlogPath]) -> String {
+    open_on(paths).await.unwrap_err().to_string()
+}
+
+#[test]
+fn segments_rotate_over_the_writable_paths_and_a_path_can_be_added_and_retired() {
+    Machine::new().run(async |_| {
+        let default = CommitlogPath::writable(None);
+        assert_eq!(grow(std::slice::from_ref(&default), 1).await, ["store"]);
+        let all = [default.clone(), path("/a"), path("/b")];
+        assert_eq!(grow(&all, 3).await, ["store", "a", "b", "store"]);
+        let retiring = [path("/a"), path("/b"), read_only(default)];
+        assert_eq!(grow(&retiring, 3).await[4..], ["a", "b", "a"]);
+
+        let error = refusal(&retiring[..2]).await;
+        assert!(
+            error.contains("/store/commitlog") && error.contains("still holds"),
+            "{error}"
+        );
+        let (layout, log) = open_on(&retiring).await.unwrap();
+        log.expire_below(4 * layout.segment_size());
+        while log.delete_first_expired(true).await.unwrap().is_some() {}
+        drop((layout, log));
+        assert_eq!(grow(&retiring[..2], 1).await, ["a", "b", "a", "b"]);
+    });
+}
+
+#[test]
+fn a_missing_path_stops_the_start_and_a_moved_one_does_not() {
+    Machine::new().run(async |_| {
+        let both = [path("/a"), path("/b")];
+        assert_eq!(grow(&both, 2).await, ["a", "b"]);
+        assert!(refusal(&both[..1]).await.contains("still holds"));
+        file::create_directory(Path::new("/moved/shard-00")).await.unwrap();
+        for directory in ["/b", "/b/shard-00"] {
+            for from in file::list(Path::new(directory)).await.unwrap() {
+                if !from.ends_with("shard-00") && !from.ends_with("lock") {
+                    let to = Path::new("/moved").join(from.strip_prefix("/b").unwrap());
+                    file::rename(&from, &to).await.unwrap();
+                }
+            }
+        }
+        // The first refusal must not make the empty mount point look like the disk.
+        for paths in [&both[..], &both[..], &both[..1]] {
+            let error = refusal(paths).await;
+            assert!(error.contains("/b") && error.contains("mount its disk"), "{error}");
+        }
+        assert_eq!(grow(&[path("/moved"), path("/a")], 0).await, ["a", "moved"]);
+    });
+}
+
+#[test]
+fn a_segment_in_two_paths_stops_the_start() {
+    Machine::new().run(async |_| {
+        let both = [path("/a"), path("/b")];
+        grow(&both, 1).await;
+        let copy = format!("/b/shard-00/{:020}", 0);
+        file::replace(Path::new(&copy), Vec::new()).await.unwrap();
+        let error = refusal(&both).await;
+        assert!(error.contains(&copy) && error.contains("/a/shard-00"), "{error}");
+    });
+}

@@ -1,0 +1,51 @@
+//! Resolves the commitlog paths of a RingMQ store from `--commitlog`, and checks that none is missing.
+
+use super::files::{Error, read_if_exists};
+use engine::{CommitlogPath, ListedPath, PATH_ID_NAME, PATH_LIST_NAME};
+use std::path::{Path, PathBuf};
+
+/// Splits a comma-separated list of directories.
+pub(super) fn split(list: Option<&Path>) -> Vec<PathBuf> {
+    match list.map(|list| (list, list.to_str())) {
+        Some((_, Some(text))) => text
+            .split(',')
+            .filter(|part| !part.is_empty())
+            .map(PathBuf::from)
+            .collect(),
+        Some((list, None)) => vec![list.to_owned()],
+        None => Vec::new(),
+    }
+}
+
+/// The paths of the store in `root`. The directories in the store's own list are never used, because in a copy of a
+/// store they name the files of the original.
+pub(super) fn resolve(root: &Path, named: &[PathBuf]) -> Result<Vec<CommitlogPath>, Error> {
+    let default = root.join("commitlog");
+    let separate = named.iter().filter(|directory| **directory != default);
+    let mut paths: Vec<CommitlogPath> = separate.cloned().map(Some).map(CommitlogPath::writable).collect();
+    let path = root.join(PATH_LIST_NAME);
+    let listed: Vec<ListedPath> = match read_if_exists(&path)? {
+        Some(text) => serde_json::from_slice(&text).map_err(|error| Error::BadDescription {
+            path,
+            reason: error.to_string(),
+        })?,
+        None => Vec::new(),
+    };
+    let mut ids = Vec::new();
+    for directory in named {
+        let id = read_if_exists(&directory.join(PATH_ID_NAME))?;
+        ids.extend(id.map(|id| String::from_utf8_lossy(&id).trim().to_owned()));
+    }
+    let is_missing = |listed: &&ListedPath| listed.id.as_ref().is_some_and(|id| !ids.contains(id));
+    if let Some(missing) = listed.iter().find(is_missing) {
+        let all = listed.iter().filter_map(|listed| listed.directory.as_deref());
+        return Err(Error::MissingPath {
+            directory: missing.directory.clone().unwrap_or(default),
+            all: all.map(Path::to_string_lossy).collect::<Vec<_>>().join(","),
+        });
+    }
+    if paths.is_empty() || listed.iter().any(|listed| listed.id.is_none()) {
+        paths.push(CommitlogPath::writable(None));
+    }
+    Ok(paths)
+}
