@@ -7,7 +7,7 @@ use super::clients::online;
 use super::context::Context;
 use super::error::Error;
 use super::message_query::copy_without;
-use super::message_read::{TOOLS_GROUP, read};
+use super::message_read::{TOOLS_GROUP, read, replicas};
 use super::message_text;
 use super::registry::{Entry, Run};
 use super::topic::masters_of;
@@ -87,7 +87,7 @@ impl Run for Redeliver {
         } else {
             let mut letters = Vec::new();
             for id in self.ids.iter().map(|id| id.trim()).filter(|id| !id.is_empty()) {
-                letters.push(context.admin.message_by_id(&dead, id).await?);
+                letters.push(replicas::by_offset_id(context, &dead, id).await?);
             }
             letters
         };

@@ -4,9 +4,9 @@ use super::clients::online;
 use super::context::{Context, request_all};
 use super::error::Error;
 use super::message::send_result_text;
+use super::message_read::replicas;
 use super::message_text;
 use super::registry::{Entry, Run};
-use super::topic::masters_of;
 use clap::{ArgAction, Args};
 use client::{Admin, KeyQuery, Message, Producer, PullConsumer, PullOptions, ReceivedMessage, RouteQueue};
 use protocol::body::heartbeat::{ConsumeType, MessageModel};
@@ -99,7 +99,7 @@ impl Run for QueryMsgById {
                 consume_now(context, (group.trim(), client_id.trim()), (topic, id), out).await?;
                 continue;
             }
-            let message = context.admin.message_by_id(topic, id).await?;
+            let message = replicas::by_offset_id(context, topic, id).await?;
             if self.resend {
                 let result = Producer::new(&context.client, "ReSendMsgById")
                     .send(&copy_of(&message))
@@ -244,12 +244,22 @@ impl Run for QueryMsgByKey {
     }
 }
 
-/// Queries every master that has the topic.
+/// Queries every broker group that has the topic: its master, or a slave if the master does not respond.
 pub(super) async fn find(context: &Context, query: &KeyQuery) -> Result<Vec<ReceivedMessage>, Error> {
-    let masters = masters_of(context, &query.topic).await?;
-    let found = request_all(masters, |master| {
+    let groups = context.admin.topic_route(&query.topic).await?.broker_datas;
+    let groups = groups.into_iter().map(|group| group.broker_addrs);
+    let found = request_all(groups, |addresses| {
         let (admin, query) = (context.admin.clone(), query.clone());
-        async move { Ok(admin.messages_by_key(&master, &query).await?) }
+        async move {
+            let mut found = Ok(Vec::new());
+            for address in addresses.values() {
+                found = admin.messages_by_key(address, &query).await;
+                if !matches!(found, Err(client::Error::NoAnswer { .. })) {
+                    break;
+                }
+            }
+            Ok(found?)
+        }
     })
     .await;
     let mut all = Vec::new();
@@ -369,13 +379,12 @@ async fn show(
     let tracks = tracks(context, message).await;
     if context.wants_document() {
         let mut document = message_text::document(message, context.body_max);
-        let tracks = tracks?.into_iter();
-        let tracks: Vec<_> = tracks
+        // The message is still worth showing if its consumption status is unknown.
+        document["tracksError"] = tracks.as_ref().err().map(replicas::cause).into();
+        let tracks = tracks.into_iter().flatten();
+        document["tracks"] = tracks
             .map(|(group, track)| json!({"consumerGroup": group, "trackType": track}))
             .collect();
-        if let Some(fields) = document.as_object_mut() {
-            fields.insert("tracks".to_owned(), tracks.into());
-        }
         return context.document(out, &document);
     }
     message_text::lines(out, message, more, context.body_max)?;
@@ -395,19 +404,28 @@ async fn show(
 
 /// Returns a message's consumption status in each group that consumes its topic.
 async fn tracks(context: &Context, message: &ReceivedMessage) -> Result<Vec<(String, &'static str)>, Error> {
-    let masters = masters_of(context, &message.topic).await?;
-    let mut groups = std::collections::BTreeSet::new();
-    for master in &masters {
+    // Nobody consumes a message before its delivery.
+    if message_text::waiting(message).is_some() {
+        return Ok(Vec::new());
+    }
+    let brokers = context.admin.topic_route(&message.topic).await?.broker_datas;
+    // Only the master of the group that stores the message knows both its consumers and their offsets.
+    let host = message.store_host.to_string();
+    let own = brokers
+        .iter()
+        .find(|group| brokers.len() == 1 || group.broker_addrs.values().any(|known| *known == host));
+    let Some(home) = own.and_then(|group| group.broker_addrs.get(&0)) else {
+        let cause = format!("the consumption status is unknown: no master of the broker group of {host} was found");
+        return Err(Error::other(cause, "start that broker"));
+    };
+    let mut groups = context.admin.groups_of_topic(home, &message.topic).await?;
+    for master in brokers
+        .iter()
+        .filter_map(|group| group.broker_addrs.get(&0))
+        .filter(|master| *master != home)
+    {
         groups.extend(context.admin.groups_of_topic(master, &message.topic).await?);
     }
-    // The broker that stores the message also has its consumer offsets. For a slave's copy, query a master.
-    let host = message.store_host.to_string();
-    let home = masters
-        .iter()
-        .find(|master| **master == host)
-        .or(masters.first())
-        .cloned()
-        .unwrap_or_default();
     let tracks = request_all(groups, |group| {
         let (admin, home, message) = (context.admin.clone(), home.clone(), message.clone());
         async move {

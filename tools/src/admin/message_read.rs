@@ -1,5 +1,10 @@
 //! Commands that read queues: a whole topic, one queue, a few messages, or raw consume queue entries.
 
+mod merge;
+pub(super) mod replicas;
+mod search;
+mod tail;
+
 use super::context::Context;
 use super::error::Error;
 use super::message::queue_text;
@@ -9,6 +14,7 @@ use super::time_text::parse;
 use super::topic::masters_of;
 use clap::{ArgAction, Args};
 use client::{PullConsumer, PullOptions, PullStatus, ReceivedMessage, RouteQueue};
+use merge::{Merge, Query};
 use protocol::header::query::QueryConsumeQueueRequest;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -27,6 +33,25 @@ pub(super) const COMMANDS: &[Entry] = &[
             "-t Orders -d false -o json",
             "-t Orders --newest 20",
         ],
+    ),
+    Entry::new::<search::Search>(
+        ("", "message search"),
+        "List messages by time, key or ID, newest first, one page at a time",
+        &[
+            "-t Orders -b 2026-01-31#08:00:00:000",
+            "-t Orders -k order-17 -o json",
+            "-t %DLQ%Billing --limit 10",
+        ],
+    ),
+    Entry::new::<search::Export>(
+        ("", "message export"),
+        "Write messages or dead letters as JSON lines, with their exact bodies",
+        &["-t %DLQ%Billing", "-t Orders -k order-17"],
+    ),
+    Entry::new::<tail::Tail>(
+        ("", "message tail"),
+        "Print the new messages of a topic, without a consumer group",
+        &["-t Orders -f", "-t Orders -f -s TagA -o json"],
     ),
     Entry::new::<PrintMsgByQueue>(
         ("printMsgByQueue", "message print-queue"),
@@ -81,7 +106,7 @@ pub(super) struct PrintMsg {
     /// Parent topic whose route locates the LMQ
     #[arg(short = 'l', long = "lmqParentTopic", value_name = "TOPIC")]
     parent: Option<String>,
-    /// Only the newest N messages, rounded up to an equal number per queue
+    /// Only the newest N messages of the topic, or of each queue of an LMQ
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     newest: Option<u32>,
 }
@@ -132,12 +157,31 @@ async fn range(
     Ok((from, to))
 }
 
-fn to_i64(count: usize) -> i64 {
-    i64::try_from(count).unwrap_or(i64::MAX)
-}
-
-fn to_usize(count: u32) -> usize {
-    usize::try_from(count).unwrap_or(usize::MAX)
+/// The offsets of a topic's newest `count` messages, by broker name and queue ID.
+async fn newest(
+    context: &Context,
+    topic: &str,
+    wanted: &Wanted,
+    count: u32,
+) -> Result<BTreeMap<(String, i32), (i64, i64)>, Error> {
+    let query = Query {
+        key: None,
+        store_time_ms: wanted.begin.unwrap_or(0)..wanted.end.unwrap_or(i64::MAX),
+        cursor: None,
+    };
+    let mut merge = Merge::open(context, topic, query).await?;
+    let mut bounds = BTreeMap::new();
+    for _ in 0..count {
+        let Some((place, _message)) = merge.next().await else {
+            break;
+        };
+        bounds
+            .entry((place.broker_name, place.queue_id))
+            .or_insert((0, place.offset + 1))
+            .0 = place.offset;
+    }
+    replicas::require_all(&merge.warnings)?;
+    Ok(bounds)
 }
 
 fn status_name(status: PullStatus) -> &'static str {
@@ -161,6 +205,7 @@ fn print(
             let mut document = message_text::document(message, context.body_max);
             if let (false, Some(fields)) = (with_body, document.as_object_mut()) {
                 fields.remove("body");
+                fields.remove("bodyBase64");
             }
             // One JSON line per message, since there may be many.
             crate::output::json_line(out, &document)?;
@@ -188,13 +233,20 @@ impl Run for PrintMsg {
             queue.topic = topic.into();
         }
         let prints_table = !context.wants_document();
-        let of_each = self
-            .newest
-            .map(|newest| to_i64(to_usize(newest).div_ceil(queues.len().max(1))));
+        let selected = match (self.newest, &self.parent) {
+            (Some(count), None) => Some(newest(context, topic, &self.wanted, count).await?),
+            _ => None,
+        };
         for queue in &queues {
-            let mut bounds = range(&consumer, queue, (self.wanted.begin, self.wanted.end)).await?;
-            if let Some(of_each) = of_each {
-                bounds.0 = bounds.0.max(bounds.1.saturating_sub(of_each));
+            let mut bounds = match &selected {
+                Some(selected) => match selected.get(&(queue.broker_name.to_string(), queue.queue_id)) {
+                    Some(&bounds) => bounds,
+                    None => continue,
+                },
+                None => range(&consumer, queue, (self.wanted.begin, self.wanted.end)).await?,
+            };
+            if let Some(count) = self.newest {
+                bounds.0 = bounds.0.max(bounds.1.saturating_sub(i64::from(count)));
             }
             let text = queue_text(queue);
             if prints_table {

@@ -1,14 +1,25 @@
 //! Formats messages for output.
 
+mod body;
+mod entropy;
+mod lz4;
+mod stream;
+mod zstd;
+
 use super::time_text::local_with_millis;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use body::Body;
 use client::ReceivedMessage;
-use flate2::read::ZlibDecoder;
 use protocol::message::id::OffsetMessageId;
 use protocol::message::properties::{self, names};
-use protocol::message::sys_flag;
-use protocol::model::PhysicalOffset;
+use protocol::model::{PhysicalOffset, names as topics};
 use serde_json::{Value, json};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
+use stream::Stop;
+
+/// The size of the start of a body in lists, in bytes.
+const PREVIEW_MAX: usize = 256;
 
 /// Returns the offset message ID.
 pub(super) fn offset_id(message: &ReceivedMessage) -> String {
@@ -30,20 +41,33 @@ pub(super) fn id(message: &ReceivedMessage) -> String {
 
 /// Returns the body as text, decompressed up to `max` bytes. Invalid UTF-8 becomes replacement characters.
 pub(super) fn body(message: &ReceivedMessage, max: u64) -> String {
-    if message.sys_flag & sys_flag::COMPRESSED == 0 {
-        return String::from_utf8_lossy(&message.body).into_owned();
+    text_of(&decode(message, max))
+}
+
+fn decode(message: &ReceivedMessage, max: u64) -> Body<'_> {
+    Body::decode(
+        &message.body,
+        message.sys_flag,
+        usize::try_from(max).unwrap_or(usize::MAX),
+    )
+}
+
+fn text_of(body: &Body<'_>) -> String {
+    let (text, size) = (String::from_utf8_lossy(&body.bytes), body.bytes.len());
+    match body.stop {
+        None => text.into_owned(),
+        Some(Stop::Limit) => format!("{text} (truncated after {size} bytes)"),
+        Some(Stop::Invalid) => format!("({size} bytes that cannot be decompressed)"),
     }
-    let mut unpacked = Vec::new();
-    let read = ZlibDecoder::new(&*message.body)
-        .take(max + 1)
-        .read_to_end(&mut unpacked);
-    match read {
-        Ok(length) if length as u64 > max => {
-            unpacked.pop();
-            format!("{} (truncated after {max} bytes)", String::from_utf8_lossy(&unpacked))
-        }
-        Ok(_length) => String::from_utf8_lossy(&unpacked).into_owned(),
-        Err(_error) => format!("({} bytes, compressed but not with zlib)", message.body.len()),
+}
+
+/// The kind of a message that is stored in a system topic until its delivery.
+pub(super) fn waiting(message: &ReceivedMessage) -> Option<&'static str> {
+    match message.topic.as_str() {
+        topics::TIMER_TOPIC => Some("timer"),
+        topics::SCHEDULE_TOPIC => Some("delayed"),
+        topics::TRANS_HALF_TOPIC => Some("half"),
+        _ => None,
     }
 }
 
@@ -78,6 +102,32 @@ pub(super) fn java_text(message: &ReceivedMessage, broker_name: &str) -> String 
 
 /// Returns the message as JSON.
 pub(super) fn document(message: &ReceivedMessage, body_max: u64) -> Value {
+    describe(message, &decode(message, body_max))
+}
+
+/// Like [`document`], with only the start of the body.
+pub(super) fn preview(message: &ReceivedMessage) -> Value {
+    let mut body = decode(message, PREVIEW_MAX as u64);
+    if body.bytes.len() > PREVIEW_MAX {
+        body.bytes = body.bytes[..PREVIEW_MAX].to_vec().into();
+        body.stop = body.stop.or(Some(Stop::Limit));
+    }
+    describe(message, &body)
+}
+
+/// Like [`document`], with the stored bytes of the body, so that nothing is lost.
+pub(super) fn exported(message: &ReceivedMessage, body_max: u64) -> Value {
+    let mut document = document(message, body_max);
+    document["storedBodyBase64"] = STANDARD.encode(&message.body).into();
+    document
+}
+
+fn describe(message: &ReceivedMessage, body: &Body<'_>) -> Value {
+    let size = match body.compression {
+        None => Some(message.body.len()),
+        Some(_) => body.stop.is_none().then_some(body.bytes.len()),
+    };
+    let is_text = body.stop.is_none() && std::str::from_utf8(&body.bytes).is_ok();
     let properties: serde_json::Map<_, _> = property_list(message)
         .into_iter()
         .map(|(name, value)| (name.to_owned(), Value::from(value)))
@@ -98,7 +148,15 @@ pub(super) fn document(message: &ReceivedMessage, body_max: u64) -> Value {
         "storeHost": message.store_host.to_string(),
         "sysFlag": message.sys_flag,
         "properties": properties,
-        "body": body(message, body_max),
+        "flag": message.flag,
+        "waiting": waiting(message),
+        "body": text_of(body),
+        "bodyBase64": (!is_text).then(|| STANDARD.encode(&body.bytes)),
+        "bodySize": size,
+        "storedBodySize": message.body.len(),
+        "compression": body.compression,
+        "bodyTruncated": body.stop == Some(Stop::Limit),
+        "bodyUndecodable": body.stop == Some(Stop::Invalid),
     })
 }
 
