@@ -2,6 +2,7 @@
 
 pub(crate) mod broadcast_offsets;
 
+use crate::waiting_sends::WaitingSends;
 use broadcast_offsets::BroadcastOffsets;
 use delivery::Delivery;
 use delivery::incoming::Incoming;
@@ -35,6 +36,7 @@ pub(crate) struct Core {
     pub(crate) broadcast_offsets: RefCell<BroadcastOffsets>,
     /// The consumer groups whose members have yet to be notified of a membership change. Used only on core 0.
     pub(crate) changed_groups: RefCell<BTreeSet<Arc<str>>>,
+    pub(crate) waiting_sends: WaitingSends,
     control: Option<Rc<Control>>,
     route: fn(&Rc<Core>, Request),
 }
@@ -81,6 +83,7 @@ impl Core {
                 master_client: OnceCell::new(),
                 broadcast_offsets: RefCell::default(),
                 changed_groups: RefCell::default(),
+                waiting_sends: WaitingSends::default(),
                 route,
             }
         });

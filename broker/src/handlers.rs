@@ -18,6 +18,7 @@ pub(crate) mod progress;
 pub(crate) mod pull;
 pub(crate) mod query;
 mod queue_stats;
+pub(crate) mod quotas;
 pub(crate) mod relay;
 pub(crate) mod reply;
 pub(crate) mod reset;

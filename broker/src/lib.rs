@@ -6,5 +6,6 @@ mod handlers;
 pub mod metrics;
 pub mod serving;
 pub mod startup;
+mod waiting_sends;
 
 pub use {config, metadata, replication, shard};

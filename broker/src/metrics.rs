@@ -12,6 +12,7 @@ pub mod log;
 pub mod monitor;
 mod otlp;
 pub mod page;
+mod quotas;
 pub mod snapshot;
 pub mod source;
 mod subscribed_lag;

@@ -4,3 +4,4 @@ mod admission;
 pub(crate) mod dispatch;
 mod forwarding;
 pub mod request_table;
+pub(crate) mod send_quotas;

@@ -13,6 +13,7 @@ mod message;
 mod pop_consumer;
 mod producer;
 mod pull_consumer;
+mod quotas;
 mod route;
 mod topic_setup;
 mod transactions;

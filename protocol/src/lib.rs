@@ -18,6 +18,7 @@ pub mod language;
 pub mod lite_topic;
 pub mod message;
 pub mod model;
+pub mod quota;
 pub mod request_code;
 pub mod response_code;
 pub mod static_topic;

@@ -18,6 +18,7 @@ use protocol::header::topic::GetTopicConfigRequest;
 use protocol::header_writer::HeaderWriter;
 use protocol::model::names::{SYSTEM_GROUP_PREFIX, is_system_topic};
 use protocol::model::{check_new_group, check_new_topic};
+use protocol::quota::QUOTA_USER;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::access::UserSource;
@@ -232,6 +233,13 @@ pub(crate) async fn request(
         Err(_not_the_brokers_fault) => {}
     }
     result
+}
+
+/// Names the user of a call in its request to a broker, which sees only the proxy's signature.
+pub(crate) fn put_quota_user(out: &mut HeaderWriter<'_>, user: Option<&str>) {
+    if let Some(user) = user {
+        out.put(QUOTA_USER, user);
+    }
 }
 
 pub(crate) fn no_response(address: &str, error: &RequestError) -> Refusal {

@@ -83,7 +83,10 @@ pub(crate) async fn pull(
         lite_topic: None,
         broker_name: None,
     };
-    let write = |out: &mut protocol::header_writer::HeaderWriter<'_>| header.encode(out);
+    let write = |out: &mut protocol::header_writer::HeaderWriter<'_>| {
+        header.encode(out);
+        crate::brokers::put_quota_user(out, proxy.quota_user(&caller).as_deref());
+    };
     let limit = polling + REQUEST_TIMEOUT;
     let code = RequestCode::PULL_MESSAGE;
     let response = proxy

@@ -1,5 +1,6 @@
 //! Sends a pop to a broker, and converts the response into gRPC messages with receipt handles.
 
+use crate::brokers::put_quota_user;
 use crate::messages::{Delivery, of_record};
 use crate::receipts::{Source, acknowledge_one, to_dead_letters};
 use crate::refusal::{Outcome, Refusal};
@@ -12,6 +13,7 @@ use protocol::frame::Frame;
 use protocol::header::lite::{PopLiteMessageRequest, PopLiteMessageResponse};
 use protocol::header::pop::{PopMessageRequest, PopMessageResponse};
 use protocol::header::{Header, HeaderError};
+use protocol::header_writer::HeaderWriter;
 use protocol::message::properties::names;
 use protocol::message::receipt::{BadPopText, PopTexts, PopTopic, PoppedQueue, ReceiptHandle};
 use protocol::message::record::{RecordView, Records};
@@ -30,6 +32,7 @@ pub(crate) struct PopRequest {
     pub(crate) attempts_max: i32,
     pub(crate) header: PopHeader,
     pub(crate) limit: Duration,
+    pub(crate) user: Option<Rc<str>>,
 }
 
 pub(crate) enum PopHeader {
@@ -48,11 +51,15 @@ pub(crate) struct Popped {
 /// tag hash collision.
 pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest) -> Outcome<Vec<Popped>> {
     let (brokers, address, limit) = (&proxy.brokers, &pop_request.address, pop_request.limit);
-    let (lite, pop) = (RequestCode::POP_LITE_MESSAGE, RequestCode::POP_MESSAGE);
-    let response = match &pop_request.header {
-        PopHeader::Topic(header) => brokers.invoke(address, pop, header, Bytes::new(), limit).await?,
-        PopHeader::Lite(header) => brokers.invoke(address, lite, header, Bytes::new(), limit).await?,
+    let (code, header): (RequestCode, &dyn Header) = match &pop_request.header {
+        PopHeader::Topic(header) => (RequestCode::POP_MESSAGE, header),
+        PopHeader::Lite(header) => (RequestCode::POP_LITE_MESSAGE, header),
     };
+    let write = |out: &mut HeaderWriter<'_>| {
+        header.encode(out);
+        put_quota_user(out, pop_request.user.as_deref());
+    };
+    let response = brokers.invoke_with(address, code, write, Bytes::new(), limit).await?;
     match response.response_code() {
         ResponseCode::SUCCESS => {}
         ResponseCode::POLLING_TIMEOUT | ResponseCode::PULL_NOT_FOUND => return Ok(Vec::new()),

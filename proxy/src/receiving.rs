@@ -231,6 +231,7 @@ async fn prepare(
         attempts_max: attempts_max(&config),
         header,
         limit: polling + REQUEST_TIMEOUT,
+        user: proxy.quota_user(caller),
     })
 }
 

@@ -79,7 +79,11 @@ pub(crate) async fn send(
             header(target.queue_id),
             body.clone(),
         );
-        let write = move |out: &mut HeaderWriter<'_>| header.encode_v2(out);
+        let user = proxy.quota_user(&caller);
+        let write = move |out: &mut HeaderWriter<'_>| {
+            header.encode_v2(out);
+            brokers::put_quota_user(out, user.as_deref());
+        };
         async move { brokers::request(cluster, &address, code, write, body, limit).await }
     };
     let (target, status, response) = placement.send(attempt).await?;

@@ -23,7 +23,7 @@ use remoting::{Connection, Handler};
 use runtime::Instant;
 use runtime::background::{BackgroundService, StartError};
 use runtime::sync::Semaphore;
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::fmt;
 use std::future::Future;
 use std::io;
@@ -49,6 +49,8 @@ pub struct Proxy {
     pub(crate) check_slots: Semaphore,
     pub(crate) ports: Ports,
     pub(crate) shutdown: Shutdown,
+    /// The number of gRPC calls so far.
+    pub(crate) calls: Cell<u64>,
 }
 
 impl fmt::Debug for Proxy {
@@ -106,6 +108,7 @@ impl Proxy {
             check_slots: Semaphore::new(transactions::CHECKS_MAX),
             ports,
             shutdown: Shutdown::default(),
+            calls: Cell::default(),
         });
         // The handler was created above, so its cell is still empty.
         let _first = handler.0.set(Rc::downgrade(&proxy));
@@ -117,6 +120,12 @@ impl Proxy {
         self.access
             .admit(&self.brokers, caller.signed(), &request.needs())
             .await
+    }
+
+    /// The user whose quotas apply to an admitted call. Without authentication, the caller's name is unverified.
+    pub(crate) fn quota_user(&self, caller: &Caller) -> Option<Rc<str>> {
+        let is_verified = !self.options.guard.is_open();
+        caller.signed().username().filter(|_name| is_verified).map(Rc::from)
     }
 
     /// Returns the address of the gRPC listener.

@@ -1,5 +1,8 @@
 //! The programs from an operator's view: their output, shutdown and startup errors.
 
+#[path = "processes/quotas.rs"]
+mod quotas;
+
 use std::process::Command;
 use std::time::Duration;
 use tests::harness::{FlushMode, PortBlock, Process, Separate, Up, binary};

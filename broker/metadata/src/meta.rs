@@ -2,8 +2,8 @@
 //! applies the records of the last checkpoint and then, in order, those written since.
 //!
 //! Payloads are big-endian and begin with a format version byte, currently 1. A string is a u16 length followed by
-//! UTF-8 bytes. Shard 0 stores the kinds 1 to 5, L + 23, L + 24, L + 32, L + 33, L + 41 and L + 42. The other kinds are
-//! stored in the home shard of their queues.
+//! UTF-8 bytes. Shard 0 stores the kinds 1 to 5, L + 23, L + 24, L + 32, L + 33, L + 41, L + 42 and L + 60. The other
+//! kinds are stored in the home shard of their queues.
 //!
 //! | kind | meaning | payload after the version byte |
 //! |---|---|---|
@@ -25,6 +25,7 @@
 //! | L + 42 | queue locks released | JSON body of request 42 |
 //! | L + 50 | position up to which compacted values were relocated | log position i64 |
 //! | L + 51 | in-flight messages relocated | as for L + 16, see [`pop`] |
+//! | L + 60 | quota set, or deleted if it has no limits | the quota as JSON |
 //!
 //! L is `engine::LATER_META_KINDS`. Release 6702b96 skips kinds from L up, so its brokers can replicate newer ones. New
 //! kinds must be in that range.
@@ -47,6 +48,7 @@ use protocol::body::group::{LockBatchRequestBody, SubscriptionGroupConfig, Unloc
 use protocol::body::route::QueueMapping;
 use protocol::body::topic::{DataVersion, TopicConfig};
 use protocol::model::QueueId;
+use protocol::quota::Quota;
 use std::sync::Arc;
 
 /// The payload format version.
@@ -76,6 +78,7 @@ mod kind {
     pub(super) const QUEUES_UNLOCKED: u16 = LATER + 42;
     pub(super) const COMPACTED_TO: u16 = LATER + 50;
     pub(super) const POP_RELOCATED: u16 = LATER + 51;
+    pub(super) const QUOTA: u16 = LATER + 60;
 }
 
 /// One metadata record.
@@ -101,6 +104,8 @@ pub enum Meta {
     /// A group's consumption mode for a topic was set to pull or pop.
     RequestMode(SetMessageRequestModeRequestBody),
     ColdReadLimit(ColdReadLimit),
+    /// A quota was set, or deleted if it has no limits.
+    Quota(Quota),
     /// A user was created or updated.
     Account(Arc<Account>),
     AccountDeleted(String),
@@ -237,6 +242,7 @@ impl Meta {
             | Meta::GroupForbidden(_)
             | Meta::RequestMode(_)
             | Meta::ColdReadLimit(_)
+            | Meta::Quota(_)
             | Meta::Account(_)
             | Meta::AccountDeleted(_)
             | Meta::QueuesLocked(_)
@@ -311,6 +317,10 @@ impl Meta {
                 writer.i64(i64::try_from(limit.bytes).unwrap_or(i64::MAX));
                 writer.text(&limit.consumer_group);
                 kind::COLD_READ_LIMIT
+            }
+            Meta::Quota(quota) => {
+                write_json(quota, &mut writer);
+                kind::QUOTA
             }
             Meta::Pop(change) => {
                 change.write(&mut writer);
@@ -425,6 +435,7 @@ impl Meta {
                     consumer_group: reader.text("consumer group")?,
                 })
             }
+            kind::QUOTA => Meta::Quota(read_json(&mut reader, "quota")?),
             kind::COMPACTED_TO => {
                 let position = reader.i64("position")?;
                 Meta::CompactedTo(u64::try_from(position).map_err(|_| reader.invalid("position", position))?)

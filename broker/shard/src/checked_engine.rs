@@ -48,6 +48,14 @@ impl Deref for CheckedEngine {
     }
 }
 
+impl PermittedRead {
+    /// Lowers the limits of the read. The first message is still returned, whatever its size.
+    pub fn limit(&mut self, messages: usize, bytes: usize) {
+        self.0.max_messages = self.0.max_messages.min(messages);
+        self.0.max_bytes = Some(self.0.max_bytes.map_or(bytes, |max| max.min(bytes)));
+    }
+}
+
 impl Deref for PermittedRead {
     type Target = ReadRequest;
 

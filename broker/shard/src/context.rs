@@ -8,6 +8,7 @@ mod responses;
 pub use mailbox::{CoreMessage, PerCore};
 
 use crate::map::ShardMap;
+use crate::quotas::Quotas;
 use crate::subscription_table::RequestSubscriptions;
 use config::settings::Settings;
 use metadata::copies::{TableCopies, TableUpdate};
@@ -45,6 +46,7 @@ pub struct Context {
     pub connections: Connections,
     /// This core's copy of the control tables.
     pub tables: RefCell<TableCopies>,
+    pub quotas: Quotas,
     pub stats: CoreStats,
     /// Counts and logs requests that failed authentication or authorization.
     pub refusals: Refusals,
@@ -82,6 +84,7 @@ impl Context {
             map,
             connections,
             tables: RefCell::new(tables),
+            quotas: Quotas::default(),
             stats: CoreStats::default(),
             refusals: Refusals::default(),
             request_subscriptions: RefCell::default(),

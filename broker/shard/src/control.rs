@@ -29,6 +29,7 @@ use metadata::topics::{GroupTopic, Needed, SendHint, TopicSettings, Topics, mapp
 use metadata::walk::{entry_after, walk};
 use protocol::body::group::SubscriptionGroupConfig;
 use protocol::model::ShardId;
+use protocol::quota::QuotaKind;
 use runtime::sync::Notify;
 use stats::BrokerStats;
 use std::cell::{Cell, RefCell};
@@ -125,6 +126,7 @@ impl Control {
             Meta::Account(account) => self.accounts.borrow_mut().apply(&account),
             Meta::AccountDeleted(username) => self.accounts.borrow_mut().apply_deletion(&username),
             Meta::RequestMode(mode) => self.request_modes.borrow_mut().set(mode),
+            Meta::Quota(quota) => self.store.apply_quota(&quota),
             Meta::ColdReadLimit(limit) => {
                 let mut limits = self.cold_read_limits.borrow_mut();
                 limits.remove(&limit.consumer_group);
@@ -142,19 +144,22 @@ impl Control {
         }
     }
 
-    /// Removes a deleted topic or group from the other tables. This needs no separate record, because every broker
-    /// derives it from the deletion record.
+    /// Removes a deleted topic, group or user from the other tables. This needs no separate record, because every
+    /// broker derives it from the deletion record.
     fn remove_dependents(&self, change: &Meta) {
         match change {
             Meta::TopicDeleted(topic) => {
                 self.request_modes.borrow_mut().remove_topic(&topic.name);
+                self.store.delete_quotas(QuotaKind::Topic, &topic.name);
                 self.stats.borrow_mut().forget_topic(&topic.name);
             }
             Meta::SubscriptionGroupDeleted(group) => {
                 self.request_modes.borrow_mut().remove_group(&group.name);
+                self.store.delete_quotas(QuotaKind::Group, &group.name);
                 self.cold_read_limits.borrow_mut().remove(&group.name);
                 self.stats.borrow_mut().forget_group(&group.name);
             }
+            Meta::AccountDeleted(username) => self.store.delete_quotas(QuotaKind::User, username),
             _ => {}
         }
     }
@@ -228,6 +233,7 @@ impl Control {
         let (name, is_topic) = match change {
             Meta::TopicDeleted(topic) => (&topic.name, true),
             Meta::SubscriptionGroupDeleted(group) => (&group.name, false),
+            Meta::AccountDeleted(_) => return self.remove_dependents(change),
             _ => return,
         };
         self.remove_dependents(change);
@@ -408,12 +414,13 @@ impl Feature for Control {
     fn snapshot(&self, _records: &mut Vec<Meta>) {}
 
     fn snapshot_tables(self: Rc<Self>) -> Box<dyn Iterator<Item = Meta>> {
-        let [modes, limits, accounts] = std::array::from_fn(|_table| Rc::clone(&self));
+        let [modes, limits, quotas, accounts] = std::array::from_fn(|_table| Rc::clone(&self));
         let records = self
             .topic_records()
             .chain(self.group_records())
             .chain(walk(move |last| modes.request_modes.borrow().records_after(last)))
             .chain(walk(move |last| limits.cold_read_limit_after(last)))
+            .chain(walk(move |last| quotas.store.quotas.records_after(last)))
             .chain(walk(move |last| accounts.accounts.borrow().records_after(last)));
         Box::new(records)
     }
@@ -498,6 +505,7 @@ fn update_of(change: &Meta) -> Option<TableUpdate> {
         | Meta::CompactedTo(_)
         | Meta::QueuesLocked(_)
         | Meta::QueuesUnlocked(_)
+        | Meta::Quota(_)
         | Meta::RequestMode(_) => return None,
     })
 }

@@ -89,15 +89,20 @@ impl Request {
     /// retains only its own size.
     pub fn mark_held(&mut self, held: usize) {
         if !std::mem::replace(&mut self.was_held, true) && held >= UNCOPIED_HELD_MAX {
-            // Two length fields precede the header.
-            let mut copy = BytesMut::with_capacity(2 * size_of::<u32>() + self.frame.size());
-            self.frame.put_head(&mut copy);
-            copy.extend_from_slice(self.frame.body());
-            self.frame = split_frame(&mut copy)
-                .ok()
-                .flatten()
-                .expect("a copy of a frame is a frame");
+            self.detach_frame();
         }
+    }
+
+    /// Copies the frame out of its connection's read buffer, so that a waiting request retains only its own size.
+    pub fn detach_frame(&mut self) {
+        // Two length fields precede the header.
+        let mut copy = BytesMut::with_capacity(2 * size_of::<u32>() + self.frame.size());
+        self.frame.put_head(&mut copy);
+        copy.extend_from_slice(self.frame.body());
+        self.frame = split_frame(&mut copy)
+            .ok()
+            .flatten()
+            .expect("a copy of a frame is a frame");
     }
 
     #[must_use]

@@ -6,6 +6,7 @@
 
 mod broadcast;
 mod filters;
+mod quotas;
 
 use crate::core::Core;
 use crate::handlers::static_topics::MOVE_PAUSE;
@@ -25,8 +26,8 @@ use shard::admission;
 use shard::checked_engine::PermittedRead;
 use shard::core_shard::CoreShard;
 use shard::map::QueueKey;
-use shard::requests::Request;
 use shard::requests::logical_part::{LogicalPart, Read, put_read};
+use shard::requests::{ReplyTo, Request};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -184,8 +185,14 @@ fn run(core: &Rc<Core>, request: Request, first_time: bool) {
     let to = request.reply_to();
     match accept(core, request, first_time) {
         Ok(accepted) => serve(core, accepted),
-        Err(Refused::Forbidden(reason, remark)) => core.reply(
-            &to,
+        Err(refused) => refuse(core, &to, refused),
+    }
+}
+
+fn refuse(core: &Core, to: &ReplyTo, refused: Refused) {
+    match refused {
+        Refused::Forbidden(reason, remark) => core.reply(
+            to,
             ResponseCode::NO_PERMISSION,
             |header| {
                 header.set_remark(&remark);
@@ -193,7 +200,7 @@ fn run(core: &Rc<Core>, request: Request, first_time: bool) {
             },
             Vec::new(),
         ),
-        Err(Refused::Error(error)) => core.refuse(&to, &error),
+        Refused::Error(error) => core.refuse(to, &error),
     }
 }
 
@@ -324,7 +331,16 @@ fn serve(core: &Rc<Core>, accepted: Accepted) {
     if let Some(result) = accepted.read_past_end() {
         return respond(core, accepted, result);
     }
+    if core.quotas.in_use() {
+        return quotas::serve(core, accepted);
+    }
+    read(core, accepted, |_result| {});
+}
+
+/// Reads the messages of a pull, shows them to `on_read`, and responds.
+fn read(core: &Rc<Core>, accepted: Accepted, on_read: impl FnOnce(&ReadResult) + 'static) {
     if let Some(result) = accepted.shard.engine.read_hot(&accepted.read) {
+        on_read(&result);
         return respond(core, accepted, result);
     }
     let core = Rc::clone(core);
@@ -337,6 +353,7 @@ fn serve(core: &Rc<Core>, accepted: Accepted) {
                 core.delivery
                     .cold_reads
                     .note_cold_read(&accepted.group.name, result.size);
+                on_read(&result);
                 respond(&core, accepted, result);
             }
             Err(error) => match accepted.skip_corrupt(&error) {

@@ -81,7 +81,7 @@ fn decode<'r>(core: &Core, request: &'r Request) -> Result<SendHeader<'r>, Error
     SendHeader::decode(request.frame.ext()).map_err(|error| admission::malformed(core, request, error))
 }
 
-fn permit<'t>(core: &Core, request: &Request, topic: &'t str) -> Result<Permit<&'t str>, Error> {
+pub(crate) fn permit<'t>(core: &Core, request: &Request, topic: &'t str) -> Result<Permit<&'t str>, Error> {
     if !is_reply(request.code()) {
         return admission::permit(core, request, Action::Pub, topic);
     }

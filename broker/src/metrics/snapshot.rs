@@ -1,7 +1,7 @@
 //! A snapshot of the broker's state, gathered on core 0 for one metrics export.
 
 use crate::core::Core;
-use crate::handlers::{admin, connections, ha, limits};
+use crate::handlers::{admin, connections, ha, limits, quotas};
 use crate::metrics::lag::{self, Lag};
 use crate::metrics::lite_lag::{self, LiteLag};
 use crate::metrics::{MetricFilter, Slices, subscribed_lag};
@@ -12,6 +12,7 @@ use protocol::body::heartbeat::ConsumeType;
 use protocol::body::topic::TopicConfig;
 use protocol::language::Language;
 use protocol::model::names;
+use protocol::quota::QuotaStatus;
 use protocol::version::Version;
 use runtime::file::DiskSpace;
 use shard::context::PerCore;
@@ -50,6 +51,7 @@ pub struct Snapshot {
     pub unregistered_name_servers: usize,
     /// The usage of each limit.
     pub limits: Vec<Usage>,
+    pub quotas: Vec<QuotaStatus>,
     /// Counters by topic, since the broker started. Implicit topics are last.
     pub counters: Vec<(Arc<str>, TopicCounters)>,
     /// The `message.type` attribute of each topic that has one.
@@ -104,6 +106,7 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &MetricFi
         groups: control.subscription_groups.borrow().len(),
         unregistered_name_servers: core.replica.registration_status.errors().len(),
         limits: Vec::new(),
+        quotas: Vec::new(),
         counters: Vec::new(),
         message_types: BTreeMap::new(),
         clients: BTreeMap::new(),
@@ -131,6 +134,9 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &MetricFi
     }
     if filter.has("ringmq_limit_") {
         snapshot.limits = limits::usage(core, control).await;
+    }
+    if filter.has("ringmq_quota_") {
+        snapshot.quotas = quotas::statuses(core, control).await;
     }
     let needs_consumers = filter.has("rocketmq_consumer_");
     if needs_consumers || filter.has("rocketmq_producer_") {

@@ -3,7 +3,7 @@
 use crate::core::Core;
 use crate::handlers::{self, static_topics};
 use crate::serving::request_table::{self, Home, Row};
-use crate::serving::{admission, forwarding};
+use crate::serving::{admission, forwarding, send_quotas};
 use auth::{Peer, Principal};
 use metadata::error::Error;
 use protocol::access::Access;
@@ -81,6 +81,12 @@ impl Handler for Service {
                 return self.core.refuse(&request.reply_to(), &error);
             }
             connection.recognize();
+            if self.core.quotas.in_use() {
+                match send_quotas::admit(&self.core, request) {
+                    Some(admitted) => request = admitted,
+                    None => return,
+                }
+            }
             if let Some(master) = forwarding::master_for(&self.core, row, &request) {
                 return forwarding::forward(&self.core, row, request, master);
             }
@@ -104,6 +110,14 @@ impl Handler for Service {
         self.core.run_on(CONTROL_CORE, move |control| {
             handlers::clients::disconnected(control, core, id)
         });
+    }
+}
+
+/// Continues with a send that a quota has delayed. The broker's role may have changed meanwhile.
+pub(crate) fn proceed(core: &Rc<Core>, row: &'static Row, request: Request) {
+    match forwarding::master_for(core, row, &request) {
+        Some(master) => forwarding::forward(core, row, request, master),
+        None => send_to(core, row, request),
     }
 }
 

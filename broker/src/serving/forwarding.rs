@@ -6,6 +6,7 @@
 use crate::core::Core;
 use crate::handlers::relay::{relay_fields, relay_response};
 use crate::serving::request_table::Row;
+use crate::serving::send_quotas;
 use metadata::error::Error;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode as Code;
@@ -52,14 +53,16 @@ pub(crate) fn master_of_tables(core: &Core, request: &Request) -> Option<String>
 }
 
 /// Forwards a request to `master` and relays the response.
-pub(crate) fn forward(core: &Rc<Core>, row: &Row, request: Request, master: String) {
+pub(crate) fn forward(core: &Rc<Core>, row: &Row, mut request: Request, master: String) {
     // Authorize here: a master of an older release would apply this broker's own permissions.
     if let Err(error) = (row.check)(core, &request) {
         return core.refuse(&request.reply_to(), &error);
     }
     let limit = if row.held { HELD_TIMEOUT } else { TIMEOUT };
+    let room = send_quotas::uncount_forwarded(core, &mut request);
     let core = Rc::clone(core);
     runtime::spawn(async move {
+        let _room = room;
         let to = request.reply_to();
         let (code, frame) = (request.code(), &request.frame);
         let fill = |header: &mut HeaderWriter<'_>| {

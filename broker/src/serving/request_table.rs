@@ -4,7 +4,7 @@
 use crate::core::Core;
 use crate::handlers::{
     access, admin, assignment, clients, cold_reads, connections, epochs, group, ha, lite_info, lock, offset, progress,
-    pull, query, reply, reset, send, send_back, timer, topic, transaction,
+    pull, query, quotas, reply, reset, send, send_back, timer, topic, transaction,
 };
 use crate::serving::admission::audit;
 use delivery::pop::requests as pop;
@@ -264,6 +264,8 @@ pub const REQUESTS: &[Row] = &[
     row(Code::AUTH_GET_ACL, Cluster(Get), CONTROL, control!(access::get_acl)),
     row(Code::AUTH_LIST_ACL, Cluster(Get), CONTROL, control!(access::list_acls)),
     row(Code::SWITCH_TIMER_ENGINE, Cluster(Update), CONTROL, task!(timer::switch_engine)),
+    row(Code::UPDATE_QUOTA, Cluster(Update), CONTROL, change!(quotas::update)).masters_only(),
+    row(Code::LIST_QUOTAS, Cluster(Get), CONTROL, control!(quotas::list)),
     row(Code::POP_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, POP).masters_only().held(),
     row(Code::ACK_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, pop_task!(pop::acknowledge)).masters_only(),
     row(Code::PEEK_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, pop_task!(pop::peek)).masters_only(),

@@ -11,6 +11,7 @@ use crate::core::Core;
 use crate::handlers::{admin, clients, pull};
 use crate::metrics::Monitor;
 use crate::serving::dispatch::{self, Service};
+use crate::serving::send_quotas;
 use crate::startup::{StartError, plain_acl};
 use config::settings::Settings;
 use config::{FlushDiskType, plan};
@@ -230,6 +231,7 @@ impl Broker {
         // In every mailbox, the updates of the control tables precede this point.
         self.listening.wait(self.map.cores()).await;
         self.listen(core)?;
+        runtime::spawn(send_quotas::release_due(Rc::clone(core), dispatch::proceed));
         core.delivery.start();
         for shard in core.own_shards() {
             runtime::spawn(orphan_queues::run(Rc::clone(shard)));
@@ -574,6 +576,7 @@ fn upgraded(opened: &OnceCell<Weak<CoreShard>>) -> Option<Rc<CoreShard>> {
 }
 
 async fn close(core: &Rc<Core>) -> Result<(), StartError> {
+    core.waiting_sends.close(core);
     for shard in core.own_shards() {
         if shard.engine.follows()
             && let Err(error) = slave_offsets::save_pending_offsets(&core.settings(), shard).await

@@ -24,6 +24,7 @@ mod pending_messages;
 mod pop;
 mod pop_lifecycle;
 mod progress_repair;
+mod quotas;
 mod registration;
 mod replication;
 mod reshard;

@@ -66,6 +66,7 @@ fn create_tables(world: &World) {
     let forbid = [("group", "reset"), ("topic", "T"), ("readable", "false")];
     ok(world.request(Code::UPDATE_AND_GET_GROUP_FORBIDDEN, &forbid, b""));
     ok(world.request(Code::UPDATE_COLD_DATA_FLOW_CTR_CONFIG, &[], b"slow=600000\n"));
+    crate::quotas::set(world, "group slow consume", "bytes", 1000);
     let user = br#"{"username":"alice","password":"secret","userType":"Normal"}"#;
     ok(world.request(Code::AUTH_CREATE_USER, &[("username", "alice")], user));
     let acl = br#"{"subject":"User:alice","policies":[{"entries":[{"resource":"Topic:T","actions":["Pub"],"decision":"Allow"}]}]}"#;
@@ -294,6 +295,7 @@ fn observe(world: &World, held: &Held, history: History) -> Vec<String> {
         Code::GET_ALL_SUBSCRIPTIONGROUP_CONFIG,
         Code::GET_ALL_MESSAGE_REQUEST_MODE,
         Code::GET_COLD_DATA_FLOW_CTR_INFO,
+        Code::LIST_QUOTAS,
         Code::GET_ALL_DELAY_OFFSET,
         Code::AUTH_GET_USER,
         Code::AUTH_GET_ACL,

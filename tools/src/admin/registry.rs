@@ -4,6 +4,9 @@
 //! forms (Apache's `topicList` and RingMQ's `topic list`), the help, shell completion, man pages and the table in
 //! docs/reference/mqadmin.md.
 
+#[path = "quotas.rs"]
+mod quotas;
+
 use super::context::Context;
 use super::error::Error;
 use clap::{ArgMatches, Args, Command};
@@ -99,7 +102,7 @@ fn run<'a, T: Run>(matches: &'a ArgMatches, context: &'a Context, out: &'a mut d
 
 /// Returns all commands, grouped by family.
 pub(super) fn entries() -> impl Iterator<Item = &'static Entry> {
-    let families: [&'static [Entry]; 30] = [
+    let families: [&'static [Entry]; 31] = [
         super::cluster::COMMANDS,
         super::probes::COMMANDS,
         super::topic::COMMANDS,
@@ -128,6 +131,7 @@ pub(super) fn entries() -> impl Iterator<Item = &'static Entry> {
         super::doctor::COMMANDS,
         super::top::COMMANDS,
         super::access::COMMANDS,
+        quotas::COMMANDS,
         super::meta::COMMANDS,
         super::missing::COMMANDS,
     ];
@@ -135,7 +139,7 @@ pub(super) fn entries() -> impl Iterator<Item = &'static Entry> {
 }
 
 /// The nouns of the noun-verb form, with their descriptions.
-pub(super) const NOUNS: [(&str, &str); 13] = [
+pub(super) const NOUNS: [(&str, &str); 14] = [
     ("cluster", "Clusters: brokers and their load"),
     ("topic", "Topics: list, routes, offsets, settings"),
     ("group", "Consumer groups: lag, settings, offsets, clients"),
@@ -147,6 +151,7 @@ pub(super) const NOUNS: [(&str, &str); 13] = [
     ("queue", "Consume queues: raw entries"),
     ("user", "Users: accounts and passwords"),
     ("acl", "ACL: user permissions"),
+    ("quota", "Quotas: rate limits for users, topics and groups"),
     ("controller", "Controllers: leader, SyncStateSets, elections"),
     ("export", "Export metadata, configuration and metrics to files"),
 ];

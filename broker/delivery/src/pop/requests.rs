@@ -5,6 +5,7 @@
 //! Acknowledgements run on the home core of their queue, and receive their response once they are durable.
 
 pub mod lite;
+mod quotas;
 mod receipts;
 
 pub use receipts::{acknowledge, acknowledge_batch, change_invisible_time};
@@ -32,8 +33,9 @@ use runtime::Instant;
 use shard::admission;
 use shard::context::PerCore;
 use shard::map::QueueKey;
-use shard::requests::{Call, Nothing, Request};
+use shard::requests::{Call, Nothing, Origin, Request};
 use shard::response::{Outcome, Response};
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -266,6 +268,13 @@ async fn revalidate(pops: &Rc<Pops>, pop: &mut Pop) -> Result<(), Error> {
 
 async fn run(pops: Rc<Pops>, mut pop: Pop) {
     loop {
+        let mut reader = None;
+        if pops.quotas.in_use() {
+            match Box::pin(quotas::admit(&pops, &mut pop)).await {
+                ControlFlow::Continue(admitted) => reader = admitted,
+                ControlFlow::Break(()) => return,
+            }
+        }
         if let Err(error) = revalidate(&pops, &mut pop).await {
             // This pop may have used up a wake-up that the next one needs.
             wake_one(&pops, &pop.key);
@@ -275,6 +284,9 @@ async fn run(pops: Rc<Pops>, mut pop: Pop) {
         let waits = pop.deadline > Instant::now();
         pop.poll.waits = waits.then(|| (pops.index, pop.key.clone()));
         let found = poll_queues(&pops, &mut pop).await;
+        if let Some((reader, found)) = reader.zip(found.as_ref().ok()) {
+            reader.charge(found.count, found.size);
+        }
         let nothing = matches!(&found, Ok(found) if found.count == 0);
         if !nothing || pop.deadline <= Instant::now() {
             pops.held_pops.borrow_mut().end_poll(&pop.key);
@@ -656,19 +668,20 @@ fn wake_one(pops: &Rc<Pops>, key: &PopKey) -> bool {
 
 /// Resumes a held pop unless its client has disconnected, in which case no consumer would receive the messages.
 async fn resume(pops: Rc<Pops>, pop: Pop) {
-    let origin = pop.request.origin;
-    let is_connected = move |pops: &Pops| pops.connections.get(origin.connection).is_some();
-    let connected = if origin.core == pops.index {
-        is_connected(&pops)
-    } else {
-        let result = pops.call(origin.core, move |pops| async move { is_connected(&pops) });
-        result.await.unwrap_or(false)
-    };
-    if connected {
+    if is_connected(&pops, pop.request.origin).await {
         run(pops, pop).await;
     } else {
         wake_one(&pops, &pop.key);
     }
+}
+
+async fn is_connected(pops: &Pops, origin: Origin) -> bool {
+    let is_open = move |pops: &Pops| pops.connections.get(origin.connection).is_some();
+    if origin.core == pops.index {
+        return is_open(pops);
+    }
+    let result = pops.call(origin.core, move |pops| async move { is_open(&pops) });
+    result.await.unwrap_or(false)
 }
 
 /// Responds to held pops at their deadline, and resumes them when an invisible time expires. One task per core.

@@ -91,6 +91,7 @@ impl Tables {
                 | Meta::GroupForbidden(_)
                 | Meta::RequestMode(_)
                 | Meta::ColdReadLimit(_)
+                | Meta::Quota(_)
                 | Meta::Account(_)
                 | Meta::AccountDeleted(_)
                 | Meta::QueuesLocked(_)

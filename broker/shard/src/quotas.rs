@@ -1,0 +1,133 @@
+//! A core's table of quotas. Core 0 has the original, which it logs and copies to the other cores.
+//!
+//! The copies share each quota's [`Meter`], so a quota holds for the broker however its load is spread over the cores.
+
+pub mod meter;
+pub mod reading;
+
+use crate::admission::is_operator;
+use crate::context::{Context, PerCore};
+use crate::requests::Request;
+use metadata::meta::Meta;
+use metadata::walk::entry_after;
+use meter::Meter;
+use protocol::lite_topic;
+use protocol::quota::{Direction, QUOTA_USER, Quota, QuotaKind};
+use smallvec::SmallVec;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The meters that apply to one request.
+pub type Meters = SmallVec<[Arc<Meter>; 3]>;
+
+/// The meters by kind and direction, and then by name.
+type Table = BTreeMap<(QuotaKind, Direction), BTreeMap<String, Arc<Meter>>>;
+
+#[derive(Debug, Default)]
+pub struct Quotas {
+    table: RefCell<Table>,
+    in_use: Cell<bool>,
+}
+
+impl Quotas {
+    /// The only check that a request makes while the broker has no quotas. It stays true after the last quota is
+    /// deleted, until [`Quotas::note_no_waiting_sends`], so that no send overtakes a waiting one.
+    #[inline]
+    #[must_use]
+    pub fn in_use(&self) -> bool {
+        self.in_use.get()
+    }
+
+    pub fn note_no_waiting_sends(&self) {
+        self.in_use.set(!self.table.borrow().is_empty());
+    }
+
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.table.borrow().values().map(BTreeMap::len).sum()
+    }
+
+    #[must_use]
+    pub fn get(&self, kind: QuotaKind, name: &str, direction: Direction) -> Option<Arc<Meter>> {
+        self.table.borrow().get(&(kind, direction))?.get(name).cloned()
+    }
+
+    #[must_use]
+    pub fn all(&self) -> Vec<Arc<Meter>> {
+        self.table
+            .borrow()
+            .values()
+            .flat_map(BTreeMap::values)
+            .cloned()
+            .collect()
+    }
+
+    /// One step of a [`metadata::walk`] over the table's records.
+    #[must_use]
+    pub fn records_after(&self, last: Option<&Quota>) -> Option<(Quota, [Meta; 1])> {
+        let table = self.table.borrow();
+        let first = last.map(|last| (last.kind, last.direction));
+        let mut parts = table.iter().filter(|(part, _names)| Some(**part) >= first);
+        let (_name, meter) = parts.find_map(|(part, names)| {
+            let last = last.filter(|_last| Some(*part) == first);
+            entry_after(names, last.map(|last| &last.name))
+        })?;
+        Some((meter.quota.clone(), [Meta::Quota(meter.quota.clone())]))
+    }
+
+    fn put(&self, quota: &Quota, meter: Option<Arc<Meter>>) {
+        let mut table = self.table.borrow_mut();
+        let names = table.entry((quota.kind, quota.direction)).or_default();
+        if let Some(meter) = meter {
+            names.insert(quota.name.clone(), meter);
+            self.in_use.set(true);
+        } else {
+            names.remove(&quota.name);
+            table.retain(|_part, names| !names.is_empty());
+        }
+    }
+}
+
+impl Context {
+    /// Sets or deletes a quota on all cores. Runs on core 0.
+    pub(crate) fn apply_quota(&self, quota: &Quota) {
+        let previous = self.quotas.get(quota.kind, &quota.name, quota.direction);
+        let is_unchanged = previous
+            .as_ref()
+            .map_or(quota.is_unlimited(), |meter| meter.quota == *quota);
+        if is_unchanged {
+            return;
+        }
+        let usage = previous.map(|meter| meter.retire()).unwrap_or_default();
+        let meter = (!quota.is_unlimited()).then(|| Arc::new(Meter::new(quota.clone(), usage)));
+        for other in (0..self.map.cores()).filter(|other| *other != self.index) {
+            let (quota, meter) = (quota.clone(), meter.clone());
+            self.run_on(other, move |context| context.quotas.put(&quota, meter));
+        }
+        self.quotas.put(quota, meter);
+    }
+
+    /// Deletes the quotas of a deleted user, topic or group. Runs on core 0.
+    pub(crate) fn delete_quotas(&self, kind: QuotaKind, name: &str) {
+        for direction in Direction::ALL {
+            self.apply_quota(&Quota::unlimited(kind, name, direction));
+        }
+    }
+
+    /// The meters of a request. It consumes if it has a group, and otherwise sends.
+    #[must_use]
+    pub fn meters_of(&self, request: &Request, topic: &str, group: Option<&str>) -> Meters {
+        let direction = group.map_or(Direction::Send, |_group| Direction::Consume);
+        let named = is_operator(self, request).then(|| request.frame.ext().get(QUOTA_USER));
+        let named = named.flatten().map(protocol::ext::ExtText::into_cow);
+        let topic = lite_topic::of_light_queue(topic).map_or(topic, |(parent, _lite_topic)| parent);
+        let names = [
+            (QuotaKind::User, named.as_deref().or(request.principal.user())),
+            (QuotaKind::Topic, Some(topic)),
+            (QuotaKind::Group, group),
+        ];
+        let meter = |(kind, name): (QuotaKind, Option<&str>)| self.quotas.get(kind, name?, direction);
+        names.into_iter().filter_map(meter).collect()
+    }
+}

@@ -1,0 +1,113 @@
+//! Sets, deletes and lists quotas. Runs on core 0.
+
+use crate::core::Core;
+use crate::handlers::listing;
+use metadata::error::Error;
+use metadata::meta::Meta;
+use protocol::lite_topic;
+use protocol::model::{check_group, check_topic, names};
+use protocol::quota::{Direction, Quota, QuotaKind, QuotaStatus};
+use protocol::response_code::ResponseCode;
+use runtime::TimeSlice;
+use shard::control::Control;
+use shard::requests::{Call, Nothing};
+use shard::response::{Outcome, Response};
+use std::rc::Rc;
+
+/// The maximum number of quotas. Their list fits into one response.
+const QUOTAS_MAX: usize = 10_000;
+const USERNAME_LENGTH_MAX: usize = 255;
+
+/// UPDATE_QUOTA: replaces a quota's limits. The remark reports a quota that limits nothing yet.
+pub(crate) async fn update(core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
+    let quota: Quota =
+        serde_json::from_slice(call.request.frame.body()).map_err(|error| Error::body(call.request.code(), error))?;
+    let is_new = core.quotas.get(quota.kind, &quota.name, quota.direction).is_none();
+    if quota.is_unlimited() && is_new {
+        return Ok(Response::success());
+    }
+    check(&quota)?;
+    if is_new && core.quotas.count() >= QUOTAS_MAX {
+        return Err(Error::InvalidParameter(format!(
+            "this broker has its limit of {QUOTAS_MAX} quotas; fix: delete unused quotas"
+        )));
+    }
+    let change = Meta::Quota(quota.clone());
+    control.apply_change(change.clone());
+    let (user, deleted) = (call.request.principal.name(), quota.is_unlimited());
+    tracing::info!(%quota, deleted, user, "changed a quota");
+    control.record_and_wait(&change).await?;
+    Ok(match inactive(&core, &control, &quota).filter(|_reason| !deleted) {
+        Some(reason) => Response::success().with_code(ResponseCode::SUCCESS, reason),
+        None => Response::success(),
+    })
+}
+
+fn check(quota: &Quota) -> Result<(), Error> {
+    let (name, sends) = (quota.name.as_str(), quota.direction == Direction::Send);
+    let invalid = |problem: &str| Err(Error::InvalidParameter(format!("invalid {quota}: {problem}")));
+    match quota.kind {
+        QuotaKind::User if name.is_empty() || name.len() > USERNAME_LENGTH_MAX || name.contains(char::is_control) => {
+            return Err(Error::InvalidParameter(format!(
+                "invalid username in a quota; fix: use 1 to {USERNAME_LENGTH_MAX} bytes without control characters"
+            )));
+        }
+        QuotaKind::User => {}
+        QuotaKind::Topic => check_topic(name)?,
+        QuotaKind::Group => check_group(name)?,
+    }
+    let is_topic = quota.kind == QuotaKind::Topic;
+    if quota.kind == QuotaKind::Group && sends {
+        invalid("a consumer group does not send; fix: limit a topic or a user")
+    } else if is_topic && sends && (name.starts_with(names::RETRY_PREFIX) || name.starts_with(names::DLQ_PREFIX)) {
+        invalid("retries and dead letters are exempt; fix: limit the group's consumption")
+    } else if is_topic && lite_topic::of_light_queue(name).is_some() {
+        invalid("a lite topic uses the quota of its parent; fix: limit the parent topic")
+    } else if quota
+        .limits()
+        .any(|(_unit, limit)| limit == 0 || i64::try_from(limit).is_err())
+    {
+        invalid("a limit must be from 1 to 2^63 - 1; fix: to stop all traffic, remove the permission instead")
+    } else {
+        Ok(())
+    }
+}
+
+/// Why a quota currently limits nothing.
+fn inactive(core: &Core, control: &Control, quota: &Quota) -> Option<String> {
+    let exists = match quota.kind {
+        QuotaKind::User => control.accounts.borrow().effective(&quota.name).is_some(),
+        QuotaKind::Topic => core.tables.borrow().topic(&quota.name).is_some(),
+        QuotaKind::Group => core.knows_group(&quota.name),
+    };
+    if !exists {
+        return Some(format!(
+            "{} {} does not exist on this broker",
+            quota.kind.name(),
+            quota.name
+        ));
+    }
+    let is_anonymous = quota.kind == QuotaKind::User && core.settings().guard.is_open();
+    is_anonymous.then(|| "this broker does not authenticate its clients".to_owned())
+}
+
+/// Every quota with its usage.
+pub(crate) async fn statuses(core: &Core, control: &Control) -> Vec<QuotaStatus> {
+    let (mut all, mut slice) = (Vec::new(), TimeSlice::start());
+    for meter in core.quotas.all() {
+        all.push(QuotaStatus {
+            quota: meter.quota.clone(),
+            usage: meter.usage(),
+            inactive: inactive(core, control, &meter.quota),
+        });
+        slice.step().await;
+    }
+    all
+}
+
+/// LIST_QUOTAS.
+pub(crate) async fn list(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
+    let all = statuses(&core, &control).await;
+    let body = listing::encode("quotas", "delete unused quotas", move || all);
+    Ok(Response::body(body.await?))
+}

@@ -1,0 +1,153 @@
+//! The sends that quotas hold back on one core, in the order in which they are due, and the bounds on their memory.
+
+use metadata::error::Error;
+use remoting::ConnectionId;
+use runtime::Instant;
+use runtime::sync::Notify;
+use shard::context::Context;
+use shard::quotas::meter::Meter;
+use shard::requests::{ReplyTo, Request};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// The sends and bytes that one quota may hold back on a core, for delays and again for rejections.
+const QUOTA_MAX: Load = (4096, 16 << 20);
+/// The same for all quotas together. A proxy's connection has 65,536 request IDs, so half are always free.
+const CORE_MAX: Load = (32_768, 128 << 20);
+
+/// A number of sends, and their size in bytes.
+type Load = (usize, usize);
+/// The address of a meter, and whether the sends will be rejected. `None` stands for the whole core.
+type Account = Option<(usize, bool)>;
+/// Sends to one topic from one connection keep their order. The queue is not part of the key, because the broker may
+/// choose it later.
+pub(crate) type Lane = (ConnectionId, Arc<str>);
+
+#[derive(Debug)]
+pub(crate) enum Waiting {
+    Send {
+        request: Box<Request>,
+        lane: Lane,
+        /// Whether the topic existed when the send arrived.
+        had_topic: bool,
+    },
+    Rejection(ReplyTo),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct WaitingSends {
+    /// By due time, and then by order of arrival.
+    queue: RefCell<BTreeMap<(Instant, u64), (Waiting, Room)>>,
+    arrivals: Cell<u64>,
+    /// The due time of the last send in each lane that has any, and that send's meter.
+    lanes: RefCell<BTreeMap<Lane, (Instant, u64, Arc<Meter>)>>,
+    loads: Rc<RefCell<BTreeMap<Account, Load>>>,
+    pub(crate) first_changed: Notify,
+    is_closed: Cell<bool>,
+}
+
+/// The reserved memory of one waiting send. Released on drop.
+#[derive(Debug)]
+pub(crate) struct Room {
+    pub(crate) meter: Arc<Meter>,
+    loads: Rc<RefCell<BTreeMap<Account, Load>>>,
+    account: Account,
+    bytes: usize,
+}
+
+impl WaitingSends {
+    /// Reserves memory for a send that waits because of `meter`. One send of any size always fits a quota's bound.
+    pub(crate) fn reserve(&self, meter: &Arc<Meter>, is_rejected: bool, bytes: usize) -> Option<Room> {
+        self.reserve_within(QUOTA_MAX, meter, is_rejected, bytes)
+    }
+
+    /// Reserves memory for a send that a slave forwards, which its master may delay or reject.
+    pub(crate) fn reserve_forwarded(&self, meter: &Arc<Meter>, bytes: usize) -> Option<Room> {
+        self.reserve_within((3 * QUOTA_MAX.0, 3 * QUOTA_MAX.1), meter, false, bytes)
+    }
+
+    fn reserve_within(&self, max: Load, meter: &Arc<Meter>, is_rejected: bool, bytes: usize) -> Option<Room> {
+        let account = Some((Arc::as_ptr(meter).addr(), is_rejected));
+        let mut loads = self.loads.borrow_mut();
+        let fits = |account, max: Load| {
+            let load = loads.get(&account);
+            load.is_none_or(|load| load.0 < max.0 && load.1 + bytes <= max.1)
+        };
+        if self.is_closed.get() || !fits(account, max) || !fits(None, CORE_MAX) {
+            return None;
+        }
+        for account in [account, None] {
+            let load = loads.entry(account).or_default();
+            *load = (load.0 + 1, load.1 + bytes);
+        }
+        Some(Room {
+            meter: Arc::clone(meter),
+            loads: Rc::clone(&self.loads),
+            account,
+            bytes,
+        })
+    }
+
+    pub(crate) fn has_lanes(&self) -> bool {
+        !self.lanes.borrow().is_empty()
+    }
+
+    /// The due time and the meter of the last waiting send in a lane.
+    pub(crate) fn last_in(&self, lane: &Lane) -> Option<(Instant, Arc<Meter>)> {
+        let lanes = self.lanes.borrow();
+        lanes.get(lane).map(|(due, _arrival, meter)| (*due, Arc::clone(meter)))
+    }
+
+    pub(crate) fn push(&self, due: Instant, waiting: Waiting, room: Room) {
+        let arrival = self.arrivals.replace(self.arrivals.get() + 1);
+        if let Waiting::Send { lane, .. } = &waiting {
+            let last = (due, arrival, Arc::clone(&room.meter));
+            self.lanes.borrow_mut().insert(lane.clone(), last);
+        }
+        if self.first_due().is_none_or(|first| due < first) {
+            self.first_changed.notify_one();
+        }
+        self.queue.borrow_mut().insert((due, arrival), (waiting, room));
+    }
+
+    pub(crate) fn first_due(&self) -> Option<Instant> {
+        self.queue.borrow().first_key_value().map(|(key, _waiting)| key.0)
+    }
+
+    pub(crate) fn pop_first(&self) -> Option<(Waiting, Room)> {
+        let ((_due, arrival), first) = self.queue.borrow_mut().pop_first()?;
+        let mut lanes = self.lanes.borrow_mut();
+        if let Waiting::Send { lane, .. } = &first.0
+            && lanes.get(lane).is_some_and(|last| last.1 == arrival)
+        {
+            lanes.remove(lane);
+        }
+        Some(first)
+    }
+
+    /// Rejects all waiting sends at shutdown. No send waits afterwards.
+    pub(crate) fn close(&self, context: &Context) {
+        self.is_closed.set(true);
+        while let Some((waiting, _room)) = self.pop_first() {
+            let to = match waiting {
+                Waiting::Send { request, .. } => request.reply_to(),
+                Waiting::Rejection(to) => to,
+            };
+            context.refuse(&to, &Error::stopping());
+        }
+    }
+}
+
+impl Drop for Room {
+    fn drop(&mut self) {
+        let mut loads = self.loads.borrow_mut();
+        for account in [self.account, None] {
+            match loads.get_mut(&account) {
+                Some(load) if load.0 > 1 => *load = (load.0 - 1, load.1 - self.bytes),
+                _ => drop(loads.remove(&account)),
+            }
+        }
+    }
+}
