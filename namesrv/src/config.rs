@@ -372,8 +372,7 @@ const KEYS: &[Key] = &[
         "metricsExporterType",
         Kind::Text,
         "DISABLE",
-        "How the controller exports metrics: DISABLE, PROM, OTLP_GRPC or LOG. A name server without a controller \
-         has none.",
+        "How metrics are exported: DISABLE, PROM, OTLP_GRPC or LOG. PROM also serves /healthz and /readyz.",
     ),
     Key::used(
         "metricsGrpcExporterTarget",

@@ -4,12 +4,13 @@
 //! invalid configuration; 255 if startup fails.
 
 use crate::config::{CONTROLLER_TABLE, TABLE};
-use crate::controller_metrics::{Published, StartExporter};
+use crate::status::{StartExporter, Status};
 use crate::{Error, NameServer, start_controller};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use logging::{handle_signals, log_to_standard_error};
 use remoting::config_file::OVERRIDES_FILE;
 use remoting::config_table::{ConfigTable, Settings};
+use remoting::published::Published;
 use runtime::probe::{IoPath, Refusal};
 use runtime::sync::{Either, race};
 use std::ffi::OsString;
@@ -182,25 +183,27 @@ fn serve(
             Server::Controller(controller) => ("Controller Server", controller.address()),
         };
         let published = Published::default();
-        let exporter = server
-            .controller()
-            .and_then(|_controller| start_exporter(&settings, published.clone()));
+        let exporter = start_exporter(&settings, published.clone());
+        let publish = async |is_stopping| match &exporter {
+            Some(_exporter) => {
+                let status = async || Status::of(server.names(), server.controller(), is_stopping).await;
+                published.keep_current(status).await
+            }
+            None => std::future::pending().await,
+        };
         let announce = async {
             print(&format!(
                 "The {what} boot success. serializeType=JSON, address {address}\n"
             ));
             runtime::service_manager::ready(&format!("listening on {address}"));
-            match server.controller().filter(|_controller| exporter.is_some()) {
-                Some(controller) => published.keep_current(controller).await,
-                None => std::future::pending().await,
-            }
+            publish(false).await
         };
         // Polled first, so that a signal sent in response to the boot line gets an orderly shutdown.
         let Either::First(signal) = race(runtime::signal::terminated(), announce).await;
         let signal = signal.map_err(|error| format!("failed to wait for signals: {error}"))?;
         tracing::info!(signal, "shutting down");
         runtime::service_manager::stopping();
-        server.stop().await;
+        race(server.stop(), publish(true)).await;
         if exporter.is_some_and(|exporter| !exporter.stop()) {
             return Err("the metrics exporter panicked".to_owned());
         }
@@ -235,6 +238,13 @@ impl Server {
         let overrides = directory.join(format!("{}-{OVERRIDES_FILE}", settings.text("controllerDLegerSelfId")));
         let settings = crate::name_server::keep_settings(settings, config_file, overrides, variable).await?;
         start_controller(&settings, variable).await.map(Server::Controller)
+    }
+
+    fn names(&self) -> Option<&NameServer> {
+        match self {
+            Server::Names(server) => Some(server),
+            Server::Controller(_) => None,
+        }
     }
 
     fn controller(&self) -> Option<&controller::Service> {

@@ -155,6 +155,10 @@ impl Clients {
         self.by_id.get(id)
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.by_id.len()
+    }
+
     /// Records activity of a known client.
     pub(crate) fn touch(&mut self, id: &str) -> Option<&Client> {
         let client = self.by_id.get_mut(id)?;

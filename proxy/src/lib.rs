@@ -48,6 +48,7 @@ mod settings;
 mod shutdown;
 #[cfg(test)]
 mod simulation_tests;
+pub mod status;
 mod subscription;
 mod topic_route;
 mod transactions;

@@ -3,10 +3,13 @@
 //! Exit codes, as in all programs: 0 after a stop, help or version; 2 for invalid arguments; 255 if startup fails.
 
 use crate::config::{File, MetricsOptions};
+use crate::status::{self, Status};
 use crate::{Error, Options, Proxy};
 use clap::Parser;
+use remoting::published::Published;
 use runtime::background::BackgroundService;
 use runtime::probe::{IoPath, Refusal};
+use runtime::sync::race;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -60,7 +63,7 @@ pub struct Hooks {
     /// For local mode: replaces the process with `mqbroker` and the given arguments, or returns why it cannot.
     pub become_broker: fn(Vec<OsString>) -> String,
     /// Starts the metrics exporter, or logs why it cannot.
-    pub export_metrics: fn(MetricsOptions) -> Option<BackgroundService>,
+    pub export_metrics: fn(MetricsOptions, Published<Status>) -> Option<BackgroundService>,
 }
 
 /// Runs the program and returns its exit code. The first argument is the program name.
@@ -83,8 +86,9 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, hooks: Hooks) -> Exit
     }
     let ended = match task(&arguments) {
         Ok(Task::Proxy(options, metrics)) => {
-            let exporter = metrics.and_then(|metrics| (hooks.export_metrics)(*metrics));
-            let served = serve(*options);
+            let published = Published::default();
+            let exporter = metrics.and_then(|metrics| (hooks.export_metrics)(*metrics, published.clone()));
+            let served = serve(*options, exporter.as_ref().map(|_exporter| &published));
             if exporter.is_some_and(|exporter| !exporter.stop()) {
                 tracing::warn!("a background service did not shut down cleanly");
             }
@@ -140,7 +144,7 @@ fn task(arguments: &Arguments) -> Result<Task, Error> {
     Ok(Task::Broker(words))
 }
 
-fn serve(options: Options) -> Result<(), String> {
+fn serve(options: Options, published: Option<&Published<Status>>) -> Result<(), String> {
     let served = runtime::core::run_here(&BLOCKING, async {
         remoting::tls::apply_to_server(&options.tls)
             .await
@@ -158,7 +162,13 @@ fn serve(options: Options) -> Result<(), String> {
             }
             runtime::service_manager::stopping();
         };
-        proxy.serve(stopped).await;
+        let publish = async {
+            match published {
+                Some(published) => status::publish(&proxy, published).await,
+                None => std::future::pending().await,
+            }
+        };
+        race(proxy.serve(stopped), publish).await;
         Ok(())
     });
     served

@@ -134,6 +134,7 @@ async fn serve_client(proxy: Rc<Proxy>, stream: TcpStream, origin: Origin, _open
 async fn serve_call(proxy: Rc<Proxy>, origin: Origin, request: Request<Incoming>) -> Reply {
     let shutdown = proxy.shutdown.clone();
     let _in_flight = shutdown.track();
+    proxy.calls.set(proxy.calls.get() + 1);
     let interrupted: fn() -> Reply = match request.uri().path().rsplit('/').next() {
         Some("ReceiveMessage") => || {
             let status = Status::from(Refusal::new(Code::MessageNotFound, "no new message"));

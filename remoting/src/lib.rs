@@ -16,6 +16,7 @@ mod output;
 mod pending;
 mod persisted_settings;
 pub mod properties_file;
+pub mod published;
 mod rpc_client;
 mod server;
 mod signed;

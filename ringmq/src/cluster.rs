@@ -14,6 +14,7 @@ use runtime::probe::{IoPath, Refusal};
 use runtime::sync::{Either, mpsc, race};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -35,7 +36,7 @@ pub(crate) struct DownOptions {
 ///
 /// # Errors
 /// The configuration is invalid, or a service failed to start.
-pub(crate) fn up(layout: Layout, placement: &Placement, detach: bool) -> Result<(), Failure> {
+pub(crate) fn up(layout: Layout, placement: &Placement, grpc_port: u16, detach: bool) -> Result<(), Failure> {
     if !detach {
         logging::handle_signals();
     }
@@ -50,11 +51,19 @@ pub(crate) fn up(layout: Layout, placement: &Placement, detach: bool) -> Result<
     let to_start = configured(&planned, &cluster, true)?;
     cluster.name_servers = to_start.name_servers.join(";");
     let mut children = Vec::new();
-    let started = start(&to_start, placement, &mut cluster, &mut children)
+    let started = start(&to_start.missing, placement, &mut cluster, &mut children)
         .and_then(|()| first_messages(&to_start, &cluster.name_servers, &placement.data));
     if let Err(problem) = started {
         services::stop(&own(&cluster, &children));
         return Err(problem.into());
+    }
+    // A port that is in use is not fatal, because most users trying out RingMQ do not need gRPC.
+    if let Err(problem) = start_proxy(placement, grpc_port, &mut cluster, &mut children) {
+        cluster.services.retain(|service| service.kind != Kind::Proxy);
+        cluster.save(&placement.data)?;
+        print_error(&format!(
+            "ringmq: continuing without the gRPC proxy: {problem}; fix: --grpc-port PORT\n"
+        ));
     }
     let console = to_start
         .console
@@ -124,24 +133,40 @@ fn write_configurations(planned: &[Planned], placement: &Placement) -> Result<()
     for service in planned {
         let file = service.configuration_file();
         let keys = accounts.iter().flat_map(|accounts| match service.kind {
-            Kind::NameServer => accounts.name_server_keys(),
+            Kind::NameServer | Kind::Proxy => accounts.name_server_keys(),
             Kind::Master | Kind::Slave => accounts.broker_keys(),
         });
         let lines = keys.map(|(key, value)| format!("{key}={}\n", value.replace('\\', "\\\\")));
         let text = lines.fold(service.configuration.clone(), |text, line| text + &line);
-        let mode = if accounts.is_some() { 0o600 } else { 0o666 };
-        let write = || {
-            fs::create_dir_all(&service.folder)?;
-            let mut created = OpenOptions::new().write(true).create_new(true).mode(mode).open(&file)?;
-            io::Write::write_all(&mut created, text.as_bytes())
-        };
-        match write() {
-            // Keep an existing file, which the user may have edited.
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            written => written.map_err(|error| format!("failed to write {}: {error}", file.display()))?,
-        }
+        layout::write_once(&file, &text, accounts.is_some())?;
     }
     Ok(())
+}
+
+/// Starts the gRPC proxy unless it is running. The file of a proxy that never started is deleted, so that the next
+/// `--grpc-port` applies.
+fn start_proxy(
+    placement: &Placement,
+    port: u16,
+    cluster: &mut Cluster,
+    children: &mut Vec<Child>,
+) -> Result<(), String> {
+    let credentials = secure::server(&placement.data).map(|server| server.setting());
+    let is_secured = credentials.is_some();
+    let planned = layout::proxy(placement, port, &cluster.name_servers, credentials);
+    if cluster.find(&planned.name).is_some() {
+        return Ok(());
+    }
+    let file = planned.configuration_file();
+    let is_new = layout::write_once(&file, &planned.configuration, is_secured)?;
+    let options = proxy::config::File::read(Some(&file)).and_then(|keys| proxy::Options::read(&keys, None));
+    let port = options.map_err(|error| error.to_string())?.listen.port();
+    let missing = [(planned, SocketAddr::new(placement.host, port).to_string())];
+    let started = start(&missing, placement, cluster, children);
+    if started.is_err() && is_new {
+        fs::remove_file(&file).map_err(|error| format!("failed to delete {}: {error}", file.display()))?;
+    }
+    started
 }
 
 /// The services to start, according to their configuration files.
@@ -171,6 +196,7 @@ fn configured(planned: &[Planned], running: &Cluster, probe: bool) -> Result<Con
         let is_running = running.find(&service.name).is_some();
         let file = service.configuration_file();
         let address = match service.kind {
+            Kind::Proxy => continue,
             Kind::NameServer => {
                 let address = name_server_address(&file)?;
                 configured.name_servers.push(address.clone());
@@ -236,14 +262,14 @@ fn name_server_address(file: &Path) -> Result<String, String> {
 }
 
 fn start(
-    what: &Configured,
+    missing: &[(Planned, String)],
     placement: &Placement,
     cluster: &mut Cluster,
     children: &mut Vec<Child>,
 ) -> Result<(), String> {
-    for kind in [Kind::NameServer, Kind::Master, Kind::Slave] {
+    for kind in [Kind::NameServer, Kind::Master, Kind::Slave, Kind::Proxy] {
         let mut logs = Vec::new();
-        for (service, address) in what.missing.iter().filter(|(service, _)| service.kind == kind) {
+        for (service, address) in missing.iter().filter(|(service, _)| service.kind == kind) {
             let log = service.log_file();
             let from = log.metadata().map_or(0, |metadata| metadata.len());
             let child = spawn(service, &log)?;
@@ -275,11 +301,7 @@ fn spawn(service: &Planned, log: &Path) -> Result<Child, String> {
         let output = OpenOptions::new().create(true).append(true).mode(0o640).open(log)?;
         Command::new(std::env::current_exe()?)
             .arg("serve")
-            .arg(match service.kind {
-                Kind::NameServer => "namesrv",
-                Kind::Master | Kind::Slave => "broker",
-            })
-            .arg("-c")
+            .args(service.kind.serve_arguments())
             .arg(service.configuration_file())
             .env_remove("NAMESRV_ADDR")
             .stdin(Stdio::null())

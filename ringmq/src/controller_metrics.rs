@@ -1,13 +1,17 @@
-//! The metrics of a controller, with the names and labels of RocketMQ's, exported with the broker's exporters.
+//! The metrics of a controller or name server, exported with the broker's exporters. A controller's have RocketMQ's
+//! names and labels.
 
+use crate::exporter::{Monitored, health_of, write_process};
 use broker::config::parse_labels;
 use broker::metrics::MetricFilter;
 use broker::metrics::page::{Encoder, Kind, Label, Page, Series};
 use broker::metrics::source::Source;
+use console::Health;
 use controller::metrics::{GroupMetrics, LATENCY_BOUNDS, Metrics, Outcomes};
-use namesrv::controller_metrics::Published;
+use namesrv::status::{NameServerStatus, Status};
 use proxy::config::Exporter;
 use remoting::config_table::Settings;
+use remoting::published::Published;
 use runtime::background::BackgroundService;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -19,7 +23,7 @@ const SERIES_MAX: usize = 50_000;
 
 /// Starts the configured exporter. A failure is logged, and does not prevent the controller from starting.
 #[must_use]
-pub fn start_in_background(settings: &Settings, published: Published) -> Option<BackgroundService> {
+pub fn start_in_background(settings: &Settings, published: Published<Status>) -> Option<BackgroundService> {
     let started = options(settings).and_then(|options| match options {
         Some(Options { exporter, labels }) => crate::exporter::start(exporter, ControllerMetrics { published, labels }),
         None => Ok(None),
@@ -82,9 +86,15 @@ fn parsed<T: FromStr>(settings: &Settings, key: &str, expected: &str) -> Result<
 }
 
 struct ControllerMetrics {
-    published: Published,
+    published: Published<Status>,
     /// `metricsLabel`.
     labels: Vec<(String, String)>,
+}
+
+impl Monitored for ControllerMetrics {
+    fn health(&self) -> Health {
+        health_of(&self.published, |status| &status.unready)
+    }
 }
 
 impl Source for ControllerMetrics {
@@ -93,17 +103,42 @@ impl Source for ControllerMetrics {
         filter: &MetricFilter,
         create: impl FnOnce(&[(String, String)]) -> E,
     ) -> Option<E> {
-        let metrics = self.published.latest()?;
+        let status = self.published.latest()?;
+        let metrics = status.controller.as_ref();
         // A configured label replaces a built-in one, since a series cannot have a label twice.
-        let mut labels = metrics.labels.clone();
+        let mut labels = metrics.map(|metrics| metrics.labels.clone()).unwrap_or_default();
         labels.retain(|(name, _value)| self.labels.iter().all(|(other, _value)| other != name));
         labels.extend_from_slice(&self.labels);
         let mut encoder = create(&labels);
         let mut page = Page::new(&mut encoder, SERIES_MAX, filter);
-        write_state(&mut page, &metrics);
-        write_operations(&mut page, &metrics);
+        write_process(&mut page, &self.health());
+        if let Some(names) = &status.names {
+            write_name_server(&mut page, names);
+        }
+        if let Some(has_majority) = status.has_majority {
+            let help = "1 while the controller leads or follows a leader";
+            page.gauge("ringmq_controller_has_majority", help, i64::from(has_majority));
+        }
+        if let Some(metrics) = metrics {
+            write_state(&mut page, metrics);
+            write_operations(&mut page, metrics);
+        }
         Some(encoder)
     }
+}
+
+fn write_name_server(page: &mut Page<'_>, names: &NameServerStatus) {
+    page.gauge("ringmq_namesrv_brokers", "Registered brokers", names.brokers);
+    page.gauge("ringmq_namesrv_connections", "Open connections", names.connections.open);
+    let help = "Connections refused because of the limit";
+    page.metric(
+        "ringmq_namesrv_connections_refused_total",
+        Kind::Counter,
+        help,
+        |series| {
+            series.put(&[], names.connections.refused);
+        },
+    );
 }
 
 fn write_state(page: &mut Page<'_>, metrics: &Metrics) {

@@ -2,11 +2,13 @@
 
 use auth::Credentials;
 use broker::config::collector::{Target, parse_headers};
+use broker::metrics::page::{Kind, Page};
 use broker::metrics::source::Source;
 use broker::metrics::text::Text;
 use broker::metrics::{MetricFilter, collector, log};
 use console::{Access, BoxFuture, CommandError, Health, Rejection, Rules, StillStarting};
 use proxy::config::Exporter;
+use remoting::published::Published;
 use runtime::background::BackgroundService;
 use std::net::IpAddr;
 
@@ -14,7 +16,31 @@ use std::net::IpAddr;
 const POINTS_MAX: usize = 1000;
 const NO_CONSOLE: &str = "only brokers have a console; fix: use the HTTP port of a broker";
 
-pub(crate) fn start(exporter: Exporter, source: impl Source) -> Result<Option<BackgroundService>, String> {
+/// A source of metrics that also knows the health of its process.
+pub(crate) trait Monitored: Source {
+    fn health(&self) -> Health;
+}
+
+/// The health of a process that publishes its state. `unready` returns why it should receive no new clients.
+pub(crate) fn health_of<T>(published: &Published<T>, unready: fn(&T) -> &Vec<String>) -> Health {
+    match (published.latest(), published.stuck_for()) {
+        (None, _) => Health::Starting,
+        (_, Some(age)) => Health::Stalled(format!("the event loop has not responded for {} s", age.as_secs())),
+        (Some(status), None) => Health::Serving(unready(&status).clone()),
+    }
+}
+
+/// Writes the metrics that every process has.
+pub(crate) fn write_process(page: &mut Page<'_>, health: &Health) {
+    let is_ready = matches!(health, Health::Serving(problems) if problems.is_empty());
+    page.gauge("ringmq_ready", "1 while /readyz succeeds", i64::from(is_ready));
+    let help = "Tasks that ran for more than 10 ms without yielding";
+    page.metric("ringmq_stalls_total", Kind::Counter, help, |series| {
+        series.put(&[], runtime::stalls::summary().stalls);
+    });
+}
+
+pub(crate) fn start(exporter: Exporter, source: impl Monitored) -> Result<Option<BackgroundService>, String> {
     Ok(match exporter {
         Exporter::Prometheus { listen } => {
             let options = console::Options {
@@ -51,7 +77,7 @@ pub(crate) fn start(exporter: Exporter, source: impl Source) -> Result<Option<Ba
 /// Serves only metrics and the health check over HTTP.
 struct MetricsOnly<S>(S);
 
-impl<S: Source> console::Source for MetricsOnly<S> {
+impl<S: Monitored> console::Source for MetricsOnly<S> {
     fn rules(&self) -> Rules {
         Rules {
             access: Access::Off,
@@ -69,7 +95,7 @@ impl<S: Source> console::Source for MetricsOnly<S> {
     }
 
     fn health(&self) -> BoxFuture<'_, Health> {
-        Box::pin(async { Health::Serving(Vec::new()) })
+        Box::pin(async { self.0.health() })
     }
 
     fn sign_in(&self, _credentials: Credentials, _peer: IpAddr) -> BoxFuture<'_, Result<(), Rejection>> {

@@ -1,7 +1,10 @@
 //! Plans the services of a cluster: their names, ports, directories and configuration files.
 
 use std::fmt::Write as _;
+use std::fs::{self, OpenOptions};
+use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -73,11 +76,30 @@ pub(crate) enum Kind {
     NameServer,
     Master,
     Slave,
+    Proxy,
 }
 
 impl Kind {
     pub(crate) fn is_broker(self) -> bool {
-        self != Kind::NameServer
+        matches!(self, Kind::Master | Kind::Slave)
+    }
+
+    /// The subcommand of `ringmq serve`, and its option that names the configuration file.
+    pub(crate) fn serve_arguments(self) -> [&'static str; 2] {
+        match self {
+            Kind::NameServer => ["namesrv", "-c"],
+            Kind::Master | Kind::Slave => ["broker", "-c"],
+            Kind::Proxy => ["proxy", "-pc"],
+        }
+    }
+
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Kind::NameServer => "name server",
+            Kind::Master => "master",
+            Kind::Slave => "slave",
+            Kind::Proxy => "proxy",
+        }
     }
 }
 
@@ -103,6 +125,7 @@ impl Planned {
         self.folder.join(match self.kind {
             Kind::NameServer => "namesrv.conf",
             Kind::Master | Kind::Slave => "broker.conf",
+            Kind::Proxy => "rmq-proxy.json",
         })
     }
 
@@ -140,6 +163,25 @@ pub(crate) fn plan(layout: Layout, placement: &Placement) -> Result<Vec<Planned>
         }
     }
     Ok(services)
+}
+
+/// Plans the gRPC proxy. `credentials` is the servers' account, in a secured cluster.
+pub(crate) fn proxy(placement: &Placement, port: u16, name_servers: &str, credentials: Option<String>) -> Planned {
+    let mut keys = serde_json::json!({
+        "namesrvAddr": name_servers, "bindAddress": listen_on(placement.host), "grpcServerPort": port,
+        "remotingListenPort": 0,
+    });
+    if let Some(credentials) = credentials {
+        keys["authenticationEnabled"] = true.into();
+        keys["authorizationEnabled"] = true.into();
+        keys["innerClientAuthenticationCredentials"] = credentials.into();
+    }
+    Planned {
+        name: "proxy".to_owned(),
+        kind: Kind::Proxy,
+        folder: placement.data.join("proxy"),
+        configuration: format!("{keys:#}\n"),
+    }
 }
 
 /// Returns the controller addresses. Controllers are used only if there are slaves to fail over to and at least three
@@ -244,6 +286,24 @@ pub(crate) fn listen_on(host: IpAddr) -> String {
     }
 }
 
+/// Creates a configuration file, unless it exists: the user may have edited it. Returns whether it is new.
+///
+/// # Errors
+/// The file cannot be written.
+pub(crate) fn write_once(file: &Path, text: &str, is_secret: bool) -> Result<bool, String> {
+    let write = || {
+        fs::create_dir_all(file.parent().unwrap_or(file))?;
+        let mode = if is_secret { 0o600 } else { 0o666 };
+        let mut created = OpenOptions::new().write(true).create_new(true).mode(mode).open(file)?;
+        io::Write::write_all(&mut created, text.as_bytes())
+    };
+    match write() {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists && file.is_file() => Ok(false),
+        Err(error) => Err(format!("failed to write {}: {error}", file.display())),
+    }
+}
+
 /// Makes the data directory absolute, because services may be started from any working directory.
 ///
 /// # Errors
@@ -308,7 +368,7 @@ mod tests {
         for service in &services {
             let port: u16 = line(service, "listenPort=").parse().unwrap();
             ports.extend(match service.kind {
-                Kind::NameServer => vec![port],
+                Kind::NameServer | Kind::Proxy => vec![port],
                 Kind::Master | Kind::Slave => {
                     let http_port = line(service, "metricsPromExporterPort=").parse().unwrap();
                     vec![port - 2, port, port + 1, http_port]

@@ -45,7 +45,7 @@ enum Command {
     /// Generate man pages and shell completions for all programs, for packaging
     #[command(hide = true)]
     Pages(pages::Options),
-    /// Run mqnamesrv or mqbroker; used by the processes that `up` starts
+    /// Run mqnamesrv, mqbroker or mqproxy; used by the processes that `up` starts
     #[command(hide = true, subcommand)]
     Serve(Serve),
 }
@@ -54,6 +54,11 @@ enum Command {
 enum Serve {
     #[command(disable_help_flag = true)]
     Namesrv {
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<OsString>,
+    },
+    #[command(disable_help_flag = true)]
+    Proxy {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
@@ -139,6 +144,7 @@ fn main() -> ExitCode {
                 ringmq::controller_metrics::start_in_background,
             );
         }
+        Command::Serve(Serve::Proxy { arguments }) => return ringmq::proxy_program::main(named("mqproxy", arguments)),
         Command::Serve(Serve::Broker { arguments }) => {
             return broker::startup::start::main(named("mqbroker", arguments), ringmq::http::start_in_background);
         }

@@ -1,10 +1,14 @@
 //! The metrics of a standalone proxy, exported with the broker's exporters.
 
+use crate::exporter::{Monitored, health_of, write_process};
 use broker::config::parse_labels;
 use broker::metrics::MetricFilter;
 use broker::metrics::page::{Encoder, Kind, Page};
 use broker::metrics::source::Source;
+use console::Health;
 use proxy::config::MetricsOptions;
+use proxy::status::Status;
+use remoting::published::Published;
 use runtime::background::BackgroundService;
 
 /// Each metric has one series.
@@ -12,8 +16,8 @@ const SERIES_MAX: usize = 16;
 
 /// Starts the configured exporter. A failure is logged, and does not prevent the proxy from starting.
 #[must_use]
-pub fn start_in_background(options: MetricsOptions) -> Option<BackgroundService> {
-    start(options).unwrap_or_else(|error| {
+pub(crate) fn start_in_background(options: MetricsOptions, published: Published<Status>) -> Option<BackgroundService> {
+    start(options, published).unwrap_or_else(|error| {
         tracing::error!(
             error,
             "failed to start the proxy's metrics exporter; continuing without metrics"
@@ -22,7 +26,7 @@ pub fn start_in_background(options: MetricsOptions) -> Option<BackgroundService>
     })
 }
 
-fn start(options: MetricsOptions) -> Result<Option<BackgroundService>, String> {
+fn start(options: MetricsOptions, published: Published<Status>) -> Result<Option<BackgroundService>, String> {
     let label = |name: &str, value: String| (name.to_owned(), value);
     let mut labels = vec![
         label("cluster", options.cluster),
@@ -31,12 +35,19 @@ fn start(options: MetricsOptions) -> Result<Option<BackgroundService>, String> {
         label("proxy_mode", "cluster".to_owned()),
     ];
     labels.extend(parse_labels(&options.labels).map_err(|problem| format!("metricsLabel {problem}"))?);
-    let source = ProxyMetrics { labels };
+    let source = ProxyMetrics { labels, published };
     crate::exporter::start(options.exporter, source)
 }
 
 struct ProxyMetrics {
     labels: Vec<(String, String)>,
+    published: Published<Status>,
+}
+
+impl Monitored for ProxyMetrics {
+    fn health(&self) -> Health {
+        health_of(&self.published, |status| &status.unready)
+    }
 }
 
 impl Source for ProxyMetrics {
@@ -48,10 +59,24 @@ impl Source for ProxyMetrics {
         let mut encoder = create(&self.labels);
         let mut page = Page::new(&mut encoder, SERIES_MAX, filter);
         page.gauge("rocketmq_proxy_up", "1 while the proxy runs", 1_i64);
-        let help = "Tasks that ran for more than 10 ms without yielding";
-        page.metric("ringmq_stalls_total", Kind::Counter, help, |series| {
-            series.put(&[], runtime::stalls::summary().stalls);
-        });
+        write_process(&mut page, &self.health());
+        if let Some(status) = self.published.latest() {
+            page.gauge("ringmq_proxy_clients", "Known gRPC clients", status.clients);
+            page.gauge(
+                "ringmq_proxy_calls_in_flight",
+                "gRPC calls in flight",
+                status.calls_in_flight,
+            );
+            page.metric("ringmq_proxy_calls_total", Kind::Counter, "gRPC calls", |series| {
+                series.put(&[], status.calls);
+            });
+            let reachable = i64::from(status.reaches_name_server);
+            page.gauge(
+                "ringmq_proxy_name_server_reachable",
+                "1 while a name server responds",
+                reachable,
+            );
+        }
         Some(encoder)
     }
 }

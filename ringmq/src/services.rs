@@ -177,7 +177,7 @@ pub(crate) fn stop(services: &[Service]) -> Vec<&str> {
         let of_kind = || {
             services
                 .iter()
-                .filter(move |service| service.kind.is_broker() == brokers)
+                .filter(move |service| (service.kind != Kind::NameServer) == brokers)
         };
         of_kind().for_each(Service::request_stop);
         still_running.extend(

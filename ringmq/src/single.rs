@@ -21,6 +21,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 const BROKER_NAME: &str = "broker-a";
+const BROKER_FILE: &str = "broker.conf";
+const BROKER_FILE_HEAD: &str = "\
+# The broker's settings for `ringmq up`. You can edit this file, and `mqadmin updateBrokerConfig` saves changes here.
+# `ringmq up` itself sets the broker's name, addresses, ports, data directory and segment size.
+";
 
 /// Runs until a signal is received.
 ///
@@ -38,7 +43,10 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let started = runtime::Instant::now();
     let accounts = Accounts::of(&options.data, options.secure)?;
     let credentials = secure::server(&options.data);
+    // The preflight check explains an unusable data directory better, so its error comes first.
+    let written = layout::write_once(&options.data.join(BROKER_FILE), BROKER_FILE_HEAD, true);
     let config = broker_config(options, accounts.as_ref())?;
+    written?;
     let name_server = name_server(options, accounts.as_ref())?;
     let proxy = proxy(options, &config);
     let questions = Monitor::default();
@@ -122,7 +130,8 @@ fn broker_config(options: &Options, accounts: Option<&Accounts>) -> Result<Broke
         ("up", "mappedFileSizeCommitLog", SEGMENT_SIZE),
     ];
     settings.extend(access.iter().map(|(key, value)| ("--secure", *key, value.as_str())));
-    match program::configure(None, &settings, &Machine::detect(), Preflight::Wait) {
+    let file = Some(options.data.join(BROKER_FILE)).filter(|file| file.is_file());
+    match program::configure(file.as_deref(), &settings, &Machine::detect(), Preflight::Wait) {
         // Drop the warnings: a loopback-only address is expected in this mode.
         Ok((config, _findings)) => Ok(config),
         Err(findings) => Err(Failure {
@@ -132,26 +141,41 @@ fn broker_config(options: &Options, accounts: Option<&Accounts>) -> Result<Broke
     }
 }
 
-fn name_server_settings(options: &Options, accounts: Option<&Accounts>) -> Result<Settings, ConfigError> {
+fn name_server_settings(options: &Options, accounts: Option<&Accounts>) -> Result<Settings, String> {
     let mut settings = namesrv::config::TABLE.defaults();
     let folder = options.data.join("namesrv");
     let path = |name| folder.join(name).to_string_lossy().into_owned();
+    // `updateNamesrvConfig` saves its changes there.
+    let saved = path("namesrv.properties");
+    match std::fs::read(&saved) {
+        Ok(contents) => {
+            let describe =
+                |errors: Vec<ConfigError>| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n");
+            settings.read_file(&saved, contents).map_err(describe)?;
+        }
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+        Err(error) => return Err(format!("failed to read {saved}: {error}")),
+    }
     for (option, key, value) in [
         ("--namesrv-port", "listenPort", options.namesrv_port.to_string()),
         ("--host", "bindAddress", listen_on(options.host)),
         ("--data", "kvConfigPath", path("kvConfig.json")),
-        ("--data", "configStorePath", path("namesrv.properties")),
+        ("--data", "configStorePath", saved.clone()),
     ] {
-        settings.set(key, &value, Origin::Argument(option))?;
+        settings
+            .set(key, &value, Origin::Argument(option))
+            .map_err(|error| error.to_string())?;
     }
     for (key, value) in accounts.into_iter().flat_map(Accounts::name_server_keys) {
-        settings.set(key, &value, Origin::Argument("--secure"))?;
+        settings
+            .set(key, &value, Origin::Argument("--secure"))
+            .map_err(|error| error.to_string())?;
     }
     Ok(settings)
 }
 
 fn name_server(options: &Options, accounts: Option<&Accounts>) -> Result<BackgroundService, String> {
-    let settings = name_server_settings(options, accounts).map_err(|error| error.to_string())?;
+    let settings = name_server_settings(options, accounts)?;
     namesrv::start_in_background(settings).map_err(|error| error.to_string())
 }
 

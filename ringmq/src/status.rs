@@ -89,17 +89,9 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, Failure> {
     Ok(if all_run { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn kind(kind: Kind) -> &'static str {
-    match kind {
-        Kind::NameServer => "name server",
-        Kind::Master => "master",
-        Kind::Slave => "slave",
-    }
-}
-
 fn as_json(cluster: &Cluster, data: &Path) -> serde_json::Value {
     let elected = elected(&cluster.services, data);
-    let services: Vec<serde_json::Value> = cluster
+    let (proxies, services): (Vec<serde_json::Value>, Vec<serde_json::Value>) = cluster
         .services
         .iter()
         .map(|service| {
@@ -112,8 +104,9 @@ fn as_json(cluster: &Cluster, data: &Path) -> serde_json::Value {
                 "inSync": elected.map(|elected| elected.in_sync),
             })
         })
-        .collect();
-    json!({"nameServers": cluster.name_servers, "services": services})
+        // Scripts take every service that is not a name server for a broker.
+        .partition(|service| service["kind"] == json!(Kind::Proxy));
+    json!({"nameServers": cluster.name_servers, "services": services, "proxies": proxies})
 }
 
 /// Formats the services as a table.
@@ -134,7 +127,7 @@ pub(crate) fn table(services: &[Service], data: &Path) -> String {
         let elected = elected.get(&service.address);
         [
             service.name.clone(),
-            elected.map_or_else(|| kind(service.kind).to_owned(), |elected| elected.role.clone()),
+            elected.map_or_else(|| service.kind.label().to_owned(), |elected| elected.role.clone()),
             service.address.clone(),
             if running { "running" } else { "ended" }.to_owned(),
             if running { service.pid.to_string() } else { blank() },

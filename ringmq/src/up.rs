@@ -20,7 +20,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "PORT", default_value_t = 10911, value_parser = clap::value_parser!(u16).range(3..))]
     pub(crate) port: u16,
     /// Port for gRPC clients
-    #[arg(long, value_name = "PORT", default_value_t = proxy::config::DEFAULT_PORT, conflicts_with = "layout", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "PORT", default_value_t = proxy::config::DEFAULT_PORT, conflicts_with_all = ["systemd", "compose"], value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) grpc_port: u16,
     /// Port for the console, metrics and health checks; in a cluster, the first broker's, and the others follow
     #[arg(long, value_name = "PORT", default_value_t = 5557, value_parser = clap::value_parser!(u16).range(1..))]
@@ -80,5 +80,5 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     if let Some(directory) = &options.compose {
         return deploy::compose(layout, &placement, &layout::absolute(directory)?);
     }
-    cluster::up(layout, &placement, options.detach)
+    cluster::up(layout, &placement, options.grpc_port, options.detach)
 }

@@ -1,30 +1,10 @@
 //! `mqproxy`: the gRPC service in front of a cluster.
 
-use std::ffi::OsString;
-use std::os::unix::process::CommandExt as _;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 
 fn main() -> ExitCode {
     if ringmq::print_version_if_requested("mqproxy") {
         return ExitCode::SUCCESS;
     }
-    let hooks = proxy::program::Hooks {
-        become_broker,
-        export_metrics: ringmq::proxy_metrics::start_in_background,
-    };
-    proxy::program::main(std::env::args_os(), hooks)
-}
-
-/// Replaces this process with the `mqbroker` binary from the same directory, keeping the process ID, so that `mqproxy`
-/// does not need to embed a broker.
-fn become_broker(arguments: Vec<OsString>) -> String {
-    let program = match std::env::current_exe() {
-        Ok(own) => own.with_file_name("mqbroker"),
-        Err(error) => return format!("failed to find mqbroker for proxyMode local: {error}"),
-    };
-    let error = Command::new(&program).args(arguments).exec();
-    format!(
-        "failed to run {} for proxyMode local: {error}; fix: install mqbroker next to mqproxy",
-        program.display()
-    )
+    ringmq::proxy_program::main(std::env::args_os())
 }

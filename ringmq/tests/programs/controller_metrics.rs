@@ -1,13 +1,13 @@
-//! The metrics of a controller that runs in a name server.
+//! The metrics and health checks of name servers, controllers and proxies.
 
 use crate::{Process, path};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-fn scrape() -> std::io::Result<String> {
-    let mut stream = TcpStream::connect("127.0.0.1:25713")?;
-    stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n\r\n")?;
+fn get(port: u16, path: &str) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+    stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n\r\n").as_bytes())?;
     let mut page = String::new();
     stream.read_to_string(&mut page)?;
     Ok(page)
@@ -17,7 +17,7 @@ fn scrape() -> std::io::Result<String> {
 fn await_series(name: &str, label: &str, is_expected: fn(u64) -> bool) {
     let limit = Instant::now() + Duration::from_secs(120);
     loop {
-        let page = scrape().unwrap_or_default();
+        let page = get(25713, "/metrics").unwrap_or_default();
         let series = page
             .lines()
             .filter(|line| line.starts_with(&format!("{name}{{")) && line.contains(label));
@@ -65,7 +65,52 @@ fn controller_metrics_follow_a_broker() {
     for name in ["request_total", "request_latency_microseconds_count"] {
         await_series(name, "CONTROLLER_BROKER_HEARTBEAT", |requests| requests > 0);
     }
+    await_series("ringmq_namesrv_brokers", "", |brokers| brokers == 1);
+    await_series("ringmq_controller_has_majority", "", |has| has == 1);
     drop(broker);
     await_series("active_broker_num", r#"broker_set="b""#, |brokers| brokers == 0);
     assert_eq!(name_server.signal_and_wait("-TERM"), Some(0));
+}
+
+fn await_response(port: u16, path: &str, status: &str, text: &str) {
+    let limit = Instant::now() + Duration::from_secs(120);
+    loop {
+        let response = get(port, path).unwrap_or_default();
+        if response.starts_with(&format!("HTTP/1.1 {status}")) && response.contains(text) {
+            return;
+        }
+        assert!(Instant::now() < limit, "{path} at {port}:\n{response}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn a_proxy_is_ready_while_a_name_server_responds_and_a_stopping_name_server_is_not() {
+    let folder = tempfile::tempdir().unwrap();
+    let (names, proxy) = (path(&folder, "namesrv.conf"), path(&folder, "proxy.json"));
+    let text = format!(
+        "bindAddress=127.0.0.1\nlistenPort=25731\nkvConfigPath={}\nmetricsExporterType=PROM\n\
+         metricsPromExporterPort=25732\nenableShutdownGracefully=true\nshutdownWaitTimeSeconds=3600",
+        path(&folder, "kv.json")
+    );
+    std::fs::write(&names, text).unwrap();
+    let text = r#"{"bindAddress": "127.0.0.1", "namesrvAddr": "127.0.0.1:25731", "grpcServerPort": 25733,
+        "remotingListenPort": 0, "metricsExporterType": "PROM", "metricsPromExporterPort": 25734}"#;
+    std::fs::write(&proxy, text).unwrap();
+    let _proxy = Process::start(&["serve", "proxy", "-pc", &proxy]);
+    await_response(25734, "/readyz", "503", "name server");
+    await_response(25734, "/healthz", "200", "ok");
+
+    let name_server = Process::start(&["serve", "namesrv", "-c", &names]);
+    await_response(25732, "/readyz", "200", "ok");
+    await_response(25734, "/readyz", "200", "ok");
+    await_response(25734, "/metrics", "200", "ringmq_proxy_calls_total");
+
+    let signalled = std::process::Command::new("kill")
+        .arg(name_server.0.id().to_string())
+        .status();
+    assert!(signalled.unwrap().success());
+    await_response(25732, "/readyz", "503", "shutting down");
+    drop(name_server);
+    await_response(25734, "/readyz", "503", "failed to reach a name server");
 }

@@ -10,6 +10,7 @@ use tempfile::TempDir;
 
 mod controller_metrics;
 mod deploy;
+mod local_clusters;
 mod replication;
 mod takeover;
 

@@ -1,0 +1,59 @@
+//! The state that a name server or controller reports in its metrics and health checks.
+
+use crate::name_server::NameServer;
+use controller::Service;
+use controller::metrics::Metrics;
+use remoting::config_table::Settings;
+use remoting::published::Published;
+use runtime::background::BackgroundService;
+
+/// Starts the exporter that the settings configure, if any.
+pub type StartExporter = fn(&Settings, Published<Status>) -> Option<BackgroundService>;
+
+/// The state of the process at one moment.
+#[derive(Debug)]
+pub struct Status {
+    /// `None` in `mqcontroller`.
+    pub names: Option<NameServerStatus>,
+    /// `None` without a controller, and while it restarts.
+    pub controller: Option<Metrics>,
+    /// Whether the controller leads or follows a leader. `None` without a controller.
+    pub has_majority: Option<bool>,
+    /// Why the process should receive no new clients. A missing majority is no reason: routes are still served, and
+    /// controllers must be able to reach each other to form one.
+    pub unready: Vec<String>,
+}
+
+/// The size of a name server's work.
+#[derive(Clone, Copy, Debug)]
+pub struct NameServerStatus {
+    pub brokers: usize,
+    pub connections: remoting::Statistics,
+}
+
+impl Status {
+    pub(crate) async fn of(names: Option<&NameServer>, controller: Option<&Service>, is_stopping: bool) -> Status {
+        let metrics = match controller {
+            Some(controller) => controller.metrics().await,
+            None => None,
+        };
+        let reasons = [
+            (is_stopping, "shutting down"),
+            (
+                names.is_some_and(|names| !names.is_ready()),
+                "waiting for brokers to register (needWaitForService)",
+            ),
+            (names.is_none() && metrics.is_none(), "the controller is restarting"),
+        ];
+        let unready = reasons.into_iter().filter(|(applies, _reason)| *applies);
+        Status {
+            names: names.map(|names| NameServerStatus {
+                brokers: names.routes().borrow().broker_count(),
+                connections: names.connections.statistics(),
+            }),
+            controller: metrics,
+            has_majority: controller.map(Service::is_with_majority),
+            unready: unready.map(|(_applies, reason)| reason.to_owned()).collect(),
+        }
+    }
+}

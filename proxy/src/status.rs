@@ -1,0 +1,55 @@
+//! The state that a standalone proxy reports in its metrics and health checks.
+
+use crate::service::Proxy;
+use protocol::model::names::AUTO_CREATE_TOPIC;
+use remoting::published::Published;
+use runtime::sync::{Either, race};
+use std::cell::RefCell;
+use std::convert::Infallible;
+use std::time::Duration;
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The state of the proxy at one moment.
+#[derive(Debug)]
+pub struct Status {
+    pub clients: usize,
+    pub calls: u64,
+    pub calls_in_flight: usize,
+    pub reaches_name_server: bool,
+    /// Why the proxy should receive no new clients.
+    pub unready: Vec<String>,
+}
+
+/// Keeps `published` current.
+pub(crate) async fn publish(proxy: &Proxy, published: &Published<Status>) -> Infallible {
+    let unreachable = RefCell::new(Some("no name server has responded yet".to_owned()));
+    let status = async || {
+        let stopping = proxy.shutdown.has_begun().then(|| "shutting down".to_owned());
+        Status {
+            clients: proxy.clients.borrow().count(),
+            calls: proxy.calls.get(),
+            calls_in_flight: proxy.shutdown.work().count(),
+            reaches_name_server: unreachable.borrow().is_none(),
+            unready: stopping.into_iter().chain(unreachable.borrow().clone()).collect(),
+        }
+    };
+    let Either::First(never) = race(published.keep_current(status), keep_probing(proxy, &unreachable)).await;
+    never
+}
+
+async fn keep_probing(proxy: &Proxy, unreachable: &RefCell<Option<String>>) -> Infallible {
+    loop {
+        let failure = probe(proxy).await.err();
+        unreachable.replace(failure.map(|error| format!("failed to reach a name server: {error}")));
+        runtime::sleep(PROBE_INTERVAL).await;
+    }
+}
+
+/// Any response will do, since the topic need not exist.
+async fn probe(proxy: &Proxy) -> Result<(), client::Error> {
+    match proxy.brokers.cluster().route_data(AUTO_CREATE_TOPIC).await {
+        Ok(_) | Err(client::Error::Refused { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
