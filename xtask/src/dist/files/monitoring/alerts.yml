@@ -52,6 +52,12 @@ groups:
         annotations:
           summary: "{{ $labels.consumer_group }} has {{ $value }} unconsumed messages and no connected consumer"
           fix: "start the group's consumers; if the group is obsolete, delete it with mqadmin deleteSubGroup"
+      - alert: RingmqQuotaExceeded
+        expr: rate(ringmq_quota_refused_total[5m]) + rate(ringmq_quota_dropped_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "the quota of {{ $labels.kind }} {{ $labels.name }} on {{ $labels.node_id }} rejects {{ $value | humanize }} sends per second"
+          fix: "slow the producers, or raise the quota with mqadmin quota update"
       - alert: RingmqDeadLetters
         expr: sum by (cluster, topic, consumer_group) (increase(rocketmq_send_to_dlq_messages_total[10m])) > 0
         labels: {severity: warning}
