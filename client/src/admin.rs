@@ -8,6 +8,7 @@ mod brokers;
 mod controllers;
 mod groups;
 mod lite;
+mod members;
 mod messages;
 mod name_servers;
 mod paging;

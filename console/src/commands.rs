@@ -39,6 +39,7 @@ const COMMANDS: &[Command] = &[
     read_only("getBrokerConfig", &["brokerAddr"]),
     read_only("haStatus", &["brokerAddr", "clusterName"]),
     read_only("doctor", &["lag"]),
+    read_only("cluster-health", &["timeout"]),
     read_only("topicList", &[]),
     read_only("topicRoute", &["topic"]),
     read_only("topicStatus", &["topic"]),

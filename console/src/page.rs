@@ -23,6 +23,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/plots.js", SCRIPT, include_str!("../page/plots.js")),
     ("/words.js", SCRIPT, include_str!("../page/words.js")),
     ("/overview.js", SCRIPT, include_str!("../page/overview.js")),
+    ("/findings.js", SCRIPT, include_str!("../page/findings.js")),
     ("/topics.js", SCRIPT, include_str!("../page/topics.js")),
     ("/groups.js", SCRIPT, include_str!("../page/groups.js")),
     ("/dead.js", SCRIPT, include_str!("../page/dead.js")),

@@ -7,11 +7,11 @@
 
 mod access;
 pub mod config;
-pub mod controller_metrics;
 mod controller_startup;
 mod deleted_topics;
 mod dispatch;
 mod error;
+mod expected_brokers;
 mod handlers;
 mod jraft;
 pub mod kv_config;
@@ -23,6 +23,7 @@ pub mod program;
 mod request_queues;
 mod request_table;
 pub mod route_table;
+pub mod status;
 
 pub use controller_startup::start_controller;
 pub use error::Error;

@@ -6,6 +6,7 @@ use crate::controller_startup::start_controller;
 use crate::deleted_topics::DeletedTopics;
 use crate::dispatch::dispatch;
 use crate::error::{Error, Refusal};
+use crate::expected_brokers::{self, BrokerList};
 use crate::kv_config::KvConfig;
 use crate::production::Production;
 use crate::request_queues::RequestQueues;
@@ -46,6 +47,7 @@ pub struct NameServer {
     kv: RefCell<KvConfig>,
     routes: RefCell<RouteTable>,
     pub(crate) deleted_topics: RefCell<DeletedTopics>,
+    pub(crate) expected_brokers: BrokerList,
     /// Held for a large registration and for a topic list, so that only one of each occupies memory at a time.
     pub(crate) registering: Semaphore,
     pub(crate) listing: Semaphore,
@@ -93,6 +95,8 @@ impl NameServer {
         let settings = keep_settings(settings, config_file, overrides, &variable).await?;
         let gate = access::gate(&settings.get())?;
         let kv = load_kv(&kv_file).await?;
+        let list_file = kv_file.with_file_name(format!("{}-brokers.json", settings.get().text("listenPort")));
+        let expected_brokers = BrokerList::open(list_file).await;
         let controller = if settings.get().bool("enableControllerInNamesrv") {
             Some(start_controller(&settings, &variable).await?)
         } else {
@@ -126,6 +130,7 @@ impl NameServer {
             kv: RefCell::new(kv),
             routes: RefCell::default(),
             deleted_topics: RefCell::default(),
+            expected_brokers,
             registering: Semaphore::new(1),
             listing: Semaphore::new(1),
             ordered_requests: RequestQueues::new(),
@@ -147,6 +152,7 @@ impl NameServer {
                 serving.await;
             }),
             spawn(liveness::watch(Rc::clone(&server))),
+            spawn(expected_brokers::persist(Rc::clone(&server))),
         ]);
         if server.controller.is_some() {
             let watch = spawn(minority::watch(Rc::clone(&server)));
@@ -312,14 +318,16 @@ async fn load_kv(path: &Path) -> Result<KvConfig, Error> {
     KvConfig::from_bytes(&bytes).map_err(|error| Error::KvConfig { path: shown(), error })
 }
 
+/// Replaces a file, and creates its directory if necessary.
+pub(crate) async fn write_file(path: &Path, bytes: Vec<u8>) -> std::io::Result<()> {
+    if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
+        file::create_directory(folder).await?;
+    }
+    file::replace(path, bytes).await
+}
+
 async fn save(path: &Path, bytes: Vec<u8>) -> Result<(), Refusal> {
-    let work = async {
-        if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-            file::create_directory(folder).await?;
-        }
-        file::replace(path, bytes).await
-    };
-    work.await.map_err(|error| Refusal::Save {
+    write_file(path, bytes).await.map_err(|error| Refusal::Save {
         path: path.display().to_string(),
         error,
     })

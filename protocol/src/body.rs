@@ -13,6 +13,7 @@ pub mod heartbeat;
 pub mod json;
 pub mod lenient;
 pub mod lite;
+pub mod members;
 pub mod offset;
 pub mod pop;
 pub mod properties_text;

@@ -190,4 +190,8 @@ impl RequestCode {
     pub const CONTROLLER_SET_PEERS: RequestCode = RequestCode(19_206);
     /// RingMQ extension: a proxy reports the address of the client whose requests it will relay on this connection.
     pub const RELAY_CLIENT: RequestCode = RequestCode(19_207);
+    /// Lists the brokers that a name server expects.
+    pub const GET_EXPECTED_BROKERS: RequestCode = RequestCode(19_410);
+    /// Removes retired brokers from that list.
+    pub const FORGET_BROKERS: RequestCode = RequestCode(19_411);
 }

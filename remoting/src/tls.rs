@@ -8,11 +8,13 @@ mod algorithms;
 mod any_client;
 mod encrypted_key;
 mod error;
+mod expiry;
 mod java_options;
 mod version_1;
 
 pub use encrypted_key::DecryptError;
 pub use error::TlsError;
+pub use expiry::certificate_expiries;
 
 use any_client::AnyClient;
 use encrypted_key::EncryptedKey;
@@ -78,6 +80,7 @@ pub async fn apply_to_server(options: &TlsOptions) -> Result<(), TlsError> {
         java_options::check(variable, &text.to_string_lossy(), options, &files)?;
     }
     set_config(tls_config(options, &files)?);
+    expiry::record(&files);
     Ok(())
 }
 
@@ -99,6 +102,7 @@ pub async fn watch(options: TlsOptions) {
         match files.and_then(|files| tls_config(&options, &files).map(|tls_config| (files, tls_config))) {
             Ok((files, tls_config)) => {
                 set_config(tls_config);
+                expiry::record(&files);
                 tracing::info!("reloaded the TLS files; new connections will use them");
                 known = Some(files);
                 last_error.clear();

@@ -2,8 +2,10 @@
 
 pub mod controller_metrics;
 mod exporter;
+mod health_metrics;
 pub mod http;
-pub mod proxy_metrics;
+mod proxy_metrics;
+pub mod proxy_program;
 pub mod shutdown;
 
 use std::ffi::OsStr;

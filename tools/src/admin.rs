@@ -61,3 +61,4 @@ mod version_text;
 
 pub use cli::{EmbeddedError, command_line, run, run_embedded};
 pub(crate) use credentials::signed_client;
+pub use doctor::{Certificate, ClusterHealth, Finding, ReplicaGroup, Severity, cluster_health};

@@ -20,7 +20,6 @@ use shard::response::{Outcome, Response};
 use shard::{deletion, queue_scan};
 use stats::StatName;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -51,6 +50,7 @@ pub(crate) async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Ca
         settings.config.start_accept_send_request_time_stamp,
     );
     put_overrides(&settings.config, &mut table).await;
+    put_health_inputs(&settings.config, &mut table);
     put(&mut table, "brokerActive", true);
     put(&mut table, "brokerVersionDesc", Version::CURRENT_NAME);
     put(&mut table, "brokerVersion", Version::CURRENT.0);
@@ -89,6 +89,24 @@ async fn put_overrides(config: &config::BrokerConfig, table: &mut BTreeMap<Strin
     };
     if !keys.is_empty() {
         put(table, "configOverrides", keys);
+    }
+}
+
+/// Adds the certificates' expiry times, and the settings that health checks need. The checks run every few seconds, and
+/// would otherwise have to fetch the whole configuration.
+fn put_health_inputs(config: &config::BrokerConfig, table: &mut BTreeMap<String, String>) {
+    for key in [
+        "brokerPermission",
+        "controllerAddr",
+        "diskSpaceWarningLevelRatio",
+        "enableControllerMode",
+        "inSyncReplicas",
+        "minInSyncReplicas",
+    ] {
+        put(table, &format!("config.{key}"), config.settings.text(key));
+    }
+    for (key, time) in remoting::tls::certificate_expiries() {
+        put(table, &format!("certificateExpiry.{key}"), time);
     }
 }
 
@@ -242,19 +260,22 @@ async fn put_store_stats(core: &Rc<Core>, table: &mut BTreeMap<String, String>) 
 
 async fn put_disk_usage(core: &Core, table: &mut BTreeMap<String, String>) {
     let config = core.settings().config.clone();
-    let directory: PathBuf = config
-        .commitlog_directory()
-        .unwrap_or_else(|| config.store_path_root_dir.clone());
-    match runtime::file::disk_space(&directory).await {
+    let mut ratios = vec![("consumeQueueDiskRatio".to_owned(), config.store_path_root_dir.clone())];
+    for path in config.commitlog_paths() {
+        let directory = path.volume(&config.store_path_root_dir);
+        ratios.push((
+            format!("commitLogDiskRatio_{}", directory.display()),
+            directory.to_owned(),
+        ));
+    }
+    for (key, directory) in ratios {
+        if let Ok(space) = runtime::file::disk_space(&directory).await {
+            put(table, &key, format!("{:?}", space.used_ratio()));
+        }
+    }
+    match config.commitlog_space().await {
         Ok(space) => {
-            let ratio = space.used_ratio();
-            put(table, "commitLogDiskRatio", format!("{ratio:?}"));
-            put(
-                table,
-                &format!("commitLogDiskRatio_{}", directory.display()),
-                format!("{ratio:?}"),
-            );
-            put(table, "consumeQueueDiskRatio", format!("{ratio:?}"));
+            put(table, "commitLogDiskRatio", format!("{:?}", space.used_ratio()));
             let (total, free) = (format_bytes(space.total), format_bytes(space.available));
             put(
                 table,
@@ -263,7 +284,7 @@ async fn put_disk_usage(core: &Core, table: &mut BTreeMap<String, String>) {
             );
         }
         Err(error) => {
-            tracing::warn!(directory = %directory.display(), %error, "failed to read disk usage; omitting it from the runtime info")
+            tracing::warn!(directories = ?config.commitlog_volumes(), %error, "failed to read disk usage; omitting it from the runtime info")
         }
     }
 }

@@ -602,7 +602,11 @@ mod tests {
     /// A panel or alert that queries a metric that is not exported would fail silently.
     #[test]
     fn the_dashboard_and_alerts_query_only_exported_metrics() {
-        let exported = include_str!("families.rs");
+        let exported = [
+            include_str!("families.rs"),
+            include_str!("../../../ringmq/src/health_metrics.rs"),
+        ]
+        .concat();
         let mut queried = 0;
         for text in [
             include_str!("../../../xtask/src/dist/files/monitoring/grafana.json"),

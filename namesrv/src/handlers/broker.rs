@@ -72,6 +72,7 @@ pub(crate) async fn register(
     let response = match result {
         Registered::Accepted { response, change } => {
             server.brokers_changed();
+            super::members::record(server, &broker_name);
             if let Some(mut update) = update {
                 let mut slice = TimeSlice::start();
                 while !server.routes().borrow_mut().apply(&mut update, || slice.is_over()) {

@@ -197,8 +197,8 @@ pub async fn run_embedded(arguments: Vec<String>, credentials: Option<Credential
         if let Some(credentials) = credentials {
             context.client.sign_as(credentials);
         }
-        // `doctor` takes no address from its caller, and also connects to controllers.
-        if entry.modern != "doctor" {
+        // The health checks take no address from their caller, and also connect to controllers.
+        if !matches!(entry.modern, "doctor" | "cluster health") {
             restrict_to_cluster(&context).await;
         }
         runner(entry)?(matches, &context, &mut out).await

@@ -244,16 +244,39 @@ impl Run for Clean {
             broker_controller_ids_to_clean: self.broker_ids.clone(),
             is_clean_living_broker: self.living,
         };
-        context
-            .admin
-            .clean_broker_metadata(self.address.trim(), &header)
-            .await?;
+        let (controller, name) = (self.address.trim(), &self.broker_name);
+        // Name servers know brokers by address, which the controllers are about to forget.
+        let retired = self.addresses(context).await;
+        context.admin.clean_broker_metadata(controller, &header).await?;
         let which = self.broker_ids.as_deref().unwrap_or("all");
-        Ok(writeln!(
-            out,
-            "removed broker metadata: {which} of {}",
-            self.broker_name
-        )?)
+        writeln!(out, "removed broker metadata: {which} of {name}")?;
+        let forgetting = async {
+            for address in retired? {
+                super::doctor::forget_brokers(context, name, Some(address)).await?;
+            }
+            Ok::<(), Error>(())
+        };
+        // Apache's command needs no name server, so this is not a failure.
+        if forgetting.await.is_err() {
+            let command = format!("mqadmin broker forget --brokerName {name} -n NAME_SERVERS");
+            writeln!(out, "name servers may still expect these brokers; fix: run `{command}`")?;
+        }
+        Ok(())
+    }
+}
+
+impl Clean {
+    /// The addresses of the selected brokers.
+    async fn addresses(&self, context: &Context) -> Result<Vec<String>, Error> {
+        let names = std::slice::from_ref(&self.broker_name);
+        let groups = context.admin.replicas(self.address.trim(), names).await?;
+        let ids: Vec<&str> = addresses(self.broker_ids.as_deref().unwrap_or_default()).collect();
+        let members = groups.replicas_info_table.into_values();
+        Ok(members
+            .flat_map(|group| group.in_sync_replicas.into_iter().chain(group.not_in_sync_replicas))
+            .filter(|member| ids.is_empty() || ids.iter().any(|id| id.parse() == Ok(member.broker_id)))
+            .map(|member| member.broker_address)
+            .collect())
     }
 }
 

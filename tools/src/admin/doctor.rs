@@ -1,21 +1,33 @@
 //! Health checks for a cluster and the local machine. Each finding includes a fix.
 //!
-//! [`collect`] queries all servers once and concurrently, [`checks`], [`capacity`] and [`ordering`] evaluate the
-//! responses, and [`machine`] inspects the local machine. A failed request becomes a finding and never aborts the
-//! run.
+//! [`collect`] queries the servers concurrently, [`checks`] derives findings from the responses without any I/O, and
+//! [`machine`] inspects the local machine. A failed request becomes a finding and never aborts the run. Metrics and the
+//! console use the same checks, through [`health`].
 
 mod capacity;
+mod certificates;
 mod checks;
 mod collect;
+mod controllers;
+mod finding;
+mod forget;
+mod health;
 mod machine;
+mod members;
 mod ordering;
+
+pub use certificates::Certificate;
+pub use finding::{Finding, Severity};
+pub(super) use forget::forget_brokers;
+pub use health::{ClusterHealth, cluster_health};
+pub use members::ReplicaGroup;
 
 use super::context::Context;
 use super::error::Error;
 use super::registry::{Entry, Run};
 use super::time_text::local;
 use clap::Args;
-use serde::Serialize;
+use finding::{error, info, warning};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::PathBuf;
@@ -32,41 +44,39 @@ pub(super) const COMMANDS: &[Entry] = &[
         "Repeat the cluster checks and report new and resolved problems",
         &["", "--every 10 --lag 100000"],
     ),
+    Entry::new::<health::Health>(
+        ("", "cluster health"),
+        "Check only the servers, and count the expected brokers of each replica group",
+        &["", "--disk 90 -o json"],
+    ),
+    Entry::new::<forget::Forget>(
+        ("", "broker forget"),
+        "Stop reporting retired brokers as missing; deletes no data",
+        &["--brokerName broker-b", "--brokerName broker-a -b 10.0.0.2:10911"],
+    ),
 ];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Severity {
-    /// Something is failing now.
-    Error,
-    /// Something is degraded or likely to fail.
-    Warning,
+/// Thresholds for findings about servers.
+#[derive(Clone, Copy, Debug, Args)]
+struct ServerLimits {
+    /// Maximum slave lag, in bytes
+    #[arg(long, value_name = "BYTES", default_value_t = ServerLimits::DEFAULT.slave_lag)]
+    slave_lag: i64,
+    /// Maximum disk usage, in percent
+    #[arg(long, value_name = "PERCENT", default_value_t = ServerLimits::DEFAULT.disk)]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=100))]
+    disk: u8,
+    /// Maximum clock difference, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = ServerLimits::DEFAULT.clock)]
+    clock: i64,
 }
 
-/// A detected problem.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-struct Finding {
-    severity: Severity,
-    /// The affected server, group, topic or file.
-    about: String,
-    cause: String,
-    fix: String,
-}
-
-fn error(about: impl Into<String>, cause: impl Into<String>, fix: impl Into<String>) -> Finding {
-    Finding {
-        severity: Severity::Error,
-        about: about.into(),
-        cause: cause.into(),
-        fix: fix.into(),
-    }
-}
-
-fn warning(about: impl Into<String>, cause: impl Into<String>, fix: impl Into<String>) -> Finding {
-    Finding {
-        severity: Severity::Warning,
-        ..error(about, cause, fix)
-    }
+impl ServerLimits {
+    const DEFAULT: ServerLimits = ServerLimits {
+        slave_lag: 16 << 20,
+        disk: 80,
+        clock: 2_000,
+    };
 }
 
 /// Thresholds for findings.
@@ -75,15 +85,8 @@ struct Limits {
     /// Maximum consumer group lag, in messages
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     lag: i64,
-    /// Maximum slave lag, in bytes
-    #[arg(long, value_name = "BYTES", default_value_t = 16 << 20)]
-    slave_lag: i64,
-    /// Maximum disk usage, in percent
-    #[arg(long, value_name = "PERCENT", default_value_t = 80, value_parser = clap::value_parser!(u8).range(1..=100))]
-    disk: u8,
-    /// Maximum clock difference, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 2_000)]
-    clock: i64,
+    #[command(flatten)]
+    servers: ServerLimits,
     /// Check the clients of at most N groups, those with the highest lag; each needs its own requests
     #[arg(long, value_name = "N", default_value_t = 1_000)]
     groups: usize,
@@ -114,7 +117,7 @@ impl Run for Doctor {
         for file in &self.config {
             findings.extend(machine::check_config(file));
         }
-        let total = findings.len();
+        let total = findings.iter().filter(|finding| finding.is_problem()).count();
         let findings = abridged(findings, self.limit);
         if context.wants_document() {
             context.document(out, &findings)?;
@@ -124,22 +127,18 @@ impl Run for Doctor {
             }
             writeln!(out, "{}: checked {}", count(total), snapshot.summary())?;
         }
-        if findings.is_empty() {
-            Ok(())
-        } else {
-            Err(Error::Reported)
-        }
+        if total == 0 { Ok(()) } else { Err(Error::Reported) }
     }
 }
 
 /// Keeps `limit` findings of each severity about topics and about groups, those with rare causes first, and sorts them.
 /// One finding counts the omitted ones of each kind.
 fn abridged(mut findings: Vec<Finding>, limit: usize) -> Vec<Finding> {
-    let mut frequencies: BTreeMap<String, usize> = BTreeMap::new();
+    let mut frequencies: BTreeMap<&str, usize> = BTreeMap::new();
     for finding in &findings {
-        *frequencies.entry(cause_type(finding)).or_default() += 1;
+        *frequencies.entry(finding.code).or_default() += 1;
     }
-    findings.sort_by_cached_key(|finding| frequencies.get(&cause_type(finding)).copied());
+    findings.sort_by_cached_key(|finding| frequencies.get(finding.code).copied());
     let mut counts: BTreeMap<(Severity, &str), usize> = BTreeMap::new();
     findings.retain(|finding| {
         let is_about = |kind: &&str| {
@@ -158,21 +157,14 @@ fn abridged(mut findings: Vec<Finding>, limit: usize) -> Vec<Finding> {
             })
     });
     for ((severity, kind), count) in counts.into_iter().filter(|(_kind, count)| *count > limit) {
-        findings.push(Finding {
-            severity,
-            about: format!("{kind}s"),
-            cause: format!("{} of {count} findings are not listed", count - limit),
-            fix: format!("`mqadmin doctor --limit {count}` lists them"),
-        });
+        let omitted = count - limit;
+        let cause = format!("{omitted} of {count} findings are not listed");
+        let fix = format!("`mqadmin doctor --limit {count}` lists them");
+        let finding = warning("findings_omitted", format!("{kind}s"), cause, fix).error_if(severity == Severity::Error);
+        findings.push(finding.with("omitted", omitted).with("count", count));
     }
     findings.sort();
     findings
-}
-
-/// The first words of a cause, without numbers. They are the same in all findings of one check.
-fn cause_type(finding: &Finding) -> String {
-    let words = finding.cause.split(' ').take(3);
-    words.flat_map(str::chars).filter(char::is_ascii_alphabetic).collect()
 }
 
 fn count(findings: usize) -> String {
@@ -184,10 +176,7 @@ fn count(findings: usize) -> String {
 }
 
 fn print_finding(finding: &Finding, out: &mut dyn Write) -> Result<(), Error> {
-    let word = match finding.severity {
-        Severity::Error => "ERROR",
-        Severity::Warning => "WARNING",
-    };
+    let word = finding.severity.name().to_ascii_uppercase();
     writeln!(out, "{word:<8} {}: {}", finding.about, finding.cause)?;
     Ok(writeln!(out, "{:<8} fix: {}", "", finding.fix)?)
 }
@@ -206,8 +195,8 @@ pub(super) struct StartMonitoring {
 
 impl Run for StartMonitoring {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        // Identify a finding by subject and fix, since the numbers in its cause change between rounds.
-        let name = |finding: &Finding| (finding.about.clone(), finding.fix.clone());
+        // Identify a finding by subject and code, since the numbers in its cause change between rounds.
+        let name = |finding: &Finding| (finding.about.clone(), finding.code);
         let mut known = BTreeSet::new();
         let mut round = 0;
         loop {
@@ -218,14 +207,15 @@ impl Run for StartMonitoring {
                 print_finding(finding, out)?;
             }
             let present: BTreeSet<_> = findings.iter().map(name).collect();
-            for (about, _fix) in known.difference(&present) {
+            for (about, _code) in known.difference(&present) {
                 writeln!(out, "{now} OK       {about}: resolved")?;
             }
             out.flush()?;
             known = present;
             round += 1;
             if self.rounds.is_some_and(|rounds| round >= rounds) {
-                return if known.is_empty() { Ok(()) } else { Err(Error::Reported) };
+                let has_problem = findings.iter().any(Finding::is_problem);
+                return if has_problem { Err(Error::Reported) } else { Ok(()) };
             }
             runtime::sleep(Duration::from_secs(self.every)).await;
         }

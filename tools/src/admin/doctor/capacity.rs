@@ -31,15 +31,14 @@ fn limit(about: &str, statistics: &Statistics, key: &str) -> Option<Finding> {
     }
     let fix = statistics.get(&format!("limitFix.{name}"));
     let fix = fix.map_or("see docs/operating/sizing.md", String::as_str);
-    Some(if used >= max {
-        error(
-            about,
-            format!("it has reached its limit of {name}: {used} of {max}"),
-            fix,
-        )
+    let finding = if used >= max {
+        let cause = format!("it has reached its limit of {name}: {used} of {max}");
+        error("limit_reached", about, cause, fix)
     } else {
-        warning(about, format!("it is near its limit of {name}: {used} of {max}"), fix)
-    })
+        let cause = format!("it is near its limit of {name}: {used} of {max}");
+        warning("limit_near", about, cause, fix)
+    };
+    Some(finding.with("limit", name).with("used", used).with("max", max))
 }
 
 fn registration(about: &str, statistics: &Statistics) -> Option<Finding> {
@@ -51,11 +50,13 @@ fn registration(about: &str, statistics: &Statistics) -> Option<Finding> {
     let reasons = reasons.map_or("the registration is in progress", String::as_str);
     let cause = format!("its routes are incomplete on {missing} of {all} name servers: {reasons}");
     let fix = "check that the name servers in its namesrvAddr are reachable, and their logs; it keeps retrying";
-    Some(if missing >= all {
-        error(about, cause, fix)
-    } else {
-        warning(about, cause, fix)
-    })
+    let finding = warning("registration_incomplete", about, cause, fix).error_if(missing >= all);
+    Some(
+        finding
+            .with("missing", missing)
+            .with("all", all)
+            .with("reasons", reasons),
+    )
 }
 
 fn stall(about: &str, statistics: &Statistics) -> Option<Finding> {
@@ -63,5 +64,9 @@ fn stall(about: &str, statistics: &Statistics) -> Option<Finding> {
     let task = statistics.get("recentStall").filter(|_task| cpu_ms >= STALL_MS)?;
     let cause = format!("{task} stalled a core for {cpu_ms} ms in the last ten minutes");
     let fix = "search its log for `a task stalled its core`; if it names a request, send smaller or fewer of them";
-    Some(warning(about, cause, fix))
+    Some(
+        warning("core_stalled", about, cause, fix)
+            .with("task", task)
+            .with("milliseconds", cpu_ms),
+    )
 }

@@ -1,67 +1,103 @@
 //! Derives findings from a snapshot of the cluster.
 
-use super::collect::{Broker, BrokerState, Group, Snapshot};
-use super::{Finding, Limits, capacity, error, ordering, warning};
+use super::collect::{Broker, BrokerState, Group, NameServer, Snapshot};
+use super::{
+    Finding, Limits, ServerLimits, capacity, certificates, controllers, error, info, members, ordering, warning,
+};
 use crate::output::counted;
 use protocol::body::route::ClusterInfo;
+use protocol::body::topic::TopicConfig;
 use protocol::message::sys_flag::perm;
 use protocol::model::names::{DLQ_PREFIX, RETRY_PREFIX, is_system_topic};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Runs all checks.
 pub(super) fn evaluate(snapshot: &Snapshot, limits: &Limits) -> Vec<Finding> {
-    let mut findings = name_servers(snapshot);
-    for broker in &snapshot.brokers {
-        findings.extend(check_broker(broker, limits));
-    }
-    findings.extend(broker_groups(snapshot, limits));
+    let mut findings = servers(snapshot, &limits.servers);
     findings.extend(topics(snapshot));
     findings.extend(ordering::findings(snapshot));
     findings.extend(consumer_groups(snapshot, limits));
     findings
 }
 
+/// Runs the checks of name servers, brokers and controllers.
+pub(super) fn servers(snapshot: &Snapshot, limits: &ServerLimits) -> Vec<Finding> {
+    let mut findings = name_servers(snapshot);
+    for broker in &snapshot.brokers {
+        findings.extend(check_broker(broker, limits));
+    }
+    findings.extend(broker_groups(snapshot, limits));
+    findings.extend(members::findings(snapshot));
+    findings.extend(snapshot.controllers.iter().flat_map(controllers::findings));
+    findings.extend(certificates::findings(snapshot));
+    findings
+}
+
 fn name_servers(snapshot: &Snapshot) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut first: Option<(&str, (&ClusterInfo, &BTreeSet<String>))> = None;
+    let mut first: Option<(&NameServer, &ClusterInfo)> = None;
     for server in &snapshot.name_servers {
         let about = format!("name server {}", server.address);
-        let response = match &server.response {
-            Ok(response) => response,
+        let routes = match &server.response {
+            Ok(routes) => routes,
             Err(failure) => {
                 let fix = "start it, or remove it from namesrvAddr on brokers and clients";
-                findings.push(error(about, first_line(failure), fix));
+                let reason = first_line(failure);
+                findings.push(error("name_server_unreachable", about, &reason, fix).with("error", reason));
                 continue;
             }
         };
-        if response.0.broker_addr_table.is_empty() {
+        if routes.broker_addr_table.is_empty() {
             let fix = "start a broker with this name server in -n or namesrvAddr";
-            findings.push(error(about, "no broker is registered", fix));
+            findings.push(error("name_server_empty", about, "no broker is registered", fix));
             continue;
         }
-        let Some((other, (info, topics))) = first else {
-            first = Some((&server.address, (&response.0, &response.1)));
-            continue;
-        };
-        let brokers = |info: &ClusterInfo| -> BTreeSet<String> {
-            let all = info.broker_addr_table.values();
+        if let Some(Err(failure)) = &server.topics {
+            findings.push(unchecked(&about, failure));
+        }
+        let (reference, reference_routes) = *first.get_or_insert((server, routes));
+        let brokers = |routes: &ClusterInfo| -> BTreeSet<String> {
+            let all = routes.broker_addr_table.values();
             all.flat_map(|data| data.broker_addrs.values().cloned()).collect()
         };
-        let (here, there) = (brokers(&response.0), brokers(info));
+        let (here, there, other) = (brokers(routes), brokers(reference_routes), &reference.address);
         let fix = "list all name servers in every broker's namesrvAddr; name servers do not replicate registrations";
         if here != there {
-            let only: Vec<&String> = here.symmetric_difference(&there).collect();
-            let cause = format!("its brokers differ from those of {other}: {only:?} registered with only one of them");
-            findings.push(error(about, cause, fix));
-        } else if response.1 != *topics {
-            let only: Vec<&String> = response.1.symmetric_difference(topics).take(5).collect();
-            let cause = format!("its topics differ from those of {other}, for example {only:?}");
-            findings.push(warning(about, cause, fix));
+            let only = format!("{:?}", Vec::from_iter(here.symmetric_difference(&there)));
+            let cause = format!("its brokers differ from those of {other}: {only} registered with only one of them");
+            findings.push(
+                error("name_server_brokers_differ", about, cause, fix)
+                    .with("other", other)
+                    .with("brokers", only),
+            );
+        } else if let (Some(Ok(here)), Some(Ok(there))) = (&server.topics, &reference.topics)
+            && here != there
+        {
+            let only = format!("{:?}", Vec::from_iter(here.symmetric_difference(there).take(5)));
+            let cause = format!("its topics differ from those of {other}, for example {only}");
+            findings.push(
+                warning("name_server_topics_differ", about, cause, fix)
+                    .with("other", other)
+                    .with("topics", only),
+            );
         }
     }
     findings
 }
 
-fn first_line(failure: &crate::admin::error::Error) -> String {
+fn unchecked(about: &str, failure: &crate::admin::error::Error) -> Finding {
+    let reason = first_line(failure);
+    let cause = format!("it responds, but its topics and groups were not fully checked: {reason}");
+    warning(
+        "tables_unchecked",
+        about,
+        cause,
+        "run doctor again, with a longer --timeout",
+    )
+    .with("error", reason)
+}
+
+pub(super) fn first_line(failure: &crate::admin::error::Error) -> String {
     failure.to_string().lines().next().unwrap_or_default().to_owned()
 }
 
@@ -80,7 +116,7 @@ fn first_names<'a>(names: impl ExactSizeIterator<Item = &'a String>) -> String {
     }
 }
 
-fn name_of(broker: &Broker) -> String {
+pub(super) fn name_of(broker: &Broker) -> String {
     let role = if broker.id == 0 {
         "master".to_owned()
     } else {
@@ -89,28 +125,32 @@ fn name_of(broker: &Broker) -> String {
     format!("{} {role} {}", broker.name, broker.address)
 }
 
-fn check_broker(broker: &Broker, limits: &Limits) -> Vec<Finding> {
+fn check_broker(broker: &Broker, limits: &ServerLimits) -> Vec<Finding> {
     let about = name_of(broker);
     let response = match &broker.response {
         Ok(response) => response,
         Err(failure) => {
             let fix =
                 "check that it is running and that its registered address (brokerIP1 and listenPort) is reachable";
-            return vec![error(about, first_line(failure), fix)];
+            let reason = first_line(failure);
+            return vec![error("broker_unreachable", about, &reason, fix).with("error", reason)];
         }
     };
     let mut findings = capacity::findings(&about, &response.statistics);
-    if let Some(failure) = &response.incomplete {
-        let cause = format!(
-            "it responds, but its topics and groups were not fully checked: {}",
-            first_line(failure)
-        );
-        findings.push(warning(&about, cause, "run doctor again, with a longer --timeout"));
-    }
+    findings.extend(response.incomplete.iter().map(|failure| unchecked(&about, failure)));
     let text = |name: &str| response.statistics.get(name).map_or("", String::as_str);
     for (name, reason) in response.statistics.iter().filter(|(name, _)| name.ends_with("Fenced")) {
         let fix = "a disk write or sync failed: check the broker's log, repair the disk and restart the broker";
-        findings.push(error(&about, format!("{name}: {reason}; it rejects writes"), fix));
+        findings.push(
+            error(
+                "shard_fenced",
+                &about,
+                format!("{name}: {reason}; it rejects writes"),
+                fix,
+            )
+            .with("shard", name)
+            .with("error", reason),
+        );
     }
     for (name, reason) in response
         .statistics
@@ -118,19 +158,29 @@ fn check_broker(broker: &Broker, limits: &Limits) -> Vec<Finding> {
         .filter(|(name, _)| name.ends_with("Unavailable"))
     {
         let fix = "check the broker's disk space, open file limit and memory; it retries and needs no restart";
-        findings.push(error(&about, format!("{name}: {reason}"), fix));
+        findings.push(
+            error("shard_unavailable", &about, format!("{name}: {reason}"), fix)
+                .with("shard", name)
+                .with("error", reason),
+        );
     }
     if text("truncationRefused") == "true" {
         let what = "it has acknowledged messages that its master lacks, and has stopped replicating";
         let fix = "choose which log to keep: its log line `refusing to truncate the log` has the commands";
-        findings.push(error(&about, what, fix));
+        findings.push(error("truncation_refused", &about, what, fix));
     }
     if text("fenced") == "true" {
         let fix = "stop it if it runs on a copy of another broker's store; its log names that broker";
-        findings.push(error(&about, "another live broker has its identity", fix));
+        findings.push(error(
+            "broker_fenced",
+            &about,
+            "another live broker has its identity",
+            fix,
+        ));
     }
     if text("brokerActive") == "false" {
         findings.push(error(
+            "broker_inactive",
             &about,
             "it reports that it is inactive",
             "check its log for the cause",
@@ -139,20 +189,25 @@ fn check_broker(broker: &Broker, limits: &Limits) -> Vec<Finding> {
     findings.extend(disk(&about, response, limits));
     if let Ok(lost @ 1..) = text("lostMessages").parse::<u64>() {
         let fix = "run `mqstore verify STORE` to locate the corruption; a slave may have intact copies";
-        findings.push(error(
-            &about,
-            format!(
-                "failed to read {} because of corruption on disk",
-                counted(lost, "message")
-            ),
-            fix,
-        ));
+        let cause = format!(
+            "failed to read {} because of corruption on disk",
+            counted(lost, "message")
+        );
+        findings.push(error("messages_lost", &about, cause, fix).with("count", lost));
     }
     let permission = response
         .config
         .get("brokerPermission")
         .and_then(|text| text.parse::<i32>().ok());
-    if let Some(permission) = permission
+    if text("drained") == "true" {
+        let fix = "no action is needed; `mqadmin broker drain --help` explains how to retire it or lift the drain";
+        findings.push(info(
+            "broker_drained",
+            &about,
+            "it is drained and accepts no new messages",
+            fix,
+        ));
+    } else if let Some(permission) = permission
         && permission & (perm::READ | perm::WRITE) != perm::READ | perm::WRITE
     {
         let what = if permission & perm::WRITE == 0 {
@@ -160,40 +215,45 @@ fn check_broker(broker: &Broker, limits: &Limits) -> Vec<Finding> {
         } else {
             "read"
         };
-        let fix = format!(
-            "`mqadmin updateBrokerConfig -b {} -k brokerPermission -v 6`",
+        let command = format!(
+            "mqadmin updateBrokerConfig -b {} -k brokerPermission -v 6",
             broker.address
         );
-        findings.push(warning(
+        let cause = format!("brokerPermission={permission}: it cannot be {what}");
+        let finding = warning(
+            "broker_permission_limited",
             &about,
-            format!("brokerPermission={permission}: it cannot be {what}"),
-            fix,
-        ));
+            cause,
+            format!("unless this is intended, run `{command}`"),
+        );
+        findings.push(finding.with("permission", permission).with("command", command));
     }
     if let Some(keys) = response.statistics.get("configOverrides") {
-        findings.push(warning(
-            &about,
-            format!("live changes override its read-only configuration file: {keys}"),
-            "write the values that getBrokerConfig shows into the configuration file",
-        ));
+        let cause = format!("live changes override its read-only configuration file: {keys}");
+        let fix = "write the values that getBrokerConfig shows into the configuration file";
+        findings.push(warning("broker_config_overridden", &about, cause, fix).with("keys", keys));
     }
     if let Some(apart) = clock_difference(&response.statistics, broker.request_ms)
         && apart.abs() > limits.clock.max(1_000)
     {
         let fix = "run NTP or chrony on both machines; message timestamps, delays and retention use the broker's clock";
         let direction = if apart > 0 { "ahead of" } else { "behind" };
-        findings.push(warning(
-            &about,
-            format!("its clock is {} ms {direction} this machine's", apart.abs()),
-            fix,
-        ));
+        findings.push(
+            warning(
+                "broker_clock_skew",
+                &about,
+                format!("its clock is {} ms {direction} this machine's", apart.abs()),
+                fix,
+            )
+            .with("difference", apart),
+        );
     }
     findings
 }
 
 /// Checks the commitlog disk. A broker may reject writes regardless of disk usage, for example when the disk has no
 /// free inodes.
-fn disk(about: &str, broker: &BrokerState, limits: &Limits) -> Option<Finding> {
+fn disk(about: &str, broker: &BrokerState, limits: &ServerLimits) -> Option<Finding> {
     let number = |text: Option<&String>| text?.parse::<f64>().ok();
     let percent = number(broker.statistics.get("commitLogDiskRatio")).map(|ratio| ratio * 100.0);
     // Apache's broker and earlier releases do not report the state, so compare with their threshold too.
@@ -204,17 +264,19 @@ fn disk(about: &str, broker: &BrokerState, limits: &Limits) -> Option<Finding> {
             .is_some_and(|(used, threshold)| used >= threshold);
     if is_full {
         let used = percent.map_or(String::new(), |percent| format!(" ({percent:.0}% used)"));
-        let fix = "free space or inodes, enlarge the disk, or reduce fileReservedTime; writes resume without a restart";
-        return Some(error(about, format!("disk full{used}: it rejects writes"), fix));
+        let fix = "free space or inodes, or enlarge the disk; writes resume without a restart";
+        return Some(error(
+            "disk_full",
+            about,
+            format!("disk full{used}: it rejects writes"),
+            fix,
+        ));
     }
     let percent = percent.filter(|percent| *percent >= f64::from(limits.disk))?;
-    let fix = "enlarge the disk, or reduce fileReservedTime";
+    let fix = "enlarge the disk or free space; a lower fileReservedTime also deletes old messages that are unconsumed";
     let cause = format!("its commitlog disk is {percent:.0}% full");
-    Some(if percent >= 90.0 {
-        error(about, cause, fix)
-    } else {
-        warning(about, cause, fix)
-    })
+    let finding = warning("disk_usage_high", about, cause, fix).error_if(percent >= 90.0);
+    Some(finding.with("percent", format!("{percent:.0}")))
 }
 
 /// Returns how many milliseconds a broker's clock is ahead. Derived from its uptime, so accurate to one second.
@@ -234,16 +296,17 @@ fn clock_difference(statistics: &BTreeMap<String, String>, request_ms: i64) -> O
 }
 
 /// Checks the master and slaves of each replica group.
-fn broker_groups(snapshot: &Snapshot, limits: &Limits) -> Vec<Finding> {
-    let mut groups: BTreeMap<&str, Vec<&Broker>> = BTreeMap::new();
-    for broker in &snapshot.brokers {
-        groups.entry(&broker.name).or_default().push(broker);
-    }
+fn broker_groups(snapshot: &Snapshot, limits: &ServerLimits) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (name, members) in groups {
+    for (name, members) in members::registered(snapshot) {
         let Some(master) = members.iter().find(|broker| broker.id == 0) else {
             let fix = "start its master; with controllers, the log line `cannot elect a master` of its brokers has the cause and the commands";
-            findings.push(error(format!("replica group {name}"), "it has no master", fix));
+            findings.push(error(
+                "master_missing",
+                format!("replica group {name}"),
+                "it has no master",
+                fix,
+            ));
             continue;
         };
         let Ok(of_master) = &master.response else { continue };
@@ -255,7 +318,11 @@ fn broker_groups(snapshot: &Snapshot, limits: &Limits) -> Vec<Finding> {
             let cause =
                 format!("it rejects sends: its SyncStateSet has size {size}, below minInSyncReplicas={minimum}");
             let fix = "start the slaves that are down, or wait until they have caught up; getSyncStateSet lists them";
-            findings.push(error(name_of(master), cause, fix));
+            findings.push(
+                error("sync_state_set_below_minimum", name_of(master), cause, fix)
+                    .with("size", size)
+                    .with("minimum", minimum),
+            );
         }
         for slave in members.iter().filter(|broker| broker.id != 0) {
             let Ok(of_slave) = &slave.response else { continue };
@@ -269,17 +336,22 @@ fn broker_groups(snapshot: &Snapshot, limits: &Limits) -> Vec<Finding> {
                         "it has {key}={after} and its master has {now}, so a failover would change the number of copies"
                     );
                     let fix = format!("mqadmin updateBrokerConfig -b {} -k {key} -v {now}", slave.address);
-                    findings.push(error(name_of(slave), cause, &fix));
+                    let finding = error("replica_settings_differ", name_of(slave), cause, &fix).with("command", fix);
+                    findings.push(finding.with("key", key).with("value", after).with("master", now));
                 }
             }
             let behind = bytes_behind(&of_master.statistics, &of_slave.statistics);
             if behind > limits.slave_lag {
                 let fix = "check the slave's log for a replication error; otherwise its disk or network is too slow";
-                findings.push(error(
-                    name_of(slave),
-                    format!("it is {behind} bytes behind its master"),
-                    fix,
-                ));
+                findings.push(
+                    error(
+                        "slave_lag",
+                        name_of(slave),
+                        format!("it is {behind} bytes behind its master"),
+                        fix,
+                    )
+                    .with("bytes", behind),
+                );
             }
         }
     }
@@ -328,13 +400,28 @@ fn topics(snapshot: &Snapshot) -> Vec<Finding> {
         for (topic, have_it) in by_topic.iter().filter(|(topic, _)| is_user(topic)) {
             if have_it.len() < names.len() {
                 let without: Vec<_> = names.difference(have_it).copied().collect();
-                let cause = format!("it has no queues on {}, so its load is not shared", without.join(", "));
-                let fix = format!("`mqadmin updateTopic -c {cluster} -t {topic}` creates it on every master");
-                findings.push(warning(format!("topic {topic}"), cause, fix));
+                let config = masters.iter().find_map(|(_master, state)| state.topics.get(*topic));
+                findings.extend(config.map(|config| missing_topic(topic, config, &without.join(", "))));
             }
         }
     }
     findings
+}
+
+/// The command names one broker and repeats the queue counts, since `updateTopic -c` would reset them on all masters.
+fn missing_topic(topic: &str, config: &TopicConfig, masters: &str) -> Finding {
+    let (read, write) = (config.read_queue_nums, config.write_queue_nums);
+    let command = format!(
+        "mqadmin updateTopic -b ADDRESS -t {topic} -r {read} -w {write} -p {}",
+        config.perm
+    );
+    let cause = format!("it has no queues on {masters}, so its load is not shared");
+    let fix = format!(
+        "unless this is intended, run `{command}` with the topic's attributes for each of these masters; \
+         new queues move the keys of ordered messages"
+    );
+    let finding = warning("topic_missing_on_masters", format!("topic {topic}"), cause, fix);
+    finding.with("masters", masters).with("command", command)
 }
 
 /// Reports a group that has lag on a master where its consumption is disabled.
@@ -349,14 +436,16 @@ fn disabled_group(snapshot: &Snapshot, name: &str) -> Option<Finding> {
         }
     }
     (lag > 0).then(|| {
-        let (masters, lag) = (first_names(masters.iter()), counted(lag, "message"));
-        let cause = format!("it has consumeEnable=false on {masters}, and is {lag} behind there");
+        let (masters, behind) = (first_names(masters.iter()), counted(lag, "message"));
+        let cause = format!("it has consumeEnable=false on {masters}, and is {behind} behind there");
         let fix = format!(
             "enable it with `mqadmin updateSubGroup -c CLUSTER -g {name} -s true`, and repeat its other settings \
              from `mqadmin getConsumerConfig -g {name}`, because omitted options are reset; \
              a broker with disableConsumeIfConsumerReadSlowly=true disables slow groups"
         );
-        warning(format!("consumer group {name}"), cause, fix)
+        warning("consumer_group_disabled", format!("consumer group {name}"), cause, fix)
+            .with("masters", masters)
+            .with("lag", lag)
     })
 }
 
@@ -400,29 +489,35 @@ fn consumer_groups(snapshot: &Snapshot, limits: &Limits) -> Vec<Finding> {
         } else if group.lag > 0 && !is_online && !group.is_receiving && !group.clients_unknown {
             let cause = format!("it is {lag} behind ({topics}) and has no consumer");
             let fix = if group.has_in_flight {
-                "it has unacknowledged messages; check that its consumers are running".to_owned()
+                "it has unacknowledged messages; check that its consumers are running"
             } else {
-                format!(
-                    "start a consumer, or `mqadmin deleteSubGroup -c CLUSTER -g {name} -r true` \
-                     if the group is no longer needed"
-                )
+                // Deleting the group is no advice: its consumers may only be down, and would lose their offsets.
+                "start a consumer, and check its name server address and permissions"
             };
-            findings.push(warning(about.as_str(), cause, fix));
+            findings.push(
+                warning("consumer_group_offline", &about, cause, fix)
+                    .with("lag", group.lag)
+                    .with("topics", topics),
+            );
         } else if group.lag > limits.lag {
             let cause = format!("it is {lag} behind ({topics})");
             let fix = format!(
                 "find the lagging queue and client with `mqadmin consumerProgress -g {name} -s true`; add consumers (up to one per queue) or speed them up"
             );
-            findings.push(warning(about.as_str(), cause, fix));
+            findings.push(
+                warning("consumer_group_lag", &about, cause, fix)
+                    .with("lag", group.lag)
+                    .with("topics", topics),
+            );
         }
         let different: BTreeSet<_> = group.subscriptions.values().collect();
         if different.len() > 1 {
+            let clients = first_names(group.subscriptions.keys());
             let cause = format!(
-                "its clients subscribe to different topics or tags, so some messages are never consumed: {}",
-                first_names(group.subscriptions.keys())
+                "its clients subscribe to different topics or tags, so some messages are never consumed: {clients}"
             );
             let fix = "use the same subscription in all clients of a group, or use separate groups";
-            findings.push(error(about.as_str(), cause, fix));
+            findings.push(error("consumer_group_subscriptions_differ", &about, cause, fix).with("clients", clients));
         }
     }
     findings

@@ -1,7 +1,7 @@
 //! Tests each check against a constructed snapshot.
 
 use super::super::Severity;
-use super::super::collect::{BrokerState, NameServer};
+use super::super::collect::BrokerState;
 use super::*;
 use crate::admin::error::Error;
 use protocol::body::group::{Connection, ConsumerConnection};
@@ -10,9 +10,10 @@ use protocol::body::topic::TopicConfig;
 
 const LIMITS: Limits = Limits {
     lag: 100,
-    slave_lag: 1_000,
-    disk: 80,
-    clock: 2_000,
+    servers: ServerLimits {
+        slave_lag: 1_000,
+        ..ServerLimits::DEFAULT
+    },
     groups: 1_000,
 };
 
@@ -39,8 +40,8 @@ fn response(broker: &mut Broker) -> &mut BrokerState {
 
 fn found(brokers: Vec<Broker>) -> Vec<(Severity, String, String)> {
     let snapshot = Snapshot {
-        name_servers: Vec::new(),
         brokers,
+        ..Snapshot::default()
     };
     let findings = evaluate(&snapshot, &LIMITS).into_iter();
     findings
@@ -173,7 +174,7 @@ fn a_slave_is_compared_shard_by_shard() {
 }
 
 #[test]
-fn a_group_that_consumes_without_registered_clients_is_not_recommended_for_deletion() {
+fn a_group_without_registered_clients_is_never_recommended_for_deletion() {
     for (is_receiving, has_in_flight) in [(true, false), (false, true), (false, false)] {
         let mut one = broker("a", 0, &[]);
         let group = Group {
@@ -184,13 +185,12 @@ fn a_group_that_consumes_without_registered_clients_is_not_recommended_for_delet
         };
         response(&mut one).groups.insert("g".to_owned(), group);
         let snapshot = Snapshot {
-            name_servers: Vec::new(),
             brokers: vec![one],
+            ..Snapshot::default()
         };
         let findings = consumer_groups(&snapshot, &LIMITS);
         assert_eq!(findings.len(), 1);
-        let advises_deletion = findings[0].fix.contains("deleteSubGroup");
-        assert_eq!(advises_deletion, !is_receiving && !has_in_flight);
+        assert!(!findings[0].fix.contains("deleteSubGroup"));
     }
 }
 
@@ -254,18 +254,20 @@ fn inconsistent_or_unreachable_name_servers_are_found() {
         };
         NameServer {
             address: address.to_owned(),
-            response: Ok((info, BTreeSet::new())),
+            response: Ok(info),
+            topics: None,
         }
     };
     let away = NameServer {
         address: "n3".to_owned(),
         response: Err(Error::other("refused", "x")),
+        topics: None,
     };
     let name_servers = vec![server("n1", &["a", "b"]), server("n2", &["a"]), away, server("n4", &[])];
     let findings = evaluate(
         &Snapshot {
             name_servers,
-            brokers: Vec::new(),
+            ..Snapshot::default()
         },
         &LIMITS,
     );
@@ -395,8 +397,8 @@ fn only_the_groups_with_the_highest_lag_are_inspected_and_no_other_is_called_unu
 #[test]
 fn many_findings_are_abridged_to_the_worst_and_a_count() {
     let snapshot = Snapshot {
-        name_servers: Vec::new(),
         brokers: lagging(90, false),
+        ..Snapshot::default()
     };
     let findings = super::super::abridged(evaluate(&snapshot, &LIMITS), 2);
     let subjects: Vec<&str> = findings.iter().map(|finding| finding.about.as_str()).collect();
@@ -412,8 +414,8 @@ fn a_rare_finding_is_not_hidden_by_repeated_ones() {
     let mut brokers = lagging(90, false);
     response(&mut brokers[0]).disabled_groups.insert("g50".to_owned());
     let snapshot = Snapshot {
-        name_servers: Vec::new(),
         brokers,
+        ..Snapshot::default()
     };
     let mut findings = evaluate(&snapshot, &LIMITS);
     findings.sort_by_key(|finding| finding.about == "consumer group g50");
@@ -441,8 +443,8 @@ fn a_disabled_group_with_lag_gets_the_advice_to_enable_it() {
         "consumeEnable=false on a, and is 195 messages behind",
     );
     let snapshot = Snapshot {
-        name_servers: Vec::new(),
         brokers: vec![master(1)],
+        ..Snapshot::default()
     };
     let fix = evaluate(&snapshot, &LIMITS).remove(0).fix;
     assert!(fix.contains("-g g -s true") && !fix.contains("deleteSubGroup"), "{fix}");

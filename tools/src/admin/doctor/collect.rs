@@ -1,11 +1,13 @@
 //! Collects the state of name servers, brokers and consumers.
 
+use super::controllers::{self, Controllers};
 use crate::admin::consumer::diff;
 use crate::admin::context::{Context, request_all};
 use crate::admin::error::Error;
 use crate::output::counted;
 use client::Admin;
 use protocol::body::group::ConsumerConnection;
+use protocol::body::members::ExpectedBrokers;
 use protocol::body::offset::ConsumeStats;
 use protocol::body::route::ClusterInfo;
 use protocol::body::topic::TopicConfig;
@@ -15,7 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A name server and its response.
 pub(super) struct NameServer {
     pub(super) address: String,
-    pub(super) response: Result<(ClusterInfo, BTreeSet<String>), Error>,
+    pub(super) response: Result<ClusterInfo, Error>,
+    /// `None` if they were not queried.
+    pub(super) topics: Option<Result<BTreeSet<String>, Error>>,
 }
 
 /// A broker and its responses.
@@ -63,12 +67,25 @@ pub(super) struct Group {
 }
 
 /// All responses from one round of queries.
+#[derive(Default)]
 pub(super) struct Snapshot {
     pub(super) name_servers: Vec<NameServer>,
     pub(super) brokers: Vec<Broker>,
+    /// The expected brokers, by the address of each responding name server.
+    pub(super) expected: BTreeMap<String, Result<ExpectedBrokers, Error>>,
+    pub(super) controllers: Vec<Controllers>,
+    /// In Unix milliseconds.
+    pub(super) now_ms: i64,
 }
 
 impl Snapshot {
+    /// The names of the registered and the expected replica groups.
+    pub(super) fn broker_names(&self) -> BTreeSet<String> {
+        let expected = self.expected.values().flatten().flat_map(|list| list.groups.keys());
+        let registered = self.brokers.iter().map(|broker| &broker.name);
+        expected.chain(registered).cloned().collect()
+    }
+
     /// Returns the number of servers, topics and groups checked, as text.
     pub(super) fn summary(&self) -> String {
         let response = || self.brokers.iter().filter_map(|broker| broker.response.as_ref().ok());
@@ -106,79 +123,140 @@ impl Snapshot {
     }
 }
 
-/// Queries all name servers and brokers, and the clients of at most `groups_max` groups.
-pub(super) async fn snapshot(context: &Context, groups_max: usize) -> Snapshot {
-    let servers = context.client.name_servers().to_vec();
-    let response = request_all(servers.clone(), |server| {
-        let admin = context.admin.clone();
+/// Queries the name servers, brokers and controllers about themselves, but not about topics or consumer groups.
+pub(super) async fn servers(admin: &Admin, name_servers: &[String]) -> Snapshot {
+    let responses = request_all(name_servers.to_vec(), |server| {
+        let admin = admin.clone();
         async move {
             let info = admin.cluster_info_of(&server).await?;
-            Ok((info, admin.topics_of_name_server(&server).await?))
+            Ok((info, admin.expected_brokers(&server).await.map_err(Error::from)))
         }
     })
     .await;
-    let name_servers: Vec<NameServer> = servers
-        .into_iter()
-        .zip(response)
-        .map(|(address, response)| NameServer { address, response })
-        .collect();
+    let mut snapshot = Snapshot::default();
+    for (address, response) in name_servers.iter().cloned().zip(responses) {
+        let response = response.map(|(info, expected)| {
+            snapshot.expected.insert(address.clone(), expected);
+            info
+        });
+        snapshot.name_servers.push(NameServer {
+            address,
+            response,
+            topics: None,
+        });
+    }
+    snapshot.brokers = query_brokers(admin, &snapshot.name_servers).await;
+    let names = snapshot.broker_names().into_iter().collect();
+    snapshot.controllers = controllers::query(admin, &snapshot.brokers, names).await;
+    snapshot.now_ms = runtime::wall_clock_ms();
+    snapshot
+}
+
+async fn query_brokers(admin: &Admin, name_servers: &[NameServer]) -> Vec<Broker> {
     let mut known = BTreeMap::new();
-    for (info, _topics) in name_servers.iter().filter_map(|server| server.response.as_ref().ok()) {
+    for info in name_servers.iter().flat_map(|server| &server.response) {
         for data in info.broker_addr_table.values() {
             for (id, address) in &data.broker_addrs {
                 known.insert(address.clone(), (data.cluster.clone(), data.broker_name.clone(), *id));
             }
         }
     }
-    let has_several_masters = known.values().filter(|place| place.2 == 0).count() > 1;
-    let addresses = known.keys().cloned().collect::<Vec<_>>();
-    let response = request_all(
-        addresses
-            .into_iter()
-            .zip(known.values().map(|place| place.2).collect::<Vec<_>>()),
-        |(address, id)| {
-            let admin = context.admin.clone();
-            async move {
-                let begun = runtime::wall_clock_ms();
-                let statistics = admin.runtime_info(&address).await?;
-                let request_ms = begun + (runtime::wall_clock_ms() - begun) / 2;
-                let mut state = BrokerState {
-                    statistics,
-                    config: admin.broker_config(&address).await?,
-                    ..BrokerState::default()
-                };
-                if id == 0 {
-                    state.incomplete = read_tables(&admin, &address, has_several_masters, &mut state)
-                        .await
-                        .err();
-                }
-                Ok((state, request_ms))
-            }
-        },
-    )
+    let responses = request_all(known.keys().cloned(), |address| {
+        let admin = admin.clone();
+        async move { query_broker(&admin, &address).await }
+    })
     .await;
-    let brokers = known
-        .into_iter()
-        .zip(response)
-        .map(|((address, (cluster, name, id)), response)| {
-            let request_ms = response.as_ref().map_or(0, |(_said, request_ms)| *request_ms);
-            Broker {
-                cluster,
-                name,
-                id,
-                address,
-                response: response.map(|(response, _)| response),
-                request_ms,
-            }
-        });
-    let mut brokers: Vec<Broker> = brokers.collect();
-    let selected = groups_to_inspect(&brokers, groups_max);
-    for broker in &mut brokers {
+    let brokers = known.into_iter().zip(responses);
+    brokers
+        .map(|((address, (cluster, name, id)), response)| Broker {
+            cluster,
+            name,
+            id,
+            address,
+            request_ms: response.as_ref().map_or(0, |(_state, request_ms)| *request_ms),
+            response: response.map(|(state, _request_ms)| state),
+        })
+        .collect()
+}
+
+async fn query_broker(admin: &Admin, address: &str) -> Result<(BrokerState, i64), Error> {
+    let begun = runtime::wall_clock_ms();
+    let statistics = admin.runtime_info(address).await?;
+    let request_ms = begun + (runtime::wall_clock_ms() - begun) / 2;
+    let setting = |(key, value): (&String, &String)| Some((key.strip_prefix("config.")?.to_owned(), value.clone()));
+    let mut config: BTreeMap<String, String> = statistics.iter().filter_map(setting).collect();
+    // Apache's broker and earlier releases do not include their settings.
+    if config.is_empty() {
+        config = admin.broker_config(address).await?;
+    }
+    let state = BrokerState {
+        statistics,
+        config,
+        ..BrokerState::default()
+    };
+    Ok((state, request_ms))
+}
+
+/// Queries all servers, their topics and groups, and the clients of at most `groups_max` groups.
+pub(super) async fn snapshot(context: &Context, groups_max: usize) -> Snapshot {
+    let mut snapshot = servers(&context.admin, context.client.name_servers()).await;
+    add_topics(&context.admin, &mut snapshot.name_servers).await;
+    add_tables(&context.admin, &mut snapshot.brokers).await;
+    let selected = groups_to_inspect(&snapshot.brokers, groups_max);
+    for broker in &mut snapshot.brokers {
         if let Ok(state) = &mut broker.response {
             add_clients(&context.admin, &broker.address, &selected, state).await;
         }
     }
-    Snapshot { name_servers, brokers }
+    snapshot
+}
+
+async fn add_topics(admin: &Admin, name_servers: &mut [NameServer]) {
+    let responding: Vec<_> = name_servers
+        .iter_mut()
+        .filter(|server| server.response.is_ok())
+        .collect();
+    let topics = request_all(responding.iter().map(|server| server.address.clone()), |address| {
+        let admin = admin.clone();
+        async move { Ok(admin.topics_of_name_server(&address).await?) }
+    })
+    .await;
+    for (server, topics) in responding.into_iter().zip(topics) {
+        server.topics = Some(topics);
+    }
+}
+
+async fn add_tables(admin: &Admin, brokers: &mut [Broker]) {
+    let has_several_masters = brokers.iter().filter(|broker| broker.id == 0).count() > 1;
+    let masters = brokers
+        .iter_mut()
+        .filter(|broker| broker.id == 0 && broker.response.is_ok());
+    let masters: Vec<&mut Broker> = masters.collect();
+    let found = request_all(masters.iter().map(|master| master.address.clone()), |address| {
+        let admin = admin.clone();
+        async move {
+            let mut tables = BrokerState::default();
+            tables.incomplete = read_tables(&admin, &address, has_several_masters, &mut tables)
+                .await
+                .err();
+            Ok(tables)
+        }
+    })
+    .await;
+    for (master, tables) in masters.into_iter().zip(found) {
+        match (&mut master.response, tables) {
+            (Ok(state), Ok(tables)) => {
+                let (statistics, config) = (std::mem::take(&mut state.statistics), std::mem::take(&mut state.config));
+                *state = BrokerState {
+                    statistics,
+                    config,
+                    ..tables
+                };
+            }
+            (Ok(state), Err(error)) => state.incomplete = Some(error),
+            (Err(_), _) => {}
+        }
+    }
 }
 
 async fn read_tables(admin: &Admin, master: &str, with_fifo: bool, state: &mut BrokerState) -> Result<(), Error> {

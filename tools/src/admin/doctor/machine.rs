@@ -19,20 +19,28 @@ pub(super) fn findings() -> Vec<Finding> {
             &text,
             "check dmesg; until this is fixed, brokers use blocking I/O threads",
         ));
-        findings.push(warning(
-            "this machine",
-            format!("io_uring is unavailable: {cause}"),
-            fix,
-        ));
+        findings.push(
+            warning(
+                "io_uring_unavailable",
+                "this machine",
+                format!("io_uring is unavailable: {cause}"),
+                fix,
+            )
+            .with("detail", cause),
+        );
     }
     let files = getrlimit(Resource::Nofile).current;
     if let Some(limit) = files.filter(|limit| *limit < FILES_MIN) {
         let fix = "set LimitNOFILE=655350 in the systemd unit, or run ulimit -n 655350";
-        findings.push(warning(
-            "this machine",
-            format!("the open file limit is only {limit}"),
-            fix,
-        ));
+        findings.push(
+            warning(
+                "open_file_limit_low",
+                "this machine",
+                format!("the open file limit is only {limit}"),
+                fix,
+            )
+            .with("limit", limit),
+        );
     }
     findings
 }
@@ -50,7 +58,15 @@ pub(super) fn check_config(file: &Path) -> Vec<Finding> {
         Ok(checked) => checked,
         Err(failure) => {
             let cause = format!("failed to run {}: {failure}", program.display());
-            return vec![warning(about, cause, "install mqbroker next to mqadmin or on PATH")];
+            return vec![
+                warning(
+                    "config_unchecked",
+                    about,
+                    cause,
+                    "install mqbroker next to mqadmin or on PATH",
+                )
+                .with("error", failure),
+            ];
         }
     };
     let text = [checked.stdout, checked.stderr].concat();
@@ -59,7 +75,8 @@ pub(super) fn check_config(file: &Path) -> Vec<Finding> {
     let mut findings: Vec<Finding> = lines.clone().filter_map(|line| finding_of(&about, line)).collect();
     if !checked.status.success() && findings.is_empty() {
         let cause = lines.collect::<Vec<_>>().join(" ");
-        findings.push(error(about, cause, "see docs/reference/broker-config.md"));
+        findings
+            .push(error("config_problem", about, &cause, "see docs/reference/broker-config.md").with("detail", cause));
     }
     findings
 }
@@ -70,11 +87,8 @@ fn finding_of(about: &str, line: &str) -> Option<Finding> {
     let (cause, fix) = text
         .split_once("; fix: ")
         .unwrap_or((text, "remove the line; docs/reference/broker-config.md lists all keys"));
-    match word {
-        "stop" => Some(error(about, cause, fix)),
-        "warning" | "notice" => Some(warning(about, cause, fix)),
-        _ => None,
-    }
+    let finding = warning("config_problem", about, cause, fix).with("detail", cause);
+    matches!(word, "stop" | "warning" | "notice").then(|| finding.error_if(word == "stop"))
 }
 
 #[cfg(test)]

@@ -43,12 +43,11 @@ fn check(cluster: &str, masters: &[(&Broker, &BrokerState)], group: &str) -> Opt
         return None;
     }
     let (ordered, unordered) = (ordered.join(", "), unordered.join(", "));
-    Some(error(
-        format!("consumer group {group}"),
+    Some(error("consumer_group_fifo_differs", format!("consumer group {group}"),
         format!("it is FIFO on {ordered} but not on {unordered}, where its messages are delivered out of order"),
         format!(
             "run `mqadmin updateSubGroup -c {cluster} -g {group} -o true` with the group's other options, then restart \
              its push consumers"
         ),
-    ))
+    ).with("ordered", ordered).with("unordered", unordered))
 }

@@ -1,0 +1,79 @@
+// Shows the findings of the health model. The server sends the English text; the Chinese text is built from a finding's
+// code and fields.
+import { el } from "./parts.js";
+import { language } from "./words.js";
+
+const SLAVES_FIX = "启动已停止的从节点，或等待其追上主节点；getSyncStateSet 可列出这些节点";
+const REGISTER_FIX = "在每个 Broker 的 namesrvAddr 中列出所有 NameServer；NameServer 之间不会同步注册信息";
+const DISK_FIX = "扩容磁盘或释放空间；调小 fileReservedTime 会同时删除尚未消费的旧消息";
+
+/** The cause and the fix, by code. */
+const CHINESE = {
+  broker_clock_skew: ["其时钟与本机相差 {difference} ms", "在两台机器上运行 NTP 或 chrony；消息时间戳、延迟和保留期都使用 Broker 的时钟"],
+  broker_config_overridden: ["在线修改覆盖了只读配置文件：{keys}", "将 getBrokerConfig 显示的值写入配置文件"],
+  broker_drained: ["已排空，不再接收新消息", "无需处理；`mqadmin broker drain --help` 说明了如何下线或恢复"],
+  broker_fenced: ["另一个运行中的 Broker 使用了它的身份", "如果它运行在其他 Broker 存储的副本上，请停止它；其日志会指出是哪个 Broker"],
+  broker_inactive: ["它报告自己处于未激活状态", "在其日志中查找原因"],
+  broker_missing: ["未注册；该副本组应有 {expected} 个 Broker，现有 {count} 个", "启动或替换它；如果已下线，请运行 `{command}`"],
+  broker_permission_limited: ["brokerPermission={permission}：读写受限", "如非有意设置，请运行 `{command}`"],
+  broker_unreachable: ["请求失败：{error}", "确认它正在运行，且其注册地址（brokerIP1 和 listenPort）可以访问"],
+  certificate_expiring: ["{key} 中的证书有效期至 {time}", "用续期后的证书替换该文件；服务会自动加载，无需重启"],
+  config_problem: ["配置有问题：{detail}", "参见 docs/reference/broker-config.md"],
+  config_unchecked: ["无法检查配置：{error}", "将 mqbroker 安装到 mqadmin 所在目录或 PATH 中"],
+  consumer_group_disabled: ["在 {masters} 上 consumeEnable=false，已积压 {lag} 条消息", "用 updateSubGroup -s true 启用，并重复该组的其他设置，因为省略的选项会被重置"],
+  consumer_group_fifo_differs: ["在 {ordered} 上是 FIFO，在 {unordered} 上不是，那里的消息会乱序投递", "运行 updateSubGroup -o true 并带上该组的其他选项，然后重启其 Push 消费者"],
+  consumer_group_lag: ["已积压 {lag} 条消息（{topics}）", "用 consumerProgress -s true 找出积压的队列和客户端；增加消费者或提高其速度"],
+  consumer_group_offline: ["已积压 {lag} 条消息（{topics}），且没有消费者", "启动其消费者，并检查它们的 NameServer 地址和权限"],
+  consumer_group_subscriptions_differ: ["其客户端订阅的主题或 Tag 不一致，部分消息不会被消费：{clients}", "同一消费组的所有客户端应使用相同的订阅，或改用不同的消费组"],
+  controller_no_quorum: ["未形成多数派（{all} 个中有 {responding} 个响应），主节点故障时无法切换", "使用原有存储启动多数 Controller，并检查它们之间的网络"],
+  controller_unreachable: ["请求失败：{error}", "启动它，并确认本机可以访问；`mqadmin controller set-peers` 可替换它"],
+  core_stalled: ["最近十分钟内，{task} 使一个核心停顿了 {milliseconds} ms", "在其日志中搜索 `a task stalled its core`；如果其中指出了某种请求，请减小或减少这类请求"],
+  disk_full: ["磁盘已满，拒绝写入", DISK_FIX],
+  disk_usage_high: ["CommitLog 磁盘已使用 {percent}%", DISK_FIX],
+  expected_brokers_unknown: ["其预期 Broker 列表不可靠：{error}", "确保 kvConfigPath 所在目录可写；如果列表已损坏，请修复它"],
+  expected_brokers_unsupported: ["它不记录 Broker，因此无法发现整组缺失，或无 Controller 时的从节点缺失", "使用新版 RingMQ NameServer，或对每个 Broker 的 Prometheus `up` 指标设置告警"],
+  findings_omitted: ["{count} 项结果中有 {omitted} 项未列出", "`mqadmin doctor --limit {count}` 可全部列出"],
+  io_uring_unavailable: ["io_uring 不可用：{detail}", "运行 `mqadmin doctor` 查看修复方法；在此之前 Broker 使用阻塞 I/O 线程"],
+  limit_near: ["接近 {limit} 的上限：{used} / {max}", "参见 docs/operating/sizing.md"],
+  limit_reached: ["已达到 {limit} 的上限：{used} / {max}", "参见 docs/operating/sizing.md"],
+  master_missing: ["没有主节点", "启动其主节点；使用 Controller 时，Broker 日志中的 `cannot elect a master` 给出了原因和命令"],
+  messages_lost: ["磁盘数据损坏，{count} 条消息读取失败", "运行 `mqstore verify STORE` 定位损坏；从节点可能有完好的副本"],
+  name_server_brokers_differ: ["其 Broker 与 {other} 的不一致：{brokers} 只在其中一个上注册", REGISTER_FIX],
+  name_server_empty: ["没有已注册的 Broker", "启动 Broker，并在 -n 或 namesrvAddr 中指定此 NameServer"],
+  name_server_topics_differ: ["其主题与 {other} 的不一致，例如 {topics}", REGISTER_FIX],
+  name_server_unreachable: ["请求失败：{error}", "启动它，或将其从 Broker 和客户端的 namesrvAddr 中移除"],
+  open_file_limit_low: ["打开文件数上限只有 {limit}", "在 systemd 单元中设置 LimitNOFILE=655350，或运行 ulimit -n 655350"],
+  registration_incomplete: ["{all} 个 NameServer 中有 {missing} 个缺少其完整路由：{reasons}", "检查其 namesrvAddr 中的 NameServer 是否可达，并查看它们的日志；它会持续重试"],
+  replica_group_missing: ["其所有 Broker 均未注册（{addresses}），消息不可用", "启动这些 Broker；如果该组已下线，请运行 `{command}`"],
+  replica_settings_differ: ["它的 {key}={value}，而主节点为 {master}，故障切换后副本数会改变", "{command}"],
+  shard_fenced: ["{shard}：{error}；拒绝写入", "磁盘写入或刷盘失败：查看 Broker 日志，修复磁盘后重启 Broker"],
+  shard_unavailable: ["{shard}：{error}", "检查 Broker 的磁盘空间、打开文件数上限和内存；它会自动重试，无需重启"],
+  slave_disconnected: ["没有在复制", "在其日志中查找复制错误，并确认它能访问主节点的 brokerIP2 和 haListenPort"],
+  slave_lag: ["落后主节点 {bytes} 字节", "在从节点日志中查找复制错误；如果没有，则是其磁盘或网络太慢"],
+  sync_state_set_below_minimum: ["拒绝发送：SyncStateSet 大小为 {size}，小于 minInSyncReplicas={minimum}", SLAVES_FIX],
+  sync_state_set_small: ["SyncStateSet 应有 {expected} 个 Broker，现有 {size} 个，新消息的副本数减少", SLAVES_FIX],
+  tables_unchecked: ["它有响应，但其主题和消费组未能全部检查：{error}", "使用更长的 --timeout 再次运行 doctor"],
+  topic_missing_on_masters: ["在 {masters} 上没有队列，负载未被分担", "如非有意设置，请对每个缺少它的主节点运行 `{command}`，并带上该主题的属性；增加队列会使顺序消息的键改变队列"],
+  truncation_refused: ["它有主节点缺少的已确认消息，已停止复制", "选择要保留的日志：其日志中的 `refusing to truncate the log` 给出了命令"],
+};
+
+/** The words of a subject that are not names. */
+const SUBJECTS = [
+  [/^name server /, "NameServer "], [/^controllers? /, "Controller "], [/^replica group /, "副本组 "], [/^consumer group(?: |s$)/, "消费组 "],
+  [/^topic(?: |s$)/, "主题 "], [/^this machine$/, "本机"], [/ master /, " 主节点 "], [/ slave /, " 从节点 "], [/ broker /, " Broker "],
+];
+
+function translated(finding) {
+  const texts = language() === "zh" && CHINESE[finding.code];
+  if (!texts) return finding;
+  const [cause, fix] = texts.map((text) => text.replace(/\{(\w+)\}/g, (_, name) => finding.fields[name]));
+  const subject = SUBJECTS.find(([pattern]) => pattern.test(finding.about));
+  return { about: subject ? finding.about.replace(...subject) : finding.about, cause, fix };
+}
+
+const STYLES = { error: "bad", warning: "warn", info: "" };
+
+export function findingNote(finding) {
+  const { about, cause, fix } = translated(finding);
+  return el("div", { class: `note ${STYLES[finding.severity]}`, "data-code": finding.code }, el("b", {}, about), `: ${cause}`, el("span", { class: "fix" }, fix));
+}

@@ -1,0 +1,36 @@
+//! Requests about the expected brokers: list (19,410) and forget (19,411).
+
+use crate::dispatch::Response;
+use crate::error::Refusal;
+use crate::name_server::NameServer;
+use protocol::body::lenient::from_request;
+use protocol::body::members::ForgetBrokers;
+use protocol::body::to_standard_json;
+use protocol::frame::Frame;
+
+pub(crate) fn list(server: &NameServer) -> Response {
+    Response::body(to_standard_json(&server.expected_brokers.report()))
+}
+
+/// Records the registered brokers of a group as expected.
+pub(crate) fn record(server: &NameServer, broker_name: &str) {
+    let group = server.routes().borrow().member_group("", broker_name);
+    server.expected_brokers.record(broker_name, &group.broker_addrs);
+}
+
+pub(crate) async fn forget(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {
+    let ForgetBrokers { broker_name, address } = from_request(request.body())?;
+    let list = &server.expected_brokers;
+    let unsaved = |error| Refusal::Save {
+        path: list.path(),
+        error,
+    };
+    list.sync().await.map_err(unsaved)?;
+    let registered = server.routes().borrow().member_group("", &broker_name).broker_addrs;
+    let forgotten = list.forget(&broker_name, |known| {
+        address.as_deref().is_none_or(|address| address == known) && registered.values().all(|live| live != known)
+    });
+    list.sync().await.map_err(unsaved)?;
+    tracing::info!(broker_name, ?forgotten, "brokers are no longer expected");
+    Ok(Response::body(to_standard_json(&forgotten)))
+}
