@@ -26,6 +26,13 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/findings.js", SCRIPT, include_str!("../page/findings.js")),
     ("/topics.js", SCRIPT, include_str!("../page/topics.js")),
     ("/groups.js", SCRIPT, include_str!("../page/groups.js")),
+    ("/words-admin.js", SCRIPT, include_str!("../page/words-admin.js")),
+    ("/settings.js", SCRIPT, include_str!("../page/settings.js")),
+    ("/rates.js", SCRIPT, include_str!("../page/rates.js")),
+    ("/clients.js", SCRIPT, include_str!("../page/clients.js")),
+    ("/replicas.js", SCRIPT, include_str!("../page/replicas.js")),
+    ("/users.js", SCRIPT, include_str!("../page/users.js")),
+    ("/quotas.js", SCRIPT, include_str!("../page/quotas.js")),
     ("/dead.js", SCRIPT, include_str!("../page/dead.js")),
     ("/messages.js", SCRIPT, include_str!("../page/messages.js")),
 ];
