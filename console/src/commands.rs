@@ -40,6 +40,7 @@ const COMMANDS: &[Command] = &[
     read_only("haStatus", &["brokerAddr", "clusterName"]),
     read_only("doctor", &["lag"]),
     read_only("cluster-health", &["timeout"]),
+    read_only("getUser", &["clusterName", "username"]),
     read_only("topicList", &[]),
     read_only("topicRoute", &["topic"]),
     read_only("topicStatus", &["topic"]),
