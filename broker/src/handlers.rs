@@ -19,6 +19,7 @@ pub(crate) mod pull;
 pub(crate) mod query;
 mod queue_stats;
 pub(crate) mod quotas;
+pub(crate) mod rate_history;
 pub(crate) mod relay;
 pub(crate) mod reply;
 pub(crate) mod reset;

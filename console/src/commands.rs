@@ -33,6 +33,8 @@ const fn mutating(name: &'static str, options: &'static [&'static str]) -> Comma
     }
 }
 
+const SETTINGS: &[&str] = &["name", "clusterName", "brokerName", "set", "attributes"];
+
 const COMMANDS: &[Command] = &[
     read_only("clusterList", &["clusterName"]),
     read_only("brokerStatus", &["brokerAddr"]),
@@ -47,7 +49,10 @@ const COMMANDS: &[Command] = &[
     read_only("statsAll", &["topic"]),
     read_only("brokerConsumeStats", &["brokerAddr"]),
     read_only("group-summary", &["filter", "skip", "limit"]),
-    read_only("consumerProgress", &["groupName", "topicName", "showClientIP"]),
+    read_only(
+        "consumerProgress",
+        &["groupName", "topicName", "showClientIP", "cluster"],
+    ),
     read_only("consumerConnection", &["consumerGroup"]),
     read_only("getConsumerConfig", &["groupName"]),
     read_only("producer", &["broker"]),
@@ -73,6 +78,46 @@ const COMMANDS: &[Command] = &[
             "perm",
             "attributes",
         ],
+    ),
+    read_only("topic-settings", &["name"]),
+    read_only("group-settings", &["name"]),
+    read_only("cluster-rates", &["topic", "group", "range"]),
+    read_only("cluster-clients", &["group", "filter", "limit"]),
+    read_only("cluster-replicas", &[]),
+    read_only("listUser", &["brokerAddr", "clusterName"]),
+    read_only("getAcl", &["brokerAddr", "clusterName", "subject"]),
+    read_only("quota-list", &["clusterName"]),
+    mutating("topic-add", SETTINGS),
+    mutating("topic-edit", SETTINGS),
+    mutating("group-add", SETTINGS),
+    mutating("group-edit", SETTINGS),
+    mutating("createUser", &["clusterName", "username", "password", "userType"]),
+    mutating(
+        "updateUser",
+        &["clusterName", "username", "password", "userType", "userStatus"],
+    ),
+    mutating("deleteUser", &["clusterName", "username"]),
+    mutating(
+        "createAcl",
+        &["clusterName", "subject", "resources", "actions", "sourceIp", "decision"],
+    ),
+    mutating("deleteAcl", &["clusterName", "subject", "resources"]),
+    mutating(
+        "quota-update",
+        &[
+            "clusterName",
+            "brokerAddr",
+            "user",
+            "topic",
+            "group",
+            "direction",
+            "messages",
+            "bytes",
+        ],
+    ),
+    mutating(
+        "quota-delete",
+        &["clusterName", "brokerAddr", "user", "topic", "group", "direction"],
     ),
     mutating("deleteTopic", &["clusterName", "topic"]),
     mutating(

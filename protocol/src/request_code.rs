@@ -194,4 +194,8 @@ impl RequestCode {
     pub const GET_EXPECTED_BROKERS: RequestCode = RequestCode(19_410);
     /// Removes retired brokers from that list.
     pub const FORGET_BROKERS: RequestCode = RequestCode(19_411);
+    /// Like `GET_SUBSCRIPTIONGROUP_CONFIG`, but never creates the group.
+    pub const FIND_SUBSCRIPTION_GROUP: RequestCode = RequestCode(19_470);
+    /// Returns the rates of one statistic over the last hour and day. Has the header of `VIEW_BROKER_STATS_DATA`.
+    pub const GET_RATE_HISTORY: RequestCode = RequestCode(19_471);
 }

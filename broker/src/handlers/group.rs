@@ -121,6 +121,18 @@ pub(crate) async fn get(
     Ok(Response::body(to_java_json(&*group)))
 }
 
+/// FIND_SUBSCRIPTION_GROUP: lets tools view a group without creating it.
+pub(crate) async fn find(
+    _core: Rc<Core>,
+    control: Rc<Control>,
+    call: Call<GetSubscriptionGroupConfigRequest>,
+) -> Outcome {
+    let name = call.parameters.group;
+    let group = control.subscription_groups.borrow().get(&name).cloned();
+    let group = group.ok_or(Error::SubscriptionGroupNotExist(name))?;
+    Ok(Response::body(to_java_json(&*group)))
+}
+
 /// GET_ALL_SUBSCRIPTIONGROUP_CONFIG: returns all groups, or one page of them.
 pub(crate) async fn get_all(
     core: Rc<Core>,

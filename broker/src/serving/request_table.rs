@@ -4,7 +4,7 @@
 use crate::core::Core;
 use crate::handlers::{
     access, admin, assignment, clients, cold_reads, connections, epochs, group, ha, lite_info, lock, offset, progress,
-    pull, query, quotas, reply, reset, send, send_back, timer, topic, transaction,
+    pull, query, quotas, rate_history, reply, reset, send, send_back, timer, topic, transaction,
 };
 use crate::serving::admission::audit;
 use delivery::pop::requests as pop;
@@ -239,6 +239,8 @@ pub const REQUESTS: &[Row] = &[
     row(Code::QUERY_SUBSCRIPTION_BY_CONSUMER, Group(Get, "group"), CONTROL, control!(connections::subscription)),
     row(Code::GET_TOPIC_CONFIG, Topic(Get, "topic"), CONTROL, control!(topic::get)),
     row(Code::GET_SUBSCRIPTIONGROUP_CONFIG, Group(Get, "group"), CONTROL, control!(group::get)),
+    row(Code::FIND_SUBSCRIPTION_GROUP, Group(Get, "group"), CONTROL, control!(group::find)),
+    row(Code::GET_RATE_HISTORY, Cluster(Get), CONTROL, control!(rate_history::get)),
     row(Code::UPDATE_AND_GET_GROUP_FORBIDDEN, TopicAndGroup(Update, "topic", "group"), CONTROL, change!(group::forbid)).masters_only(),
     row(Code::LITE_PULL_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, PULL).held(),
     row(Code::RECALL_MESSAGE, Topic(Pub, "topic"), CONTROL, task!(timer::recall)),

@@ -5,7 +5,7 @@
 //! rate is computed from the available samples. (Apache leaves it empty, which its own tools treat as an error.)
 
 use crate::counters::Counters;
-use crate::items::{ItemRules, StatItems, StatName, Windows};
+use crate::items::{ItemRules, Rates, StatItems, StatName, Windows};
 use crate::latency::{Latencies, as_float};
 use crate::stages::Stages;
 use crate::{Amount, Count, StatsDelta, shared_name};
@@ -191,6 +191,12 @@ impl BrokerStats {
     #[must_use]
     pub fn windows(&self, name: StatName, key: &str) -> Option<Windows> {
         self.items.windows(name, key)
+    }
+
+    /// See [`StatItems::rates`].
+    #[must_use]
+    pub fn rates(&self, name: StatName, key: &str, now: Instant) -> Option<[Rates; 2]> {
+        self.items.rates(name, key, now)
     }
 
     /// Messages per second sent to a topic, over the last minute.

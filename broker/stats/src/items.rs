@@ -99,8 +99,8 @@ pub struct StatItems {
     by_group: GroupIndex,
     count: usize,
     count_max: usize,
-    /// The sample times of the minute, hour and day windows.
-    clocks: [SampleClock; 3],
+    /// The sample times of the minute, hour and day windows, and of the rate history.
+    clocks: [SampleClock; 4],
     /// The last key that was checked for idle items.
     swept_to: Arc<str>,
     dropped: u64,
@@ -110,8 +110,8 @@ pub struct StatItems {
 struct Item {
     total: Amount,
     last_change: Instant,
-    /// The history of the minute, hour and day windows.
-    histories: [History; 3],
+    /// The history of the minute, hour and day windows, and by minute if the item [`has_rates`].
+    histories: [History; 4],
 }
 
 /// The samples of one window, which are numbered from 1.
@@ -135,12 +135,27 @@ struct History {
     totals: Vec<(usize, Amount)>,
 }
 
-/// The sampling interval and sample count of the minute, hour and day windows.
-const SAMPLING: [(Duration, usize); 3] = [
+/// The sampling interval and sample count of the minute, hour and day windows, and of the rate history.
+const SAMPLING: [(Duration, usize); 4] = [
     (Duration::from_secs(10), 7),
     (Duration::from_secs(600), 7),
     (Duration::from_secs(3600), 25),
+    (Duration::from_secs(60), 62),
 ];
+
+/// Consecutive intervals, newest first: the age of the start in milliseconds, and the sum per second.
+pub type Rates = Vec<(u64, f64)>;
+
+/// Whether an item keeps a sample per minute, which costs up to 1.5 KiB while it is active.
+fn has_rates(name: StatName) -> bool {
+    matches!(
+        name,
+        StatName::TOPIC_PUT_NUMS
+            | StatName::GROUP_GET_NUMS
+            | StatName::BROKER_PUT_NUMS_WITHOUT_SYSTEM_TOPIC
+            | StatName::BROKER_GET_NUMS_WITHOUT_SYSTEM_TOPIC
+    )
+}
 
 impl Default for StatItems {
     fn default() -> Self {
@@ -170,7 +185,8 @@ impl StatItems {
         }
         let mut of_key = self.items.get_mut(key).into_iter().flatten();
         if let Some((_name, item)) = of_key.find(|(other, _item)| *other == name) {
-            for (history, clock) in item.histories.iter_mut().zip(&self.clocks) {
+            let kept = SAMPLING.len() - usize::from(!has_rates(name));
+            for (history, clock) in item.histories.iter_mut().zip(&self.clocks).take(kept) {
                 history.before_change(clock, item.total);
             }
             item.total.add(amount.sum, amount.times);
@@ -234,6 +250,30 @@ impl StatItems {
             hour: window(1),
             day: window(2),
         })
+    }
+
+    /// Returns an item's rates for the last hour and day, or `None` if no item of that name keeps them. A missing item
+    /// was idle.
+    #[must_use]
+    pub fn rates(&self, name: StatName, key: &str, now: Instant) -> Option<[Rates; 2]> {
+        let item = self.find(name, key);
+        let rates = |index: usize| {
+            let clock = &self.clocks[index];
+            let mut end = (now, item.map_or(0, |item| item.total.sum));
+            let mut rates = Vec::new();
+            for (&start, sample) in clock.times.iter().rev().zip((1..=clock.newest).rev()) {
+                // The interval in progress is too short for a rate at first, so it extends the previous one.
+                if end.0 - start < SAMPLING[0].0 && sample > 1 || end.0 == start {
+                    continue;
+                }
+                let total = item.map_or(0, |item| item.histories[index].total_at(sample, item.total).sum);
+                let age_ms = u64::try_from((now - start).as_millis()).unwrap_or(u64::MAX);
+                rates.push((age_ms, as_float(end.1 - total) / (end.0 - start).as_secs_f64()));
+                end = (start, total);
+            }
+            rates
+        };
+        has_rates(name).then(|| [rates(3), rates(2)])
     }
 
     /// Returns an item's total since its creation.
@@ -332,15 +372,21 @@ impl History {
         }
     }
 
+    /// Returns the item's total at a recent sample. `total` is its current total.
+    fn total_at(&self, sample: usize, total: Amount) -> Amount {
+        if sample <= self.created {
+            return Amount::default();
+        }
+        let next_change = self.totals.iter().find(|&&(number, _total)| number >= sample);
+        next_change.map_or(total, |&(_number, total)| total)
+    }
+
     /// `total` is the item's current total.
     fn window(&self, clock: &SampleClock, total: Amount) -> Window {
         if clock.newest == self.created {
             return Window::default();
         }
-        let total_at = |sample: usize| {
-            let next_change = self.totals.iter().find(|&&(number, _total)| number >= sample);
-            next_change.map_or(total, |&(_number, total)| total)
-        };
+        let total_at = |sample: usize| self.total_at(sample, total);
         let oldest = (clock.newest + 1).saturating_sub(clock.length);
         let (first, span) = if oldest > self.created {
             (total_at(oldest), clock.since(oldest))

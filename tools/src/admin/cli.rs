@@ -197,8 +197,8 @@ pub async fn run_embedded(arguments: Vec<String>, credentials: Option<Credential
         if let Some(credentials) = credentials {
             context.client.sign_as(credentials);
         }
-        // The health checks take no address from their caller, and also connect to controllers.
-        if !matches!(entry.modern, "doctor" | "cluster health") {
+        // These take no address from their caller, and also connect to servers that are not in the routes.
+        if !matches!(entry.modern, "doctor" | "cluster health" | "cluster replicas") {
             restrict_to_cluster(&context).await;
         }
         runner(entry)?(matches, &context, &mut out).await

@@ -6,12 +6,12 @@ use super::error::Error;
 use super::files::read_list;
 use super::outcomes::Outcomes;
 use super::registry::{Entry, Run};
+use super::settings::Settings as _;
 use super::topic_settings::delete_everywhere;
 use clap::{ArgAction, Args};
 use protocol::body::assignment::{RequestMode, SetMessageRequestModeRequestBody};
 use protocol::body::group::{GroupRetryPolicy, SubscriptionGroupConfig};
 use protocol::model::names::{dlq_topic, retry_topic};
-use protocol::response_code::ResponseCode;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::path::PathBuf;
@@ -308,11 +308,8 @@ impl Run for GetConsumerConfig {
             let Some(address) = data.broker_addrs.values().next() else {
                 continue;
             };
-            match context.admin.group_config(address, group).await {
-                Ok(config) => found.push((data, config)),
-                Err(error) if error.code() == Some(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST) => {}
-                Err(error) => return Err(error.into()),
-            }
+            let config = SubscriptionGroupConfig::read(&context.client, address, group).await?;
+            found.extend(config.map(|config| (data, config)));
         }
         if found.is_empty() {
             let cause = format!("consumer group {group} not found on any broker");

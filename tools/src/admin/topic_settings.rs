@@ -19,7 +19,7 @@ use std::io::Write;
 use std::path::PathBuf;
 
 /// The KV config namespace that stores each ordered topic's per-broker queue counts.
-const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
+pub(super) const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<UpdateTopic>(
@@ -298,7 +298,7 @@ async fn update(context: &Context, target: &Target, topic: &TopicConfig, out: &m
 
 /// Stores an ordered topic's queue counts on the name servers, and returns the `broker:count` entries of the target
 /// brokers.
-async fn put_order_conf(context: &Context, target: &Target, topic: &TopicConfig) -> Result<String, Error> {
+pub(super) async fn put_order_conf(context: &Context, target: &Target, topic: &TopicConfig) -> Result<String, Error> {
     let info = context.admin.cluster_info().await?;
     let queues = topic.write_queue_nums;
     let (conf, whole) = match target {

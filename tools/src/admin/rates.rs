@@ -1,0 +1,161 @@
+//! The `cluster rates` command: message rates of the last hour or day, from the samples that brokers keep.
+
+use super::context::{Context, request_all};
+use super::error::Error;
+use super::registry::{Entry, Run};
+use super::time_text::local;
+use clap::Args;
+use client::{Admin, Client};
+use protocol::header::admin::ViewBrokerStatsDataRequest;
+use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
+use serde::Deserialize;
+use serde_json::json;
+use std::io::Write;
+
+pub(super) const COMMANDS: &[Entry] = &[Entry::new::<Rates>(
+    ("", "cluster rates"),
+    "Show messages per second over the last hour or day, for all brokers, a topic or a group",
+    &["", "--topic Orders --range day", "--group Billing -o json"],
+)];
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct Rates {
+    /// Only this topic
+    #[arg(short, long)]
+    topic: Option<String>,
+    /// Only this consumer group and the topics that it consumes
+    #[arg(short, long, conflicts_with = "topic")]
+    group: Option<String>,
+    /// The last hour by minute, or the last day by hour
+    #[arg(long, value_parser = ["hour", "day"], default_value = "hour")]
+    range: String,
+}
+
+/// Consecutive intervals, newest first: the age of the start in milliseconds, and the messages per second.
+type Series = Vec<(i64, f64)>;
+
+#[derive(Deserialize)]
+struct History {
+    hour: Series,
+    day: Series,
+}
+
+impl Rates {
+    /// Returns one broker's series of stored messages and of delivered messages.
+    async fn of_broker(self, client: Client, broker: String, cluster: String) -> Result<[Vec<Series>; 2], Error> {
+        let admin = Admin::new(&client);
+        let (stored, delivered, keys): (_, _, [Vec<String>; 2]) = match (&self.topic, &self.group) {
+            (Some(topic), _) => {
+                let groups = admin.groups_of_topic(&broker, topic).await?;
+                let reads = groups.iter().map(|group| format!("{topic}@{group}")).collect();
+                ("TOPIC_PUT_NUMS", "GROUP_GET_NUMS", [vec![topic.clone()], reads])
+            }
+            (None, Some(group)) => {
+                let topics = admin.topics_of_group(&broker, group).await?;
+                let reads = topics.iter().map(|topic| format!("{topic}@{group}")).collect();
+                (
+                    "TOPIC_PUT_NUMS",
+                    "GROUP_GET_NUMS",
+                    [topics.into_iter().collect(), reads],
+                )
+            }
+            (None, None) => (
+                "BROKER_PUT_NUMS_WITHOUT_SYSTEM_TOPIC",
+                "BROKER_GET_NUMS_WITHOUT_SYSTEM_TOPIC",
+                [vec![cluster.clone()], vec![cluster]],
+            ),
+        };
+        let mut found = [Vec::new(), Vec::new()];
+        for ((name, keys), found) in [stored, delivered].into_iter().zip(keys).zip(&mut found) {
+            for stats_key in keys {
+                let header = ViewBrokerStatsDataRequest {
+                    stats_name: name.to_owned(),
+                    stats_key,
+                };
+                let history: History = client
+                    .invoke_for_body(&broker, RequestCode::GET_RATE_HISTORY, &header)
+                    .await?;
+                found.push(if self.range == "day" { history.day } else { history.hour });
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// Sums the rates at one moment. Returns `None` if no series reaches back that far.
+fn rate_at(all: &[Series], age_ms: i64) -> Option<f64> {
+    let intervals = all
+        .iter()
+        .filter_map(|series| series.iter().find(|(start, _rate)| *start > age_ms));
+    intervals.map(|(_start, rate)| *rate).reduce(|sum, rate| sum + rate)
+}
+
+impl Run for Rates {
+    async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
+        let groups = context.admin.cluster_info().await?.broker_addr_table;
+        let brokers: Vec<(&String, &String)> = groups
+            .values()
+            .flat_map(|group| {
+                group
+                    .broker_addrs
+                    .values()
+                    .map(move |address| (address, &group.cluster))
+            })
+            .collect();
+        let results = request_all(&brokers, |&(broker, cluster)| {
+            self.clone()
+                .of_broker(context.client.clone(), broker.clone(), cluster.clone())
+        })
+        .await;
+        let (mut stored, mut delivered, mut missing) = (Vec::new(), Vec::new(), Vec::new());
+        for ((broker, _cluster), result) in brokers.iter().zip(results) {
+            match result {
+                Ok([of_sends, of_reads]) => {
+                    stored.extend(of_sends);
+                    delivered.extend(of_reads);
+                }
+                Err(error) if error.code() == Some(ResponseCode::NO_PERMISSION) => return Err(error),
+                Err(_unreachable_or_older) => missing.push(broker.as_str()),
+            }
+        }
+        let (step_ms, steps) = if self.range == "day" {
+            (3_600_000, 24)
+        } else {
+            (60_000, 60)
+        };
+        let now = runtime::wall_clock_ms();
+        let ages = (0..=steps).rev().map(|step| step * step_ms);
+        let points = ages.map(|age| (now - age, rate_at(&stored, age), rate_at(&delivered, age)));
+        if context.wants_document() {
+            let points: Vec<_> = points
+                .map(|(time, stored, delivered)| json!({"timestamp": time, "inTps": stored, "outTps": delivered}))
+                .collect();
+            return context.document(out, &json!({"points": points, "missingBrokers": missing}));
+        }
+        heading!(context, out, "{:<20} {:>12} {:>12}", "#Time", "#InTPS", "#OutTPS")?;
+        let text = |rate: Option<f64>| rate.map_or_else(|| "-".to_owned(), |rate| format!("{rate:.2}"));
+        for (time, stored, delivered) in points {
+            writeln!(out, "{:<20} {:>12} {:>12}", local(time), text(stored), text(delivered))?;
+        }
+        for broker in missing {
+            writeln!(
+                out,
+                "warning: {broker} is not included: it is unreachable or keeps no rate history"
+            )?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn brokers_that_sample_at_different_times_add_up() {
+        let all = [vec![(10, 1.0), (70, 2.0)], vec![(40, 10.0), (100, 20.0)]];
+        let rates = [0, 30, 60, 90, 120].map(|age| rate_at(&all, age));
+        assert_eq!(rates, [Some(11.0), Some(12.0), Some(22.0), Some(20.0), None]);
+    }
+}
