@@ -2,6 +2,8 @@
 //!
 //! The file is `{"configTable":{"NAMESPACE":{"KEY":"VALUE"}}}`, as RocketMQ's `KVConfigManager` writes it.
 
+pub(crate) mod wiped_groups;
+
 use protocol::body::stats::KvTable;
 use protocol::body::{BodyError, from_slice, to_standard_json};
 use serde::{Deserialize, Serialize};

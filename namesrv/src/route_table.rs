@@ -593,9 +593,10 @@ impl RouteTable {
             .is_some_and(|names| names.contains(broker_name))
     }
 
-    /// Removes write permission from all queues of a group. Returns the number of topics affected.
-    pub fn wipe_write_perm(&mut self, broker_name: &str) -> usize {
-        self.topics.change_perm(broker_name, |perm| perm & !perm::WRITE)
+    /// The number of topics of a group.
+    #[must_use]
+    pub fn topic_count(&self, broker_name: &str) -> usize {
+        self.topics.count_of(broker_name)
     }
 
     /// Sets the permission of all queues of a group to exactly read and write. Returns the number of topics affected.

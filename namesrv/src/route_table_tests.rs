@@ -273,7 +273,7 @@ fn one_topic_of_an_unknown_broker_is_refused() {
 fn an_unchanged_version_leaves_known_topics_as_they_are() {
     let mut table = RouteTable::default();
     accept(&mut table, registration("b", 0, "m:1", 1, &["T", "U"]));
-    table.wipe_write_perm("b");
+    table.topics.change_perm("b", |perm| perm & !perm::WRITE);
     accept(&mut table, registration("b", 0, "m:1", 1, &["T", "U", "V"]));
     assert_eq!((perm_of(&table, "T"), perm_of(&table, "V")), (4, 6));
     let mut changed = registration("b", 0, "m:1", 1, &["T", "U"]);
@@ -304,12 +304,12 @@ fn write_perm_is_wiped_and_added_for_one_group() {
     let mut table = RouteTable::default();
     accept(&mut table, registration("b", 0, "m:1", 1, &["T", "U"]));
     accept(&mut table, registration("other", 0, "o:1", 2, &["U", "V"]));
-    assert_eq!(table.wipe_write_perm("b"), 2);
+    assert_eq!(table.topics.change_perm("b", |perm| perm & !perm::WRITE), 2);
     assert_eq!(perm_of(&table, "T"), 4);
     assert_eq!(perm_of(&table, "V"), 6);
     assert_eq!(table.add_write_perm("b"), 2);
     assert_eq!(perm_of(&table, "T"), 6);
-    assert_eq!(table.wipe_write_perm("nobody"), 0);
+    assert_eq!((table.topic_count("b"), table.topic_count("nobody")), (2, 0));
 }
 
 #[test]

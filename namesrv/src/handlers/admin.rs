@@ -3,6 +3,7 @@
 
 use crate::dispatch::Response;
 use crate::error::Refusal;
+use crate::kv_config::wiped_groups;
 use crate::name_server::NameServer;
 use protocol::body::to_java_json;
 use protocol::frame::Frame;
@@ -18,26 +19,38 @@ pub(crate) fn cluster_info(server: &NameServer) -> Response {
     Response::body(to_java_json(&server.routes().borrow().cluster_info()))
 }
 
-pub(crate) fn wipe_write_perm(
+pub(crate) async fn wipe_write_perm(
     server: &NameServer,
     connection: &Connection,
     request: &Frame,
 ) -> Result<Response, Refusal> {
     let header = WipeWritePermOfBrokerRequest::decode(request.ext())?;
-    let topics = server.routes().borrow_mut().wipe_write_perm(&header.broker_name);
+    let topics = server.routes().borrow().topic_count(&header.broker_name);
+    // A mistyped name must not affect a group that is created later.
+    if topics > 0 {
+        wiped_groups::insert(&mut server.kv().borrow_mut(), &header.broker_name)?;
+        server.save_kv().await?;
+    }
     tracing::info!(broker_name = header.broker_name, topics, peer = %connection.peer(), "write permission wiped");
     Ok(Response::header(WipeWritePermOfBrokerResponse {
         wipe_topic_count: count(topics),
     }))
 }
 
-pub(crate) fn add_write_perm(
+pub(crate) async fn add_write_perm(
     server: &NameServer,
     connection: &Connection,
     request: &Frame,
 ) -> Result<Response, Refusal> {
     let header = AddWritePermOfBrokerRequest::decode(request.ext())?;
-    let topics = server.routes().borrow_mut().add_write_perm(&header.broker_name);
+    let was_wiped = wiped_groups::remove(&mut server.kv().borrow_mut(), &header.broker_name);
+    // Lifting a wipe restores the registered permissions, so read-only topics and a drain of the brokers stay.
+    let topics = if was_wiped {
+        server.save_kv().await?;
+        server.routes().borrow().topic_count(&header.broker_name)
+    } else {
+        server.routes().borrow_mut().add_write_perm(&header.broker_name)
+    };
     tracing::info!(broker_name = header.broker_name, topics, peer = %connection.peer(), "write permission added");
     Ok(Response::header(AddWritePermOfBrokerResponse {
         add_topic_count: count(topics),

@@ -2,7 +2,7 @@
 
 use crate::dispatch::Response;
 use crate::error::Refusal;
-use crate::kv_config::ORDER_TOPIC_CONFIG;
+use crate::kv_config::{ORDER_TOPIC_CONFIG, wiped_groups};
 use crate::name_server::NameServer;
 use crate::route_table::keep_zone;
 use protocol::frame::Frame;
@@ -24,6 +24,7 @@ pub(crate) fn get_route(server: &NameServer, request: &Frame) -> Result<Response
         return Err(Refusal::rule(ResponseCode::TOPIC_NOT_EXIST, remark));
     };
     server.mark_route_found();
+    wiped_groups::apply(&server.kv().borrow(), &mut route);
     if server.settings().bool("orderMessageEnable") {
         route.order_topic_conf = server
             .kv()

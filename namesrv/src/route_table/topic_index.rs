@@ -106,6 +106,10 @@ impl TopicIndex {
         }
     }
 
+    pub(super) fn count_of(&self, group: &str) -> usize {
+        self.groups.get(group).map_or(0, BTreeMap::len)
+    }
+
     /// Changes the permission of all topics of a group. Returns their number.
     pub(super) fn change_perm(&mut self, group: &str, change: impl Fn(i32) -> i32) -> usize {
         let Some(topics) = self.groups.get_mut(group) else {
