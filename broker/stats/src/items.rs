@@ -510,6 +510,29 @@ mod tests {
     }
 
     #[test]
+    fn the_rate_history_follows_the_load_and_is_bounded() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut items = StatItems::default();
+        // Idle for an hour, 10 per second for two hours, then idle for five minutes.
+        for second in 0..11_100 {
+            items.sample(at(second));
+            if (3_600..10_800).contains(&second) {
+                items.add(NAME, "t", ten(1), at(second));
+            }
+        }
+        let [hour, day] = items.rates(NAME, "t", at(11_100)).unwrap();
+        assert_eq!(hour[4..6], [(300_000, 0.0), (360_000, 10.0)]);
+        assert_eq!((hour.len(), hour.last()), (62, Some(&(3_720_000, 10.0))));
+        assert_eq!(
+            day,
+            [(300_000, 0.0), (3_900_000, 10.0), (7_500_000, 10.0), (11_100_000, 0.0)]
+        );
+        assert!(items.find(NAME, "t").unwrap().histories[3].totals.len() <= 62);
+        assert_eq!(items.rates(StatName::TOPIC_PUT_SIZE, "t", at(11_100)), None);
+    }
+
+    #[test]
     fn names_are_those_of_the_wire() {
         assert_eq!(StatName::from_name("TOPIC_PUT_NUMS"), Some(NAME));
         assert_eq!(NAME.as_str(), "TOPIC_PUT_NUMS");
