@@ -37,6 +37,8 @@ pub(crate) struct Core {
     /// The consumer groups whose members have yet to be notified of a membership change. Used only on core 0.
     pub(crate) changed_groups: RefCell<BTreeSet<Arc<str>>>,
     pub(crate) waiting_sends: WaitingSends,
+    /// When the last send arrived at this core.
+    pub(crate) last_send: std::cell::Cell<Option<runtime::Instant>>,
     control: Option<Rc<Control>>,
     route: fn(&Rc<Core>, Request),
 }
@@ -83,6 +85,7 @@ impl Core {
                 master_client: OnceCell::new(),
                 broadcast_offsets: RefCell::default(),
                 changed_groups: RefCell::default(),
+                last_send: std::cell::Cell::default(),
                 waiting_sends: WaitingSends::default(),
                 route,
             }

@@ -6,6 +6,7 @@ pub(crate) mod assignment;
 pub(crate) mod clients;
 pub(crate) mod cold_reads;
 pub(crate) mod connections;
+pub(crate) mod drain;
 pub(crate) mod epochs;
 pub(crate) mod group;
 pub(crate) mod ha;

@@ -84,6 +84,24 @@ impl DelayedMessages {
         })
     }
 
+    /// Whether the message at this offset of a delay level's queue is still to be delivered.
+    #[must_use]
+    pub fn is_pending(&self, queue_id: QueueId, queue_offset: i64) -> bool {
+        queue_offset >= self.next_offset(queue_id.to_wire().saturating_add(1))
+    }
+
+    /// The number of undelivered messages, including those of levels that are no longer configured.
+    #[must_use]
+    pub fn pending_count(&self) -> u64 {
+        let engine = &self.shard.engine;
+        let pending = |slot| {
+            let level = i32::try_from(engine.queue_name(slot).1).map_or(i32::MAX, |id| id.saturating_add(1));
+            let (min, end) = self.shard.appended_bounds(topics::SCHEDULE_TOPIC, queue_of(level));
+            u64::try_from(end - self.next_offset(level).max(min)).unwrap_or(0)
+        };
+        engine.slots_of(topics::SCHEDULE_TOPIC).into_iter().map(pending).sum()
+    }
+
     /// Advances each level to an Apache broker's progress if that is further ahead, capped at the end of the level's
     /// queue.
     pub(crate) fn advance(&self, levels: &BTreeMap<i32, i64>) {

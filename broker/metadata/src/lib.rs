@@ -7,6 +7,7 @@ pub mod accounts;
 pub mod attributes;
 pub mod clients;
 pub mod copies;
+pub mod drain;
 pub mod error;
 pub mod limits;
 pub mod meta;

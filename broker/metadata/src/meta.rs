@@ -26,6 +26,7 @@
 //! | L + 50 | position up to which compacted values were relocated | log position i64 |
 //! | L + 51 | in-flight messages relocated | as for L + 16, see [`pop`] |
 //! | L + 60 | quota set, or deleted if it has no limits | the quota as JSON |
+//! | L + 61 | the replica group was drained, or its drain was lifted; stored in shard 0 | the drain as JSON, or null |
 //!
 //! L is `engine::LATER_META_KINDS`. Release 6702b96 skips kinds from L up, so its brokers can replicate newer ones. New
 //! kinds must be in that range.
@@ -41,6 +42,7 @@ pub mod pop;
 
 pub use codec::MetaError;
 
+use crate::drain::Drain;
 use auth::Account;
 use codec::{Reader, Writer};
 use protocol::body::assignment::SetMessageRequestModeRequestBody;
@@ -78,6 +80,7 @@ mod kind {
     pub(super) const QUEUES_UNLOCKED: u16 = LATER + 42;
     pub(super) const COMPACTED_TO: u16 = LATER + 50;
     pub(super) const POP_RELOCATED: u16 = LATER + 51;
+    pub(super) const DRAIN: u16 = LATER + 61;
     pub(super) const QUOTA: u16 = LATER + 60;
 }
 
@@ -109,6 +112,8 @@ pub enum Meta {
     /// A user was created or updated.
     Account(Arc<Account>),
     AccountDeleted(String),
+    /// The replica group was drained, or with `None`, its drain was lifted.
+    Drain(Option<Drain>),
     /// A client acquired or renewed queue locks.
     QueuesLocked(LockBatchRequestBody),
     /// A client released queue locks.
@@ -245,6 +250,7 @@ impl Meta {
             | Meta::Quota(_)
             | Meta::Account(_)
             | Meta::AccountDeleted(_)
+            | Meta::Drain(_)
             | Meta::QueuesLocked(_)
             | Meta::QueuesUnlocked(_) => true,
             Meta::ConsumerOffsets(_)
@@ -341,6 +347,10 @@ impl Meta {
             Meta::AccountDeleted(username) => {
                 writer.text(username);
                 kind::ACCOUNT_DELETED
+            }
+            Meta::Drain(drain) => {
+                write_json(drain, &mut writer);
+                kind::DRAIN
             }
             Meta::QueuesLocked(locks) => {
                 write_json(locks, &mut writer);
@@ -443,6 +453,7 @@ impl Meta {
             kind::POP | kind::POP_RELOCATED => Meta::Pop(pop::PopChange::read(&mut reader)?),
             kind::ACCOUNT => Meta::Account(Arc::new(read_json(&mut reader, "account")?)),
             kind::ACCOUNT_DELETED => Meta::AccountDeleted(reader.text("username")?),
+            kind::DRAIN => Meta::Drain(read_json(&mut reader, "drain")?),
             kind::QUEUES_LOCKED => Meta::QueuesLocked(read_json(&mut reader, "queue locks")?),
             kind::QUEUES_UNLOCKED => Meta::QueuesUnlocked(read_json(&mut reader, "queue locks")?),
             _ => return Err(MetaError::UnknownKind { kind }),

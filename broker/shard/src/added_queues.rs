@@ -5,6 +5,7 @@
 
 use crate::context::PerCore;
 use crate::store::MessageStore;
+use metadata::drain::TopicConsumers;
 use metadata::error::Error;
 use protocol::body::topic::TopicConfig;
 use protocol::model::QueueId;
@@ -26,6 +27,29 @@ pub async fn prepare(store: &MessageStore, wanted: &TopicConfig) -> Result<(), E
     let committed = store.call_all(move |store| {
         commit_starts(&store, &topic, queues.clone(), &groups);
         async move {
+            for shard in store.own_shards() {
+                shard.save_consumer_offsets().await?;
+            }
+            Ok(())
+        }
+    });
+    committed.await.into_iter().collect()
+}
+
+/// Commits initial consumer offsets for topics that are about to be created, whose groups consume them on other brokers.
+///
+/// # Errors
+/// A commitlog rejects the offsets.
+pub async fn prepare_topics(store: &MessageStore, topics: Vec<TopicConsumers>) -> Result<(), Error> {
+    let topics = Arc::new(topics);
+    let committed = store.call_all(move |store| {
+        let topics = Arc::clone(&topics);
+        async move {
+            let mut slice = runtime::TimeSlice::start();
+            for one in topics.iter() {
+                commit_starts(&store, &one.topic, 0..one.queues, &one.groups.iter().cloned().collect());
+                slice.step().await;
+            }
             for shard in store.own_shards() {
                 shard.save_consumer_offsets().await?;
             }

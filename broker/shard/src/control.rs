@@ -20,6 +20,7 @@ use metadata::clients::consumer_groups::ConsumerGroups;
 use metadata::clients::producer_groups::ProducerGroups;
 use metadata::clients::proxied::ProxiedClients;
 use metadata::copies::TableUpdate;
+use metadata::drain::Drain;
 use metadata::error::Error;
 use metadata::meta::{ColdReadLimit, Meta};
 use metadata::pending_registration::PendingRegistration;
@@ -30,6 +31,7 @@ use metadata::walk::{entry_after, walk};
 use protocol::body::group::SubscriptionGroupConfig;
 use protocol::model::ShardId;
 use protocol::quota::QuotaKind;
+use runtime::Instant;
 use runtime::sync::Notify;
 use stats::BrokerStats;
 use std::cell::{Cell, RefCell};
@@ -66,6 +68,9 @@ pub struct Control {
     pub pending_registration: PendingRegistration,
     /// The broker's start time in milliseconds since 1970.
     pub started_ms: i64,
+    drain: RefCell<Option<Drain>>,
+    /// When the group was drained or this broker became master, whichever is later.
+    pub drain_changed: Cell<Instant>,
     /// Changes that were applied to the tables but rejected by the log, oldest first. They are queued here because a
     /// retried request would be a no-op and would never log them.
     unlogged: RefCell<VecDeque<engine::MetaRecord>>,
@@ -96,11 +101,19 @@ impl Control {
             stats: RefCell::new(BrokerStats::new(cluster, now_ms, utc_offset_ms)),
             pending_registration: PendingRegistration::default(),
             started_ms: now_ms,
+            drain: RefCell::default(),
+            drain_changed: Cell::new(Instant::now()),
             unlogged: RefCell::default(),
             refused: Notify::new(),
             last_batch: Cell::default(),
         })
         .register()
+    }
+
+    /// The drain of this replica group, if there is one.
+    #[must_use]
+    pub fn drain(&self) -> Option<Drain> {
+        self.drain.borrow().clone()
     }
 
     /// Applies a new configuration. Existing topics and groups are unchanged.
@@ -125,6 +138,10 @@ impl Control {
             Meta::GroupForbidden(forbidden) => self.subscription_groups.borrow_mut().apply_forbidden(&forbidden),
             Meta::Account(account) => self.accounts.borrow_mut().apply(&account),
             Meta::AccountDeleted(username) => self.accounts.borrow_mut().apply_deletion(&username),
+            Meta::Drain(drain) => {
+                self.drain.replace(drain);
+                self.drain_changed.set(Instant::now());
+            }
             Meta::RequestMode(mode) => self.request_modes.borrow_mut().set(mode),
             Meta::Quota(quota) => self.store.apply_quota(&quota),
             Meta::ColdReadLimit(limit) => {
@@ -226,6 +243,7 @@ impl Control {
         }
         match change {
             Meta::Topic(change) => self.pending_registration.topic_changed(&change.config.topic_name),
+            Meta::Drain(_) => self.pending_registration.request(),
             Meta::TopicDeleted(gone) => self.pending_registration.topic_changed(&gone.name),
             Meta::QueueMapping(change) => self.pending_registration.topic_changed(&change.mapping.topic),
             _ => {}
@@ -411,7 +429,9 @@ impl Feature for Control {
         }
     }
 
-    fn snapshot(&self, _records: &mut Vec<Meta>) {}
+    fn snapshot(&self, records: &mut Vec<Meta>) {
+        records.extend(self.drain().map(|drain| Meta::Drain(Some(drain))));
+    }
 
     fn snapshot_tables(self: Rc<Self>) -> Box<dyn Iterator<Item = Meta>> {
         let [modes, limits, quotas, accounts] = std::array::from_fn(|_table| Rc::clone(&self));
@@ -429,7 +449,9 @@ impl Feature for Control {
         None
     }
 
-    fn on_master(self: Rc<Self>) {}
+    fn on_master(self: Rc<Self>) {
+        self.drain_changed.set(Instant::now());
+    }
 
     /// No-op: the control tables apply a deletion record before they notify the features.
     fn on_deleted(&self, _deleted: Deleted<'_>) {}
@@ -506,6 +528,7 @@ fn update_of(change: &Meta) -> Option<TableUpdate> {
         | Meta::QueuesLocked(_)
         | Meta::QueuesUnlocked(_)
         | Meta::Quota(_)
+        | Meta::Drain(_)
         | Meta::RequestMode(_) => return None,
     })
 }

@@ -51,6 +51,10 @@ pub(crate) async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Ca
     );
     put_overrides(&settings.config, &mut table).await;
     put_health_inputs(&settings.config, &mut table);
+    if let Some(drain) = control.drain() {
+        put(&mut table, metadata::drain::DRAINED_FIELD, true);
+        put(&mut table, "drainedSince", drain.since_ms);
+    }
     put(&mut table, "brokerActive", true);
     put(&mut table, "brokerVersionDesc", Version::CURRENT_NAME);
     put(&mut table, "brokerVersion", Version::CURRENT.0);
@@ -439,6 +443,9 @@ pub(crate) async fn update_config(core: Rc<Core>, call: Call<Nothing>) -> Outcom
         }
     })
     .await;
+    if updated.changes.iter().any(|(key, _value)| *key == "brokerPermission") {
+        super::drain::follow_permission(&core).await?;
+    }
     Ok(match remoting::update_remark(&updated.notices) {
         Some(remark) => Response::success().with_code(ResponseCode::SUCCESS, remark),
         None => Response::success(),

@@ -98,6 +98,7 @@ pub(crate) fn permit<'t>(core: &Core, request: &Request, topic: &'t str) -> Resu
 fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<Option<(QueueId, usize)>, Error> {
     let header = decode(core, request)?;
     let permit = permit(core, request, &header.topic)?;
+    core.last_send.set(Some(request.arrived));
     let settings = &*core.settings();
     let topic = core.tables.borrow().topic(&header.topic);
     let topic = topic.ok_or_else(|| Error::TopicNotExist(header.topic.to_string()))?;

@@ -3,11 +3,12 @@
 
 use crate::core::Core;
 use crate::handlers::{
-    access, admin, assignment, clients, cold_reads, connections, epochs, group, ha, lite_info, lock, offset, progress,
-    pull, query, quotas, rate_history, reply, reset, send, send_back, timer, topic, transaction,
+    access, admin, assignment, clients, cold_reads, connections, drain, epochs, group, ha, lite_info, lock, offset,
+    progress, pull, query, quotas, rate_history, reply, reset, send, send_back, timer, topic, transaction,
 };
 use crate::serving::admission::audit;
 use delivery::pop::requests as pop;
+use metadata::drain::{GET_DRAIN_REPORT, INIT_CONSUMER_OFFSETS, SET_DRAIN};
 use metadata::error::Error;
 use protocol::access::Access::{self, Cluster, Group, GroupIfNamed, Groups, InBody, Topic, TopicAndGroup, Topics};
 use protocol::access::Action::{self, Create, Delete, Get, List, Pub, Sub, SubOrGet, SubOrUpdate, Update};
@@ -266,6 +267,9 @@ pub const REQUESTS: &[Row] = &[
     row(Code::AUTH_GET_ACL, Cluster(Get), CONTROL, control!(access::get_acl)),
     row(Code::AUTH_LIST_ACL, Cluster(Get), CONTROL, control!(access::list_acls)),
     row(Code::SWITCH_TIMER_ENGINE, Cluster(Update), CONTROL, task!(timer::switch_engine)),
+    row(SET_DRAIN, Cluster(Update), CONTROL, change!(drain::set)).masters_only(),
+    row(GET_DRAIN_REPORT, Cluster(Get), CONTROL, control!(drain::report)).masters_only(),
+    row(INIT_CONSUMER_OFFSETS, Cluster(Update), CONTROL, change!(drain::init_offsets)).masters_only(),
     row(Code::UPDATE_QUOTA, Cluster(Update), CONTROL, change!(quotas::update)).masters_only(),
     row(Code::LIST_QUOTAS, Cluster(Get), CONTROL, control!(quotas::list)),
     row(Code::POP_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, POP).masters_only().held(),

@@ -8,7 +8,7 @@
 //! listening, completes the in-flight requests, and closes its shards with a clean checkpoint.
 
 use crate::core::Core;
-use crate::handlers::{admin, clients, pull};
+use crate::handlers::{admin, clients, drain, pull};
 use crate::metrics::Monitor;
 use crate::serving::dispatch::{self, Service};
 use crate::serving::send_quotas;
@@ -302,6 +302,7 @@ impl Broker {
         let session = controller_session::start(&core.replica, control, replica_state).await;
         let registration = registration::start(&core.replica, control);
         runtime::spawn(Rc::clone(control).log_refused_changes());
+        runtime::spawn(drain::lift_outdated(Rc::clone(core), Rc::clone(control)));
         runtime::spawn(clients::expire(Rc::clone(core), Rc::clone(control)));
         runtime::spawn(admin::sample_stats(Rc::clone(core), Rc::clone(control)));
         if let Some(metrics_requests) = self.metrics_requests.get() {

@@ -17,6 +17,7 @@ use protocol::body::register::{PARTIAL_MARKER, RegisterBrokerBody};
 use protocol::body::route::QueueMapping;
 use protocol::body::topic::{DataVersion, TopicConfig};
 use protocol::header::name_server::{PartialRegistrationRequest, RegisterBrokerResponse};
+use protocol::message::sys_flag::perm;
 use remoting::Connection;
 use runtime::Instant;
 use shard::context::{PerCore, Role};
@@ -79,7 +80,7 @@ pub(super) enum End {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     Replace,
-    /// Keeps changes that were made at the name server, such as wipeWritePerm.
+    /// Keeps changes that were made at the name server, such as wipeWritePerm at Apache's.
     AddMissing,
 }
 
@@ -99,7 +100,7 @@ impl Identity {
         (!replica.is_fenced()).then(|| Identity {
             broker_id: replica.advertised_broker_id(),
             state_version,
-            permission: replica.settings().permission,
+            permission: replica.settings().permission & !control.drain().map_or(0, |_drain| perm::WRITE),
         })
     }
 }

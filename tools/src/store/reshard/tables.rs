@@ -94,6 +94,7 @@ impl Tables {
                 | Meta::Quota(_)
                 | Meta::Account(_)
                 | Meta::AccountDeleted(_)
+                | Meta::Drain(_)
                 | Meta::QueuesLocked(_)
                 | Meta::QueuesUnlocked(_) => tables.control.push(record.clone()),
                 Meta::ConsumerOffsets(OffsetChanges { mut groups }) => {

@@ -1,0 +1,103 @@
+//! The drain of a replica group, and the bodies of the requests that add a group to a cluster or retire one.
+
+use protocol::request_code::RequestCode;
+use serde::{Deserialize, Serialize};
+
+/// RingMQ's requests for adding and retiring a replica group.
+pub const SET_DRAIN: RequestCode = RequestCode(19_430);
+pub const GET_DRAIN_REPORT: RequestCode = RequestCode(19_431);
+pub const INIT_CONSUMER_OFFSETS: RequestCode = RequestCode(19_432);
+
+/// The ext field of `SET_DRAIN`: `true` drains the group, and `false` lifts the drain.
+pub const DRAINED_FIELD: &str = "drained";
+/// The number of entries that a [`Remainder`] names.
+pub const LARGEST_MAX: usize = 10;
+
+/// A drained group registers its topics as read-only, and still accepts every request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Drain {
+    /// In milliseconds since 1970.
+    pub since_ms: i64,
+    /// The address of the broker whose brokerPermission caused the drain. `None` if an operator requested it.
+    pub permission_of: Option<String>,
+}
+
+/// The response to `GET_DRAIN_REPORT`: what a master still holds. No field has a default, because a missing count must
+/// not read as zero.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DrainReport {
+    pub drain: Option<Drain>,
+    /// The time since the last send, the start of the drain or the start as master, whichever is latest.
+    pub quiet_ms: u64,
+    pub remainders: Vec<Remainder>,
+}
+
+/// The kinds of data that retiring a group would lose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    Backlog,
+    InFlight,
+    Timers,
+    Delayed,
+    Transactions,
+    DeadLetters,
+    Compacted,
+    Unsubscribed,
+    Static,
+    Topics,
+}
+
+/// The amount of one kind of data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Remainder {
+    pub kind: Kind,
+    pub count: u64,
+    /// The names and counts of the largest parts, largest first.
+    pub largest: Vec<(String, u64)>,
+}
+
+impl Remainder {
+    #[must_use]
+    pub fn new(kind: Kind) -> Remainder {
+        Remainder {
+            kind,
+            count: 0,
+            largest: Vec::new(),
+        }
+    }
+
+    /// Adds a named part.
+    pub fn add(&mut self, name: &str, count: u64) {
+        self.count += count;
+        let place = self.largest.partition_point(|(_name, other)| *other >= count);
+        if place < LARGEST_MAX {
+            self.largest.insert(place, (name.to_owned(), count));
+            self.largest.truncate(LARGEST_MAX);
+        }
+    }
+}
+
+/// An element of the body of `INIT_CONSUMER_OFFSETS`: groups that start at the first message of a future topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicConsumers {
+    pub topic: String,
+    pub queues: u32,
+    pub groups: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_remainder_counts_all_parts_and_names_the_largest() {
+        let mut remainder = Remainder::new(Kind::Backlog);
+        (1..=100).for_each(|count| remainder.add(&count.to_string(), count));
+        assert_eq!((remainder.count, remainder.largest.len()), (5050, LARGEST_MAX));
+        assert_eq!(remainder.largest[0], ("100".to_owned(), 100));
+    }
+}

@@ -1,0 +1,160 @@
+//! Counts the messages that would be lost with this broker's store.
+//!
+//! The counts are upper bounds. They ignore subscription filters, and a group without an offset in a queue has all of
+//! that queue's messages as backlog.
+
+use crate::core::Core;
+use metadata::drain::{Kind, Remainder};
+use metadata::error::Error;
+use protocol::model::{QueueId, names};
+use runtime::TimeSlice;
+use shard::context::PerCore;
+use shard::control::Control;
+use shard::core_shard::CoreShard;
+use shard::{deletion, queue_scan};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// The stored messages of a topic, and how many of them each group has consumed.
+#[derive(Debug, Default)]
+struct Progress {
+    stored: u64,
+    consumed: BTreeMap<String, u64>,
+}
+
+type Topics = BTreeMap<String, Progress>;
+
+/// Returns the kinds of data that remain.
+pub(super) async fn gather(core: &Rc<Core>, control: &Control) -> Result<Vec<Remainder>, Error> {
+    // Messages move between queues and pending state in both directions, so the latter is read on both sides of the scan.
+    let before = pending(core).await?;
+    let (mut topics, mut slice) = (Topics::new(), TimeSlice::start());
+    for of_core in complete(core, core.call_all(scan_core).await)? {
+        for (topic, part) in of_core? {
+            let progress = topics.entry(topic).or_default();
+            progress.stored += part.stored;
+            for (group, count) in part.consumed {
+                *progress.consumed.entry(group).or_default() += count;
+            }
+            slice.step().await;
+        }
+    }
+    let mut found: BTreeMap<Kind, Remainder> = BTreeMap::new();
+    for (topic, mut progress) in topics {
+        let mut groups = Vec::new();
+        // An LMQ has one queue, so the scan has seen all its groups.
+        if !topic.starts_with(names::LMQ_PREFIX) {
+            groups.extend(core.groups_with_offsets(&topic).await);
+            let connected = control.consumer_groups.borrow();
+            groups.extend(connected.subscribers(&topic).map(|group| group.to_string()));
+        }
+        for group in groups {
+            progress.consumed.entry(group).or_default();
+        }
+        classify(core, &topic, &progress, |kind, name, count| {
+            if count > 0 {
+                found
+                    .entry(kind)
+                    .or_insert_with(|| Remainder::new(kind))
+                    .add(name, count);
+            }
+        });
+        slice.step().await;
+    }
+    for (kind, count) in before.into_iter().chain(pending(core).await?) {
+        if count > 0 {
+            let remainder = found.entry(kind).or_insert_with(|| Remainder::new(kind));
+            remainder.count = remainder.count.max(count);
+        }
+    }
+    Ok(found.into_values().collect())
+}
+
+fn classify(core: &Core, topic: &str, progress: &Progress, mut add: impl FnMut(Kind, &str, u64)) {
+    let (tables, stored) = (core.tables.borrow(), progress.stored);
+    if tables.static_topic(topic).is_some() {
+        // Its consumer offsets are logical, and may be on other brokers.
+        add(Kind::Static, topic, stored);
+    } else if topic.starts_with(names::DLQ_PREFIX) || topic == names::TRANS_CHECK_MAX_TIME_TOPIC {
+        let consumed = progress.consumed.values().min().copied().unwrap_or(0);
+        add(Kind::DeadLetters, topic, stored - consumed);
+    } else {
+        if tables.topic(topic).is_some_and(|topic| topic.is_compacted) {
+            add(Kind::Compacted, topic, stored);
+        } else if progress.consumed.is_empty() && topic.starts_with(names::RETRY_PREFIX) {
+            add(Kind::Backlog, topic, stored);
+        } else if progress.consumed.is_empty() {
+            add(Kind::Unsubscribed, topic, stored);
+        }
+        for (group, consumed) in &progress.consumed {
+            add(Kind::Backlog, &format!("{topic}@{group}"), stored - consumed);
+        }
+    }
+}
+
+/// Fails unless every core has responded.
+fn complete<T>(core: &Core, of_cores: Vec<T>) -> Result<Vec<T>, Error> {
+    let is_complete = of_cores.len() == core.map.cores();
+    is_complete.then_some(of_cores).ok_or_else(Error::stopping)
+}
+
+/// Counts the messages that are in no queue of a topic.
+async fn pending(core: &Rc<Core>) -> Result<BTreeMap<Kind, u64>, Error> {
+    let of_cores = core.call_all(|core| async move {
+        let mut counts = Vec::new();
+        for shard in core.delivery.shards() {
+            let (timers, has_more) = shard.timers.pending_count();
+            counts.push((Kind::Timers, (timers + usize::from(has_more)) as u64));
+            counts.push((Kind::Transactions, shard.transactions.count() as u64));
+            counts.push((Kind::InFlight, shard.pop.pop_ledger.borrow().in_flight_count() as u64));
+            counts.push((Kind::Delayed, shard.delayed.pending_count()));
+        }
+        counts
+    });
+    let mut sums = BTreeMap::new();
+    for (kind, count) in complete(core, of_cores.await)?.into_iter().flatten() {
+        *sums.entry(kind).or_default() += count;
+    }
+    Ok(sums)
+}
+
+async fn scan_core(core: Rc<Core>) -> Result<Topics, Error> {
+    let mut topics = Topics::new();
+    for shard in core.own_shards() {
+        if shard.engine.is_stopping() || shard.engine.follows() {
+            let text = format!("shard {} is not writable, so its state is unknown", shard.id);
+            return Err(Error::NotAvailable(text));
+        }
+        scan_shard(&core, shard, &mut topics).await;
+    }
+    Ok(topics)
+}
+
+async fn scan_shard(core: &Core, shard: &CoreShard, topics: &mut Topics) {
+    let (mut queues, mut slice) = (Vec::new(), TimeSlice::start());
+    queue_scan::each_queue(shard, |slot, topic, _bounds| {
+        if !names::is_system_topic(topic) || topic == names::TRANS_CHECK_MAX_TIME_TOPIC {
+            queues.push(slot);
+        }
+    })
+    .await;
+    for slot in queues {
+        slice.step().await;
+        let (topic, queue_id) = shard.engine.queue_name(slot);
+        let Some(queue_id) = QueueId::new(queue_id).filter(|_id| !deletion::is_unused(core, &topic)) else {
+            continue;
+        };
+        // These bounds include the messages that consumers cannot see yet.
+        let (min, end) = shard.appended_bounds(&topic, queue_id);
+        if end <= min {
+            continue;
+        }
+        let offsets = shard.consumer_offsets.borrow();
+        let progress = topics.entry(topic.to_string()).or_default();
+        progress.stored += end.abs_diff(min);
+        for group in offsets.groups_of(&topic) {
+            let next = offsets.offset(&topic, group, queue_id).unwrap_or(min);
+            *progress.consumed.entry(group.to_owned()).or_default() += next.clamp(min, end).abs_diff(min);
+        }
+    }
+}
