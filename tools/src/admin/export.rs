@@ -69,9 +69,10 @@ impl Run for ExportMetadata {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let mut topics: BTreeMap<String, TopicConfig> = BTreeMap::new();
         let mut groups: BTreeMap<String, SubscriptionGroupConfig> = BTreeMap::new();
+        let mut static_topics = BTreeSet::new();
         for master in context.masters(&self.of.target()?).await? {
             if !self.groups {
-                for (name, config) in self.topics_of(context, &master).await? {
+                for (name, config) in self.topics_of(context, &master, &mut static_topics).await? {
                     // Sum the queue counts of a topic that is on several brokers.
                     let known = topics.entry(name).or_insert_with(|| TopicConfig {
                         read_queue_nums: 0,
@@ -93,6 +94,10 @@ impl Run for ExportMetadata {
         if !self.topic {
             document.insert("subscriptionGroupTable".to_owned(), json!(groups));
         }
+        if !static_topics.is_empty() {
+            // An import must not create them as ordinary topics.
+            document.insert("staticTopics".to_owned(), json!(static_topics));
+        }
         document.insert("exportTime".to_owned(), runtime::wall_clock_ms().into());
         let name = match (self.topic, self.groups) {
             (true, _) => "topic.json",
@@ -104,9 +109,16 @@ impl Run for ExportMetadata {
 }
 
 impl ExportMetadata {
-    async fn topics_of(&self, context: &Context, master: &str) -> Result<BTreeMap<String, TopicConfig>, Error> {
+    async fn topics_of(
+        &self,
+        context: &Context,
+        master: &str,
+        static_topics: &mut BTreeSet<String>,
+    ) -> Result<BTreeMap<String, TopicConfig>, Error> {
         let system = context.admin.system_topics(master).await?;
-        let mut topics = context.admin.all_topic_config(master).await?.topic_config_table;
+        let all = context.admin.all_topic_config(master).await?;
+        static_topics.extend(all.topic_queue_mapping_detail_map.into_keys());
+        let mut topics = all.topic_config_table;
         let is_special = |topic: &str| topic.starts_with(RETRY_PREFIX) || topic.starts_with(DLQ_PREFIX);
         topics.retain(|topic, _config| !system.contains(topic) && (self.special_topic || !is_special(topic)));
         Ok(topics)

@@ -102,7 +102,7 @@ fn run<'a, T: Run>(matches: &'a ArgMatches, context: &'a Context, out: &'a mut d
 
 /// Returns all commands, grouped by family.
 pub(super) fn entries() -> impl Iterator<Item = &'static Entry> {
-    let families: [&'static [Entry]; 35] = [
+    let families: [&'static [Entry]; 37] = [
         super::cluster::COMMANDS,
         super::rates::COMMANDS,
         super::client_list::COMMANDS,
@@ -113,6 +113,8 @@ pub(super) fn entries() -> impl Iterator<Item = &'static Entry> {
         super::settings::COMMANDS,
         super::static_topics::COMMANDS,
         super::broker::COMMANDS,
+        super::drain::COMMANDS,
+        super::copy_metadata::COMMANDS,
         super::cold_reads::COMMANDS,
         super::apache_engines::COMMANDS,
         super::name_server::COMMANDS,
