@@ -191,6 +191,19 @@ impl Timers {
         )
     }
 
+    /// Whether a stored timer is still to be delivered. A relocated timer is pending only in its newest copy.
+    #[must_use]
+    pub fn is_pending(&self, timer: &protocol::message::record::RecordView<'_>) -> bool {
+        let turn = Turn {
+            key: key_of(timer),
+            queue_offset: timer.queue_offset.0,
+        };
+        self.lanes.iter().enumerate().any(|(number, lane)| {
+            self.store.map.queue_at_home(topics::TIMER_TOPIC, self.shard.id, number) == timer.queue_id
+                && lane.borrow().done().leaves(turn)
+        })
+    }
+
     /// The log positions of the next `count` timers to become due.
     #[must_use]
     pub fn next_positions(&self, count: usize) -> Vec<u64> {

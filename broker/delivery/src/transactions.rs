@@ -106,6 +106,12 @@ impl Transactions {
         self.open.borrow().halves.len()
     }
 
+    /// Whether the half message at this queue offset may be open. Only a master knows which transactions have ended.
+    #[must_use]
+    pub fn may_be_open(&self, queue_offset: i64) -> bool {
+        !self.ready.get() || self.open.borrow().halves.contains_key(&queue_offset)
+    }
+
     /// Rejects a half message if too many transactions are open.
     ///
     /// # Errors

@@ -8,15 +8,18 @@ use delivery::filters::allowed;
 use engine::KeyResult;
 use filter::Filter;
 use metadata::error::Error;
+use metadata::pending_query;
 use protocol::access::Action;
 use protocol::body::stats::{ConsumeQueueData, QueryConsumeQueueResponseBody};
 use protocol::body::subscription::SubscriptionData;
+use protocol::header::Header;
 use protocol::header::query::{
     QueryConsumeQueueRequest, QueryMessageRequest, QueryMessageResponse, UNIQUE_KEY_QUERY, ViewMessageRequest,
 };
 use protocol::message::record::RecordView;
-use protocol::model::{PhysicalOffset, QueueOffset};
+use protocol::model::{PhysicalOffset, QueueOffset, names as topics};
 use shard::admission;
+use shard::checked_engine::WAITING_TOPICS;
 use shard::context::PerCore;
 use shard::core_shard::CoreShard;
 use shard::requests::Call;
@@ -26,6 +29,9 @@ use std::sync::Arc;
 
 /// The maximum number of consume queue entries per response.
 const ENTRIES_MAX: usize = 1024;
+/// The least number of a key's records that are inspected per shard and waiting topic. Some of them belong to other
+/// topics, or were delivered.
+const WAITING_INSPECTED: usize = 256;
 
 /// VIEW_MESSAGE_BY_ID: returns the record at a physical offset.
 pub(crate) async fn view(core: Rc<Core>, call: Call<ViewMessageRequest>) -> Outcome {
@@ -37,11 +43,12 @@ pub(crate) async fn view(core: Rc<Core>, call: Call<ViewMessageRequest>) -> Outc
         return Err(missing());
     }
     let record = shard.engine.record_at(physical_offset).await?.ok_or_else(missing)?;
+    let record = record.waiting_for(header.topic.as_deref().unwrap_or_default());
     Ok(Response::body(record.unlock(&core, &call.request, Action::Get)?))
 }
 
 /// QUERY_MESSAGE: returns a topic's newest messages that match a key or unique key within a store time range. As in
-/// RocketMQ, the results are ordered oldest first.
+/// RocketMQ, the results are ordered oldest first. See [`pending_query`] for messages that await their delivery.
 pub(crate) async fn query(core: Rc<Core>, call: Call<QueryMessageRequest>) -> Outcome {
     let header = call.parameters;
     let by_unique_key = call
@@ -58,25 +65,33 @@ pub(crate) async fn query(core: Rc<Core>, call: Call<QueryMessageRequest>) -> Ou
         requested.min(settings.query_max_by_key)
     };
     let topic = admission::permit(&core, &call.request, Action::SubOrGet, Arc::<str>::from(header.topic))?;
+    let with_pending = header.index_type.as_deref() == Some(pending_query::INDEX_TYPE);
     let key: Arc<str> = header.key.into();
     let store_time_ms = (header.begin_timestamp, header.end_timestamp);
     // A topic's queues are spread over all shards, and so are its keys.
     let found = core
         .call_all(move |core| {
             let (topic, key) = (topic.clone(), Arc::clone(&key));
-            async move { query_core(&core, &topic, &key, store_time_ms, max).await }
+            async move {
+                let mut found = query_core(&core, &topic, &key, store_time_ms, max).await?;
+                let is_complete =
+                    !with_pending || add_pending(&core, &topic, &key, store_time_ms, max, &mut found.records).await?;
+                Ok::<_, Error>((found, is_complete))
+            }
         })
         .await;
     let mut records: Vec<(i64, Bytes)> = Vec::new();
     let (mut last_timestamp, mut last_offset) = (0, 0);
+    let mut is_complete = true;
     for one in found {
-        let one = one?;
+        let (one, is_core_complete) = one?;
+        is_complete &= is_core_complete;
         if one.index_last_timestamp > last_timestamp {
             (last_timestamp, last_offset) = (one.index_last_timestamp, one.index_last_offset);
         }
         records.extend(one.records.into_iter().map(|record| (store_time(&record), record)));
     }
-    if records.is_empty() {
+    if records.is_empty() && !with_pending {
         return Err(Error::NotFound(
             "can not find message, maybe time range not correct".to_owned(),
         ));
@@ -88,7 +103,51 @@ pub(crate) async fn query(core: Rc<Core>, call: Call<QueryMessageRequest>) -> Ou
         index_last_update_timestamp: last_timestamp,
         index_last_update_phyoffset: last_offset,
     };
-    Ok(Response::header(fields).with_parts(records.into_iter().map(|(_stored, record)| record).collect()))
+    let limit = settings.query_max_by_key.to_string();
+    let response = Response::success().with_fields(move |header| {
+        fields.encode(header);
+        if with_pending {
+            header.put(pending_query::COMPLETE, &is_complete.to_string());
+            header.put(pending_query::LIMIT, &limit);
+        }
+    });
+    Ok(response.with_parts(records.into_iter().map(|(_stored, record)| record).collect()))
+}
+
+/// Adds the topic's newest pending messages with the key. Returns false if some may have been missed.
+async fn add_pending(
+    core: &Core,
+    topic: &Permit<Arc<str>>,
+    key: &str,
+    store_time_ms: (i64, i64),
+    max: usize,
+    records: &mut Vec<Bytes>,
+) -> Result<bool, Error> {
+    let mut is_complete = true;
+    if !core.settings().config.reads_key_index() {
+        return Ok(is_complete);
+    }
+    for shard in core.own_shards() {
+        let features = core.delivery.of(shard);
+        let is_pending = |view: RecordView<'_>| {
+            !shard.engine.is_hidden(view.physical_offset)
+                && match view.topic {
+                    topics::TIMER_TOPIC => features.timers.is_pending(&view),
+                    topics::SCHEDULE_TOPIC => features.delayed.is_pending(view.queue_id, view.queue_offset.0),
+                    _ => features.transactions.may_be_open(view.queue_offset.0),
+                }
+        };
+        for waiting in WAITING_TOPICS {
+            let found = shard
+                .engine
+                .query_waiting((topic, waiting), key, store_time_ms, max.max(WAITING_INSPECTED));
+            let (mut found, is_full) = found.await?;
+            found.retain(|record| RecordView::decode(record).is_ok_and(is_pending));
+            is_complete &= !is_full || found.len() >= max;
+            records.extend(found.into_iter().take(max));
+        }
+    }
+    Ok(is_complete)
 }
 
 async fn query_core(
