@@ -7,6 +7,7 @@ import { topics, topic } from "./topics.js";
 import { groups, group } from "./groups.js";
 import { dead } from "./dead.js";
 import { messages, message } from "./messages.js";
+import { tail } from "./tail.js";
 import { clients } from "./clients.js";
 import { replicas } from "./replicas.js";
 import { users, user } from "./users.js";
@@ -15,12 +16,12 @@ import "./words-admin.js";
 
 // Each view builds a page from the path segments and query options of its URL. A page may set `refresh`, a function
 // that is called every `interval` milliseconds, and `leave`, which is called when the user leaves it.
-const VIEWS = { "": overview, broker, topics, topic, groups, group, dead, messages, message, clients, replicas, users, user, quotas };
+const VIEWS = { "": overview, broker, topics, topic, groups, group, dead, messages, message, tail, clients, replicas, users, user, quotas };
 const NAV = [
   ["", "Overview"], ["topics", "Topics"], ["groups", "Groups"], ["messages", "Messages"], ["dead", "Dead letters"],
   ["clients", "Clients"], ["replicas", "Replicas"], ["users", "Users"], ["quotas", "Quotas"],
 ];
-const NAV_PARENT = { user: "users", broker: "", topic: "topics", group: "groups", message: "messages" };
+const NAV_PARENT = { user: "users", broker: "", topic: "topics", group: "groups", message: "messages", tail: "messages" };
 
 const main = document.getElementById("main");
 let timer, leave;

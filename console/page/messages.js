@@ -1,9 +1,11 @@
 // Message pages: search by key, ID, time or queue offset, and the timeline of one message.
-import { el, fill, section, field, table, pairs, properties, paged, time, span, whenLoaded, link, number, bytes } from "./parts.js";
+import { el, fill, section, field, pairs, properties, paged, time, span, whenLoaded, link, number } from "./parts.js";
 import { t } from "./words.js";
-import { runQuery, runLinesQuery } from "./ask.js";
+import { runQuery } from "./ask.js";
 import { suggestTopics } from "./topics.js";
 import { localNow } from "./groups.js";
+import { bodyView } from "./body.js";
+import { rowTable, searchPages, exportButton, topicOf, waitingText, isMissingTopic } from "./results.js";
 
 const SEARCH_MODES = [["key", "Key"], ["id", "Message ID"], ["time", "Time"], ["offset", "Queue offset"]];
 
@@ -21,6 +23,7 @@ export function messages(options) {
     offset: () => [input("broker", t("Broker")), input("queue", t("Queue"), { type: "number", min: 0, start: "0" }), input("offset", t("Offset"), { type: "number", min: 0, start: "0" })],
   }[mode.value]());
   showInputs();
+  const topic = el("input", { name: "topic", list: "known-topics", required: true, value: options.topic ?? "" });
   const form = el("form", {
     class: "line",
     submit: (event) => {
@@ -31,65 +34,69 @@ export function messages(options) {
       search(values);
     },
   },
-  field(t("Topic"), el("input", { name: "topic", list: "known-topics", required: true, value: options.topic ?? "" })),
-  field(t("Find by"), mode), more, el("button", { class: "main" }, t("Find")), list);
-  const search = (values) => fill(result, section(t("Results"), whenLoaded(find(values).then((found) => messageTable(found)))));
-  if (options.topic && options.by) search(options);
-  else if (options.topic) fill(result, section(t("Newest messages"), whenLoaded(runLinesQuery("printMsg", { topic: options.topic, newest: 50 }).then((found) => messageTable(found)))));
+  field(t("Topic"), topic), field(t("Find by"), mode), more, el("button", { class: "main" }, t("Find")),
+  el("button", { type: "button", click: () => { if (topic.reportValidity()) location.hash = link("tail", topic.value.trim()); } }, t("Live tail")), list);
+  const search = (values) => fill(result, section(values.by ? t("Results") : t("Newest messages"), find(values)));
+  if (options.topic) search(options);
   return { node: el("div", {}, el("h1", {}, t("Messages")), section("", form), result), title: t("Messages") };
 }
 
-async function find(values) {
-  const { topic, by } = values;
-  const ms = (text) => String(new Date(text).getTime());
-  if (by === "key") return runQuery("queryMsgByKey", { topic, msgKey: values.key });
-  if (by === "time") return runLinesQuery("printMsg", { topic, beginTimestamp: ms(values.from), endTimestamp: ms(values.to), newest: 500 });
-  if (by === "offset") return [await runQuery("queryMsgByOffset", { topic, brokerName: values.broker, queueId: values.queue, offset: values.offset })];
-  return [await byId(topic, values.id)];
-}
-
-/** Tries the ID as a unique ID, then as an offset message ID, because the two look alike. */
-async function byId(topic, id) {
-  try {
-    return await runQuery("queryMsgByUniqueKey", { topic, msgId: id });
-  } catch (error) {
-    return runQuery("queryMsgById", { topic, msgId: id }).catch(() => { throw error; });
+function find({ topic, by, ...values }) {
+  if (by === "offset") {
+    const found = runQuery("queryMsgByOffset", { topic, brokerName: values.broker, queueId: values.queue, offset: values.offset });
+    return whenLoaded(found.then((one) => rowTable([one])));
   }
+  const ms = (text) => new Date(text).getTime();
+  // The form has whole seconds, and its last second is included.
+  const criteria = { key: { key: values.key }, id: { msgId: values.id }, time: { beginTimestamp: ms(values.from), endTimestamp: ms(values.to) + 1000 } };
+  const query = { topic, ...criteria[by] }, status = el("div", { role: "status" });
+  return [el("div", { class: "bar" }, exportButton(t("Export all"), topic, () => [query], status)), status, searchPages(query)];
 }
 
-/** A table of messages, newest first. With `choose`, each row has a checkbox. */
-export function messageTable(found, choose) {
-  const rows = [...found].sort((one, other) => other.storeTimestamp - one.storeTimestamp);
-  const box = (row) => el("input", { type: "checkbox", "aria-label": t("Select"), change: (event) => choose(row, event.target.checked) });
-  return paged(rows, (part) => table([
-    choose && [t("Select"), box],
-    [t("Stored"), (row) => el("a", { href: link("message", row.topic, row.offsetMessageId) }, time(row.storeTimestamp)), "time"],
-    [t("Keys"), (row) => row.keys ?? "–", "key"],
-    [t("Tag"), (row) => row.tags ?? "–"],
-    [t("Queue"), (row) => row.queueId, "n"],
-    [t("Offset"), (row) => number(row.queueOffset), "n"],
-    [t("Body"), (row) => el("code", {}, truncate(row.body ?? "", 80))],
-  ].filter(Boolean), part, t("No message was found.")), 50);
+/** A table of messages, newest first. */
+export function messageTable(found) {
+  return paged([...found].sort((one, other) => other.storeTimestamp - one.storeTimestamp), (part) => rowTable(part));
 }
-
-const truncate = (text, most) => ([...text.slice(0, most * 2)].length > most ? `${[...text.slice(0, most * 2)].slice(0, most).join("")}…` : text);
 
 export function message(topic, id) {
-  const found = runQuery("queryMsgById", { topic, msgId: id });
-  const facts = found.then((one) => pairs([
-    [t("Topic"), el("a", { href: link("topic", one.topic) }, one.topic)], [t("Queue"), `${one.queueId}, ${t("offset")} ${number(one.queueOffset)}`],
+  const facts = (one) => pairs([
+    [t("Topic"), el("a", { href: link("topic", topicOf(one)) }, topicOf(one))], [t("Queue"), one.waiting ? "" : `${one.queueId}, ${t("offset")} ${number(one.queueOffset)}`],
     [t("Message ID"), el("code", {}, one.messageId ?? "–")], [t("Offset message ID"), el("code", {}, one.offsetMessageId)],
     [t("Keys"), one.keys ?? "–"], [t("Tag"), one.tags ?? "–"], [t("Retries"), number(one.reconsumeTimes)],
-  ]));
-  const body = found.then((one) => [el("p", { class: "soft" }, bytes(new TextEncoder().encode(one.body).length)), el("pre", {}, pretty(one.body))]);
-  const node = el("div", {}, el("h1", {}, t("Message")),
-    el("div", { class: "sides" }, section(t("Message trace"), whenLoaded(found.then(timeline))), section("", whenLoaded(facts))),
-    section(t("Body"), whenLoaded(body)), section(t("Properties"), whenLoaded(found.then((one) => properties(Object.entries(one.properties))))));
-  return { node, title: t("Message") };
+  ]);
+  const content = runQuery("queryMsgById", { topic, msgId: id }).then((one) => [
+    el("div", { class: "sides" }, section(t("Message trace"), whenLoaded(timeline(one))), section("", facts(one))),
+    section(t("Body"), bodyView(one, topicOf(one))), section(t("Properties"), properties(Object.entries(one.properties))),
+  ]);
+  return { node: el("div", {}, el("h1", {}, t("Message")), whenLoaded(content)), title: t("Message") };
 }
 
-function pretty(text) {
-  try { return JSON.stringify(JSON.parse(text), null, 2); } catch { return text; }
+const RETRY = "%RETRY%", DEAD = "%DLQ%";
+
+/** Finds the retries and dead letters of a message in a group, oldest first, and whether that search was complete. */
+async function failuresOf(one, group) {
+  let isComplete = Boolean(one.messageId);
+  const topics = one.messageId ? [RETRY + group, `${RETRY}${group}+${one.topic}`, `${RETRY}${group}_${one.topic}`, DEAD + group] : [];
+  const found = await Promise.all(topics.map(async (topic) => {
+    try {
+      const { messages, warnings } = await runQuery("message-search", { topic, key: one.messageId });
+      isComplete &&= warnings.every(({ kind }) => kind !== "failed");
+      return messages;
+    } catch (error) {
+      isComplete &&= isMissingTopic(error);
+      return [];
+    }
+  }));
+  return { isComplete, copies: found.flat().filter((copy) => copy.offsetMessageId !== one.offsetMessageId) };
+}
+
+/** A group's offset also passes the messages that it failed to consume, so only the absence of copies means "consumed". */
+function outcome(trackType, { isComplete, copies }) {
+  if (copies.some((copy) => copy.topic.startsWith(DEAD))) return [t("failed; it is a dead letter"), "bad"];
+  if (copies.length) return [t("failed at least once and was sent for retry"), "warn"];
+  if (trackType === "CONSUMED" && !isComplete) return [t("delivered; retries and dead letters could not be checked"), "warn"];
+  const [text, kind] = TRACKS[trackType] || [trackType, ""];
+  return [t(text), kind];
 }
 
 const TRACKS = {
@@ -110,19 +117,28 @@ async function timeline(one) {
     const label = trace.kind === "Pub" ? t("producer trace: sent") : t("consumer trace: processed");
     steps.push({ at: trace.timestamp, what: `${label}, ${trace.group} ${trace.clientHost}, ${span(trace.costMs)}, ${trace.status}`, kind: /fail/i.test(trace.status) ? "bad" : "" });
   }
-  const groups = (one.tracks || []).map((track) => track.consumerGroup);
-  const retries = await Promise.all(groups.flatMap((group) => ["%RETRY%", "%DLQ%"].map(async (kind) => {
-    if (!id || one.topic === kind + group) return undefined;
-    const found = await runQuery("queryMsgByUniqueKey", { topic: kind + group, msgId: id }).catch(() => undefined);
-    const what = kind === "%DLQ%" ? t("moved to the dead-letter queue of") : t("scheduled for retry by");
-    return found && { at: found.storeTimestamp, what: [`${what} `, el("a", { href: link("message", found.topic, found.offsetMessageId) }, group)], kind: kind === "%DLQ%" ? "bad" : "warn" };
-  })));
-  steps.push(...retries.filter(Boolean));
+  const states = await Promise.all(one.tracks.map(async ({ consumerGroup, trackType }) => {
+    const failures = await failuresOf(one, consumerGroup);
+    for (const copy of failures.copies) {
+      const [text, kind] = copy.topic.startsWith(DEAD) ? [t("moved to the dead-letter queue of"), "bad"] : [t("scheduled for retry by"), "warn"];
+      steps.push({ at: copy.storeTimestamp, what: [`${text} `, el("a", { href: link("message", topicOf(copy), copy.offsetMessageId) }, consumerGroup)], kind });
+    }
+    const [text, kind] = outcome(trackType, failures);
+    return { what: [el("a", { href: link("group", consumerGroup) }, consumerGroup), `: ${text}`], kind };
+  }));
   steps.sort((first, second) => first.at - second.at);
-  for (const { consumerGroup, trackType } of one.tracks || []) {
-    const [text, kind] = TRACKS[trackType] || [trackType, ""];
-    steps.push({ what: [el("a", { href: link("group", consumerGroup) }, consumerGroup), `: ${t(text)}`], kind });
+  steps.push(...states);
+  if (one.waiting) {
+    const due = Number(one.properties.TIMER_OUT_MS), level = one.properties.DELAY;
+    const when = (one.waiting === "timer" && `, ${t("due at")} ${time(due)}`) || (one.waiting === "delayed" && `, ${t("delay level")} ${level}`);
+    steps.push({ what: [waitingText(one), when, `. ${t("Consumers receive a copy when it is delivered.")}`], kind: "warn" });
+  } else if (one.topic.startsWith(DEAD)) {
+    const group = one.topic.slice(DEAD.length);
+    steps.push({ what: [el("a", { href: link("dead", group) }, group), `: ${t("failed; it is a dead letter")}`], kind: "bad" });
+  } else if (one.tracksError) {
+    steps.push({ what: [t("The consumption status is unknown."), el("div", { class: "soft" }, one.tracksError)], kind: "warn" });
+  } else if (!states.length) {
+    steps.push({ what: t("No group subscribes to this topic."), kind: "warn" });
   }
-  if (!groups.length) steps.push({ what: t("No group subscribes to this topic."), kind: "warn" });
   return el("ol", { class: "life" }, steps.map(({ at, what, kind }) => el("li", { class: kind }, at && el("div", { class: "soft" }, time(at)), el("div", {}, what))));
 }

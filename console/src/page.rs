@@ -34,6 +34,12 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/users.js", SCRIPT, include_str!("../page/users.js")),
     ("/quotas.js", SCRIPT, include_str!("../page/quotas.js")),
     ("/dead.js", SCRIPT, include_str!("../page/dead.js")),
+    ("/messages.css", CSS, include_str!("../page/messages.css")),
+    ("/exact.js", SCRIPT, include_str!("../page/exact.js")),
+    ("/body.js", SCRIPT, include_str!("../page/body.js")),
+    ("/results.js", SCRIPT, include_str!("../page/results.js")),
+    ("/tail.js", SCRIPT, include_str!("../page/tail.js")),
+    ("/words-messages.js", SCRIPT, include_str!("../page/words-messages.js")),
     ("/messages.js", SCRIPT, include_str!("../page/messages.js")),
 ];
 const HTML: &str = "text/html; charset=utf-8";

@@ -3,7 +3,7 @@
 
 const net = require('node:net');
 
-const CODES = { updateConsumerOffset: 15, heartBeat: 34, consumerSendMsgBack: 36, updateGroupList: 225, getConsumerRunningInfo: 307 };
+const CODES = { sendMessage: 10, updateConsumerOffset: 15, heartBeat: 34, consumerSendMsgBack: 36, updateGroupList: 225, getConsumerRunningInfo: 307 };
 
 class Remoting {
   /** Connects to a broker, `host:port`. */

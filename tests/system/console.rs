@@ -1,6 +1,9 @@
 //! The console in a real browser. After changing its pages, check all of them with `cargo test -p tests --test console
 //! -- --ignored`. Its HTTP API is tested in `ringmq/tests/http.rs`.
 
+#[path = "console/messages.rs"]
+mod messages;
+
 use std::env;
 use std::fs;
 use std::time::Duration;

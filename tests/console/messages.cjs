@@ -1,0 +1,148 @@
+// Browser scenarios for message bodies, searches, dead letters and the live tail. Run with `pages.cjs --suite messages`.
+'use strict';
+
+const fs = require('node:fs');
+const path = require('node:path');
+const zlib = require('node:zlib');
+const { MARKUP, options, check, mqadmin, open, go, everyPage } = require('./browser.cjs');
+const { Remoting } = require('./remoting.cjs');
+
+const TOPIC = 'exact';
+const JSON_BODY = `{"z":1234567890123456789,"a":1.10,"a":"\\u00e9 , [x]","2":${JSON.stringify(MARKUP)}}`;
+const BINARY = Buffer.from(Array.from({ length: 256 }, (_, byte) => byte));
+
+let broker, sent = 0;
+
+async function send(topic, queueId, body, properties = {}, sysFlag = 0) {
+  broker ??= await Remoting.connect(options.broker);
+  sent += 1;
+  const all = { UNIQ_KEY: `ID${sent}`, ...properties };
+  await broker.request('sendMessage', {
+    producerGroup: 'shop', topic, defaultTopic: 'TBW102', defaultTopicQueueNums: 4, queueId, sysFlag, bornTimestamp: Date.now(), flag: 0,
+    properties: Object.entries(all).map(([name, value]) => `${name}\u0001${value}\u0002`).join(''),
+  }, body);
+}
+
+const createTopic = (name) => mqadmin('updateTopic', '-c', 'DefaultCluster', '-t', name, '-r', '4', '-w', '4');
+const lines = (text) => text.split('\n').filter(Boolean).map((line) => JSON.parse(line));
+const equal = (found, expected) => check(JSON.stringify(found) === JSON.stringify(expected), `expected ${JSON.stringify(expected)}, found ${JSON.stringify(found)}`);
+const button = (page, name) => page.getByRole('button', { name, exact: true });
+
+async function query(command, values) {
+  const response = await fetch(`${options.url}/api/ask/${command}?${new URLSearchParams(values)}`);
+  const document = await response.json();
+  check(response.ok, document.error);
+  return document;
+}
+
+const byKey = async (topic, key) => (await query('message-search', { topic, key })).messages[0];
+const pageOf = (topic, row) => `message/${encodeURIComponent(topic)}/${row.offsetMessageId}`;
+
+async function downloaded(page, name) {
+  const [download] = await Promise.all([page.waitForEvent('download'), button(page, name).click()]);
+  return fs.readFileSync(await download.path());
+}
+
+async function finish(seen) {
+  check(seen.problems.length === 0 && seen.changes.length === 0, [...seen.problems, ...seen.changes].join('; '));
+  await seen.close();
+}
+
+async function bodies_are_exact() {
+  await createTopic(TOPIC);
+  await send(TOPIC, 0, zlib.deflateSync(JSON_BODY), { KEYS: 'json' }, 0x301);
+  await send(TOPIC, 1, BINARY, { KEYS: 'binary' });
+  const [page, seen] = await open(380, 'en');
+  await go(page, pageOf(TOPIC, await byKey(TOPIC, 'json')));
+  const shown = () => page.locator('pre.body').textContent();
+  equal(await shown(), JSON_BODY);
+  await button(page, 'Indented JSON').press('Enter');
+  equal(await shown(), `{\n  "z": 1234567890123456789,\n  "a": 1.10,\n  "a": "\\u00e9 , [x]",\n  "2": ${JSON.stringify(MARKUP)}\n}`);
+  await go(page, pageOf(TOPIC, await byKey(TOPIC, 'binary')));
+  equal(await page.locator('.size').textContent(), '256 B');
+  check((await shown()).includes('00f8 f8 f9 fa fb fc fd fe ff'), 'the hex view lacks the last bytes');
+  check((await downloaded(page, 'Download')).equals(BINARY), 'the download differs from the body');
+  await finish(seen);
+}
+
+async function searches_are_complete() {
+  await createTopic('paged');
+  // Pipelined sends share milliseconds, so pages end within a millisecond.
+  const bodies = Array.from({ length: 60 }, (_, number) => `m${number}`);
+  await Promise.all(bodies.map((body, number) => send('paged', number < 45 ? 0 : number % 4, body, { KEYS: 'same' })));
+  const newest = lines(await mqadmin('printMsg', '-t', 'paged', '--newest', '50', '-o', 'json'));
+  equal(newest.length, 50);
+  for (const criteria of [{}, { key: 'same' }]) {
+    const found = [];
+    for (let cursor = ''; cursor !== null;) {
+      const page = await query('message-search', { topic: 'paged', limit: 23, ...criteria, ...(cursor && { cursor }) });
+      equal(page.warnings, []);
+      found.push(...page.messages.map((row) => row.body));
+      cursor = page.cursor;
+    }
+    equal(found.sort(), [...bodies].sort());
+  }
+  await send('paged', 0, 'later', { KEYS: 'waits', TIMER_DELAY_SEC: 3600 });
+  await send('paged', 0, 'later', { KEYS: 'waits', DELAY: 18 });
+  await send('paged', 0, 'later', { KEYS: 'waits', TRAN_MSG: true, PGROUP: 'shop' }, 4);
+  await send(TOPIC, 0, 'of another topic', { KEYS: 'waits', TIMER_DELAY_SEC: 3600 });
+  const { messages } = await query('message-search', { topic: 'paged', key: 'waits' });
+  equal(messages.map((row) => row.waiting).sort(), ['delayed', 'half', 'timer']);
+  equal((await query('message-search', { topic: 'paged', msgId: messages[0].messageId })).messages, [messages[0]]);
+}
+
+async function dead_letters_are_paged_and_exported() {
+  await createTopic('failing');
+  await broker.consume('10.0.0.7@1', 'failer', 'failing');
+  for (let number = 0; number < 55; number += 1) await send('failing', 0, Buffer.concat([BINARY, Buffer.of(number)]));
+  const originals = lines(await mqadmin('message', 'export', '-t', 'failing'));
+  for (const { offsetMessageId, messageId } of originals) {
+    const offset = String(BigInt(`0x${offsetMessageId.slice(-16)}`));
+    await broker.request('consumerSendMsgBack', { offset, group: 'failer', delayLevel: -1, originMsgId: messageId, originTopic: 'failing', unitMode: false, maxReconsumeTimes: 16 });
+  }
+  await broker.request('updateConsumerOffset', { consumerGroup: 'failer', topic: 'failing', queueId: 0, commitOffset: 55 });
+  const [page, seen] = await open(1400, 'en');
+  await go(page, 'dead/failer');
+  await page.locator('td input').first().check();
+  await button(page, 'Older').press('Enter');
+  await page.getByText('Page 2').waitFor();
+  await button(page, 'Select page').click();
+  equal(lines(String(await downloaded(page, 'Export selected'))).length, 6);
+  const exported = String(await downloaded(page, 'Export all'));
+  equal(lines(exported).map((row) => row.storedBodyBase64).sort(), originals.map((row) => row.storedBodyBase64).sort());
+  const offsets = (text) => text.match(/"physicalOffset":\d+/g);
+  equal(offsets(exported), offsets(await mqadmin('message', 'export', '-t', '%DLQ%failer')));
+  check((await mqadmin('queryMsgById', '-t', 'failing', '-i', originals[0].offsetMessageId)).includes('exceptionDesc=dead letter'), 'mqadmin omits the dead letter');
+  await go(page, pageOf('failing', originals[0]));
+  equal(await page.locator('ol.life li').last().textContent(), 'failer: failed; it is a dead letter');
+  await finish(seen);
+}
+
+async function the_tail_follows_and_reports_gaps() {
+  await createTopic('live');
+  await send('live', 0, 'before');
+  const [page, seen] = await open(1400, 'en');
+  await go(page, 'tail/live?tags=A');
+  await send('live', 1, 'unwanted', { TAGS: 'B' });
+  await send('live', 1, 'wanted', { TAGS: 'A' });
+  await page.getByText('Received: 1').waitFor();
+  equal(await page.locator('td code').allTextContents(), ['wanted']);
+  await button(page, 'Pause').press('Enter');
+  await Promise.all(Array.from({ length: 130 }, (_, number) => send('live', number % 2, `${MARKUP} ${number}`, { TAGS: 'A' })));
+  await button(page, 'Resume').press('Enter');
+  await page.getByText('Skipped to keep up: 30.').waitFor();
+  equal(await page.locator('tbody tr').count(), 101);
+  if (options.shots) await page.screenshot({ path: path.join(options.shots, 'tail-skipped.png') });
+  equal((await query('queryMsgById', { topic: 'live', msgId: (await query('message-search', { topic: 'live' })).messages[0].offsetMessageId })).tracks, []);
+  await finish(seen);
+}
+
+async function message_pages_fit() {
+  await everyPage('messages', {
+    json: pageOf(TOPIC, await byKey(TOPIC, 'json')), binary: pageOf(TOPIC, await byKey(TOPIC, 'binary')), timer: pageOf(TOPIC, await byKey(TOPIC, 'waits')),
+    pending: 'messages?topic=paged&by=key&key=waits', letters: 'dead/failer', tail: 'tail/live',
+  });
+}
+
+const BRIEF = [bodies_are_exact, searches_are_complete];
+module.exports = options.brief ? BRIEF : [...BRIEF, dead_letters_are_paged_and_exported, the_tail_follows_and_reports_gaps, message_pages_fit];
