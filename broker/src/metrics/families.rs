@@ -5,6 +5,7 @@
 
 use crate::metrics::lag::Lag;
 use crate::metrics::page::{Encoder, Kind, Label, Page, Series};
+use crate::metrics::quotas;
 use crate::metrics::snapshot::is_implicit;
 use crate::metrics::text::Text;
 use crate::metrics::{MetricFilter, Snapshot};
@@ -81,6 +82,7 @@ impl Snapshot {
             self.store(&mut page);
         }
         self.ringmq_metrics(&mut page);
+        quotas::write(&mut page, &self.quotas);
         self.limits(&mut page);
     }
 
