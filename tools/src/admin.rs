@@ -50,6 +50,7 @@ mod notices;
 mod offset;
 mod outcomes;
 mod probes;
+mod quotas;
 mod rates;
 mod registry;
 mod replica_groups;

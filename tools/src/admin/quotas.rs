@@ -1,10 +1,10 @@
 //! Quota commands: rate limits for users, topics and consumer groups.
 
-use crate::admin::args::BrokerSelector;
-use crate::admin::context::Context;
-use crate::admin::error::Error;
-use crate::admin::outcomes::Outcomes;
-use crate::admin::registry::{Entry, Run};
+use super::args::BrokerSelector;
+use super::context::Context;
+use super::error::Error;
+use super::outcomes::Outcomes;
+use super::registry::{Entry, Run};
 use clap::{ArgGroup, Args, value_parser};
 use protocol::quota::{Direction, Quota, QuotaKind, QuotaStatus};
 use protocol::response_code::ResponseCode;

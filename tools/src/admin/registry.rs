@@ -4,9 +4,6 @@
 //! forms (Apache's `topicList` and RingMQ's `topic list`), the help, shell completion, man pages and the table in
 //! docs/reference/mqadmin.md.
 
-#[path = "quotas.rs"]
-mod quotas;
-
 use super::context::Context;
 use super::error::Error;
 use clap::{ArgMatches, Args, Command};
@@ -137,7 +134,7 @@ pub(super) fn entries() -> impl Iterator<Item = &'static Entry> {
         super::doctor::COMMANDS,
         super::top::COMMANDS,
         super::access::COMMANDS,
-        quotas::COMMANDS,
+        super::quotas::COMMANDS,
         super::meta::COMMANDS,
         super::missing::COMMANDS,
     ];
