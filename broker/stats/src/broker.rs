@@ -253,11 +253,11 @@ impl BrokerStats {
             ("putMessageEntireTimeMax", self.put_time_max_ms.to_string()),
             ("putMessageDistributeTime", latency.distribution()),
             ("getMessageEntireTimeMax", self.get_time_max_ms.to_string()),
-            ("putTps", self.rates(|totals| totals.puts)),
-            ("getFoundTps", self.rates(found)),
-            ("getMissTps", self.rates(missed)),
-            ("getTotalTps", self.rates(|totals| found(totals) + missed(totals))),
-            ("getTransferredTps", self.rates(|totals| totals.messages_read)),
+            ("putTps", self.rates_text(|totals| totals.puts)),
+            ("getFoundTps", self.rates_text(found)),
+            ("getMissTps", self.rates_text(missed)),
+            ("getTotalTps", self.rates_text(|totals| found(totals) + missed(totals))),
+            ("getTransferredTps", self.rates_text(|totals| totals.messages_read)),
             ("putLatency99", format!("{:.2}", latency.percentile_ms(0.99))),
             ("putLatency999", format!("{:.2}", latency.percentile_ms(0.999))),
             ("putWaits99", waits.collect::<Vec<_>>().join(" ")),
@@ -270,7 +270,7 @@ impl BrokerStats {
         ]
     }
 
-    fn rates(&self, of: impl Fn(&Totals) -> u64) -> String {
+    fn rates_text(&self, of: impl Fn(&Totals) -> u64) -> String {
         let [ten, sixty, six_hundred] = [10, 60, 600].map(|seconds| self.rate(Duration::from_secs(seconds), &of));
         format!("{ten:?} {sixty:?} {six_hundred:?}")
     }
