@@ -1,12 +1,16 @@
 //! The data source of a broker's HTTP port: the broker's own metrics, and cluster queries through mqadmin.
 
 use auth::Credentials;
-use broker::config::{BrokerConfig, ConsoleAccess, ExporterType, access};
+use broker::config::{BrokerConfig, ConsoleAccess, ExporterType, access, preflight};
 use broker::metrics::{self, MetricFilter, Monitor};
 use console::{Access, BoxFuture, CommandError, Health, Options, Rejection, Rules, Source, StillStarting};
 use runtime::background::BackgroundService;
 use runtime::machine;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+/// How long a health check of a starting broker waits for DNS.
+const LOOKUP_LIMIT: Duration = Duration::from_millis(500);
 
 /// Starts the HTTP server if it is configured. A port that is in use does not prevent the broker from starting.
 #[must_use]
@@ -35,6 +39,7 @@ pub fn serve(config: &BrokerConfig, questions: Monitor, retry_bind: bool) -> Res
     names.extend([machine::host_name(), config.broker_ip1.clone()]);
     let source = BrokerSource {
         questions,
+        config: config.clone(),
         server: access::guard(config).map_err(|error| error.to_string())?.server,
         name_servers: config.name_servers().join(";"),
         rules: Rules {
@@ -103,11 +108,20 @@ pub fn url(config: &BrokerConfig) -> Option<String> {
 
 struct BrokerSource {
     questions: Monitor,
+    config: BrokerConfig,
     /// The server's credentials, used to authenticate the client source addresses that it reports when relaying user
     /// requests.
     server: Option<Credentials>,
     name_servers: String,
     rules: Rules,
+}
+
+/// The health of a broker that is not serving yet. It may be waiting for a mistyped name.
+async fn starting(config: &BrokerConfig) -> Health {
+    match runtime::timeout(LOOKUP_LIMIT, preflight::unresolved_names(config)).await {
+        Ok(names) if !names.is_empty() => Health::Serving(names.iter().map(ToString::to_string).collect()),
+        _ => Health::Starting,
+    }
 }
 
 impl Source for BrokerSource {
@@ -125,8 +139,8 @@ impl Source for BrokerSource {
 
     fn health(&self) -> BoxFuture<'_, Health> {
         Box::pin(async move {
-            match self.questions.health().await {
-                metrics::Health::NotServing => Health::Starting,
+            match self.questions.readiness().await {
+                metrics::Health::NotServing => starting(&self.config).await,
                 metrics::Health::Serving(troubles) => Health::Serving(troubles),
                 metrics::Health::Stalled(problem) => Health::Stalled(problem),
             }

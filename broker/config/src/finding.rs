@@ -47,13 +47,18 @@ impl Finding {
 
     /// Creates the warning about an unknown key.
     pub(crate) fn unknown_key(text: impl fmt::Display) -> Finding {
+        Finding::new(Severity::Warning, text).failing_check()
+    }
+
+    /// Makes a warning an error under `--check`.
+    pub(crate) fn failing_check(self) -> Finding {
         Finding {
             fails_check: true,
-            ..Finding::new(Severity::Warning, text)
+            ..self
         }
     }
 
-    /// Applies the stricter rules of `--check`, under which every unknown key is an error.
+    /// Applies the stricter rules of `--check`, under which an unknown key or an unresolved brokerIP1 is an error.
     pub fn make_strict(&mut self) {
         if std::mem::take(&mut self.fails_check) {
             self.severity = Severity::Stop;

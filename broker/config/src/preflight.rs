@@ -20,7 +20,9 @@ const FREE_SEGMENTS: u64 = 2;
 
 /// Inspects the host and returns the findings. Waits up to `port_wait` for ports in use to become free.
 pub async fn check(config: &BrokerConfig, port_wait: Duration) -> Vec<Finding> {
-    evaluate(config, &inspect(config, port_wait).await)
+    let mut found = evaluate(config, &inspect(config, port_wait).await);
+    found.extend(names::other_names(config).await);
+    found
 }
 
 /// Facts about the host.
@@ -57,9 +59,8 @@ pub enum Advertised {
 /// Collects facts about the host. Leaves nothing open and writes nothing.
 pub async fn inspect(config: &BrokerConfig, port_wait: Duration) -> Facts {
     let root = config.store_path_root_dir.clone();
-    let commitlog = config.commitlog_directory();
     let mut directories = vec![("storePathRootDir", root.clone(), machine::directory_state(&root))];
-    if let Some(path) = &commitlog {
+    for path in &config.commitlog_directories() {
         directories.push(("storePathCommitLog", path.clone(), machine::directory_state(path)));
     }
     Facts {
@@ -109,31 +110,6 @@ fn advertised(host: &str) -> Advertised {
         Some(own) => Advertised::Own(own, machine::interface_of(own)),
         None => Advertised::Foreign(first),
     }
-}
-
-/// Resolves a host name in brokerIP1, because message IDs and stored records need an IP address. The name is still
-/// advertised to clients, where it may resolve differently.
-pub fn resolve_name(config: &mut BrokerConfig) -> Option<Finding> {
-    let host = &config.broker_ip1;
-    if host.parse::<IpAddr>().is_ok() {
-        return None;
-    }
-    let addresses = machine::resolve(host, 0).unwrap_or_default();
-    let addresses = || addresses.iter().map(SocketAddr::ip);
-    config.named_ip = addresses().find(IpAddr::is_ipv4).or_else(|| addresses().next());
-    Some(match config.named_ip {
-        Some(address) => Finding::new(
-            Severity::Notice,
-            format_args!("brokerIP1={host} is advertised to clients as a host name; message IDs contain {address}"),
-        ),
-        None => about(
-            config,
-            Severity::Stop,
-            "brokerIP1",
-            "cannot be resolved",
-            "use an IP address",
-        ),
-    })
 }
 
 /// Applies the preflight rules to `facts`.
@@ -311,13 +287,8 @@ fn check_address(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>)
     let chosen = *config.settings.origin("brokerIP1") != Origin::Default;
     match &facts.advertised {
         Advertised::Unknown(error) => {
-            found.push(about(
-                config,
-                Severity::Stop,
-                "brokerIP1",
-                format_args!("cannot be resolved: {error}"),
-                fix,
-            ));
+            let what = format_args!("cannot be resolved: {error}; the broker does not start until it can");
+            found.push(about(config, Severity::Warning, "brokerIP1", what, fix).failing_check());
         }
         Advertised::Foreign(address) => {
             let name = if config.broker_ip1 == address.to_string() {
@@ -356,8 +327,10 @@ fn is_bridge(interface: &str) -> bool {
 
 mod conflicts;
 mod environment;
+mod names;
 pub use conflicts::find_conflicts;
 pub use environment::{Environment, NameServerState};
+pub use names::{resolve_name, unresolved_names};
 
 #[cfg(test)]
 mod tests;

@@ -22,6 +22,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 enum Query {
     Health(oneshot::Sender<Health>),
+    CatchingUp(oneshot::Sender<bool>),
     Snapshot(MetricFilter, oneshot::Sender<Snapshot>),
     SignIn(
         Box<Credentials>,
@@ -77,6 +78,19 @@ impl Monitor {
         }
     }
 
+    /// Like [`Monitor::health`], but a slave outside the SyncStateSet also has a problem. A rolling update must not stop
+    /// its master yet.
+    pub async fn readiness(&self) -> Health {
+        let mut health = self.health().await;
+        if let Health::Serving(problems) = &mut health {
+            let catching_up = runtime::timeout(STALL_TIMEOUT, self.query(Query::CatchingUp)).await;
+            if !matches!(catching_up, Ok(Some(false))) {
+                problems.push("this slave has not caught up with a master and joined the SyncStateSet".to_owned());
+            }
+        }
+        health
+    }
+
     /// Gathers the data for the selected metrics. `None` while the broker is not serving.
     pub async fn snapshot(&self, filter: MetricFilter) -> Option<Snapshot> {
         self.query(|reply| Query::Snapshot(filter, reply)).await
@@ -118,6 +132,9 @@ impl Monitor {
                 match query {
                     // The caller may have stopped waiting.
                     Query::Health(reply) => drop(reply.send(health(&core).await)),
+                    Query::CatchingUp(reply) => {
+                        let _unread = reply.send(is_catching_up(&core).await);
+                    }
                     Query::SignIn(credentials, peer, access, reply) => {
                         drop(reply.send(sign_in(&core, &credentials, peer, access)))
                     }
@@ -158,6 +175,16 @@ async fn health(core: &Rc<Core>) -> Health {
         }
     }
     Health::Serving(problems)
+}
+
+async fn is_catching_up(core: &Rc<Core>) -> bool {
+    for other in 0..core.map.cores() {
+        let result = core.call(other, |core| async move { core.replica.is_catching_up() });
+        if result.await != Some(false) {
+            return true;
+        }
+    }
+    false
 }
 
 fn problems_of(core: &Core) -> Vec<String> {

@@ -252,9 +252,6 @@ pub fn configure(
         };
         let file = file.zip(bytes.as_deref());
         let (mut config, mut findings) = BrokerConfig::load_with_overrides(&Sources { file, options, machine }).await?;
-        if mode == Preflight::Immediate {
-            findings.iter_mut().for_each(Finding::make_strict);
-        }
         findings.extend(config::access::exposure(&config));
         if let Err(problem) = remoting::tls::apply_to_server(&config.tls()).await {
             findings.push(Finding::new(Severity::Stop, problem.to_string()));
@@ -262,6 +259,9 @@ pub fn configure(
         if let Some(timeout) = mode.timeout() {
             findings.extend(preflight::check(&config, timeout).await);
             findings.extend(preflight::resolve_name(&mut config));
+        }
+        if mode == Preflight::Immediate {
+            findings.iter_mut().for_each(Finding::make_strict);
         }
         if findings.iter().any(|finding| finding.severity == Severity::Stop) {
             return Err(findings);

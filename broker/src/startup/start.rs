@@ -55,7 +55,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, http: Http) -> ExitCo
 }
 
 fn serve(
-    config: BrokerConfig,
+    mut config: BrokerConfig,
     findings: &[Finding],
     proxy: Option<proxy::Options>,
     http: Http,
@@ -71,6 +71,7 @@ fn serve(
         metrics::log::start_in_background(&config, &requests),
         metrics::collector::start_in_background(&config, &requests),
     ];
+    runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), await_name(&mut config))?;
     let prepared = prepare(config)?;
     let proxy = EmbeddedProxy::new(proxy.map(proxy::start_in_background).transpose()?);
     let in_front = proxy.clone();
@@ -95,6 +96,23 @@ fn serve(
     Ok(ended?)
 }
 
+/// Waits until brokerIP1 resolves. A broker that started without it could become a master that no client can reach.
+async fn await_name(config: &mut BrokerConfig) {
+    const RETRY_DELAY: Duration = Duration::from_millis(500);
+    const FAILURES_PER_LOG_LINE: u32 = 60;
+    let mut failures: u32 = 0;
+    while config.named_ip.is_none() && config.broker_ip1.parse::<std::net::IpAddr>().is_err() {
+        if let Some(notice) = config::preflight::resolve_name(config) {
+            return program::log(&[notice]);
+        }
+        if failures.is_multiple_of(FAILURES_PER_LOG_LINE) {
+            tracing::warn!(host = %config.broker_ip1, "waiting for the name in brokerIP1 to resolve");
+        }
+        failures = failures.wrapping_add(1);
+        runtime::sleep(RETRY_DELAY).await;
+    }
+}
+
 fn activate_overrides(config: &BrokerConfig) -> io::Result<()> {
     let Some(file) = config.file() else { return Ok(()) };
     let blocking = IoPath::Blocking(Refusal::Configured);
@@ -109,7 +127,12 @@ fn activate_overrides(config: &BrokerConfig) -> io::Result<()> {
 /// The store is in use, has another format, or is in an unusable directory.
 pub async fn open_store(settings: &Settings, store: &mut StoreOptions) -> Result<(StoreLayout, Origin), StartError> {
     store.copy_of = join_master(settings, &store.root).await?;
-    let layout = engine::prepare_store(store).await?;
+    let layout = engine::prepare_store_on_paths(
+        store,
+        engine::ResourceLimits::default(),
+        settings.config.commitlog_paths(),
+    )
+    .await?;
     Ok((layout, origin_of(settings, &store.root).await?))
 }
 
@@ -164,7 +187,7 @@ async fn open_planned_store(settings: &Settings) -> Result<(ResourcePlan, StoreL
     }
     runtime::descriptors::reserve(plan.reserve);
     plan.store.copy_of = master;
-    let layout = engine::prepare_store_with_limits(&plan.store, plan.limits).await?;
+    let layout = engine::prepare_store_on_paths(&plan.store, plan.limits, settings.config.commitlog_paths()).await?;
     Ok((plan, layout, origin_of(settings, root).await?))
 }
 

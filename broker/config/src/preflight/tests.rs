@@ -206,7 +206,7 @@ fn an_address_that_clients_cannot_use_is_reported() {
     finds(
         "brokerIP1=mq.example",
         is(Advertised::Unknown("no such name".to_owned())),
-        Severity::Stop,
+        Severity::Warning,
         &["cannot be resolved: no such name"],
     );
     finds(
@@ -366,8 +366,6 @@ fn a_host_name_is_advertised_as_is_and_resolved_for_message_ids() {
     let changed = named.update("traceOn=false").unwrap().config;
     assert_eq!(settings(&changed).store_host, before.store_host);
     assert_eq!(resolve_name(&mut config("brokerIP1=192.0.2.9")), None);
-    let unknown = resolve_name(&mut config("brokerIP1=no-such-host.invalid")).unwrap();
-    assert_eq!(unknown.severity, Severity::Stop, "{unknown:?}");
 }
 
 #[test]
