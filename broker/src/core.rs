@@ -1,13 +1,14 @@
 //! One core of the broker: the layers that request handlers use.
 
 pub(crate) mod broadcast_offsets;
+pub(crate) mod forwarder;
 
 use crate::waiting_sends::WaitingSends;
 use broadcast_offsets::BroadcastOffsets;
 use delivery::Delivery;
 use delivery::incoming::Incoming;
 use delivery::long_polling::HeldPull;
-use remoting::RpcClient;
+use forwarder::Forwarder;
 use replication::replica::Replica;
 use replication::stop::StopSignal;
 use shard::context::{Context, PerCore};
@@ -16,7 +17,7 @@ use shard::map::CONTROL_CORE;
 use shard::other_brokers::OtherBrokers;
 use shard::requests::Request;
 use shard::store::MessageStore;
-use std::cell::{OnceCell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Deref;
@@ -31,8 +32,7 @@ pub(crate) struct Core {
     pub(crate) other_brokers: Rc<OtherBrokers>,
     /// Reused buffers for the properties of the message that is being decoded.
     pub(crate) incoming: RefCell<Incoming>,
-    /// RPC client that a former master uses to forward client requests to the current master. Created on first use.
-    pub(crate) master_client: OnceCell<RpcClient>,
+    pub(crate) forwarder: Forwarder,
     pub(crate) broadcast_offsets: RefCell<BroadcastOffsets>,
     /// The consumer groups whose members have yet to be notified of a membership change. Used only on core 0.
     pub(crate) changed_groups: RefCell<BTreeSet<Arc<str>>>,
@@ -82,7 +82,7 @@ impl Core {
                 delivery,
                 other_brokers,
                 incoming: RefCell::default(),
-                master_client: OnceCell::new(),
+                forwarder: Forwarder::default(),
                 broadcast_offsets: RefCell::default(),
                 changed_groups: RefCell::default(),
                 last_send: std::cell::Cell::default(),

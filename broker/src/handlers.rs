@@ -10,6 +10,7 @@ pub(crate) mod drain;
 pub(crate) mod epochs;
 pub(crate) mod group;
 pub(crate) mod ha;
+pub(crate) mod handover;
 pub(crate) mod limits;
 mod listing;
 pub(crate) mod lite_info;

@@ -14,6 +14,8 @@ pub const DUPLICATE: ResponseCode = ResponseCode::CONTROLLER_MASTER_STILL_EXIST;
 /// The request field that carries the incarnation. If a registration includes it, the broker's addresses are taken from
 /// its heartbeats instead.
 pub const INCARNATION: &str = "incarnation";
+/// The request field that marks an election which a master requests during its handover.
+pub const FROM_MASTER: &str = "fromMaster";
 /// The request field that carries the broker's DLedger group in an ID request.
 pub const DLEDGER_GROUP: &str = "dLegerGroup";
 
@@ -45,6 +47,8 @@ pub struct Report {
     pub duplicate: bool,
     /// The broker must not be elected, because it is a learner, has no store, or is stopping.
     pub ineligible: bool,
+    /// The broker serves HAND_OVER_MASTER on its connection to the controller.
+    pub can_hand_over: bool,
 }
 
 impl Report {
@@ -67,6 +71,7 @@ impl Report {
         out.put_bool("restored", self.restored);
         out.put_bool("duplicate", self.duplicate);
         out.put_bool("ineligible", self.ineligible);
+        out.put_bool("canHandOver", self.can_hand_over);
     }
 
     /// Decodes the report in a heartbeat. Returns `None` for a broker of an earlier release.
@@ -90,6 +95,7 @@ impl Report {
             restored: field(frame, "restored")?,
             duplicate: field(frame, "duplicate")?,
             ineligible: field(frame, "ineligible")?,
+            can_hand_over: field(frame, "canHandOver").unwrap_or_default(),
         }))
     }
 }

@@ -6,6 +6,7 @@ use crate::server::Controller;
 use bytes::Bytes;
 use protocol::body::to_java_json;
 use protocol::header::Header;
+use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::Connection;
@@ -18,6 +19,8 @@ use std::time::Duration;
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an election must be blocked before the obstacle is reported. Shorter delays are normal during a restart.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
+/// How long a manual election waits for the master's handover. Apache's mqadmin times out after 3 s.
+const HANDOVER_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// The current obstacle of each blocked group, and when it first appeared.
 type Obstacles = BTreeMap<String, (Obstacle, Instant)>;
@@ -43,6 +46,27 @@ impl Controller {
             self.liveness.borrow_mut().revoke(name, epoch);
         }
         elected
+    }
+
+    /// Lets a live master hand over to broker `id`, which fails fewer requests than an election without its knowledge.
+    /// Returns whether it did.
+    pub(crate) async fn request_handover(&self, name: &str, id: i64) -> bool {
+        let Some(connection) = self.connection_for_handover(name, id) else {
+            return false;
+        };
+        let fill = |out: &mut HeaderWriter<'_>| out.put_i64("brokerId", id);
+        let response = connection.invoke(RequestCode::HAND_OVER_MASTER, fill, Bytes::new(), HANDOVER_TIMEOUT);
+        let response = response.await;
+        response.is_ok_and(|response| response.response_code() == ResponseCode::SUCCESS)
+    }
+
+    fn connection_for_handover(&self, name: &str, id: i64) -> Option<Rc<Connection>> {
+        let (machine, liveness) = (self.machine(), self.liveness.borrow());
+        let group = machine.groups.get(name).filter(|group| group.in_sync.contains(&id))?;
+        let master = group.master.filter(|master| *master != id)?;
+        let heartbeat = liveness.alive(name, master, Instant::now())?;
+        let is_able = heartbeat.reports(|report| report.can_hand_over) && !heartbeat.hands_over;
+        self.connections.get(heartbeat.connection).filter(|_connection| is_able)
     }
 
     /// Validates a manual election of broker `id`. Returns the epoch that the election supersedes, or `None` if the

@@ -1,6 +1,7 @@
 //! Handlers for requests from brokers and mqadmin (codes 904, 1001 to 1006, 1009 to 1013) and for Raft messages.
 
 use crate::groups::{Command, Group, Refused, unknown};
+use crate::incarnation::FROM_MASTER;
 use crate::raft::{self, Rpc};
 use crate::server::{Controller, Options};
 use crate::{access, reconfigure};
@@ -337,7 +338,15 @@ fn replicas(controller: &Controller, request: &Frame) -> Result<Response, Refuse
 async fn elect(controller: &Controller, request: &Frame) -> Result<Response, Refused> {
     let header = ElectMasterRequest::decode(request.ext())?;
     let (name, id) = (&header.broker_name, header.broker_id);
-    let epoch = with_group(controller, name, |group| controller.epoch_to_end(name, group, id))?;
+    let epoch_to_end = || with_group(controller, name, |group| controller.epoch_to_end(name, group, id));
+    let mut epoch = epoch_to_end()?;
+    if epoch.is_some() && request.ext().get(FROM_MASTER).is_none() {
+        epoch = if controller.request_handover(name, id).await {
+            None
+        } else {
+            epoch_to_end()?
+        };
+    }
     if let Some(master_epoch) = epoch {
         controller.elect(name, id, master_epoch).await?;
     }

@@ -188,6 +188,8 @@ codes! {
 impl RequestCode {
     /// Changes the controllers' membership to the peer list in the body.
     pub const CONTROLLER_SET_PEERS: RequestCode = RequestCode(19_206);
+    /// RingMQ extension: makes a master hand over to a slave in its SyncStateSet.
+    pub const HAND_OVER_MASTER: RequestCode = RequestCode(19_420);
     /// RingMQ extension: a proxy reports the address of the client whose requests it will relay on this connection.
     pub const RELAY_CLIENT: RequestCode = RequestCode(19_207);
     /// Lists the brokers that a name server expects.

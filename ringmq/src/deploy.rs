@@ -79,16 +79,11 @@ fn write(directory: &Path, name: &str, text: &str) -> Result<(), String> {
 }
 
 fn subcommand(kind: Kind) -> &'static str {
-    if kind.is_broker() { "broker" } else { "namesrv" }
+    kind.serve_arguments()[0]
 }
 
 fn description(service: &Planned) -> String {
-    let kind = match service.kind {
-        Kind::NameServer => "name server",
-        Kind::Master => "master",
-        Kind::Slave => "slave",
-    };
-    format!("RingMQ {kind} {}", service.name)
+    format!("RingMQ {} {}", service.kind.label(), service.name)
 }
 
 /// Returns the services that must start before this one: for a broker, the name servers.
@@ -96,7 +91,7 @@ fn dependencies(service: &Planned, services: &[Planned]) -> Vec<String> {
     let names = services.iter().filter(|other| other.kind == Kind::NameServer);
     match service.kind {
         Kind::NameServer => Vec::new(),
-        Kind::Master | Kind::Slave => names.map(|other| other.name.clone()).collect(),
+        Kind::Master | Kind::Slave | Kind::Proxy => names.map(|other| other.name.clone()).collect(),
     }
 }
 
@@ -123,7 +118,7 @@ fn unit(service: &Planned, services: &[Planned], program: &Path) -> String {
          RestartPreventExitStatus=2 253\n\
          # Startup can take long: a slave waits for its master, and a large store needs recovery.\n\
          TimeoutStartSec=infinity\n\
-         TimeoutStopSec=60\n\
+         TimeoutStopSec=90\n\
          LimitNOFILE=655350\n\
          LimitMEMLOCK=infinity\n\
          LimitCORE=infinity\n\

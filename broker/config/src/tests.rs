@@ -87,6 +87,10 @@ fn every_key_of_rocketmq_5_5_is_in_the_table_with_its_default() {
             "haMaxTimeSlaveNotCatchup",
             "a hung slave is removed before the sends that wait for it time out",
         ),
+        (
+            "shutdownWaitTimeSeconds",
+            "it must exceed the clients' route refresh interval",
+        ),
         ("inSyncReplicas", "SYNC_MASTER waits for a slave by default"),
         (
             "maxTransferBytesOnMessageInMemory",

@@ -336,12 +336,12 @@ used_keys! {
     /// Time without contact after which the name servers remove this broker, in milliseconds. Without
     /// enableSlaveActingMaster it is at least four registration intervals.
     broker_not_active_timeout_ms: u64 = "brokerNotActiveTimeoutMillis", POSITIVE, "10000", updatable;
-    /// On SIGTERM, keep serving for shutdownWaitTimeSeconds after unregistering, until clients have the new route. With
-    /// controllers the broker hands over instead, and does not wait.
+    /// On SIGTERM, keep serving for shutdownWaitTimeSeconds after unregistering, until clients have the new route. A
+    /// master that has handed over forwards requests during that time.
     enable_shutdown_gracefully: bool = "enableShutdownGracefully", Kind::Bool, "false", updatable;
     /// With enableShutdownGracefully: seconds between unregistering and closing the ports. The service manager's stop
     /// timeout must be longer.
-    shutdown_wait_time_seconds: i64 = "shutdownWaitTimeSeconds", I32, "30", updatable;
+    shutdown_wait_time_seconds: i64 = "shutdownWaitTimeSeconds", I32, "40", updatable;
     /// Idle time after which a connection is closed, in seconds.
     server_channel_max_idle_time_seconds: u64 = "serverChannelMaxIdleTimeSeconds", POSITIVE, "120";
 

@@ -180,6 +180,8 @@ impl Feature for Compaction {
     }
 
     /// All work is driven by retention.
+    fn on_slave(&self) {}
+
     fn on_master(self: Rc<Self>) {}
 
     fn on_deleted(&self, deleted: Deleted<'_>) {

@@ -393,8 +393,13 @@ impl Feature for DelayedMessages {
     fn on_master(self: Rc<Self>) {
         self.repair_progress();
         for level in self.local_levels() {
-            runtime::spawn(Rc::clone(&self).deliver_level(level));
+            self.shard.spawn_as_master(Rc::clone(&self).deliver_level(level));
         }
+    }
+
+    fn on_slave(&self) {
+        self.levels.take();
+        self.stopped.set(false);
     }
 
     /// Pending messages of a deleted topic are still delivered, which recreates their queue. See
@@ -419,7 +424,12 @@ impl LiveRecords for DelayedMessages {
     }
 
     fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.relocate_below(below))
+        Box::pin(async move {
+            self.shard
+                .while_master(self.relocate_below(below))
+                .await
+                .unwrap_or(Ok(()))
+        })
     }
 }
 

@@ -172,6 +172,15 @@ impl Delivery {
         .await;
     }
 
+    /// Completes this core's deliveries of delayed and timer messages, so that the next master repeats none. Call
+    /// [`CoreShard::on_slave`] afterwards.
+    pub async fn pause(&self) {
+        for shard in self.shards() {
+            shard.delayed.stop().await;
+            shard.timers.stop().await;
+        }
+    }
+
     /// Imports an Apache broker's delay level progress on all cores.
     pub async fn advance_delay_levels(&self, levels: BTreeMap<i32, i64>) {
         self.call_all(move |delivery| {

@@ -80,6 +80,8 @@ impl Feature for Locks {
         None
     }
 
+    fn on_slave(&self) {}
+
     fn on_master(self: Rc<Self>) {}
 
     fn on_deleted(&self, deleted: Deleted<'_>) {

@@ -136,6 +136,8 @@ impl Feature for LongPolling {
         None
     }
 
+    fn on_slave(&self) {}
+
     fn on_master(self: Rc<Self>) {}
 
     fn on_deleted(&self, _deleted: Deleted<'_>) {}

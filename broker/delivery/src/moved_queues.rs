@@ -102,6 +102,8 @@ impl Feature for MovedQueues {
         None
     }
 
+    fn on_slave(&self) {}
+
     fn on_master(self: Rc<Self>) {
         start(&self);
     }

@@ -97,6 +97,12 @@ impl Pops {
         runtime::spawn(lite_expiration::run(Rc::clone(self)));
     }
 
+    /// Responds to this core's held pops as if their time had expired. Returns how many keys still have pops.
+    #[must_use]
+    pub fn end_held_pops(self: &Rc<Self>) -> usize {
+        requests::end_held_pops(self)
+    }
+
     fn pop_shard(&self, shard: ShardId) -> Option<&Rc<PopShard>> {
         self.shards.get(shard.index())?.get()
     }
@@ -185,6 +191,8 @@ impl Feature for PopShard {
     fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>> {
         Some(self)
     }
+
+    fn on_slave(&self) {}
 
     fn on_master(self: Rc<Self>) {
         // The previous master may have delivered messages until now without replicating that.

@@ -145,6 +145,13 @@ impl Timers {
         Some(std::iter::once(number).chain(other).map(in_lane).collect())
     }
 
+    /// Waits until the delivery in progress is in the log, and starts no other before the next promotion.
+    pub(crate) async fn stop(&self) {
+        if let Ok(permit) = self.lock.acquire().await {
+            permit.forget();
+        }
+    }
+
     /// Redirects a message to a lane.
     fn address(&self, message: &mut OwnedMessage, number: usize, due_ms: i64) {
         message.set_property(names::REAL_TOPIC, &message.topic.clone());
@@ -322,7 +329,8 @@ impl Timers {
                 let mut lane = lane.borrow_mut();
                 if lane.wants_reading() {
                     let (this, found) = (Rc::clone(&self), lane.begin_reading());
-                    runtime::spawn(async move { this.read_queue(number, found).await });
+                    self.shard
+                        .spawn_as_master(async move { this.read_queue(number, found).await });
                 }
             }
             let pause = Pause::of(&self.store.settings().config);
@@ -373,7 +381,7 @@ impl Timers {
             return self.ahead.borrow_mut().end_reading();
         }
         let this = Rc::clone(self);
-        runtime::spawn(async move {
+        self.shard.spawn_as_master(async move {
             for (number, &entry) in entries.iter().enumerate() {
                 if number % READS_PER_YIELD == 0 {
                     runtime::yield_now().await;
@@ -675,7 +683,17 @@ impl Feature for Timers {
 
     fn on_master(self: Rc<Self>) {
         self.repair_progress();
-        runtime::spawn(self.run());
+        self.lock.forget_permits(1);
+        self.shard.spawn_as_master(Rc::clone(&self).run());
+    }
+
+    fn on_slave(&self) {
+        for lane in &self.lanes {
+            let done = lane.take().done();
+            lane.borrow_mut().set_done(done);
+        }
+        self.ahead.take();
+        self.is_within_ms.set(false);
     }
 
     /// Pending timers of a deleted topic are still delivered, which recreates their queue. See
@@ -703,7 +721,12 @@ impl LiveRecords for Timers {
     }
 
     fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.relocate_below(below))
+        Box::pin(async move {
+            self.shard
+                .while_master(self.relocate_below(below))
+                .await
+                .unwrap_or(Ok(()))
+        })
     }
 }
 

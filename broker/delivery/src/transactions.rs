@@ -443,7 +443,13 @@ impl Feature for Transactions {
 
     fn on_master(self: Rc<Self>) {
         self.repair_progress();
-        runtime::spawn(self.run());
+        self.shard.spawn_as_master(Rc::clone(&self).run());
+    }
+
+    fn on_slave(&self) {
+        self.ready.set(false);
+        self.open.take();
+        self.due_checks.take();
     }
 
     /// Transactions of a deleted topic stay open. A transaction check is counted even if no producer is connected, so
@@ -467,7 +473,12 @@ impl LiveRecords for Transactions {
     }
 
     fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.relocate_below(below))
+        Box::pin(async move {
+            self.shard
+                .while_master(self.relocate_below(below))
+                .await
+                .unwrap_or(Ok(()))
+        })
     }
 }
 

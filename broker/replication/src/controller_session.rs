@@ -3,6 +3,7 @@
 //! A heartbeat is sent every 250 ms, and immediately when a controller sends a notification or its connection breaks.
 //! The response names the master, so a lost notification delays a role change by only one heartbeat.
 
+pub mod handover;
 mod preferred_leader;
 mod sync_state_set;
 
@@ -16,15 +17,17 @@ use config::settings::{AssignedIdentity, Settings};
 use controller::incarnation::{DUPLICATE, NOT_ADMITTED, Report};
 use protocol::frame::Frame;
 use protocol::header::controller::ControllerHeartbeat;
+use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
 use remoting::{CloseReason, Connection, Connections, Handler, Limits, NoRequests, RpcClient};
 use runtime::Instant;
 use runtime::sync::{Notify, Semaphore};
-use shard::context::{PerCore, Role};
+use shard::context::{Context, PerCore, Role};
 use shard::control::Control;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,11 +42,33 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// after 3 s.
 const STALL_TIMEOUT: Duration = Duration::from_millis(1200);
 
-/// Triggers a heartbeat on a notification from a controller, or when a connection closes.
-struct NotificationHandler(Rc<Notify>);
+/// Triggers a heartbeat on a notification from a controller, or when a connection closes. Also serves a controller's
+/// request for a handover.
+struct NotificationHandler(Rc<Notify>, Weak<Replica>);
 
 impl Handler for NotificationHandler {
     fn on_request(&self, connection: &Rc<Connection>, request: Frame) {
+        if request.request_code() == RequestCode::HAND_OVER_MASTER
+            && let Some(session) = self
+                .1
+                .upgrade()
+                .and_then(|replica| replica.local::<ControllerSession>())
+        {
+            let connection = Rc::clone(connection);
+            let successor = request.ext().get("brokerId").and_then(|id| id.to_cow().parse().ok());
+            runtime::spawn(async move {
+                let outcome = session.hand_over_to(successor).await;
+                if let Err(error) = &outcome {
+                    tracing::warn!(%error, "failed to hand over; requests may fail during the election");
+                }
+                let code = outcome.map_or(ResponseCode::SYSTEM_ERROR, |_state| ResponseCode::SUCCESS);
+                connection.reply(|out| {
+                    let header = HeaderWriter::response(out, request.serialize(), code, request.opaque());
+                    header.finish(0).expect("an empty response fits into a frame");
+                });
+            });
+            return;
+        }
         // The next heartbeat response carries the new state.
         if request.request_code() == RequestCode::NOTIFY_BROKER_ROLE_CHANGED {
             self.0.notify_one();
@@ -84,6 +109,10 @@ pub struct ControllerSession {
     duplicate: Cell<bool>,
     /// The reason why the group has no master, as last logged.
     obstacle: RefCell<Option<String>>,
+    /// Serializes handovers.
+    handover_lock: Semaphore,
+    /// A shutdown has begun, so this broker must not be elected. It may still serve for a while.
+    leaving: Cell<bool>,
     stopping: Cell<bool>,
     /// The last heartbeat failed.
     heartbeat_failed: Cell<bool>,
@@ -100,7 +129,7 @@ pub async fn start(
     let heartbeat_due: Rc<Notify> = Rc::default();
     let rpc = RpcClient::new(
         Connections::new(Limits::default()).signing(settings.credentials.clone()),
-        Rc::new(NotificationHandler(Rc::clone(&heartbeat_due))),
+        Rc::new(NotificationHandler(Rc::clone(&heartbeat_due), Rc::downgrade(replica))),
     );
     let controllers = ControllerClient::new(&settings.config, rpc).await;
     let session = Rc::new(ControllerSession {
@@ -120,9 +149,12 @@ pub async fn start(
         outdated: Cell::new(None),
         duplicate: Cell::new(false),
         obstacle: RefCell::default(),
+        handover_lock: Semaphore::new(1),
+        leaving: Cell::new(false),
         stopping: Cell::new(false),
         heartbeat_failed: Cell::new(false),
-    });
+    })
+    .register();
     runtime::spawn(Rc::clone(&session).run());
     runtime::spawn(Rc::clone(&session).maintain_sync_state_set());
     if session.settings.config.enable_dledger_commit_log {
@@ -130,6 +162,13 @@ pub async fn start(
     }
     let _elapsed = runtime::timeout(FIRST_RESPONSE_TIMEOUT, session.first_response.notified()).await;
     Some(session)
+}
+
+/// Only core 0 has a session.
+impl PerCore for ControllerSession {
+    fn context(&self) -> &Context {
+        &self.replica.store
+    }
 }
 
 impl ControllerSession {
@@ -277,7 +316,8 @@ impl ControllerSession {
                 lost_tail: self.replica_state.has_recorded_lost_tail(),
                 restored: !verified && (self.replica_state.is_restored() || self.outdated.get() == Some(true)),
                 duplicate: !verified && self.duplicate.get(),
-                ineligible: learner || self.stopping.get(),
+                ineligible: learner || self.stopping.get() || self.leaving.get(),
+                can_hand_over: true,
                 ..heartbeat::report(&self.settings, &self.identity)
             },
         }
@@ -355,7 +395,11 @@ impl ControllerSession {
         if self.stopping.replace(true) {
             return false;
         }
-        self.replica.stop.restart();
+        if self.leaving.get() {
+            self.replica.stop.stop();
+        } else {
+            self.replica.stop.restart();
+        }
         true
     }
 
@@ -374,6 +418,7 @@ impl ControllerSession {
         let role = self.replica.role();
         if state.master != Some(self.own_id()) {
             match role {
+                Role::Master { .. } if self.replica.handing_over.get() => {}
                 Role::Master { .. } => self.step_down("the controllers started a newer epoch"),
                 Role::Slave if state.master.is_some() => {
                     let endpoint =
@@ -389,6 +434,8 @@ impl ControllerSession {
         let epoch = state.master_epoch;
         match role {
             Role::Slave if self.stopping.get() => return,
+            // The cores may be changing their role. A later heartbeat repeats the election's result.
+            _ if self.replica.handing_over.get() && !self.replica.gate.is_open() => return,
             Role::Slave if self.settings.is_learner() => {
                 if before != state {
                     tracing::error!(
@@ -512,8 +559,18 @@ impl ControllerSession {
         ids.into_iter().filter_map(|id| u32::try_from(id).ok()).collect()
     }
 
-    /// Before a shutdown, lets the controllers elect an in-sync slave, so that clients always have a master.
-    pub async fn hand_over(&self) {
+    /// Begins a shutdown: a master hands over if it can.
+    pub async fn leave(&self) {
+        self.leaving.set(true);
+        self.heartbeat_due.notify_one();
+        match self.hand_over_to(None).await {
+            Ok(_) | Err(handover::HandoverError::NotMaster | handover::HandoverError::NoSlave) => {}
+            Err(error) => tracing::warn!(%error, "failed to hand over; requests may fail during the election"),
+        }
+    }
+
+    /// If this broker is still master at its shutdown, lets the controllers elect an in-sync slave.
+    pub async fn resign(&self) {
         self.stopping.set(true);
         let handed = async {
             while self.replica.role() != Role::Slave && !self.heartbeat_failed.get() {
@@ -567,7 +624,7 @@ fn health(replica: &Replica) -> Health {
         }
         let waits = shard.oldest_uncommitted_send();
         let waits_long = waits.is_some_and(|since| Instant::now() - since > STALL_TIMEOUT);
-        let not_writable = !replica.is_slave() && shard.engine.follows();
+        let not_writable = !replica.is_slave() && shard.engine.follows() && replica.gate.is_open();
         health.stalled |= not_writable || shard.engine.is_stopping() || waits_long || shard.engine.is_disk_full();
     }
     health

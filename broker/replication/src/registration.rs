@@ -20,7 +20,9 @@ use crate::replica::Replica;
 use bytes::Bytes;
 use config::settings::Settings;
 use link::Link;
+use protocol::body::from_slice;
 use protocol::body::register::RegisterBrokerBody;
+use protocol::body::route::GetBrokerMemberGroupResponseBody;
 use protocol::frame::Frame;
 use protocol::header::Header;
 use protocol::header::name_server::{BrokerHeartbeatRequest, UnregisterBrokerRequest};
@@ -37,6 +39,7 @@ use std::time::Duration;
 
 /// Timeout for unregistering, so that an unreachable name server does not delay the shutdown.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(1);
+const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the first registration round may delay the "boot success" message if a name server does not respond.
 const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -253,6 +256,27 @@ impl Registration {
                     }
                 }
             }
+        }
+    }
+}
+
+/// Waits until no reachable name server has this broker as the master of its group.
+pub(crate) async fn await_new_master(replica: &Replica, rpc: &RpcClient) {
+    let settings = replica.settings();
+    let fill = |out: &mut protocol::header_writer::HeaderWriter<'_>| {
+        out.put("clusterName", &settings.config.broker_cluster_name);
+        out.put("brokerName", &settings.config.broker_name);
+    };
+    for address in settings.config.name_servers() {
+        loop {
+            let code = RequestCode::GET_BROKER_MEMBER_GROUP;
+            let response = rpc.invoke(&address, code, fill, Bytes::new(), UNREGISTER_TIMEOUT).await;
+            let parse = |frame: Frame| from_slice::<GetBrokerMemberGroupResponseBody>(frame.body()).ok();
+            let group = response.ok().and_then(parse).and_then(|body| body.broker_member_group);
+            if group.is_none_or(|group| group.broker_addrs.get(&0) != Some(&settings.broker_address)) {
+                break;
+            }
+            runtime::sleep(ROUTE_POLL_INTERVAL).await;
         }
     }
 }

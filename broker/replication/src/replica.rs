@@ -2,13 +2,15 @@
 //!
 //! Without controllers, the configuration fixes the role. With enableControllerMode, the controllers change it at
 //! runtime ([`crate::controller_session`]). An elected slave becomes master immediately and keeps its clients, tables
-//! and logs. A demoted master restarts within its process, because its log may have to be truncated.
+//! and logs. So does a master that hands over. A deposed master restarts within its process, because its log may have
+//! to be truncated.
 //!
 //! An election loses no acknowledged message, regardless of clocks: a message is acknowledged when the whole
 //! SyncStateSet has it, only a member of that set is elected, and the new master accepts nothing more from the old one.
 //! While the set changes, both the old and the new set apply.
 
 use crate::controller_client::GroupState;
+use crate::gate::Gate;
 use crate::known_slaves::KnownSlaves;
 use crate::members::Members;
 use crate::registration_status::RegistrationStatus;
@@ -40,7 +42,10 @@ pub struct Replica {
     /// The controllers have admitted another incarnation with this broker's id.
     fenced: Cell<bool>,
     /// Notified when the master changes or the group loses its master.
-    pub(crate) master_changed: Notify,
+    pub master_changed: Notify,
+    pub gate: Gate,
+    /// On core 0: a handover is in progress, or the name servers may not know its result yet.
+    pub(crate) handing_over: Cell<bool>,
     /// On core 0: notified when a slave connects or disconnects.
     pub(crate) slaves_changed: Notify,
     /// On core 0: the replica group as the controllers last reported it.
@@ -91,6 +96,8 @@ impl Replica {
             promoting: Cell::new(false),
             fenced: Cell::new(false),
             master_changed: Notify::new(),
+            gate: Gate::default(),
+            handing_over: Cell::new(false),
             slaves_changed: Notify::new(),
             group: RefCell::default(),
             known_slaves: KnownSlaves::new(&store.settings().config.store_path_root_dir),
@@ -107,6 +114,12 @@ impl Replica {
     /// Whether this broker should replicate a master's log.
     pub(crate) fn should_replicate(&self) -> bool {
         self.is_slave() && !self.promoting.get()
+    }
+
+    /// Whether this core is about to become master.
+    #[must_use]
+    pub fn is_being_promoted(&self) -> bool {
+        self.is_slave() && self.promoting.get()
     }
 
     /// Whether another broker is running with this broker's identity. A fenced broker neither replicates nor registers
@@ -173,6 +186,16 @@ pub(crate) async fn promote(replica: &Rc<Replica>, epoch: i32, others: &[u32]) {
         promote_shard(shard, epoch).await;
     }
     replica.set_role(Role::Master { epoch });
+}
+
+/// Makes this core a slave after a handover. Its shards have stopped writing.
+pub(crate) fn demote(replica: &Replica) {
+    replica.promoting.set(false);
+    replica.store.demote();
+    for shard in replica.own_shards() {
+        shard.slave_state.caught_up.set(true);
+        shard.slave_state.connected.set(false);
+    }
 }
 
 /// Makes a shard writable, either immediately or as soon as its disk recovers.

@@ -146,6 +146,12 @@ impl Context {
         self.in_sync.borrow().clone()
     }
 
+    /// Makes a master that has handed over a slave.
+    pub fn demote(&self) {
+        self.role.set(Role::Slave);
+        self.in_sync.take();
+    }
+
     pub(crate) fn set_in_sync(&self, others: &[u32]) {
         let own_id = self.settings().broker_id();
         assert!(

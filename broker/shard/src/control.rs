@@ -449,6 +449,8 @@ impl Feature for Control {
         None
     }
 
+    fn on_slave(&self) {}
+
     fn on_master(self: Rc<Self>) {
         self.drain_changed.set(Instant::now());
     }

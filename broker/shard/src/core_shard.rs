@@ -50,6 +50,9 @@ pub struct CoreShard {
     pub key_watch: KeyWatch,
     /// Whether the features have been started in the master role.
     pub(crate) delivers: Cell<bool>,
+    /// How often the features have been stopped in the master role.
+    demotions: Cell<u64>,
+    demoted: Notify,
     /// Replication state while this broker is a slave.
     pub slave_state: SlaveState,
     /// The slaves that replicate this shard.
@@ -79,6 +82,8 @@ impl CoreShard {
             stalls: Stalls::default(),
             key_watch: KeyWatch::default(),
             delivers: Cell::new(false),
+            demotions: Cell::new(0),
+            demoted: Notify::new(),
             features: RefCell::default(),
             context,
             slave_state: SlaveState::default(),

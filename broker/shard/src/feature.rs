@@ -32,9 +32,12 @@ pub trait Feature {
     /// The old commitlog records that the feature still needs, or `None` if it places no limit on retention.
     fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>>;
 
-    /// Called when the broker starts as master or is promoted. There is no demotion callback, because a demoted master
-    /// restarts.
+    /// Called when the broker starts as master, is promoted, or resumes after a failed handover. Start tasks with
+    /// [`crate::core_shard::CoreShard::spawn_as_master`].
     fn on_master(self: Rc<Self>);
+
+    /// Called when a master hands over. Drops the state that [`Feature::on_master`] builds.
+    fn on_slave(&self);
 
     /// Drops the state of a deleted topic, group or offset. Called in any role.
     fn on_deleted(&self, deleted: Deleted<'_>);

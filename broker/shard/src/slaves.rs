@@ -87,7 +87,7 @@ impl Slaves {
 
     /// The log position that all slaves in `ids` have replicated.
     #[must_use]
-    pub(crate) fn acknowledged_by(&self, ids: &[u32]) -> u64 {
+    pub fn acknowledged_by(&self, ids: &[u32]) -> u64 {
         let all = self.all.borrow();
         let of = |id: &u32| match all.values().rfind(|slave| slave.broker_id == *id) {
             Some(newest) => newest.progress.committed,

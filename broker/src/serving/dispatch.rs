@@ -87,15 +87,12 @@ impl Handler for Service {
                     None => return,
                 }
             }
-            if let Some(master) = forwarding::master_for(&self.core, row, &request) {
-                return forwarding::forward(&self.core, row, request, master);
-            }
         } else if request.code() == RequestCode::RELAY_CLIENT {
             self.note_relay(connection, &request.frame);
             return Response::success().send(&self.core, &request.reply_to());
         }
         match row {
-            Some(row) if !(held && self.fast_port) => send_to(&self.core, row, request),
+            Some(row) if !(held && self.fast_port) => proceed(&self.core, row, request),
             _ => {
                 let denied = row.and_then(|row| (row.check)(&self.core, &request).err());
                 let error = denied.unwrap_or(Error::NotSupported(request.code()));
@@ -113,11 +110,14 @@ impl Handler for Service {
     }
 }
 
-/// Continues with a send that a quota has delayed. The broker's role may have changed meanwhile.
+/// Continues with an admitted request, unless the broker is handing over or stopping.
 pub(crate) fn proceed(core: &Rc<Core>, row: &'static Row, request: Request) {
-    match forwarding::master_for(core, row, &request) {
-        Some(master) => forwarding::forward(core, row, request, master),
-        None => send_to(core, row, request),
+    let gate = &core.replica.gate;
+    // Monitoring continues during a handover.
+    if gate.is_open() || (matches!(row.access, Access::Cluster(_)) && !row.masters_only) {
+        send_to(core, row, request);
+    } else {
+        gate.hold(core, request);
     }
 }
 
@@ -138,7 +138,7 @@ fn send_to(core: &Rc<Core>, row: &Row, mut request: Request) {
     }
     let home = home_core(core, row, &request);
     if home == core.index {
-        serve(core, row, request);
+        forwarding::serve(core, row, request);
     } else {
         core.forward(home, request);
     }
@@ -200,20 +200,7 @@ fn record_home(core: &Core, request: &Request, field: &str) -> Option<ShardId> {
 pub(crate) fn run_here(core: &Rc<Core>, request: Request) {
     let _serving = request.code().name().map(runtime::stalls::serving);
     match request_table::row_of(request.code()) {
-        Some(row) => serve(core, row, request),
+        Some(row) => forwarding::serve(core, row, request),
         None => core.refuse(&request.reply_to(), &Error::NotSupported(request.code())),
     }
-}
-
-fn serve(core: &Rc<Core>, row: &Row, request: Request) {
-    if row.masters_only && core.is_slave() {
-        if row.home == Home::Control
-            && let Some(master) = forwarding::master_of_tables(core, &request)
-        {
-            return forwarding::forward(core, row, request, master);
-        }
-        let error = Error::NotAvailable("this broker is a slave; send this request to its master".to_owned());
-        return core.refuse(&request.reply_to(), &error);
-    }
-    (row.serve)(core, request);
 }

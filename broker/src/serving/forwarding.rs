@@ -1,16 +1,20 @@
 //! Forwards requests from a slave to the current master, for clients that still contact a former master.
 //!
-//! By default, clients refresh their routes every 30 s and use the old master's address until then. A master that was
-//! restarted or briefly unreachable is back at that address as a slave much sooner.
+//! By default, clients refresh their routes every 30 s and use the old master's address until then. A master that has
+//! handed over, was restarted or was briefly unreachable is at that address as a slave much sooner.
+//!
+//! Each core forwards the requests of its own queues, in order and over one connection, so the sends of one client
+//! connection to one queue keep their order. When the master changes, later requests wait for the forwarded ones.
 
 use crate::core::Core;
 use crate::handlers::relay::{relay_fields, relay_response};
-use crate::serving::request_table::Row;
+use crate::serving::request_table::{Home, Row, row_of};
 use crate::serving::send_quotas;
 use metadata::error::Error;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode as Code;
-use remoting::{NoRequests, RpcClient};
+use remoting::{Connection, NoRequests, RequestError, RpcClient};
+use runtime::sync::{Either, race};
 use shard::requests::Request;
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,15 +23,40 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of a forwarded long-polling request.
 const HELD_TIMEOUT: Duration = Duration::from_secs(60);
-/// The header field that marks a forwarded request, to prevent loops while roles change.
+/// How long a request waits for a promotion, or for the requests that were forwarded to the previous master.
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The header field that counts how often a request was forwarded, to end loops while roles change.
 const FORWARDED: &str = "handedOver";
+const HOPS_MAX: i64 = 4;
+/// Limit on the requests that wait on one core. No connection limit applies to one-way requests.
+const WAITING_BYTES_MAX: usize = 256 << 20;
 
-/// The master's address, if this broker is a slave in controller mode and must forward the request.
-pub(crate) fn master_for(core: &Core, row: &Row, request: &Request) -> Option<String> {
-    if !core.is_slave() || core.settings().assigned_identity.is_none() {
-        return None;
+/// Serves a request on its home core, or forwards it to the master.
+pub(crate) fn serve(core: &Rc<Core>, row: &Row, request: Request) {
+    let forwarder = &core.forwarder;
+    let may_wait = core.is_slave() || forwarder.is_running.get() || forwarder.has_in_flight();
+    if !may_wait || !needs_master(core, row) {
+        return serve_here(core, row, request);
     }
-    let needs_master = row.masters_only
+    let bytes = forwarder.waiting_bytes.get() + size_of::<Request>() + request.frame.size();
+    if bytes > WAITING_BYTES_MAX {
+        let remark = "[OVERLOAD]system busy: too many requests are waiting for the master".to_owned();
+        return core.refuse(&request.reply_to(), &Error::Busy(remark));
+    }
+    forwarder.waiting_bytes.set(bytes);
+    forwarder.waiting.borrow_mut().push(request);
+    if !forwarder.is_running.replace(true) {
+        runtime::spawn(run(Rc::clone(core)));
+    }
+}
+
+fn needs_master(core: &Core, row: &Row) -> bool {
+    if core.settings().assigned_identity.is_none() {
+        // Admin tools send changes of the control tables to every broker in a cluster.
+        return row.masters_only && row.home == Home::Control;
+    }
+    row.masters_only
         || matches!(
             row.code,
             Code::SEND_MESSAGE
@@ -35,46 +64,110 @@ pub(crate) fn master_for(core: &Core, row: &Row, request: &Request) -> Option<St
                 | Code::SEND_BATCH_MESSAGE
                 | Code::CONSUMER_SEND_MSG_BACK
                 | Code::END_TRANSACTION
+                | Code::RECALL_MESSAGE
                 | Code::LOCK_BATCH_MQ
                 | Code::UNLOCK_BATCH_MQ
-        );
-    let is_new = request.frame.ext().get(FORWARDED).is_none();
-    core.replica
-        .master_broker_address()
-        .filter(|_address| needs_master && is_new)
+        )
 }
 
-/// Returns the master address to which a slave forwards control table changes, whether or not controller mode is
-/// enabled. Admin tools send such requests to every broker in a cluster. Call this on core 0, the only core guaranteed
-/// to know the address.
-pub(crate) fn master_of_tables(core: &Core, request: &Request) -> Option<String> {
-    let is_new = request.frame.ext().get(FORWARDED).is_none();
-    core.replica.master_broker_address().filter(|_address| is_new)
+fn serve_here(core: &Rc<Core>, row: &Row, request: Request) {
+    if row.masters_only && core.is_slave() {
+        let error = Error::NotAvailable("this broker is a slave; send this request to its master".to_owned());
+        return core.refuse(&request.reply_to(), &error);
+    }
+    (row.serve)(core, request);
 }
 
-/// Forwards a request to `master` and relays the response.
-pub(crate) fn forward(core: &Rc<Core>, row: &Row, mut request: Request, master: String) {
+fn row_for(waiting: &Request) -> &'static Row {
+    row_of(waiting.code()).expect("only requests with a row are dispatched")
+}
+
+/// How often a request was forwarded. Earlier releases write `true`.
+fn hops(request: &Request) -> i64 {
+    let field = request.frame.ext().get(FORWARDED);
+    field.map_or(0, |hops| hops.to_cow().parse::<i64>().unwrap_or(1).max(1))
+}
+
+/// Forwards or serves the waiting requests until none is left.
+async fn run(core: Rc<Core>) {
+    let forwarder = &core.forwarder;
+    let oldest = || forwarder.waiting.borrow().first().map(|first| first.arrived);
+    while let Some(arrived) = oldest() {
+        let master = core.replica.master_broker_address().filter(|_address| core.is_slave());
+        let has_changed = **forwarder.destination.borrow() != master;
+        let must_wait = core.replica.is_being_promoted() || (has_changed && forwarder.has_in_flight());
+        if must_wait && arrived.elapsed() < SWITCH_TIMEOUT {
+            serve_returned(&core);
+            runtime::sleep(POLL_INTERVAL).await;
+            continue;
+        }
+        if has_changed {
+            forwarder.destination.replace(Rc::new(master.clone()));
+        }
+        let connection = match &master {
+            Some(master) => match race(connect(&core, master), core.replica.master_changed.notified()).await {
+                Either::First(connection) => Some(connection),
+                Either::Second(()) => continue,
+            },
+            None => None,
+        };
+        forwarder.waiting_bytes.set(0);
+        for request in forwarder.waiting.take() {
+            let row = row_for(&request);
+            match &connection {
+                Some(connection) if hops(&request) < HOPS_MAX => forward(&core, row, request, connection.clone()),
+                _ => serve_here(&core, row, request),
+            }
+        }
+    }
+    forwarder.is_running.set(false);
+}
+
+/// On a new master, serves the requests that other brokers have forwarded. Those that this broker forwarded to the
+/// former master come back this way, and the other requests are waiting for them.
+fn serve_returned(core: &Rc<Core>) {
+    if core.is_slave() {
+        return;
+    }
+    let waiting = core.forwarder.waiting.take().into_iter();
+    let (returned, direct): (Vec<_>, Vec<_>) = waiting.partition(|request| hops(request) > 0);
+    core.forwarder.waiting.replace(direct);
+    for request in returned {
+        serve_here(core, row_for(&request), request);
+    }
+}
+
+async fn connect(core: &Core, master: &str) -> Result<Rc<Connection>, RequestError> {
+    let client = core.forwarder.client.get_or_init(|| {
+        // Use this core's connection set, which also holds its client connections.
+        RpcClient::new(core.connections.clone(), Rc::new(NoRequests))
+    });
+    client.connection(master).await
+}
+
+/// Writes a request to the master's connection immediately, and relays the response when it arrives.
+fn forward(core: &Rc<Core>, row: &Row, mut request: Request, connection: Result<Rc<Connection>, RequestError>) {
     // Authorize here: a master of an older release would apply this broker's own permissions.
     if let Err(error) = (row.check)(core, &request) {
         return core.refuse(&request.reply_to(), &error);
     }
-    let limit = if row.held { HELD_TIMEOUT } else { TIMEOUT };
     let room = send_quotas::uncount_forwarded(core, &mut request);
+    let (to, request) = (request.reply_to(), &request);
+    let fill = |header: &mut HeaderWriter<'_>| {
+        relay_fields(request, header, &[FORWARDED]);
+        header.put_i64(FORWARDED, hops(request) + 1);
+    };
+    let sent = connection.and_then(|connection| connection.request(request.code(), fill, request.frame.body().clone()));
+    let limit = if row.held { HELD_TIMEOUT } else { TIMEOUT };
+    let destination = Rc::clone(&*core.forwarder.destination.borrow());
+    let master = destination.as_deref().unwrap_or_default().to_owned();
+    // Later requests do not wait for a long poll.
+    let in_flight = (!row.held).then_some(destination);
     let core = Rc::clone(core);
     runtime::spawn(async move {
-        let _room = room;
-        let to = request.reply_to();
-        let (code, frame) = (request.code(), &request.frame);
-        let fill = |header: &mut HeaderWriter<'_>| {
-            relay_fields(&request, header, &[]);
-            header.put_bool(FORWARDED, true);
-        };
-        let client = core.master_client.get_or_init(|| {
-            // Use this core's connection set, which also holds its client connections.
-            RpcClient::new(core.connections.clone(), Rc::new(NoRequests))
-        });
-        let response = client.invoke(&master, code, fill, frame.body().clone(), limit).await;
-        match response {
+        let response = runtime::timeout(limit, async { sent?.await }).await;
+        drop((in_flight, room));
+        match response.unwrap_or(Err(RequestError::TimedOut { limit })) {
             Ok(response) => relay_response(&core, &to, &response),
             Err(error) => {
                 let remark = format!("this broker is a slave now, and its master at {master} did not respond: {error}");

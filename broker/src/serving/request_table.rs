@@ -3,8 +3,8 @@
 
 use crate::core::Core;
 use crate::handlers::{
-    access, admin, assignment, clients, cold_reads, connections, drain, epochs, group, ha, lite_info, lock, offset,
-    progress, pull, query, quotas, rate_history, reply, reset, send, send_back, timer, topic, transaction,
+    access, admin, assignment, clients, cold_reads, connections, drain, epochs, group, ha, handover, lite_info, lock,
+    offset, progress, pull, query, quotas, rate_history, reply, reset, send, send_back, timer, topic, transaction,
 };
 use crate::serving::admission::audit;
 use delivery::pop::requests as pop;
@@ -240,6 +240,7 @@ pub const REQUESTS: &[Row] = &[
     row(Code::QUERY_SUBSCRIPTION_BY_CONSUMER, Group(Get, "group"), CONTROL, control!(connections::subscription)),
     row(Code::GET_TOPIC_CONFIG, Topic(Get, "topic"), CONTROL, control!(topic::get)),
     row(Code::GET_SUBSCRIPTIONGROUP_CONFIG, Group(Get, "group"), CONTROL, control!(group::get)),
+    row(Code::HAND_OVER_MASTER, Cluster(Update), CONTROL, task!(handover::hand_over)),
     row(Code::FIND_SUBSCRIPTION_GROUP, Group(Get, "group"), CONTROL, control!(group::find)),
     row(Code::GET_RATE_HISTORY, Cluster(Get), CONTROL, control!(rate_history::get)),
     row(Code::UPDATE_AND_GET_GROUP_FORBIDDEN, TopicAndGroup(Update, "topic", "group"), CONTROL, change!(group::forbid)).masters_only(),

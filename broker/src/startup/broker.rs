@@ -4,8 +4,9 @@
 //! tables (an empty store imports Apache's files) and publishes them to all cores; every core listens; core 0 registers
 //! with the name servers.
 //!
-//! Shutdown: core 0 unregisters from the name servers, so that clients switch to other brokers; every core stops
-//! listening, completes the in-flight requests, and closes its shards with a clean checkpoint.
+//! Shutdown: a master hands over; core 0 unregisters from the name servers, so that clients switch to other brokers;
+//! with enableShutdownGracefully, the broker serves until they have; every core rejects new requests,
+//! completes the in-flight requests, and closes its shards with a clean checkpoint.
 
 use crate::core::Core;
 use crate::handlers::{admin, clients, drain, pull};
@@ -23,7 +24,7 @@ use replication::replica_state::ReplicaState;
 use replication::stop::StopSignal;
 use replication::table_files::{self, TableFiles, import};
 use replication::tail_recovery::{UncleanShard, recover_tails};
-use replication::{apache, controller_session, master, registration, slave, slave_offsets};
+use replication::{apache, controller_session, in_flight, master, registration, slave, slave_offsets};
 use runtime::TcpListener;
 use runtime::mailbox::Mailboxes;
 use runtime::sync::Notify;
@@ -175,6 +176,8 @@ impl Broker {
         let (control, serving) = (core.control().cloned(), Rc::clone(&core));
         runtime::spawn(Rc::clone(&context).run_outbox());
         runtime::spawn(context.run_inbox(move |request| dispatch::run_here(&serving, request)));
+        let gated = Rc::clone(&core);
+        runtime::spawn(async move { gated.replica.gate.release_to(|request| gated.reroute(request)).await });
         let replica_state = Rc::new(ReplicaState::read(&self.settings).await?);
         let (shards, unclean) = self.open_shards(&core, &replica_state).await?;
         core.set_shards(shards);
@@ -311,15 +314,29 @@ impl Broker {
         registration.first_round().await;
         self.ready.notify_one();
         self.stop.requested().await;
-        if let Some(session) = session.filter(|_session| !self.restart_requested()) {
-            session.hand_over().await;
+        let session = session.filter(|_session| !self.restart_requested());
+        let wait = core
+            .settings()
+            .shutdown_wait()
+            .filter(|_wait| !self.restart_requested());
+        if let Some(session) = &session {
+            session.leave().await;
         }
-        registration.unregister().await;
-        // After a handover, this broker could no longer acknowledge the sends that it would keep accepting.
-        let keeps_its_role = self.settings.assigned_identity.is_none() && !self.restart_requested();
-        if let Some(wait) = core.settings().shutdown_wait().filter(|_wait| keeps_its_role) {
+        if let Some(wait) = wait {
+            registration.unregister().await;
             tracing::info!(?wait, "serving clients for shutdownWaitTimeSeconds before stopping");
-            runtime::sleep(wait).await;
+            // A broker that must restart to truncate its log cannot serve any longer.
+            let _whichever = runtime::timeout(wait, self.stop.requested()).await;
+        }
+        if let Some(session) = &session {
+            session.resign().await;
+        }
+        if wait.is_none() {
+            registration.unregister().await;
+        }
+        // A deposed master cannot complete its sends.
+        if !self.restart_requested() {
+            let _elapsed = runtime::timeout(DRAIN_TIMEOUT, in_flight::shut(&core.replica)).await;
         }
         replica_state.save_before_exit(&core.replica).await;
     }

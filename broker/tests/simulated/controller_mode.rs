@@ -1,5 +1,6 @@
 //! A replica group in controller mode, and operator actions on it: reconfigure, clone, move and restore.
 
+mod handover;
 mod pops;
 mod quotas;
 mod restores;
@@ -89,6 +90,7 @@ async fn run_broker(conf: String) -> Result<bool, String> {
         .await
         .map_err(|error| error.to_string())?;
     let broker = Broker::with_origin(settings, layout, 1, origin);
+    runtime::spawn(start::stop_on_signal(Arc::clone(&broker)));
     let ended = Arc::clone(&broker).run_core(0).await;
     ended.map_err(|error| error.to_string())?;
     Ok(broker.restart_requested())

@@ -16,6 +16,8 @@ use std::time::Duration;
 /// Timeout of a membership change request. It exceeds the time that the leader waits for new controllers to catch up,
 /// so that the leader's response arrives first.
 const SET_PEERS_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout of a handover request. It includes the wait for the name servers.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Admin {
     /// Returns the leader and the peers, as seen by one controller.
@@ -64,6 +66,30 @@ impl Admin {
             error,
         })?;
         Ok((state, body_of(request, &leader, &response)?))
+    }
+
+    /// Makes the master at `master` hand over to broker `successor`, or to any slave in its SyncStateSet. Returns the
+    /// new master's address.
+    ///
+    /// # Errors
+    /// Same as [`Client::invoke`](crate::Client::invoke).
+    pub async fn hand_over_master(&self, master: &str, successor: Option<i64>) -> Result<String, Error> {
+        let request = RequestCode::HAND_OVER_MASTER;
+        let named = successor.map(|broker_id| ElectMasterRequest {
+            cluster_name: String::new(),
+            broker_name: String::new(),
+            broker_id,
+            designate_elect: true,
+        });
+        let header: &dyn Header = match &named {
+            Some(named) => named,
+            None => &NoFields,
+        };
+        let response = self
+            .0
+            .invoke_with_timeout(master, request, header, Bytes::new(), HANDOVER_TIMEOUT);
+        let response = success(request, master, response.await?)?;
+        Ok(String::from_utf8_lossy(response.body()).into_owned())
     }
 
     /// Removes permanently decommissioned brokers from the controllers' metadata.

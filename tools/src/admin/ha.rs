@@ -1,4 +1,4 @@
-//! Replication commands: HA status and epochs.
+//! Replication commands: HA status, epochs and handover.
 
 use super::args::BrokerSelector;
 use super::context::Context;
@@ -24,7 +24,46 @@ pub(super) const COMMANDS: &[Entry] = &[
         "Show the master epochs in each broker's log",
         &["-c DefaultCluster", "-b broker-a -o json"],
     ),
+    Entry::new::<HandOver>(
+        ("", "broker hand-over"),
+        "Make a slave the master without failing requests",
+        &["-b broker-a", "-b broker-a -i 2"],
+    ),
 ];
+
+#[derive(Debug, Args)]
+pub(super) struct HandOver {
+    /// Broker name (replica group)
+    #[arg(short, long = "brokerName", value_name = "NAME")]
+    broker_name: String,
+    /// Broker ID of the new master, as shown by getSyncStateSet (default: any slave in the SyncStateSet)
+    #[arg(short = 'i', long = "brokerId", value_name = "ID")]
+    broker_id: Option<i64>,
+}
+
+impl Run for HandOver {
+    async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
+        let (name, info) = (self.broker_name.trim(), context.admin.cluster_info().await?);
+        let group = info.broker_addr_table.get(name);
+        let Some(former) = group.and_then(|group| group.broker_addrs.get(&0)) else {
+            let fix = "`mqadmin clusterList` shows the registered brokers";
+            return Err(Error::other(format!("no master of {name} is registered"), fix));
+        };
+        let handed = context.admin.hand_over_master(former, self.broker_id).await;
+        let master = handed.map_err(|error| match error.code() {
+            Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => Error::other(
+                format!("the broker at {former} does not support handovers"),
+                "upgrade it, or use `mqadmin electMaster`, which may fail some requests",
+            ),
+            _ => error.into(),
+        })?;
+        if context.wants_document() {
+            let value = serde_json::json!({"brokerName": name, "formerMasterAddress": former, "masterAddress": master});
+            return context.document(out, &value);
+        }
+        Ok(writeln!(out, "the master of {name} is {master}")?)
+    }
+}
 
 #[derive(Debug, Args)]
 pub(super) struct HaStatus {

@@ -105,6 +105,8 @@ impl Feature for MovedShard {
         Some(self)
     }
 
+    fn on_slave(&self) {}
+
     fn on_master(self: Rc<Self>) {}
 
     fn on_deleted(&self, _deleted: Deleted<'_>) {}

@@ -273,6 +273,17 @@ impl<P> HeldPops<P> {
     }
 
     #[must_use]
+    pub(super) fn last_timer(&self) -> Option<Instant> {
+        self.timers.last_key_value().map(|(&(at, _), _)| at)
+    }
+
+    /// The number of keys with a held or polling pop.
+    #[must_use]
+    pub(super) fn keys(&self) -> usize {
+        self.waiting.len()
+    }
+
+    #[must_use]
     pub(super) fn len(&self) -> usize {
         self.count
     }

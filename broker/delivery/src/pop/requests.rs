@@ -684,6 +684,18 @@ async fn is_connected(pops: &Pops, origin: Origin) -> bool {
     result.await.unwrap_or(false)
 }
 
+/// See [`Pops::end_held_pops`].
+pub(crate) fn end_held_pops(pops: &Rc<Pops>) -> usize {
+    let last = pops.held_pops.borrow().last_timer();
+    while let Some(last) = last.filter(|_last| pops.held_pops.borrow().len() > 0) {
+        let due = pops.held_pops.borrow_mut().expire(last);
+        for Due::TimeOut(pop) | Due::Poll(pop) in due {
+            respond_empty(pops, &pop, ResponseCode::POLLING_TIMEOUT, 0);
+        }
+    }
+    pops.held_pops.borrow().keys()
+}
+
 /// Responds to held pops at their deadline, and resumes them when an invisible time expires. One task per core.
 pub(crate) async fn expire_held_pops(pops: Rc<Pops>) {
     loop {

@@ -170,10 +170,11 @@ impl ControllerSession {
     /// Proposes a SyncStateSet to the controllers. Both the current and the proposed set are enforced until the
     /// controllers accept or reject the proposal.
     async fn propose(&self, in_sync: BTreeSet<i64>) {
-        assert!(
-            self.replica.role() != Role::Slave,
-            "only a master changes the SyncStateSet"
-        );
+        if self.replica.is_slave() {
+            // A handover has completed since the slaves were sampled.
+            self.proposed.take();
+            return;
+        }
         *self.proposed.borrow_mut() = Some(in_sync.clone());
         // Persist the new members before they become eligible for election.
         if !in_sync.is_subset(&self.known.borrow().in_sync) && !self.persist().await {

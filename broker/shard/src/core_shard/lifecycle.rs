@@ -6,6 +6,7 @@ use crate::message::OwnedMessage;
 use engine::{Appended, MetaRecord};
 use metadata::meta::{Meta, MetaError};
 use protocol::model::ShardId;
+use runtime::sync::{Either, race};
 use std::rc::Rc;
 
 /// Why the recovered metadata of a shard cannot be applied.
@@ -72,7 +73,37 @@ impl CoreShard {
     pub(crate) fn on_master(self: &Rc<Self>) {
         assert!(!self.delivers.replace(true), "shard {} was promoted twice", self.id);
         self.each_feature(Feature::on_master);
-        runtime::spawn(Rc::clone(self).run_offset_flusher());
+        self.spawn_as_master(Rc::clone(self).run_offset_flusher());
+    }
+
+    /// Ends the master's tasks, and returns the features to the state that they have on a slave.
+    pub fn on_slave(&self) {
+        self.delivers.set(false);
+        self.demotions.update(|count| count + 1);
+        self.demoted.notify_waiters();
+        self.each_feature(|feature| feature.on_slave());
+    }
+
+    /// Spawns a task that [`CoreShard::on_slave`] cancels.
+    pub fn spawn_as_master(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
+        let (shard, demotions) = (Rc::clone(self), self.demotions.get());
+        runtime::spawn(async move {
+            race(shard.demoted_after(demotions), task).await;
+        });
+    }
+
+    /// Runs `work` until [`CoreShard::on_slave`] cancels it, which returns `None`.
+    pub async fn while_master<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        match race(self.demoted_after(self.demotions.get()), work).await {
+            Either::First(()) => None,
+            Either::Second(result) => Some(result),
+        }
+    }
+
+    async fn demoted_after(&self, demotions: u64) {
+        while self.demotions.get() == demotions {
+            self.demoted.notified().await;
+        }
     }
 
     /// Drops the state that the shard and its features hold for a deleted topic, group or offset.

@@ -1,0 +1,249 @@
+//! A planned change of master that fails no request.
+//!
+//! The master holds new requests, completes the accepted ones, stops writing, and waits until the SyncStateSet has its
+//! whole log. It then requests an election. Its log is a prefix of the new master's, so it becomes a slave without a
+//! restart, keeps its connections, and forwards the held requests. If a step fails, it resumes as master.
+//!
+//! None of this is needed for safety. The election is an ordinary one, so a master that resumes without knowing of it
+//! cannot acknowledge anything, and steps down as after a failover.
+
+use crate::controller_client::{ControllerError, GroupState};
+use crate::controller_session::ControllerSession;
+use crate::replica::{Replica, demote, promote_shard};
+use crate::{in_flight, registration, slave};
+use bytes::Bytes;
+use protocol::header_writer::HeaderWriter;
+use protocol::request_code::RequestCode;
+use runtime::Instant;
+use shard::context::{PerCore, Role};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The longest time that requests are held before an election. Producers time out after 3 s.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(2);
+/// The part of [`HOLD_TIMEOUT`] for completing accepted requests and deliveries.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(1200);
+/// How much longer requests are held afterwards, until the new master is ready or this one has resumed.
+const READY_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the former master stays in the routes if the new one does not replace it.
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// Why a broker did not hand over.
+#[derive(Debug, thiserror::Error)]
+pub enum HandoverError {
+    #[error("this broker has a fixed role; fix: set enableControllerMode=true on the brokers of its group")]
+    NoControllers,
+    #[error("this broker is not the master; fix: run the command again")]
+    NotMaster,
+    #[error("no slave is in the SyncStateSet; fix: start a slave and wait until it is in sync")]
+    NoSlave,
+    #[error("broker {0} is not a slave in the SyncStateSet; fix: name another one, or wait until it is in sync")]
+    NotInSync(i64),
+    #[error("this broker cannot write its log, and has already requested an election; fix: check its disk")]
+    NotWritable,
+    #[error("the controllers have no leader or are unreachable; fix: start a majority of them and retry")]
+    ControllersUnavailable,
+    #[error("the SyncStateSet did not replicate the whole log within {HOLD_TIMEOUT:?}; fix: check the slaves")]
+    NotReplicated,
+    #[error("the controllers rejected the election: {0}")]
+    Rejected(String),
+    #[error("no election was confirmed within {HOLD_TIMEOUT:?}; fix: check the controllers and retry")]
+    NotConfirmed,
+}
+
+/// Serves a client's request to hand over to broker `successor`, or to any slave in the SyncStateSet. Call this on
+/// core 0. Returns the new state of the group.
+///
+/// # Errors
+/// The broker keeps its role.
+pub async fn hand_over(replica: &Replica, successor: Option<i64>) -> Result<GroupState, HandoverError> {
+    let session = replica.local::<ControllerSession>();
+    let session = session.ok_or(HandoverError::NoControllers)?;
+    replica.gate.exempt(session.hand_over_to(successor)).await
+}
+
+impl ControllerSession {
+    pub(super) async fn hand_over_to(&self, successor: Option<i64>) -> Result<GroupState, HandoverError> {
+        let _permit = self.handover_lock.acquire().await;
+        let known = self.known.borrow().clone();
+        if successor.is_some() && known.master == successor {
+            return Ok(known);
+        }
+        let Role::Master { epoch } = self.replica.role() else {
+            return Err(HandoverError::NotMaster);
+        };
+        let candidates = self.candidates(&known, successor)?;
+        if self.hands_over(&self.health().await) {
+            return Err(HandoverError::NotWritable);
+        }
+        let started = Instant::now();
+        self.replica.handing_over.set(true);
+        let elected = self.switch(&candidates, started).await;
+        if elected.is_ok() {
+            self.become_slave().await;
+        } else {
+            // If the disk stalls, the next heartbeat reports the unwritable shards and causes an election.
+            let resumed = self.replica.call_all(move |replica| resume(replica, epoch));
+            let _elapsed = runtime::timeout(READY_TIMEOUT, resumed).await;
+        }
+        let open = |replica: Rc<Replica>| async move { replica.gate.open() };
+        self.replica.call_all(open).await;
+        let state = self.known.borrow().clone();
+        if elected.is_ok() {
+            runtime::mark!("master handed over");
+            tracing::info!(master = state.master_address, held = ?started.elapsed(), "handed over to a new master");
+            let replaced = registration::await_new_master(&self.replica, &self.controllers.rpc);
+            let _elapsed = runtime::timeout(ROUTE_TIMEOUT, replaced).await;
+        }
+        self.replica.handing_over.set(false);
+        self.control.pending_registration.request();
+        elected.map(|()| state)
+    }
+
+    fn candidates(&self, known: &GroupState, successor: Option<i64>) -> Result<Vec<i64>, HandoverError> {
+        if known.master != Some(self.own_id()) || self.stopping.get() {
+            return Err(HandoverError::NotMaster);
+        }
+        let is_candidate = |id: &i64| *id != self.own_id() && successor.is_none_or(|successor| successor == *id);
+        let candidates: Vec<i64> = known.in_sync.iter().copied().filter(is_candidate).collect();
+        if candidates.is_empty() {
+            return Err(successor.map_or(HandoverError::NoSlave, HandoverError::NotInSync));
+        }
+        if self.heartbeat_failed.get() {
+            return Err(HandoverError::ControllersUnavailable);
+        }
+        Ok(candidates)
+    }
+
+    /// Stops writing and has a candidate elected.
+    async fn switch(&self, candidates: &[i64], started: Instant) -> Result<(), HandoverError> {
+        let left = |limit: Duration| limit.saturating_sub(started.elapsed());
+        let close = |replica: Rc<Replica>| async move { replica.gate.close() };
+        self.replica.call_all(close).await;
+        // A slow request that does not write, such as a query, must not prevent the handover.
+        let _elapsed = runtime::timeout(left(DRAIN_TIMEOUT), in_flight::drain(&self.replica)).await;
+        let limit = left(DRAIN_TIMEOUT);
+        let pause = move |replica: Rc<Replica>| async move {
+            let _elapsed = runtime::timeout(limit, replica.delivery.pause()).await;
+        };
+        self.replica.call_all(pause).await;
+        self.replica.call_all(stop_writing).await;
+        let replicated = runtime::timeout(left(HOLD_TIMEOUT), self.await_all(is_replicated)).await;
+        replicated.map_err(|_elapsed| HandoverError::NotReplicated)?;
+        let elected = runtime::timeout(left(HOLD_TIMEOUT), self.elect_one_of(candidates)).await;
+        match elected {
+            _ if self.has_successor() => Ok(()),
+            Ok(outcome) => outcome,
+            Err(_elapsed) => Err(HandoverError::NotConfirmed),
+        }
+    }
+
+    fn has_successor(&self) -> bool {
+        self.known.borrow().master.is_some_and(|master| master != self.own_id())
+    }
+
+    async fn elect_one_of(&self, mut candidates: &[i64]) -> Result<(), HandoverError> {
+        let config = &self.settings.config;
+        while !self.has_successor() {
+            let (id, others) = candidates.split_first().ok_or(HandoverError::NoSlave)?;
+            let fill = |out: &mut HeaderWriter<'_>| {
+                out.put("clusterName", &config.broker_cluster_name);
+                out.put("brokerName", &config.broker_name);
+                out.put_i64("brokerId", *id);
+                out.put_bool("designateElect", true);
+                out.put_bool(controller::incarnation::FROM_MASTER, true);
+            };
+            let code = RequestCode::CONTROLLER_ELECT_MASTER;
+            match self.controllers.request(code, fill, Bytes::new()).await {
+                Ok(_elected) => break,
+                Err(ControllerError::Rejected { remark, .. }) if others.is_empty() => {
+                    return Err(HandoverError::Rejected(remark));
+                }
+                Err(ControllerError::Rejected { .. }) => candidates = others,
+                Err(_no_leader) => runtime::sleep(RETRY_DELAY).await,
+            }
+        }
+        self.heartbeat_due.notify_one();
+        while !self.has_successor() {
+            runtime::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Starts to replicate the new master, and waits briefly until it can take the held requests.
+    async fn become_slave(&self) {
+        let state = self.known.borrow().clone();
+        self.switch_master(&state);
+        self.replica.call_all(start_replicating).await;
+        let rule = self.replica.settings().slave_rule;
+        let required = rule.map_or(1, |rule| rule.required);
+        let ready = async {
+            // A broker accepts a slave only after its promotion.
+            self.await_all(|replica| replica.own_shards().all(|shard| shard.slave_state.connected.get()))
+                .await;
+            while self.known.borrow().in_sync.len() < required {
+                runtime::sleep(POLL_INTERVAL).await;
+            }
+        };
+        let _elapsed = runtime::timeout(READY_TIMEOUT, ready).await;
+    }
+
+    /// Waits until a condition holds on every core.
+    async fn await_all(&self, holds: fn(&Replica) -> bool) {
+        let check = move |replica: Rc<Replica>| async move { holds(&replica) };
+        while self.replica.call_all(check).await.contains(&false) {
+            runtime::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Ends the master's tasks on one core, and makes its shards refuse appends.
+async fn stop_writing(replica: Rc<Replica>) {
+    for shard in replica.own_shards() {
+        shard.on_slave();
+        let shard = Rc::clone(shard);
+        shard.slave_state.add_writer();
+        // The checkpoint that records the role can be slow, so it runs during the election.
+        runtime::spawn(async move {
+            shard.log_consumer_offsets();
+            if let Err(error) = shard.engine.follow().await {
+                tracing::warn!(shard = shard.id.get(), %error, "failed to write a checkpoint during the handover");
+            }
+            shard.slave_state.remove_writer();
+        });
+    }
+}
+
+/// Whether the SyncStateSet has the whole log, which implies that every appended send has its response.
+fn is_replicated(replica: &Replica) -> bool {
+    let others = replica.in_sync().unwrap_or_default();
+    replica.own_shards().all(|shard| {
+        let end = shard.engine.log_end().position;
+        let replicated = shard.slaves.acknowledged_by(&others);
+        shard.engine.follows() && replicated.min(shard.engine.committed_position()) >= end
+    })
+}
+
+/// Makes one core a slave of the new master.
+async fn start_replicating(replica: Rc<Replica>) {
+    demote(&replica);
+    for shard in replica.own_shards() {
+        let (replica, shard) = (Rc::clone(&replica), Rc::clone(shard));
+        runtime::spawn(async move {
+            shard.slave_state.await_no_writers().await;
+            let store_id = shard.engine.store().store_id;
+            slave::replicate(replica, shard, store_id).await;
+        });
+    }
+}
+
+/// Undoes [`stop_writing`].
+async fn resume(replica: Rc<Replica>, epoch: i32) {
+    for shard in replica.own_shards() {
+        shard.slave_state.await_no_writers().await;
+        promote_shard(shard, u32::try_from(epoch).unwrap_or(0).max(shard.engine.epoch())).await;
+    }
+    replica.start_as_master();
+}
