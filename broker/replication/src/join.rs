@@ -152,7 +152,7 @@ pub async fn find_master(settings: &Settings, rpc: &RpcClient) -> Result<MasterL
     }
 }
 
-async fn describe(address: &str, credentials: Option<&Credentials>) -> io::Result<StoreIdentity> {
+pub(crate) async fn describe(address: &str, credentials: Option<&Credentials>) -> io::Result<StoreIdentity> {
     let mut conn = connect(address, credentials).await?;
     let handshake = Handshake {
         store_format: StoreIdentity::FORMAT,

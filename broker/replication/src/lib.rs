@@ -37,6 +37,7 @@ pub mod registration;
 pub mod registration_status;
 pub mod replica;
 pub mod replica_state;
+pub mod resync;
 pub mod slave;
 pub mod slave_offsets;
 mod state_files;

@@ -301,9 +301,10 @@ async fn start_position(shard: &CoreShard, handshake: &Handshake) -> Result<LogP
     }
     if end.position < min {
         return Err(refused(format!(
-            "this slave's log ends at {}, but the master's now starts at {min}: the range between them was deleted; \
-             fix: stop the slave, move its store aside and start it again to replicate the remaining log",
-            end.position
+            "this slave's log ends at {}, but the master's now starts at {min}: {}; fix: unless the slave \
+             resynchronizes by itself, stop it, move its store aside and start it again",
+            end.position,
+            crate::resync::REMARK
         )));
     }
     let diverged = |remark| (HandshakeStatus::Diverged, remark);

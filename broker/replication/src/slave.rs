@@ -5,7 +5,7 @@ use crate::gaps::{self, Unconfirmed};
 use crate::reassembly::Reassembly;
 use crate::replica::Replica;
 use crate::wire::{Closed, DataFrame, Handshake, HandshakeStatus, Purpose, Receiver, Sender, SlaveReport};
-use crate::{connection, queue_floors};
+use crate::{connection, queue_floors, resync};
 use bytes::Bytes;
 use engine::{AppendError, CopyError, LogPosition, MetaRecord, Renumbering, StoreIdentity};
 use metadata::meta::{Meta, OffsetChanges};
@@ -32,6 +32,9 @@ const OFFSETS_BATCH_INTERVAL: Duration = Duration::from_millis(50);
 /// Replicates one shard of the master while this broker is a slave.
 pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64) {
     shard.slave_state.add_writer();
+    if shard.id == protocol::model::ShardId::ZERO && replica.settings().assigned_identity.is_some() {
+        runtime::spawn(resync::delete_stale_logs(Rc::clone(&replica)));
+    }
     let mut last_logged = String::new();
     while !shard.engine.is_stopping() && replica.should_replicate() {
         let moved = replica.master_changed.notified();
@@ -96,6 +99,9 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: 
     let response = connection::exchange_handshake(&mut conn, &handshake).await?;
     match response.status {
         HandshakeStatus::Accepted => {}
+        HandshakeStatus::Rejected if response.remark.contains(resync::REMARK) => {
+            return resync::request(replica, shard, address).await;
+        }
         HandshakeStatus::Rejected | HandshakeStatus::AuthRequired => {
             return Err(io::Error::other(format!(
                 "the master at {address} rejected the connection: {}",

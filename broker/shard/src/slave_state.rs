@@ -37,6 +37,8 @@ pub struct SlaveState {
     pub caught_up: Cell<bool>,
     /// The local log contains acknowledged messages that the master lacks. An operator must choose which log to keep.
     pub conflicts: Cell<bool>,
+    /// On shard 0: a resynchronization of the whole store has been requested.
+    pub resync_requested: Cell<bool>,
     /// The number of tasks that may still write replicated data.
     writers: Cell<u32>,
     writer_exited: Notify,

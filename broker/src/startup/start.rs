@@ -136,12 +136,14 @@ pub async fn open_store(settings: &Settings, store: &mut StoreOptions) -> Result
     Ok((layout, origin_of(settings, &store.root).await?))
 }
 
-/// On a slave without a store, waits for the master and returns the identity of the store to replicate.
+/// Completes a requested resynchronization. On a slave without a store, waits for the master and returns the
+/// identity of the store to replicate.
 async fn join_master(settings: &Settings, root: &Path) -> Result<Option<StoreIdentity>, StartError> {
     let failed = |source: io::Error| StartError::StoreDirectory {
         path: root.to_owned(),
         source,
     };
+    replication::resync::move_logs_aside(settings).await.map_err(failed)?;
     if !settings.starts_as_slave()
         || runtime::file::try_exists(&root.join("store.json"))
             .await

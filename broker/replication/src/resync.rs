@@ -1,0 +1,231 @@
+//! Resynchronizes a slave whose log ends before the start of its master's.
+//!
+//! 1. The running slave writes `resync.json` and restarts. With controllers, it first waits until it has left the
+//!    SyncStateSet, so that it cannot be elected before it has caught up again.
+//! 2. Before the store opens, the shards' files move to a `stale-TIME` directory on the same file system. The marker is
+//!    removed last, so a start after a crash completes the move. `store.json` and the broker's identity stay.
+//! 3. The slave replicates like a new one.
+//!
+//! The two logs no longer overlap, so they cannot be compared. Only a trusted election shows that the master had every
+//! acknowledged message. In that case the old files are deleted once the slave is in the SyncStateSet again. Otherwise
+//! they are left to the operator.
+
+use crate::persisted_sync_state::PersistedSyncState;
+use crate::replica::Replica;
+use crate::{join, state_files};
+use config::settings::Settings;
+use remoting::{Connections, Limits, NoRequests, RpcClient};
+use runtime::file;
+use serde::{Deserialize, Serialize};
+use shard::context::PerCore;
+use shard::core_shard::CoreShard;
+use shard::map::CONTROL_CORE;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The part of a master's rejection that identifies this case. Every release sends it.
+pub(crate) const REMARK: &str = "the range between them was deleted";
+
+const MARKER: &str = "resync.json";
+const STALE_PREFIX: &str = "stale-";
+/// A file in a stale directory that allows deleting it.
+const DISPOSABLE: &str = "disposable";
+const MASTER_TIMEOUT: Duration = Duration::from_secs(10);
+const IN_SYNC_POLL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Marker {
+    /// Names the stale directories. In milliseconds since 1970.
+    requested_ms: i64,
+    is_disposable: bool,
+}
+
+/// Requests a resynchronization from the master at this HA address, and restarts the broker.
+///
+/// # Errors
+/// It is not safe yet, or the marker cannot be written.
+pub(crate) async fn request(replica: &Rc<Replica>, shard: &CoreShard, master: &str) -> io::Result<()> {
+    let postponed = |cause: &str| io::Error::other(format!("this slave is behind the master's retention, but {cause}"));
+    let settings = replica.settings();
+    let conflicts =
+        |replica: Rc<Replica>| async move { replica.own_shards().any(|shard| shard.slave_state.conflicts.get()) };
+    if replica.call_all(conflicts).await.contains(&true) {
+        return Err(postponed(
+            "another shard has acknowledged messages that the master lacks",
+        ));
+    }
+    let has_controllers = settings.assigned_identity.is_some();
+    if has_controllers {
+        let group = replica.call(CONTROL_CORE, |replica| async move { replica.group.borrow().clone() });
+        let group = group.await.flatten();
+        let group = group.filter(|group| group.master.is_some() && group.master_ha_address == master);
+        let group = group.ok_or_else(|| postponed("the controllers do not report that broker as master"))?;
+        if group.in_sync.contains(&settings.broker_id()) {
+            return Err(postponed("it is still in the SyncStateSet"));
+        }
+        let persisted = PersistedSyncState::read(&settings).await.map_err(io::Error::other)?;
+        let trusted = persisted.check_truncation(&group, i32::try_from(shard.engine.epoch()).unwrap_or(i32::MAX));
+        trusted.map_err(|cause| postponed(&format!("{cause}; fix: move the store of one of them aside")))?;
+    }
+    // All shards may get here at once, and they must not write the file concurrently.
+    let requested = replica.call(CONTROL_CORE, move |replica| async move {
+        let first = replica.own_shards().next().expect("the control core has shard 0");
+        if first.slave_state.resync_requested.replace(true) {
+            return Ok(());
+        }
+        let marker = Marker {
+            requested_ms: runtime::wall_clock_ms(),
+            is_disposable: has_controllers,
+        };
+        let path = replica.settings().config.store_path_root_dir.join(MARKER);
+        let written = async { file::replace(&path, serde_json::to_vec(&marker)?).await }.await;
+        first.slave_state.resync_requested.set(written.is_ok());
+        if written.is_ok() {
+            tracing::warn!("this slave is behind the master's retention; restarting to resynchronize");
+            replica.stop.restart();
+        }
+        written
+    });
+    requested.await.unwrap_or(Ok(()))
+}
+
+/// Moves the logs aside if a resynchronization was requested. Call this before the store is opened.
+///
+/// # Errors
+/// The store is in use, or a file cannot be moved. The next start continues.
+pub async fn move_logs_aside(settings: &Settings) -> io::Result<()> {
+    let root = &settings.config.store_path_root_dir;
+    let path = root.join(MARKER);
+    // Opening the store reports an unusable directory more precisely.
+    if matches!(file::try_exists(&path).await, Err(error) if error.kind() == io::ErrorKind::NotADirectory) {
+        return Ok(());
+    }
+    let Some(marker) = state_files::read::<Marker>(&path).await? else {
+        return Ok(());
+    };
+    let _lock = file::lock(&root.join("lock")).await?;
+    let name = format!("{STALE_PREFIX}{}", marker.requested_ms);
+    let stale = root.join(&name);
+    let has_begun = file::try_exists(&stale).await?;
+    if has_begun && !settings.starts_as_slave() {
+        return Err(io::Error::other(format!(
+            "a resynchronization has moved a part of the log to {}; fix: start this broker as a slave, or move those \
+             files back and delete {MARKER}",
+            stale.display()
+        )));
+    }
+    // If the master is gone, this log is the best one left.
+    if has_begun || (settings.starts_as_slave() && has_master(settings).await) {
+        file::create_directory(&stale).await?;
+        file::sync_directory(root).await?;
+        for directory in directories(settings) {
+            move_files(&directory, &directory.join(&name)).await?;
+        }
+        if marker.is_disposable {
+            file::replace(&stale.join(DISPOSABLE), Vec::new()).await?;
+        }
+        tracing::warn!(
+            kept_in = %stale.display(),
+            deleted_when_in_sync = marker.is_disposable,
+            "moved the outdated log aside; replicating the master's log from its start"
+        );
+    }
+    file::remove(&path).await?;
+    file::sync_directory(root).await
+}
+
+async fn has_master(settings: &Settings) -> bool {
+    let connections = Connections::new(Limits::default()).signing(settings.credentials.clone());
+    let rpc = RpcClient::new(connections, Rc::new(NoRequests));
+    let described = async {
+        let master = join::find_master(settings, &rpc).await.ok()?;
+        join::describe(&master.ha, settings.credentials.as_ref()).await.ok()
+    };
+    matches!(runtime::timeout(MASTER_TIMEOUT, described).await, Ok(Some(_store)))
+}
+
+/// The directories that contain shard directories. The root is last.
+fn directories(settings: &Settings) -> Vec<PathBuf> {
+    let config = &settings.config;
+    let mut all = config.commitlog_directories();
+    all.push(config.store_path_root_dir.clone());
+    all
+}
+
+fn has_prefix(path: &Path, prefix: &str) -> bool {
+    path.file_name()
+        .is_some_and(|name| name.to_string_lossy().starts_with(prefix))
+}
+
+/// Moves the shards and the state that describes their logs.
+async fn move_files(from: &Path, to: &Path) -> io::Result<()> {
+    let mut entries = file::list(from).await?;
+    entries.retain(|entry| has_prefix(entry, "shard-") || entry.ends_with("replicaState.json"));
+    for (directory, files) in files_below(entries).await? {
+        let target = to.join(directory.strip_prefix(from).map_err(io::Error::other)?);
+        file::create_directory(&target).await?;
+        for name in files.iter().filter_map(|path| path.file_name()) {
+            file::rename(&directory.join(name), &target.join(name)).await?;
+        }
+        file::sync_directory(&target).await?;
+        file::sync_directory(&directory).await?;
+    }
+    // With its description, the stale directory is a store that mqstore can read.
+    file::create_directory(to).await?;
+    file::replace(&to.join("store.json"), file::read(&from.join("store.json")).await?).await
+}
+
+/// The files among and below `entries`, by directory.
+async fn files_below(mut entries: Vec<PathBuf>) -> io::Result<BTreeMap<PathBuf, Vec<PathBuf>>> {
+    let mut found = BTreeMap::<PathBuf, Vec<PathBuf>>::new();
+    while let Some(entry) = entries.pop() {
+        match file::list(&entry).await {
+            Ok(children) => entries.extend(children),
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
+                let directory = entry.parent().map(Path::to_owned).unwrap_or_default();
+                found.entry(directory).or_default().push(entry);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(found)
+}
+
+/// Deletes the disposable stale logs once this broker is in the SyncStateSet. Runs on core 0.
+pub(crate) async fn delete_stale_logs(replica: Rc<Replica>) {
+    if let Err(error) = delete_when_in_sync(&replica).await {
+        tracing::warn!(%error, "failed to delete the log from before a resynchronization; the next start retries");
+    }
+}
+
+async fn delete_when_in_sync(replica: &Replica) -> io::Result<()> {
+    let settings = replica.settings();
+    let is_in_sync = || {
+        let group = replica.group.borrow();
+        group
+            .as_ref()
+            .is_some_and(|group| group.in_sync.contains(&settings.broker_id()))
+    };
+    for stale in file::list(&settings.config.store_path_root_dir).await? {
+        let (flag, name) = (stale.join(DISPOSABLE), stale.file_name().unwrap_or_default());
+        if !has_prefix(&stale, STALE_PREFIX) || !file::try_exists(&flag).await? {
+            continue;
+        }
+        while !is_in_sync() {
+            runtime::sleep(IN_SYNC_POLL).await;
+        }
+        let parts = directories(&settings).into_iter().map(|directory| directory.join(name));
+        for path in files_below(parts.collect()).await?.into_values().flatten() {
+            if path != flag {
+                file::remove(&path).await?;
+            }
+        }
+        file::remove(&flag).await?;
+        tracing::info!(directory = %stale.display(), "deleted the log from before the resynchronization");
+    }
+    Ok(())
+}
