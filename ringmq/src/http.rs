@@ -1,5 +1,6 @@
 //! The data source of a broker's HTTP port: the broker's own metrics, and cluster queries through mqadmin.
 
+use crate::health_metrics::HealthMetrics;
 use auth::Credentials;
 use broker::config::{BrokerConfig, ConsoleAccess, ExporterType, access, preflight};
 use broker::metrics::{self, MetricFilter, Monitor};
@@ -7,6 +8,7 @@ use console::{Access, BoxFuture, CommandError, Health, Options, Rejection, Rules
 use runtime::background::BackgroundService;
 use runtime::machine;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a health check of a starting broker waits for DNS.
@@ -37,23 +39,28 @@ pub fn serve(config: &BrokerConfig, questions: Monitor, retry_bind: bool) -> Res
         .filter(|name| !name.is_empty());
     let mut names: Vec<String> = names.map(str::to_owned).collect();
     names.extend([machine::host_name(), config.broker_ip1.clone()]);
-    let source = BrokerSource {
-        questions,
-        config: config.clone(),
-        server: access::guard(config).map_err(|error| error.to_string())?.server,
-        name_servers: config.name_servers().join(";"),
-        rules: Rules {
-            access: match config.console_access {
-                ConsoleAccess::Local => Access::Local,
-                ConsoleAccess::All => Access::All,
-                ConsoleAccess::Off => Access::Off,
-            },
-            requires_sign_in: config.authentication_enabled || config.acl_enable,
-            metrics_require_auth: config.metrics_authentication_enabled,
-            names,
+    let server = access::guard(config).map_err(|error| error.to_string())?.server;
+    let name_servers = config.name_servers().join(";");
+    let rules = Rules {
+        access: match config.console_access {
+            ConsoleAccess::Local => Access::Local,
+            ConsoleAccess::All => Access::All,
+            ConsoleAccess::Off => Access::Off,
         },
+        requires_sign_in: config.authentication_enabled || config.acl_enable,
+        metrics_require_auth: config.metrics_authentication_enabled,
+        names,
     };
-    console::start_in_background(Options { listen, retry_bind }, move || source).map_err(|error| error.to_string())
+    let config = config.clone();
+    let source = move || BrokerSource {
+        health: HealthMetrics::new(&name_servers, server.clone()),
+        questions,
+        config,
+        server,
+        name_servers,
+        rules,
+    };
+    console::start_in_background(Options { listen, retry_bind }, source).map_err(|error| error.to_string())
 }
 
 /// Returns the listen addresses: the one that Apache's exporter uses, plus loopback for local users.
@@ -107,6 +114,7 @@ pub fn url(config: &BrokerConfig) -> Option<String> {
 }
 
 struct BrokerSource {
+    health: Rc<HealthMetrics>,
     questions: Monitor,
     config: BrokerConfig,
     /// The server's credentials, used to authenticate the client source addresses that it reports when relaying user
@@ -132,8 +140,8 @@ impl Source for BrokerSource {
     fn metrics(&self, names: Vec<String>) -> BoxFuture<'_, Result<String, StillStarting>> {
         Box::pin(async move {
             let wanted = MetricFilter(names);
-            let snapshot = self.questions.snapshot(wanted.clone()).await;
-            snapshot.map(|snapshot| snapshot.page(&wanted)).ok_or(StillStarting)
+            let snapshot = self.questions.snapshot(wanted.clone()).await.ok_or(StillStarting)?;
+            Ok(snapshot.page(&wanted) + &self.health.page(&snapshot.common_labels(), &wanted))
         })
     }
 
