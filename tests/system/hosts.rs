@@ -1,6 +1,9 @@
 //! The servers on ordinary hosts: stalled or closed output, signals, few descriptors, IPv6, read-only configuration.
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
+#[path = "hosts/kubernetes.rs"]
+mod kubernetes;
+
 use client::{Admin, Client};
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 use std::fs;

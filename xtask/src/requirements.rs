@@ -132,6 +132,21 @@ fn install(tools: impl Iterator<Item = &'static Requirement>) -> Result<(), Stri
     run::check_with("apt-get", &arguments, &[("RUNLEVEL", "1")]).map_err(|error| format!("{error}; {advice}"))
 }
 
+/// Installs the tools that test the Helm chart, which Debian lacks. Without them, those tests are skipped.
+pub(crate) fn kubernetes() {
+    let prefix = run::target().join("kubernetes");
+    if prefix.join("bin/kube-apiserver").is_file() {
+        return;
+    }
+    let packages = "kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd";
+    let prefix = prefix.to_string_lossy();
+    let mut arguments = vec!["create", "-q", "-y", "--channel", "conda-forge", "--prefix", &prefix];
+    arguments.extend(packages.split(' '));
+    if !run::succeeds("micromamba", &arguments) {
+        println!("failed to run micromamba; the chart's tests need helm, kubectl, kube-apiserver and etcd on PATH");
+    }
+}
+
 /// Installs cargo-deny if it is missing, and returns its path. Compiling it takes minutes, so conda-forge's build is
 /// preferred.
 pub(crate) fn cargo_deny() -> Result<String, String> {

@@ -62,6 +62,7 @@ fn run_suites(scope: Scope, tally: &mut Tally) -> Result<Vec<String>, String> {
     let variables: &[_] = if scope == Scope::All { &[FULL] } else { &[] };
     let mut outcomes = schedule::run(&test(&[]), variables, tally)?;
     if scope == Scope::All {
+        requirements::kubernetes();
         outcomes.push(cargo::run(
             &test(&["--exclude", "engine", "--", "--ignored"]),
             &[("RUST_TEST_THREADS", "1"), FULL],

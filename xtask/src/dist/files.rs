@@ -106,6 +106,7 @@ pub(super) fn gather(folder: &Path, built: &Path, programs: &[String]) -> Result
         copy(&run::workspace().join(file), &folder.join(file))?;
     }
     copy_all(&run::workspace().join("docs"), &folder.join("docs"))?;
+    copy_all(&run::workspace().join("charts"), &folder.join("charts"))?;
     let ringmq = folder.join("bin/ringmq");
     if ringmq.exists() {
         run::check(text(&ringmq), &["pages", text(&folder.join("share"))])?;

@@ -31,6 +31,7 @@ pub(super) fn deb(top: &Path, folder: &Path) -> Result<Option<String>, String> {
     copy_all(&folder.join("docs"), &documents.join("docs"))?;
     copy_all(&folder.join("conf"), &documents.join("examples"))?;
     copy_all(&folder.join("monitoring"), &root.join("usr/share/ringmq/monitoring"))?;
+    copy_all(&folder.join("charts"), &root.join("usr/share/ringmq/charts"))?;
     for (from, to) in [
         ("README.md", "README.md"),
         ("CHANGELOG.md", "CHANGELOG.md"),

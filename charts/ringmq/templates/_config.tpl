@@ -1,0 +1,43 @@
+{{/* The data of a part's ConfigMap. The part's "keys" are the settings that the chart owns. */}}
+{{- define "ringmq.config" -}}
+{{- $values := .root.Values }}
+{{- $keys := dict "metricsExporterType" "PROM" "metricsPromExporterPort" 5557 "authenticationEnabled" $values.auth.enabled }}
+{{- if $values.tls.enabled }}
+{{- $keys = merge $keys (dict "tls.server.mode" "enforcing" "useTLS" true "tls.config.file" "/etc/ringmq/config/tls.properties") }}
+{{- end }}
+{{- range $key, $value := .keys }}
+{{- $_ := set $keys $key $value }}
+{{- end }}
+{{- $owned := concat (keys $keys) (list "brokerIP1" "brokerIP2" "controllerDLegerSelfId" "bindAddress" "metricsPromExporterHost") }}
+{{- range $key, $value := .values.config }}
+{{- if regexMatch "(?i)credentials|password|secret|initAuthenticationUser" $key }}
+{{- fail (printf "%s: config.%s would put a secret in a ConfigMap; fix: use auth.existingSecret or tls.existingSecret" $.name $key) }}
+{{- end }}
+{{- if has (lower $key) (join " " $owned | lower | splitList " ") }}
+{{- fail (printf "%s: config.%s is set by the chart; fix: remove it, and use the chart's values" $.name $key) }}
+{{- end }}
+{{- $_ := set $keys $key $value }}
+{{- end -}}
+server.conf: |
+{{- if eq .role "proxy" }}
+  {{- toPrettyJson $keys | nindent 2 }}
+{{- else }}
+{{- range $key, $value := $keys }}
+  {{- /* toJson keeps a large number out of exponent notation. */}}
+  {{ $key }}={{ kindIs "string" $value | ternary (toString $value) (toJson $value) | replace "\\" "\\\\" }}
+{{- end }}
+{{- end }}
+start.sh: |
+  {{- .root.Files.Get "files/start.sh" | trim | nindent 2 }}
+{{- if eq .role "broker" }}
+mqadmin.sh: |
+  {{- .root.Files.Get "files/mqadmin.sh" | trim | nindent 2 }}
+{{- end }}
+{{- if $values.tls.enabled }}
+tls.properties: |
+  tls.server.certPath=/etc/ringmq/tls/tls.crt
+  tls.server.keyPath=/etc/ringmq/tls/tls.key
+  tls.client.authServer=true
+  tls.client.trustCertPath=/etc/ringmq/tls/ca.crt
+{{- end }}
+{{- end }}

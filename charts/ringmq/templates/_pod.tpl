@@ -1,0 +1,124 @@
+{{/* The pod template of a part, which also has "ports" and "graceSeconds". */}}
+{{- define "ringmq.pod" -}}
+{{- $values := .root.Values }}
+{{- $scheme := $values.tls.enabled | ternary "HTTPS" "HTTP" -}}
+metadata:
+  labels:
+    {{- include "ringmq.selector" . | nindent 4 }}
+  annotations:
+    checksum/config: {{ include "ringmq.config" . | sha256sum | quote }}
+    {{- with .values.podAnnotations }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+spec:
+  automountServiceAccountToken: false
+  enableServiceLinks: false
+  terminationGracePeriodSeconds: {{ .graceSeconds }}
+  imagePullSecrets:
+    {{- range $values.image.pullSecrets }}
+    - name: {{ quote . }}
+    {{- else }} []
+    {{- end }}
+  nodeSelector: {{ toJson .values.nodeSelector }}
+  tolerations: {{ toJson .values.tolerations }}
+  affinity:
+    podAntiAffinity:
+      {{- $term := dict "topologyKey" $values.topologyKey "labelSelector" (dict "matchLabels" (include "ringmq.selector" . | fromYaml)) }}
+      {{- /* A proxy's update starts the new pod first, which needs no spare node this way. */}}
+      {{- if and (eq $values.antiAffinity "required") (ne .role "proxy") }}
+      requiredDuringSchedulingIgnoredDuringExecution:
+        - {{ toJson $term }}
+      {{- else }}
+      preferredDuringSchedulingIgnoredDuringExecution:
+        - weight: 100
+          podAffinityTerm: {{ toJson $term }}
+      {{- end }}
+  securityContext:
+    runAsNonRoot: true
+    runAsUser: 3000
+    runAsGroup: 3000
+    fsGroup: 3000
+    # Otherwise every start changes the owner of every file in the store.
+    fsGroupChangePolicy: OnRootMismatch
+    seccompProfile:
+      {{- with .values.seccompProfile }}
+      type: Localhost
+      localhostProfile: {{ quote . }}
+      {{- else }}
+      type: RuntimeDefault
+      {{- end }}
+  containers:
+    - name: {{ .role }}
+      image: {{ printf "%s:%s" $values.image.repository ($values.image.tag | default .root.Chart.AppVersion) | quote }}
+      imagePullPolicy: {{ $values.image.pullPolicy }}
+      command: [sh, /etc/ringmq/config/start.sh, {{ .role }}]
+      env:
+        - name: POD_NAME
+          valueFrom: {fieldRef: {fieldPath: metadata.name}}
+        {{- if eq .role "broker" }}
+        - name: POD_DOMAIN
+          value: {{ .name }}.{{ include "ringmq.domain" .root }}
+        - name: ADMIN_USER
+          value: {{ quote $values.auth.adminUser }}
+        - name: NAMESRV_ADDR
+          value: {{ quote .keys.namesrvAddr }}
+        {{- end }}
+      ports:
+        - {name: http, containerPort: 5557}
+        {{- range $name, $port := .ports }}
+        - {name: {{ $name }}, containerPort: {{ $port }}}
+        {{- end }}
+      # /healthz succeeds during recovery and while a server waits for others, so neither causes a restart.
+      startupProbe:
+        httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}
+        periodSeconds: 2
+        timeoutSeconds: 2
+        failureThreshold: 150
+      livenessProbe:
+        httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}
+        periodSeconds: 20
+        timeoutSeconds: 15
+        failureThreshold: 3
+      readinessProbe:
+        httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
+        periodSeconds: 2
+        timeoutSeconds: 5
+        failureThreshold: 2
+        # A name server is ready before its controller has caught up and the brokers have registered with it.
+        successThreshold: {{ eq .role "namesrv" | ternary 5 1 }}
+      {{- if eq .role "proxy" }}
+      lifecycle:
+        # The proxy closes its ports on SIGTERM, so the Service must stop sending connections first.
+        preStop: {exec: {command: [sleep, "5"]}}
+      {{- end }}
+      resources: {{ toJson .values.resources }}
+      securityContext:
+        allowPrivilegeEscalation: false
+        readOnlyRootFilesystem: true
+        capabilities: {drop: [ALL]}
+      volumeMounts:
+        - {name: config, mountPath: /etc/ringmq/config, readOnly: true}
+        - {name: run, mountPath: /run/ringmq}
+        {{- if ne .role "proxy" }}
+        - {name: data, mountPath: /var/lib/ringmq}
+        {{- end }}
+        {{- if $values.auth.enabled }}
+        - {name: auth, mountPath: /etc/ringmq/auth, readOnly: true}
+        {{- end }}
+        {{- if $values.tls.enabled }}
+        - {name: tls, mountPath: /etc/ringmq/tls, readOnly: true}
+        {{- end }}
+  volumes:
+    - name: config
+      configMap: {name: {{ .name }}}
+    - name: run
+      emptyDir: {medium: Memory, sizeLimit: 1Mi}
+    {{- if $values.auth.enabled }}
+    - name: auth
+      secret: {secretName: {{ include "ringmq.authSecret" .root | quote }}, defaultMode: 288}
+    {{- end }}
+    {{- if $values.tls.enabled }}
+    - name: tls
+      secret: {secretName: {{ include "ringmq.tlsSecret" .root | quote }}, defaultMode: 288}
+    {{- end }}
+{{- end }}

@@ -1,0 +1,28 @@
+{{- $taken := list "namesrv" "proxy" }}
+{{- range $group := .Values.broker.groups }}
+{{- if has $group.name $taken }}
+{{- fail (printf "broker.groups: the name %s is already in use; fix: give each group a unique name" $group.name) }}
+{{- end }}
+{{- $taken = append $taken $group.name }}
+{{- $values := mergeOverwrite (omit $.Values.broker "groups" | deepCopy) $group }}
+{{- /* With brokerId=-1, the controllers may elect any replica as the first master. */}}
+{{- $keys := dict
+  "brokerClusterName" $.Values.clusterName
+  "brokerName" $group.name
+  "brokerId" -1
+  "brokerRole" "SLAVE"
+  "listenPort" 10911
+  "haListenPort" 10912
+  "storePathRootDir" "/var/lib/ringmq/store"
+  "namesrvAddr" (include "ringmq.nameServers" (list $ 9876 false))
+  "enableControllerMode" true
+  "controllerAddr" (include "ringmq.nameServers" (list $ 9878 false))
+  "authorizationEnabled" $.Values.auth.enabled
+  "enableShutdownGracefully" true
+  "shutdownWaitTimeSeconds" $values.shutdownWaitSeconds
+}}
+{{- include "ringmq.stateful" (dict
+  "root" $ "role" "broker" "name" (printf "%s-%s" $.Release.Name $group.name) "values" $values "keys" $keys
+  "ports" (dict "broker" 10911 "vip" 10909 "ha" 10912) "graceSeconds" (add $values.shutdownWaitSeconds 50)
+) }}
+{{- end }}

@@ -1,0 +1,84 @@
+# docs/operating/kubernetes.md describes this chart.
+
+image:
+  # Build the image from container/Dockerfile in the archive, and push it to your registry.
+  repository: ringmq
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+clusterName: DefaultCluster
+# The DNS domain of the Kubernetes cluster.
+clusterDomain: cluster.local
+
+auth:
+  enabled: true
+  adminUser: admin
+  # A Secret with the keys admin-password and server-secret, and optionally accepted-server-secret.
+  # If empty, the first install generates one.
+  existingSecret: ""
+
+tls:
+  # Requires TLS on every port.
+  enabled: false
+  # A Secret with the keys tls.crt, tls.key and ca.crt. If empty, the first install generates one.
+  existingSecret: ""
+
+# required: the name servers, and the replicas of a group, never share a topology domain. preferred: they may.
+antiAffinity: required
+topologyKey: kubernetes.io/hostname
+
+# Each name server also runs a controller.
+nameServer:
+  # Fixed at the first install.
+  replicas: 3
+  # Further keys of namesrv.conf.
+  config: {}
+  storage: {size: 1Gi, className: ""}
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+  nodeSelector: {}
+  tolerations: []
+  podAnnotations: {}
+
+broker:
+  # Each group becomes a StatefulSet, and its name is the brokerName. A group can override any value below.
+  groups:
+    - name: broker-a
+  replicas: 2
+  # Further keys of broker.conf.
+  config: {}
+  storage: {size: 100Gi, className: ""}
+  # The broker sizes its threads and caches to the limits.
+  resources:
+    requests: {cpu: "2", memory: 4Gi}
+    limits: {cpu: "2", memory: 4Gi}
+  # How long a stopping broker forwards requests. It must exceed the clients' route refresh interval (30 s).
+  shutdownWaitSeconds: 40
+  # The path of container/seccomp.json below the kubelet's seccomp directory. It allows io_uring.
+  # If empty, the runtime's default profile applies, and the broker usually falls back to threads.
+  seccompProfile: ""
+  nodeSelector: {}
+  tolerations: []
+  podAnnotations: {}
+
+proxy:
+  # 0 installs no proxy.
+  replicas: 2
+  # Further keys of rmq-proxy.json.
+  config: {}
+  service: {type: ClusterIP, annotations: {}}
+  resources:
+    requests: {cpu: 500m, memory: 512Mi}
+  nodeSelector: {}
+  tolerations: []
+  podAnnotations: {}
+
+monitoring:
+  # Needs the Prometheus Operator.
+  podMonitor: {enabled: false, interval: 15s, labels: {}}
+
+# An upgrade fails while a name server or broker is not ready, because Kubernetes would stop a second replica.
+# Set this for an upgrade that repairs such a pod.
+upgradeUnready: false

@@ -1,0 +1,138 @@
+"""Installs and upgrades the chart on a real kube-apiserver. No pods run. Needs its own network namespace."""
+
+import json
+import os
+import secrets
+import subprocess
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+
+from chart import CHART, Json, render, run, until
+
+VALUE_SETS: dict[str, Json] = {
+    "defaults": {},
+    "small": {"auth": {"enabled": False}, "nameServer": {"replicas": 1}, "broker": {"replicas": 1},
+              "proxy": {"replicas": 0}, "antiAffinity": "preferred"},
+    "large": {"tls": {"enabled": True}, "nameServer": {"replicas": 5}, "image": {"pullSecrets": ["pull"]},
+              "monitoring": {"podMonitor": {"enabled": True, "labels": {"team": "a"}}},
+              "proxy": {"service": {"type": "LoadBalancer", "annotations": {"a": "b"}}},
+              "broker": {"seccompProfile": "ringmq.json", "config": {"mappedFileSizeCommitLog": 1073741824},
+                         "tolerations": [{"key": "mq", "operator": "Exists"}], "podAnnotations": {"a": "b"},
+                         "groups": [{"name": "a"}, {"name": "2", "replicas": 3, "storage": {"className": "ssd"}}]}},
+    "existing": {"auth": {"existingSecret": "users"}, "tls": {"enabled": True, "existingSecret": "certificate"}},
+}
+INVALID: list[tuple[Json, str]] = [
+    ({"broker": {"replica": 2}}, "'replica' not allowed"),
+    ({"nameServer": {"replicas": 2}}, "/nameServer/replicas"),
+    ({"broker": {"groups": []}}, "/broker/groups"),
+    ({"broker": {"groups": [{"name": "Broker_A"}]}}, "/broker/groups/0/name"),
+    ({"broker": {"groups": [{"name": "a"}, {"name": "a"}]}}, "already in use"),
+    ({"broker": {"groups": [{"name": "a" * 50}]}}, "shorten"),
+    ({"broker": {"config": {"listenPort": 1}}}, "set by the chart"),
+    ({"broker": {"config": {"a": "1\nlistenPort=1"}}}, "/broker/config/a"),
+    ({"proxy": {"config": {"tlsKeyPassword": "x"}}}, "secret in a ConfigMap"),
+]
+# Stands in for the Prometheus Operator's definition, so the PodMonitor's spec is not validated.
+POD_MONITORS = {
+    "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+    "metadata": {"name": "podmonitors.monitoring.coreos.com"},
+    "spec": {"group": "monitoring.coreos.com", "scope": "Namespaced",
+             "names": {"kind": "PodMonitor", "plural": "podmonitors"},
+             "versions": [{"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": {
+                 "type": "object", "x-kubernetes-preserve-unknown-fields": True}}}]},
+}
+
+
+def start_api_server(stack: ExitStack) -> None:
+    token = secrets.token_hex(16)
+    Path("tokens.csv").write_text(f"{token},admin,1,system:masters\n")
+    run("openssl", "ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", "sa.key")
+    for command in [
+        "etcd --data-dir etcd",
+        "kube-apiserver --etcd-servers=http://127.0.0.1:2379 --cert-dir=certs --bind-address=127.0.0.1 "
+        "--advertise-address=127.0.0.1 --endpoint-reconciler-type=none --service-account-issuer=https://localhost "
+        "--service-account-key-file=sa.key --service-account-signing-key-file=sa.key --token-auth-file=tokens.csv",
+    ]:
+        process = stack.enter_context(subprocess.Popen(command.split(), stderr=subprocess.DEVNULL))
+        stack.callback(process.kill)
+    cluster = {"server": "https://127.0.0.1:6443", "certificate-authority": "certs/apiserver.crt"}
+    Path("kubeconfig").write_text(json.dumps({
+        "clusters": [{"name": "test", "cluster": cluster}], "users": [{"name": "test", "user": {"token": token}}],
+        "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}], "current-context": "test",
+    }))
+    until("the API server is ready", lambda: run("kubectl", "get", "--raw", "/readyz"))
+    run("kubectl", "create", "-f", "-", text=json.dumps(POD_MONITORS))
+    until("PodMonitors are served", lambda: run("kubectl", "get", "podmonitors", "-o", "json"))
+
+
+def refused(reason: str, *words: str, text: str = "") -> None:
+    done = subprocess.run(words, input=text, capture_output=True, text=True, check=False)
+    assert done.returncode != 0 and reason in done.stderr, f"expected {reason!r}: {done.stderr}"
+
+
+def get(namespace: str, *what: str) -> list[Json]:
+    return json.loads(run("kubectl", "get", "-n", namespace, "-o", "json", *what))["items"]
+
+
+def check_pods(namespace: str) -> None:
+    """Pod Security admission rejects only pods, so each template is submitted as one."""
+    create = ["kubectl", "create", "-n", namespace, "--dry-run=server", "--validate=strict", "-f", "-"]
+    for workload in get(namespace, "statefulsets,deployments"):
+        spec = workload["spec"]["template"]["spec"]
+        spec["volumes"].append({"name": "data", "persistentVolumeClaim": {"claimName": "data"}})
+        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "pod"}, "spec": spec}
+        run(*create, text=json.dumps(pod))
+    del spec["securityContext"]
+    refused("violates PodSecurity", *create, text=json.dumps(pod))
+
+
+def check_release(namespace: str, values: Json) -> None:
+    Path("values.json").write_text(json.dumps(values))
+    release = ["mq", CHART, "-n", namespace, "-f", "values.json"]
+    run("helm", "lint", "--strict", CHART, "-f", "values.json")
+    run("kubectl", "create", "namespace", namespace)
+    run("kubectl", "label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted")
+    run("kubectl", "create", "serviceaccount", "default", "-n", namespace)
+    run("kubectl", "create", "--dry-run=server", "--validate=strict", "-f", "-", text=run("helm", "template", *release))
+    run("helm", "install", *release)
+    check_pods(namespace)
+
+    def state() -> tuple[list[Json], list[int]]:
+        generated = get(namespace, "secrets", "-l", "app.kubernetes.io/name=ringmq")
+        generations = [one["metadata"]["generation"] for one in get(namespace, "statefulsets,deployments")]
+        return [secret["data"] for secret in generated], generations
+
+    installed = state()
+    assert len(installed[0]) == {"defaults": 1, "large": 2}.get(namespace, 0)
+    refused("could stop a second replica", "helm", "upgrade", *release)
+    for one in get(namespace, "statefulsets"):
+        status = dict.fromkeys(["replicas", "readyReplicas"], one["spec"]["replicas"])
+        run("kubectl", "patch", "statefulset", one["metadata"]["name"], "-n", namespace, "--subresource=status",
+            "--type=merge", "-p", json.dumps({"status": status}))
+    run("helm", "upgrade", *release)
+    assert state() == installed, "an upgrade without changes replaced secrets or pods"
+    refused("controllers' membership", "helm", "upgrade", *release, "--set", "nameServer.replicas=7")
+    run("helm", "upgrade", *release, "--set", "broker.config.fileReservedTime=24")
+    changed = state()
+    assert changed[0] == installed[0] and changed[1] != installed[1], "a new configuration must restart pods"
+    run("helm", "uninstall", "mq", "-n", namespace)
+    run("helm", "install", *release)
+    assert state()[0] == installed[0], "a new install must reuse the secrets of the remaining volumes"
+    print(f"PASS {namespace}", flush=True)
+
+
+def main() -> None:
+    with tempfile.TemporaryDirectory() as home, ExitStack() as stack:
+        os.chdir(home)
+        os.environ.update(HOME=home, KUBECONFIG=f"{home}/kubeconfig")
+        for values, reason in INVALID:
+            refused(reason, "helm", "template", "mq", CHART, "-f", "-", text=json.dumps(values))
+        assert "mappedFileSizeCommitLog=1073741824\\n" in json.dumps(render(VALUE_SETS["large"]))
+        start_api_server(stack)
+        for namespace, values in VALUE_SETS.items():
+            check_release(namespace, values)
+
+
+if __name__ == "__main__":
+    main()
