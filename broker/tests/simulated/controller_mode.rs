@@ -1,6 +1,7 @@
 //! A replica group in controller mode, and operator actions on it: reconfigure, clone, move and restore.
 
 mod handover;
+mod maintenance;
 mod pops;
 mod quotas;
 mod restores;
