@@ -225,6 +225,9 @@ impl Masters {
             let request = RequestCode::UPDATE_AND_GET_GROUP_FORBIDDEN;
             context.client.invoke(broker, request, &header, Bytes::new()).await?;
         }
+        for (_name, quota) in &plan.quotas {
+            admin.update_quota(broker, quota).await?;
+        }
         for chunk in plan.topics.chunks(CHUNK) {
             let mut topics: Vec<TopicConfig> = chunk.iter().map(|(_name, topic)| (*topic).clone()).collect();
             let consumers = self.consumers(context, &topics).await?;

@@ -6,6 +6,7 @@ use protocol::body::access::{AclInfo, UserInfo};
 use protocol::body::assignment::SetMessageRequestModeRequestBody;
 use protocol::body::group::SubscriptionGroupConfig;
 use protocol::body::topic::TopicConfig;
+use protocol::quota::Quota;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -19,6 +20,7 @@ pub(super) struct Plan<'a> {
     pub(super) acls: Missing<'a, AclInfo>,
     pub(super) groups: Missing<'a, SubscriptionGroupConfig>,
     pub(super) forbidden: Missing<'a, (String, String)>,
+    pub(super) quotas: Missing<'a, Quota>,
     pub(super) topics: Missing<'a, TopicConfig>,
     pub(super) modes: Missing<'a, SetMessageRequestModeRequestBody>,
     /// Ordered topics whose keys must not move.
@@ -49,6 +51,7 @@ impl<'a> Plan<'a> {
             acls: missing("ACL", &wanted.acls, &present.acls, &mut different),
             groups: missing("group", &wanted.groups, &present.groups, &mut different),
             forbidden: missing("forbidden", &wanted.forbidden, &present.forbidden, &mut different),
+            quotas: missing("quota", &wanted.quotas, &present.quotas, &mut different),
             topics,
             modes,
             ordered,
@@ -68,6 +71,7 @@ impl<'a> Plan<'a> {
                 ("acls", names(&self.acls)),
                 ("groups", names(&self.groups)),
                 ("forbidden", names(&self.forbidden)),
+                ("quotas", names(&self.quotas)),
                 ("topics", names(&self.topics)),
                 ("requestModes", names(&self.modes)),
             ]),

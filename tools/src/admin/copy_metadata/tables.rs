@@ -12,7 +12,9 @@ use protocol::body::group::SubscriptionGroupConfig;
 use protocol::body::topic::TopicConfig;
 use protocol::message::sys_flag::perm;
 use protocol::model::names::PREDEFINED_GROUPS;
+use protocol::quota::Quota;
 use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -30,6 +32,7 @@ pub(super) struct Tables {
     pub(super) modes: BTreeMap<String, SetMessageRequestModeRequestBody>,
     pub(super) users: BTreeMap<String, UserInfo>,
     pub(super) acls: BTreeMap<String, AclInfo>,
+    pub(super) quotas: BTreeMap<String, Quota>,
     /// The entries on which merged sources disagree.
     pub(super) ambiguous: BTreeSet<String>,
 }
@@ -69,6 +72,15 @@ impl Tables {
             tables
                 .modes
                 .insert(format!("{}@{}", mode.topic, mode.consumer_group), mode);
+        }
+        let quotas = match context.admin.quotas(broker).await {
+            // Such a broker has no quotas.
+            Err(error) if error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => Vec::new(),
+            listed => listed?,
+        };
+        for quota in quotas.into_iter().map(|status| status.quota) {
+            let name = format!("{}:{}:{}", quota.kind.name(), quota.name, quota.direction.name());
+            tables.quotas.insert(name, quota);
         }
         if with_users {
             tables.read_users(context, broker).await?;
@@ -153,6 +165,7 @@ impl Tables {
         merge("request mode", &mut self.modes, &other.modes, ambiguous);
         merge("user", &mut self.users, &other.users, ambiguous);
         merge("ACL", &mut self.acls, &other.acls, ambiguous);
+        merge("quota", &mut self.quotas, &other.quotas, ambiguous);
         self.static_topics.extend(other.static_topics.iter().cloned());
     }
 }
