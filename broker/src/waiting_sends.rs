@@ -17,6 +17,8 @@ const QUOTA_MAX: Load = (4096, 16 << 20);
 /// The same for all quotas together. A proxy's connection has 65,536 request IDs, so half are always free.
 const CORE_MAX: Load = (32_768, 128 << 20);
 
+/// A due time, and a number in the order of arrival.
+type Place = (Instant, u64);
 /// A number of sends, and their size in bytes.
 type Load = (usize, usize);
 /// The address of a meter, and whether the sends will be rejected. `None` stands for the whole core.
@@ -38,11 +40,10 @@ pub(crate) enum Waiting {
 
 #[derive(Debug, Default)]
 pub(crate) struct WaitingSends {
-    /// By due time, and then by order of arrival.
-    queue: RefCell<BTreeMap<(Instant, u64), (Waiting, Room)>>,
+    queue: RefCell<BTreeMap<Place, (Waiting, Room)>>,
     arrivals: Cell<u64>,
-    /// The due time of the last send in each lane that has any, and that send's meter.
-    lanes: RefCell<BTreeMap<Lane, (Instant, u64, Arc<Meter>)>>,
+    /// The place of the last send in each lane that has any, and that send's meter.
+    lanes: RefCell<BTreeMap<Lane, (Place, Arc<Meter>)>>,
     loads: Rc<RefCell<BTreeMap<Account, Load>>>,
     pub(crate) first_changed: Notify,
     is_closed: Cell<bool>,
@@ -97,13 +98,15 @@ impl WaitingSends {
     /// The due time and the meter of the last waiting send in a lane.
     pub(crate) fn last_in(&self, lane: &Lane) -> Option<(Instant, Arc<Meter>)> {
         let lanes = self.lanes.borrow();
-        lanes.get(lane).map(|(due, _arrival, meter)| (*due, Arc::clone(meter)))
+        lanes
+            .get(lane)
+            .map(|((due, _arrival), meter)| (*due, Arc::clone(meter)))
     }
 
     pub(crate) fn push(&self, due: Instant, waiting: Waiting, room: Room) {
         let arrival = self.arrivals.replace(self.arrivals.get() + 1);
         if let Waiting::Send { lane, .. } = &waiting {
-            let last = (due, arrival, Arc::clone(&room.meter));
+            let last = ((due, arrival), Arc::clone(&room.meter));
             self.lanes.borrow_mut().insert(lane.clone(), last);
         }
         if self.first_due().is_none_or(|first| due < first) {
@@ -117,10 +120,10 @@ impl WaitingSends {
     }
 
     pub(crate) fn pop_first(&self) -> Option<(Waiting, Room)> {
-        let ((_due, arrival), first) = self.queue.borrow_mut().pop_first()?;
+        let (place, first) = self.queue.borrow_mut().pop_first()?;
         let mut lanes = self.lanes.borrow_mut();
         if let Waiting::Send { lane, .. } = &first.0
-            && lanes.get(lane).is_some_and(|last| last.1 == arrival)
+            && lanes.get(lane).is_some_and(|last| last.0 == place)
         {
             lanes.remove(lane);
         }

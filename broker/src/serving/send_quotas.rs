@@ -147,7 +147,7 @@ pub(super) fn admit(core: &Rc<Core>, mut request: Request) -> Option<Request> {
 /// Takes a send that a slave forwards out of its connection's in-flight count, if the master may delay it. Keep the
 /// result until the master has responded.
 pub(super) fn uncount_forwarded(core: &Core, request: &mut Request) -> Option<Room> {
-    if !core.quotas.in_use() || request.origin.core != core.index {
+    if !core.quotas.in_use() {
         return None;
     }
     let send = Limited::of(core, request)?;
@@ -159,11 +159,8 @@ pub(super) fn uncount_forwarded(core: &Core, request: &mut Request) -> Option<Ro
 }
 
 fn uncount(core: &Core, request: &mut Request) {
-    if std::mem::take(&mut request.origin.counted)
-        && let Some(connection) = core.connections.get(request.origin.connection)
-    {
-        connection.finish_request();
-    }
+    core.finish(&request.origin);
+    request.origin.counted = false;
 }
 
 /// SYSTEM_BUSY makes a synchronous Java producer try another broker, and both proxies translate it to
@@ -179,7 +176,9 @@ pub(crate) async fn release_due(core: Rc<Core>, proceed: fn(&Rc<Core>, &'static 
         let changed = waiting.first_changed.notified();
         match waiting.first_due() {
             None => changed.await,
-            Some(due) => drop(runtime::sync::race(changed, runtime::sleep_until(due)).await),
+            Some(due) => {
+                runtime::sync::race(changed, runtime::sleep_until(due)).await;
+            }
         }
         let (now, mut slice) = (Instant::now(), TimeSlice::start());
         while waiting.first_due().is_some_and(|due| due <= now)

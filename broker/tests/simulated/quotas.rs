@@ -189,7 +189,8 @@ fn a_user_has_its_own_quota_and_can_neither_change_it_nor_use_another() {
     run(&world, async {
         let (root, shop) = (Client::signed(Some("root")).await, Client::signed(Some("shop")).await);
         let user = r#"{"username":"shop","password":"password","userType":"Normal"}"#;
-        let acl = r#"{"subject":"User:shop","policies":[{"entries":[{"resource":"Topic:T","actions":["Pub"],"decision":"Allow"}]}]}"#;
+        let acl = r#"{"subject":"User:shop","policies":[{"entries":[
+            {"resource":"Topic:T","actions":["Pub"],"decision":"Allow"}]}]}"#;
         for (code, body) in [(Code::AUTH_CREATE_USER, user), (Code::AUTH_CREATE_ACL, acl)] {
             ok(root.start(code, &Vec::new(), body.into()).await.0);
         }

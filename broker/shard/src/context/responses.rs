@@ -86,7 +86,7 @@ impl Context {
     }
 
     /// Releases a request's in-flight slot on its connection without sending a response.
-    pub(crate) fn finish(&self, origin: &Origin) {
+    pub fn finish(&self, origin: &Origin) {
         if !origin.counted {
             return;
         }

@@ -1,4 +1,4 @@
-//! Reads users, request modes and quotas from the metadata records of a store, because the broker writes no files of them.
+//! Reads users, request modes and quotas from the metadata records of a store. The broker writes no files of them.
 //!
 //! The record formats are those of the broker's `metadata::meta`.
 
