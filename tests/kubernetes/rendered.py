@@ -179,7 +179,7 @@ def main() -> None:
             scenario.restart_all()
         except BaseException:
             for log in Path(home).glob("*/log"):
-                print(log.parent.name, *log.read_text().splitlines()[-20:], sep="\n")
+                print(log.parent.name, *log.read_text().splitlines()[-12:], sep="\n")
             raise
         finally:
             cluster.kill()
