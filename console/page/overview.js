@@ -3,9 +3,14 @@ import { el, fill, section, table, pairs, properties, number, milliseconds, span
 import { t } from "./words.js";
 import { runQuery, brokers, metrics } from "./ask.js";
 import { Plot, Percentiles } from "./plots.js";
+import { findingNote } from "./findings.js";
 import { rateChart } from "./rates.js";
 
 const REFRESH_MS = 3000;
+/** Doctor reads every topic and group, so it runs less often than the checks of the servers. */
+const DOCTOR_MS = 60000;
+/** The findings that only doctor has. */
+const DOCTOR_CODES = /^(topic_|consumer_group_|name_server_topics_|tables_|findings_|io_uring_|open_file_)/;
 /** An age in hours above this means that there are no messages: such a broker reports the Unix epoch. */
 const AGE_MAX_HOURS = 400000;
 const LATENCY = "rocketmq_rpc_latency_milliseconds";
@@ -19,10 +24,12 @@ export function overview() {
   latencies ??= new Plot(["p50", "p99", "p99.9"], milliseconds, { log: true });
   const tiles = el("div", { class: "tiles" });
   const list = el("div");
+  const health = healthView();
   const refresh = async () => {
+    health.refresh();
     try {
       const found = await brokers();
-      fill(tiles, summary(found));
+      fill(tiles, summary(found, health.tile));
       fill(list, brokerTable(found));
       rates.refresh();
     } catch (error) {
@@ -34,7 +41,7 @@ export function overview() {
   };
   refresh();
   const node = el("div", {}, tiles,
-    section(t("Diagnostics"), whenLoaded(runQuery("doctor").then(findings))),
+    section(t("Diagnostics"), health.node),
     el("div", { class: "sides" },
       section(t("Messages per second, all brokers"), rates.node),
       section(t("Send latency, this broker"), latencies.node)),
@@ -55,23 +62,51 @@ function buckets(series) {
   return found;
 }
 
-function summary(found) {
+function summary(found, online) {
   const fullest = Math.max(0, ...found.map((broker) => broker.diskRatio));
-  const offline = found.filter((broker) => broker.error).length;
   const tile = (value, name, kind) => el("div", { class: "tile" }, el("b", { class: kind }, value), el("span", {}, name));
   return [
     tile(number(sum(found, "inTps")), t("messages in / s")),
     tile(number(sum(found, "outTps")), t("messages out / s")),
     tile(number(sum(found, "inToday")), t("messages in today")),
-    tile(`${number(found.length - offline)} / ${number(found.length)}`, t("brokers online"), offline ? "bad" : ""),
+    online,
     tile(`${number(fullest * 100)} %`, t("highest disk usage"), fullest > 0.8 ? "bad" : ""),
   ];
 }
 
-function findings(found) {
-  if (!found.length) return el("p", { class: "good" }, t("No problems found."));
-  return found.map(({ severity, about, cause, fix }) =>
-    el("div", { class: `note ${severity === "error" ? "bad" : "warn"}` }, el("b", {}, about), `: ${cause}`, el("span", { class: "fix" }, fix)));
+/** The findings and the count of expected brokers. They refresh on their own, so a frozen server delays nothing else. */
+function healthView() {
+  const node = el("div", {}, el("p", { class: "soft" }, t("Loading…")));
+  const tile = el("div", { class: "tile online" });
+  const showCount = (text, kind) => fill(tile, el("b", { class: kind }, text), el("span", {}, t("brokers online")));
+  const notes = {}, running = new Set();
+  let doctorDue = 0;
+  const update = async (name, query) => {
+    if (running.has(name)) return;
+    running.add(name);
+    notes[name] = await query().then((found) => found.map(findingNote), (error) => [errorNote(error)]);
+    running.delete(name);
+    const all = [...notes.servers || [], ...notes.doctor || []];
+    if (all.length) fill(node, all);
+    else fill(node, notes.servers && notes.doctor ? el("p", { class: "good" }, t("No problems found.")) : el("p", { class: "soft" }, t("Loading…")));
+  };
+  const checkServers = async () => {
+    const { findings, replicaGroups } = await runQuery("cluster-health", { timeout: 2 }).catch((error) => {
+      showCount("–", "bad");
+      throw error;
+    });
+    const [online, expected] = ["online", "expected"].map((name) => sum(Object.values(replicaGroups), name));
+    showCount(`${number(online)} / ${number(expected)}`, online < expected || !expected ? "bad" : "");
+    return findings;
+  };
+  const refresh = () => {
+    update("servers", checkServers);
+    if (Date.now() < doctorDue) return;
+    doctorDue = Date.now() + DOCTOR_MS;
+    update("doctor", async () => (await runQuery("doctor")).filter(({ code }) => DOCTOR_CODES.test(code)));
+  };
+  showCount("–");
+  return { node, tile, refresh };
 }
 
 function brokerTable(found) {

@@ -1,6 +1,8 @@
 //! The console in a real browser. After changing its pages, check all of them with `cargo test -p tests --test console
 //! -- --ignored`. Its HTTP API is tested in `ringmq/tests/http.rs`.
 
+#[path = "console/health.rs"]
+mod health;
 #[path = "console/messages.rs"]
 mod messages;
 

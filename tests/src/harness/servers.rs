@@ -182,8 +182,9 @@ impl Separate {
             dir.path(),
             "namesrv.conf",
             &format!(
-                "listenPort={}\nbindAddress=127.0.0.1\n{}\n",
+                "listenPort={}\nbindAddress=127.0.0.1\nkvConfigPath={}\n{}\n",
                 ports.namesrv,
+                dir.path().join("kvConfig.json").display(),
                 setup.name_server_lines.join("\n")
             ),
         );

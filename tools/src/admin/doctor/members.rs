@@ -186,3 +186,7 @@ fn lists(snapshot: &Snapshot) -> Vec<Finding> {
     }
     findings
 }
+
+#[cfg(test)]
+#[path = "members_tests.rs"]
+mod tests;

@@ -9,6 +9,34 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is unreachable"
           fix: "check systemctl status ringmq-broker and the broker's log"
+      # Every broker exports the findings of the whole cluster, so each rule merges their views.
+      - alert: RingmqHealthError
+        expr: max by (cluster, code, subject) (ringmq_health_finding{severity="error"}) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.subject }}: {{ $labels.code }}"
+          fix: "mqadmin cluster health reports the cause and the fix"
+      - alert: RingmqHealthWarning
+        expr: max by (cluster, code, subject) (ringmq_health_finding{severity="warning"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subject }}: {{ $labels.code }}"
+          fix: "mqadmin cluster health reports the cause and the fix"
+      - alert: RingmqHealthUnknown
+        expr: count by (cluster) (ringmq_shards_closed) unless max by (cluster) (ringmq_health_timestamp_seconds)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "no broker of {{ $labels.cluster }} reports the cluster's health"
+          fix: "scrape a current broker that has namesrvAddr set, at least every five minutes"
+      - alert: RingmqFrequentElections
+        expr: max by (cluster, broker_name) (increase(ringmq_master_elections_total[1h])) > 4
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.broker_name }} elected {{ $value | humanize }} masters within an hour"
+          fix: "search the controllers' logs for the cause, and check the network and load of the brokers"
       - alert: RingmqTakesNoMessages
         expr: ringmq_shards_closed > 0
         for: 1m
@@ -28,7 +56,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the commitlog disk of {{ $labels.node_id }} is {{ $value | humanizePercentage }} full"
-          fix: "enlarge the disk, or reduce fileReservedTime"
+          fix: "enlarge the disk or free space; a lower fileReservedTime also deletes old messages that are unconsumed"
       - alert: RingmqSlaveBehind
         expr: ringmq_slave_behind_bytes > 67108864
         for: 5m
@@ -51,7 +79,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.consumer_group }} has {{ $value }} unconsumed messages and no connected consumer"
-          fix: "start the group's consumers; if the group is obsolete, delete it with mqadmin deleteSubGroup"
+          fix: "start the group's consumers, and check their name server address and permissions"
       - alert: RingmqQuotaExceeded
         expr: rate(ringmq_quota_refused_total[5m]) + rate(ringmq_quota_dropped_total[5m]) > 0
         labels: {severity: warning}
