@@ -330,7 +330,7 @@ mod environment;
 mod names;
 pub use conflicts::find_conflicts;
 pub use environment::{Environment, NameServerState};
-pub use names::{resolve_name, unresolved_names};
+pub use names::{changed_address, resolve_name, unresolved_names};
 
 #[cfg(test)]
 mod tests;

@@ -306,6 +306,7 @@ impl Broker {
         let registration = registration::start(&core.replica, control);
         runtime::spawn(Rc::clone(control).log_refused_changes());
         runtime::spawn(drain::lift_outdated(Rc::clone(core), Rc::clone(control)));
+        runtime::spawn(super::own_name::follow_address(Rc::clone(core)));
         runtime::spawn(clients::expire(Rc::clone(core), Rc::clone(control)));
         runtime::spawn(admin::sample_stats(Rc::clone(core), Rc::clone(control)));
         if let Some(metrics_requests) = self.metrics_requests.get() {

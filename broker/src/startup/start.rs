@@ -71,7 +71,10 @@ fn serve(
         metrics::log::start_in_background(&config, &requests),
         metrics::collector::start_in_background(&config, &requests),
     ];
-    runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), await_name(&mut config))?;
+    runtime::core::run_here(
+        &IoPath::Blocking(Refusal::Configured),
+        super::own_name::await_address(&mut config),
+    )?;
     let prepared = prepare(config)?;
     let proxy = EmbeddedProxy::new(proxy.map(proxy::start_in_background).transpose()?);
     let in_front = proxy.clone();
@@ -94,23 +97,6 @@ fn serve(
         tracing::warn!("the embedded controller did not shut down cleanly");
     }
     Ok(ended?)
-}
-
-/// Waits until brokerIP1 resolves. A broker that started without it could become a master that no client can reach.
-async fn await_name(config: &mut BrokerConfig) {
-    const RETRY_DELAY: Duration = Duration::from_millis(500);
-    const FAILURES_PER_LOG_LINE: u32 = 60;
-    let mut failures: u32 = 0;
-    while config.named_ip.is_none() && config.broker_ip1.parse::<std::net::IpAddr>().is_err() {
-        if let Some(notice) = config::preflight::resolve_name(config) {
-            return program::log(&[notice]);
-        }
-        if failures.is_multiple_of(FAILURES_PER_LOG_LINE) {
-            tracing::warn!(host = %config.broker_ip1, "waiting for the name in brokerIP1 to resolve");
-        }
-        failures = failures.wrapping_add(1);
-        runtime::sleep(RETRY_DELAY).await;
-    }
 }
 
 fn activate_overrides(config: &BrokerConfig) -> io::Result<()> {

@@ -24,6 +24,16 @@ pub fn resolve_name(config: &mut BrokerConfig) -> Option<Finding> {
     ))
 }
 
+/// Returns the new address of the name in brokerIP1, if it no longer has the one in use. The address family stays,
+/// because it determines the size of stored records and of message IDs.
+pub async fn changed_address(config: &BrokerConfig) -> Option<IpAddr> {
+    let current = config.named_ip?;
+    let mut addresses = lookup_host(&config.broker_ip1, 0).await.ok()?;
+    addresses.retain(|address| address.is_ipv4() == current.is_ipv4());
+    let is_current = addresses.iter().any(|address| address.ip() == current);
+    choose(&addresses, machine::is_own_address).filter(|_address| !is_current)
+}
+
 /// Prefers IPv4, and then a local address, because a name can still list the previous address of this host.
 fn choose(addresses: &[SocketAddr], is_own: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
     let addresses = addresses.iter().map(SocketAddr::ip);
