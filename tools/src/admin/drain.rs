@@ -275,7 +275,7 @@ impl DrainStatus {
                 .push("the group is not drained; run `mqadmin broker drain`".to_owned());
             return Ok(());
         }
-        if quiet < needed.into() {
+        if quiet < u64::from(needed) {
             let text = format!("producers may still send: {quiet} of {needed} s have passed without a send");
             status.obstacles.push(text);
         }
