@@ -1,5 +1,6 @@
 // The API client. Each query or change runs an mqadmin command and returns the output of `mqadmin -o json`.
 import { t } from "./words.js";
+import { parseExact } from "./exact.js";
 
 export class ApiError extends Error {
   constructor(message, fix, status) {
@@ -30,14 +31,14 @@ const definedEntries = (options) => Object.entries(options).filter(([, value]) =
 /** Runs a read-only command and returns its parsed output. */
 export async function runQuery(command, options = {}) {
   const query = new URLSearchParams(definedEntries(options));
-  return JSON.parse(await send(`api/ask/${command}?${query}`));
+  return parseExact(await send(`api/ask/${command}?${query}`));
 }
 
 /** Runs a read-only command that prints one JSON document per line. */
 export async function runLinesQuery(command, options = {}) {
   const query = new URLSearchParams(definedEntries(options));
   const text = await send(`api/ask/${command}?${query}`);
-  return text.split("\n").filter(Boolean).map((line) => JSON.parse(line));
+  return text.split("\n").filter(Boolean).map((line) => parseExact(line));
 }
 
 /** Runs a mutating command. */

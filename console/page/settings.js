@@ -2,6 +2,7 @@
 import { el, fill, field, choice, pairs, openDialog, errorNote } from "./parts.js";
 import { t } from "./words.js";
 import { runQuery, change, clusters } from "./ask.js";
+import { parseExact, stringifyExact } from "./exact.js";
 
 const yesOrNo = () => [[true, t("yes")], [false, t("no")]];
 
@@ -38,10 +39,10 @@ const attributeLines = (config) => Object.entries(config.attributes).map(([key, 
 export function settingsView(kind, brokers) {
   const variants = new Map();
   for (const broker of brokers.filter(({ config }) => config)) {
-    const key = JSON.stringify(broker.config);
+    const key = stringifyExact(broker.config);
     variants.set(key, [...variants.get(key) ?? [], broker]);
   }
-  const text = (type, value) => (Array.isArray(type) && type.find(([own]) => own === value)?.[1]) || JSON.stringify(value);
+  const text = (type, value) => (Array.isArray(type) && type.find(([own]) => own === value)?.[1]) || stringifyExact(value);
   return [
     variants.size > 1 && el("p", { class: "warn" }, t("The settings differ between brokers.")),
     [...variants.values()].map((same) => [
@@ -55,12 +56,12 @@ export function settingsView(kind, brokers) {
 /** Builds the inputs for these configurations. `edits()` returns the options for what the user has changed. */
 function editor(fields, configs) {
   const inputs = fields.map(([key, title, type]) => {
-    const values = new Set(configs.map((config) => JSON.stringify(config[key])));
+    const values = new Set(configs.map((config) => stringifyExact(config[key])));
     const start = values.size === 1 ? [...values][0] : "";
     const differs = t("differs between brokers");
     let input;
     if (Array.isArray(type)) {
-      const options = type.map(([value, text]) => [JSON.stringify(value), text]);
+      const options = type.map(([value, text]) => [stringifyExact(value), text]);
       input = choice(key, options.some(([value]) => value === start) ? options : [[start, start || differs], ...options], start);
     } else {
       input = el("input", { name: key, value: start, required: start !== "", placeholder: !start && differs, ...(type === "json" ? {} : { type: "number", min: type }) });
@@ -73,13 +74,13 @@ function editor(fields, configs) {
   const edits = () => {
     const edited = inputs.filter(({ input, start }) => input.value !== start);
     const set = Object.fromEntries(edited.map(({ key, title, input }) => {
-      try { return [key, JSON.parse(input.value.replace(/^0+(?=\d)/, ""))]; } catch (error) { throw new Error(`${title}: ${error.message}`, { cause: error }); }
+      try { return [key, parseExact(input.value.replace(/^0+(?=\d)/, ""))]; } catch (error) { throw new Error(`${title}: ${error.message}`, { cause: error }); }
     }));
     const lines = attributes.value.split("\n").map((line) => line.trim()).filter(Boolean);
     const keyOf = (line) => line.split("=")[0];
     const added = lines.filter((line) => !common.includes(line)).map((line) => `+${line}`);
     const removed = common.map(keyOf).filter((key) => !lines.map(keyOf).includes(key)).map((key) => `-${key}`);
-    return { set: edited.length ? JSON.stringify(set) : "", attributes: [...added, ...removed].join(",") };
+    return { set: edited.length ? stringifyExact(set) : "", attributes: [...added, ...removed].join(",") };
   };
   const node = [el("div", { class: "fields" }, inputs.map(({ title, input }) => field(title, input))), field(t("Attributes, one KEY=VALUE per line"), attributes)];
   return { node, edits };

@@ -89,7 +89,8 @@ export function topic(name) {
     chart = rateChart({ topic: name });
     return [
       el("div", { class: "bar" }, action(t("Send a message"), send, "main"), action(t("Edit"), () => editDialog("topic", name, load)),
-        el("a", { href: link("messages", { topic: name }) }, t("Find messages")), el("span", { class: "fill" }), action(t("Refresh"), load), action(t("Delete"), remove)),
+        el("a", { href: link("messages", { topic: name }) }, t("Find messages")), el("a", { href: link("tail", name) }, t("Live tail")),
+        el("span", { class: "fill" }), action(t("Refresh"), load), action(t("Delete"), remove)),
       el("div", { class: "sides" }, section(t("Messages per second"), chart.node), section(t("Settings"), settingsView("topic", settings))),
       el("div", { class: "sides" },
         section(t("Queues"), whenLoaded(runQuery("topicStatus", { topic: name }).then(queueTable))),

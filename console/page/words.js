@@ -150,7 +150,6 @@ const CHINESE = {
   "slave": "从",
   "stored by": "存储于",
   "the end (skip the backlog)": "末尾：跳过全部堆积",
-  "the newest 200": "最新 200 条",
   "the oldest message": "最早的消息",
   "topic": "个主题",
   "topics": "个主题",
