@@ -2,7 +2,7 @@
 
 use super::*;
 use remoting::config_table::{ConfigError, Origin};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub(crate) fn machine() -> Machine {
     Machine {
