@@ -87,8 +87,9 @@ function healthView() {
     notes[name] = await query().then((found) => found.map(findingNote), (error) => [errorNote(error)]);
     running.delete(name);
     const all = [...notes.servers || [], ...notes.doctor || []];
-    if (all.length) fill(node, all);
-    else fill(node, notes.servers && notes.doctor ? el("p", { class: "good" }, t("No problems found.")) : el("p", { class: "soft" }, t("Loading…")));
+    if (!all.length) all.push(notes.servers && notes.doctor ? el("p", { class: "good" }, t("No problems found.")) : el("p", { class: "soft" }, t("Loading…")));
+    // Replacing unchanged text would clear the selection of a user who is copying a command.
+    if (all.map((note) => note.textContent).join("") !== node.textContent) fill(node, all);
   };
   const checkServers = async () => {
     const { findings, replicaGroups } = await runQuery("cluster-health", { timeout: 2 }).catch((error) => {
