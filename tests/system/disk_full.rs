@@ -42,6 +42,12 @@ impl SmallDisk {
         self.0.path().join("ballast")
     }
 
+    fn fill_to_leave(&self, bytes: u64) {
+        self.fill();
+        let ballast = std::fs::File::options().write(true).open(self.ballast()).unwrap();
+        ballast.set_len(ballast.metadata().unwrap().len() - bytes).unwrap();
+    }
+
     /// Fills the remaining space with another file.
     fn fill(&self) {
         let mut file = std::fs::File::create(self.ballast()).unwrap();
@@ -258,4 +264,43 @@ fn forced_cleaning_frees_a_full_disk_once_enabled() {
         "newer messages were deleted before older ones"
     );
     drop(servers);
+}
+
+#[test]
+fn segments_fill_every_disk_and_avoid_a_full_one() {
+    let (root, disks) = (
+        SmallDisk::mount(),
+        [(); 3].map(|()| SmallDisk(Tmpfs::mount(DISK_SIZE / 2))),
+    );
+    disks[1].fill_to_leave(4 << 20);
+    let paths = disks
+        .each_ref()
+        .map(|disk| disk.store().display().to_string())
+        .join(",");
+    let lines = format!("cleanFileForciblyEnable=false\nstorePathCommitLog={paths}\n");
+    let (mut servers, load) = start(&root, &lines);
+    let (acknowledged, refusal) = run(load.send_until_refused(0));
+    assert_disk_full_error(&refusal);
+    let segments = |disk: &SmallDisk| std::fs::read_dir(disk.store().join("shard-00")).unwrap().count();
+    assert!(matches!(disks.each_ref().map(segments), [7 | 8, 0, 7 | 8]));
+    assert!(acknowledged.len() * BODY_SIZE > DISK_SIZE / 2, "{}", acknowledged.len());
+    servers.kill_broker();
+    servers.start_broker();
+    assert_all_there(&load, &acknowledged, "after kill -9");
+
+    std::fs::remove_file(disks[1].ballast()).unwrap();
+    run(load.await_send(MESSAGES_MAX));
+    assert!(servers.stop_broker());
+    assert!(segments(&disks[1]) > 0);
+    let verify = |paths: &str| {
+        let mut command = Command::new(binary("mqstore"));
+        command.arg("verify").arg(root.store()).args(["--commitlog", paths]);
+        command.output().unwrap()
+    };
+    assert!(verify(&paths).status.success());
+    let incomplete = verify(paths.rsplit_once(',').unwrap().0);
+    assert!(
+        String::from_utf8_lossy(&incomplete.stderr).contains("is missing"),
+        "{incomplete:?}"
+    );
 }

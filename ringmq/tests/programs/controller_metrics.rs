@@ -89,28 +89,28 @@ fn a_proxy_is_ready_while_a_name_server_responds_and_a_stopping_name_server_is_n
     let folder = tempfile::tempdir().unwrap();
     let (names, proxy) = (path(&folder, "namesrv.conf"), path(&folder, "proxy.json"));
     let text = format!(
-        "bindAddress=127.0.0.1\nlistenPort=25731\nkvConfigPath={}\nmetricsExporterType=PROM\n\
-         metricsPromExporterPort=25732\nenableShutdownGracefully=true\nshutdownWaitTimeSeconds=3600",
+        "bindAddress=127.0.0.1\nlistenPort=21731\nkvConfigPath={}\nmetricsExporterType=PROM\n\
+         metricsPromExporterPort=21732\nenableShutdownGracefully=true\nshutdownWaitTimeSeconds=3600",
         path(&folder, "kv.json")
     );
     std::fs::write(&names, text).unwrap();
-    let text = r#"{"bindAddress": "127.0.0.1", "namesrvAddr": "127.0.0.1:25731", "grpcServerPort": 25733,
-        "remotingListenPort": 0, "metricsExporterType": "PROM", "metricsPromExporterPort": 25734}"#;
+    let text = r#"{"bindAddress": "127.0.0.1", "namesrvAddr": "127.0.0.1:21731", "grpcServerPort": 21733,
+        "remotingListenPort": 0, "metricsExporterType": "PROM", "metricsPromExporterPort": 21734}"#;
     std::fs::write(&proxy, text).unwrap();
     let _proxy = Process::start(&["serve", "proxy", "-pc", &proxy]);
-    await_response(25734, "/readyz", "503", "name server");
-    await_response(25734, "/healthz", "200", "ok");
+    await_response(21734, "/readyz", "503", "name server");
+    await_response(21734, "/healthz", "200", "ok");
 
     let name_server = Process::start(&["serve", "namesrv", "-c", &names]);
-    await_response(25732, "/readyz", "200", "ok");
-    await_response(25734, "/readyz", "200", "ok");
-    await_response(25734, "/metrics", "200", "ringmq_proxy_calls_total");
+    await_response(21732, "/readyz", "200", "ok");
+    await_response(21734, "/readyz", "200", "ok");
+    await_response(21734, "/metrics", "200", "ringmq_proxy_calls_total");
 
     let signalled = std::process::Command::new("kill")
         .arg(name_server.0.id().to_string())
         .status();
     assert!(signalled.unwrap().success());
-    await_response(25732, "/readyz", "503", "shutting down");
+    await_response(21732, "/readyz", "503", "shutting down");
     drop(name_server);
-    await_response(25734, "/readyz", "503", "failed to reach a name server");
+    await_response(21734, "/readyz", "503", "failed to reach a name server");
 }

@@ -15,18 +15,18 @@ fn mqadmin(line: &str) -> String {
 fn configuration_changes_survive_a_restart_of_a_single_broker() {
     let folder = tempfile::tempdir().unwrap();
     let data = path(&folder, "data");
-    let ports = "--namesrv-port 25741 --port 25745 --http-port 25747 --grpc-port 25748";
+    let ports = "--namesrv-port 21741 --port 21745 --http-port 21747 --grpc-port 21748";
     let arguments: Vec<&str> = ["up", "--data", &data].into_iter().chain(ports.split(' ')).collect();
     for is_first in [true, false] {
         let mut up = Process::start(&arguments);
         let (line, _rest) = up.first_line();
         assert!(line.starts_with("ready in "), "{line:?}");
         if is_first {
-            mqadmin("updateBrokerConfig -b 127.0.0.1:25745 -k fileReservedTime -v 123");
-            mqadmin("updateNamesrvConfig -n 127.0.0.1:25741 -k orderMessageEnable -v true");
+            mqadmin("updateBrokerConfig -b 127.0.0.1:21745 -k fileReservedTime -v 123");
+            mqadmin("updateNamesrvConfig -n 127.0.0.1:21741 -k orderMessageEnable -v true");
         }
-        assert!(mqadmin("getBrokerConfig -b 127.0.0.1:25745").contains("fileReservedTime=123"));
-        assert!(mqadmin("getNamesrvConfig -n 127.0.0.1:25741").contains("orderMessageEnable=true"));
+        assert!(mqadmin("getBrokerConfig -b 127.0.0.1:21745").contains("fileReservedTime=123"));
+        assert!(mqadmin("getNamesrvConfig -n 127.0.0.1:21741").contains("orderMessageEnable=true"));
         assert_eq!(up.signal_and_wait("-TERM"), Some(0));
     }
 }
@@ -46,21 +46,21 @@ fn a_secured_cluster_starts_its_proxy_once_the_port_is_free() {
     let data = path(&folder, "data");
     let _down = Down(&data);
     let up = |grpc_port: &str| {
-        let options = "1m-noslave --secure --detach --namesrv-port 25751 --port 25755 --http-port 25757";
+        let options = "1m-noslave --secure --detach --namesrv-port 21751 --port 21755 --http-port 21757";
         let options: Vec<&str> = options.split(' ').collect();
         let output = run(&[&["up", "--data", &data, "--grpc-port", grpc_port], &options[..]].concat());
         assert!(output.status.success(), "{}", text(&output.stderr));
         text(&output.stderr).to_owned()
     };
-    let _taken = TcpListener::bind("127.0.0.1:25758").unwrap();
-    assert!(up("25758").contains("continuing without the gRPC proxy"));
+    let _taken = TcpListener::bind("127.0.0.1:21758").unwrap();
+    assert!(up("21758").contains("continuing without the gRPC proxy"));
     assert_eq!(status(&data).0, Some(0));
 
-    assert_eq!(up("25759"), "");
-    TcpStream::connect("127.0.0.1:25759").unwrap();
+    assert_eq!(up("21759"), "");
+    TcpStream::connect("127.0.0.1:21759").unwrap();
     let keys = std::fs::read_to_string(folder.path().join("data/proxy/rmq-proxy.json")).unwrap();
     assert!(keys.contains(r#""authorizationEnabled": true"#), "{keys}");
     let (_code, running) = status(&data);
-    assert_eq!(running["proxies"][0]["address"], "127.0.0.1:25759");
+    assert_eq!(running["proxies"][0]["address"], "127.0.0.1:21759");
     assert_eq!(running["services"].as_array().unwrap().len(), 2);
 }
