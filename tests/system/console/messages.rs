@@ -29,8 +29,8 @@ fn mqadmin(namesrv: &str, user: &str, command: &str) -> Result<String, String> {
         .env("RINGMQ_ACCESS_KEY", user)
         .env("RINGMQ_SECRET_KEY", format!("{user}-secret"))
         .output()
-        .unwrap();
-    let text = |bytes| String::from_utf8(bytes).unwrap();
+        .expect("mqadmin runs");
+    let text = |bytes| String::from_utf8(bytes).expect("mqadmin prints UTF-8");
     if output.status.success() {
         Ok(text(output.stdout))
     } else {
@@ -51,7 +51,7 @@ fn until(namesrv: &str, command: &str, is_wanted: impl Fn(&str) -> bool) -> Stri
 }
 
 fn json(output: Result<String, String>) -> Value {
-    serde_json::from_str(&output.unwrap()).unwrap()
+    serde_json::from_str(&output.expect("the command succeeds")).expect("mqadmin prints JSON")
 }
 
 #[test]

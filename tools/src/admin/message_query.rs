@@ -381,10 +381,7 @@ async fn show(
         let mut document = message_text::document(message, context.body_max);
         // The message is still worth showing if its consumption status is unknown.
         document["tracksError"] = tracks.as_ref().err().map(replicas::cause).into();
-        let tracks = tracks.into_iter().flatten();
-        document["tracks"] = tracks
-            .map(|(group, track)| json!({"consumerGroup": group, "trackType": track}))
-            .collect();
+        document["tracks"] = json!(tracks.unwrap_or_default());
         return context.document(out, &document);
     }
     message_text::lines(out, message, more, context.body_max)?;
@@ -393,17 +390,34 @@ async fn show(
         return Ok(writeln!(out, "\n\nWARN: No Consumer")?);
     }
     writeln!(out, "\n")?;
-    for (group, track) in tracks {
+    for track in tracks {
+        let failure = track
+            .dead_letter_id
+            .map_or_else(|| "null".to_owned(), |id| format!("dead letter {id}"));
+        let (group, kind) = (track.consumer_group, track.kind);
         writeln!(
             out,
-            "MessageTrack [consumerGroup={group}, trackType={track}, exceptionDesc=null]"
+            "MessageTrack [consumerGroup={group}, trackType={kind}, exceptionDesc={failure}]"
         )?;
     }
     Ok(())
 }
 
+/// A message's consumption status in one group.
+#[derive(Debug, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Track {
+    consumer_group: String,
+    /// As in Apache's mqadmin, `CONSUMED` means only that the group's offset has passed the message.
+    #[serde(rename = "trackType")]
+    kind: &'static str,
+    /// The offset message ID of the dead letter that the message became, if the user may see it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dead_letter_id: Option<String>,
+}
+
 /// Returns a message's consumption status in each group that consumes its topic.
-async fn tracks(context: &Context, message: &ReceivedMessage) -> Result<Vec<(String, &'static str)>, Error> {
+async fn tracks(context: &Context, message: &ReceivedMessage) -> Result<Vec<Track>, Error> {
     // Nobody consumes a message before its delivery.
     if message_text::waiting(message).is_some() {
         return Ok(Vec::new());
@@ -411,30 +425,61 @@ async fn tracks(context: &Context, message: &ReceivedMessage) -> Result<Vec<(Str
     let brokers = context.admin.topic_route(&message.topic).await?.broker_datas;
     // Only the master of the group that stores the message knows both its consumers and their offsets.
     let host = message.store_host.to_string();
-    let own = brokers
+    let masters: Vec<String> = brokers
         .iter()
-        .find(|group| brokers.len() == 1 || group.broker_addrs.values().any(|known| *known == host));
-    let Some(home) = own.and_then(|group| group.broker_addrs.get(&0)) else {
-        let cause = format!("the consumption status is unknown: no master of the broker group of {host} was found");
-        return Err(Error::other(cause, "start that broker"));
+        .filter_map(|group| group.broker_addrs.get(&0).cloned())
+        .collect();
+    let home = match masters.iter().find(|master| brokers.len() == 1 || **master == host) {
+        Some(master) => Some(master.clone()),
+        None => {
+            let place = (message.store_host, message.physical_offset);
+            let copy = replicas::find_copy(context, &message.topic, place, masters.iter().cloned()).await;
+            copy.map(|(master, _message)| master)
+        }
     };
-    let mut groups = context.admin.groups_of_topic(home, &message.topic).await?;
-    for master in brokers
-        .iter()
-        .filter_map(|group| group.broker_addrs.get(&0))
-        .filter(|master| *master != home)
-    {
+    let Some(home) = home else {
+        let cause = format!("the consumption status is unknown: no master has the message that {host} stored");
+        return Err(Error::other(cause, "start the master of that broker group"));
+    };
+    let mut groups = std::collections::BTreeSet::new();
+    for master in &masters {
         groups.extend(context.admin.groups_of_topic(master, &message.topic).await?);
     }
     let tracks = request_all(groups, |group| {
         let (admin, home, message) = (context.admin.clone(), home.clone(), message.clone());
         async move {
-            let track = track(&admin, &home, &group, &message).await?;
-            Ok((group, track))
+            Ok(Track {
+                kind: track(&admin, &home, &group, &message).await?,
+                dead_letter_id: dead_letter_id(&admin, &home, &group, &message).await?,
+                consumer_group: group,
+            })
         }
     })
     .await;
     tracks.into_iter().collect()
+}
+
+async fn dead_letter_id(
+    admin: &Admin,
+    home: &str,
+    group: &str,
+    message: &ReceivedMessage,
+) -> Result<Option<String>, Error> {
+    let Some(id) = message.unique_id() else { return Ok(None) };
+    let query = KeyQuery {
+        topic: protocol::model::names::dlq_topic(group),
+        key: id.to_owned(),
+        by_unique_id: true,
+        max: 1,
+        begin: 0,
+        end: i64::MAX,
+    };
+    match admin.messages_by_key(home, &query).await {
+        Ok(letters) => Ok(letters.last().map(message_text::offset_id)),
+        Err(error @ client::Error::NoAnswer { .. }) => Err(error.into()),
+        // The status does not depend on access to the dead letters.
+        Err(_refused) => Ok(None),
+    }
 }
 
 async fn track(admin: &Admin, home: &str, group: &str, message: &ReceivedMessage) -> Result<&'static str, Error> {

@@ -160,12 +160,18 @@ async fn range(
 /// The offsets of a topic's newest `count` messages, by broker name and queue ID.
 async fn newest(
     context: &Context,
-    topic: &str,
+    (topic, queues): (&str, &[RouteQueue]),
     wanted: &Wanted,
     count: u32,
 ) -> Result<BTreeMap<(String, i32), (i64, i64)>, Error> {
     let query = Query {
         key: None,
+        queues: Some(
+            queues
+                .iter()
+                .map(|queue| (queue.broker_name.to_string(), queue.queue_id))
+                .collect(),
+        ),
         store_time_ms: wanted.begin.unwrap_or(0)..wanted.end.unwrap_or(i64::MAX),
         cursor: None,
     };
@@ -234,7 +240,7 @@ impl Run for PrintMsg {
         }
         let prints_table = !context.wants_document();
         let selected = match (self.newest, &self.parent) {
-            (Some(count), None) => Some(newest(context, topic, &self.wanted, count).await?),
+            (Some(count), None) => Some(newest(context, (topic, &queues), &self.wanted, count).await?),
             _ => None,
         };
         for queue in &queues {

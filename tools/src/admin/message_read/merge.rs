@@ -11,7 +11,7 @@ use client::{Admin, ReceivedMessage};
 use protocol::header::query::QueryMessageRequest;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::rc::Rc;
@@ -62,6 +62,8 @@ impl FromStr for Place {
 #[derive(Debug)]
 pub(super) struct Query {
     pub(super) key: Option<String>,
+    /// In a search without a key, only these queues, by broker name and queue ID.
+    pub(super) queues: Option<BTreeSet<(String, i32)>>,
     pub(super) store_time_ms: Range<i64>,
     /// Only messages that follow this one in the stream.
     pub(super) cursor: Option<Place>,
@@ -244,12 +246,16 @@ impl Merge {
             };
             match &query.key {
                 Some(key) => sources.push(source(Unread::Key(key.clone(), end), STEP_MAX)),
-                None => sources.extend(
-                    replica
-                        .queues
-                        .keys()
-                        .map(|&queue_id| source(Unread::Queue(queue_id), 1)),
-                ),
+                None => {
+                    let is_wanted = |&queue_id: &i32| {
+                        query
+                            .queues
+                            .as_ref()
+                            .is_none_or(|wanted| wanted.contains(&(replica.broker_name.clone(), queue_id)))
+                    };
+                    let queues = replica.queues.keys().copied().filter(is_wanted);
+                    sources.extend(queues.map(|queue_id| source(Unread::Queue(queue_id), 1)));
+                }
             }
         }
         let filled = request_all(sources, |mut source| async move {

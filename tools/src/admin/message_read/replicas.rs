@@ -12,6 +12,7 @@ use protocol::request_code::RequestCode;
 use protocol::{body::subscription, ext::ExtText, header::query::ViewMessageRequest};
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -204,7 +205,19 @@ pub(in crate::admin) async fn by_offset_id(
     let (host, offset) = (id.store_host, id.physical_offset.to_wire());
     let groups = context.admin.topic_route(topic).await?.broker_datas;
     let others = groups.into_iter().flat_map(|group| group.broker_addrs.into_values());
-    let copies = request_all(others.filter(|address| *address != host.to_string()), |address| {
+    let others = others.filter(|address| *address != host.to_string());
+    let copy = find_copy(context, topic, (host, offset), others).await;
+    copy.map(|(_address, message)| message).ok_or_else(|| failure.into())
+}
+
+/// Returns the first of these brokers that has the message with this store host and physical offset.
+pub(in crate::admin) async fn find_copy(
+    context: &Context,
+    topic: &str,
+    (host, offset): (SocketAddr, i64),
+    brokers: impl Iterator<Item = String>,
+) -> Option<(String, ReceivedMessage)> {
+    let copies = request_all(brokers, |address| {
         let (client, header) = (
             context.client.clone(),
             ViewMessageRequest {
@@ -216,14 +229,12 @@ pub(in crate::admin) async fn by_offset_id(
             let response = client
                 .invoke(&address, RequestCode::VIEW_MESSAGE_BY_ID, &header, Bytes::new())
                 .await?;
-            messages_in(response.body())
+            Ok(messages_in(response.body())?.pop().map(|message| (address, message)))
         }
     });
     // Another broker group can have a different message at this offset.
     let mut copies = copies.await.into_iter().flatten().flatten();
-    copies
-        .find(|message| message.store_host == host)
-        .ok_or_else(|| failure.into())
+    copies.find(|(_address, message)| message.store_host == host)
 }
 
 pub(super) fn messages_in(records: &Bytes) -> Result<Vec<ReceivedMessage>, Error> {

@@ -37,6 +37,7 @@ impl Selection {
     async fn open(&self, context: &Context, key: Option<&str>, cursor: Option<Place>) -> Result<Merge, Error> {
         let query = Query {
             key: key.or(self.key.as_deref()).map(|key| key.trim().to_owned()),
+            queues: None,
             store_time_ms: self.begin.unwrap_or(0)..self.end.unwrap_or(i64::MAX),
             cursor,
         };
@@ -86,7 +87,7 @@ impl Run for Search {
             rows.push(row);
             last = Some(place);
         }
-        // The two kinds of ID look alike. An ID from outside the cluster is a unique ID that matched nothing.
+        // The two kinds of ID look alike.
         if let Some(id) = self
             .id
             .as_deref()
