@@ -38,6 +38,7 @@ const KNOWN: KnownFiles = KnownFiles {
         "reshard.json",
         "shard-*",
         "slaves.json",
+        "stale-*",
         "store.json",
     ],
     // An operator may have copied all tables of an Apache broker there, and the log has the broker's state.
