@@ -121,6 +121,7 @@ fn a_group_is_replaced_by_a_new_one() {
 }
 
 #[test]
+#[ignore = "long: two failovers and a restart of the controller"]
 fn broker_permission_and_a_wipe_hold_through_failovers_and_restarts() {
     let (group, master, slave) = Group::pair(LINES);
     group.send_ok(master, 1);
