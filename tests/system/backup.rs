@@ -135,6 +135,12 @@ fn backups_under_load_restore_everything_that_was_acknowledged_before_them() {
     };
     let load = Load::start(&namesrv, &options);
 
+    tool(
+        "mqadmin",
+        &["updateSubGroup", "-b", &address, "-g", "readers"],
+        &namesrv,
+    );
+
     let began = [1, 2].map(|id: u8| {
         load.await_more(8000, 5 * LIMIT);
         create_state(&namesrv, id.into());
@@ -143,21 +149,25 @@ fn backups_under_load_restore_everything_that_was_acknowledged_before_them() {
         tool("mqadmin", &create, &namesrv);
         if id == 2 {
             let killed = Process::start("mqstore", &mut command("create", &[&store, &backups], &["--rate", "1"]));
-            await_that("the copy begins", || backups.join("data/partial").exists());
+            let signs = ["data/partial", "000002.manifest"].map(|name| backups.join(name));
+            await_that("the copy begins", || signs.iter().any(|path| path.exists()));
             killed.kill();
         }
         let began = Instant::now();
-        println!("{}", expect(0, &mut command("create", &[&store, &backups], &[])));
-        (id, began)
+        let output = expect(0, &mut command("create", &[&store, &backups], &["--quiet"]));
+        println!("{output}");
+        // On a slow machine, the other run may have finished before it was killed.
+        let number = output.split([' ', ':']).nth(1).expect("the output names the backup");
+        (id, number.to_owned(), began)
     });
     let history = load.stop();
     original.kill();
     expect(0, &mut command("verify", &[&backups], &[]));
 
-    for (id, began) in began {
+    for (id, number, began) in began {
         let name = format!("restored{id}");
         let to = dir.path().join(&name);
-        expect(0, &mut command("restore", &[&backups, &to], &["--id", &id.to_string()]));
+        expect(0, &mut command("restore", &[&backups, &to], &["--id", &number]));
         let restored = start(&name);
         let read = read_back(&namesrv, "Load").expect("the messages are readable");
         let verdict = check(&history, Some(began), &read);

@@ -68,7 +68,7 @@ pub(crate) fn log_of(simulation: &Simulation, broker: NodeId) -> Vec<(PathBuf, O
     log
 }
 
-const SMALL_SEGMENTS: &str = "mappedFileSizeCommitLog=131072\nmaxMessageSize=50000\n";
+const SMALL_SEGMENTS: &str = "mappedFileSizeCommitLog=1048576\nmaxMessageSize=500000\n";
 
 /// The master never syncs, so the slave would truncate these messages for a master that had only lost power.
 #[test]
@@ -106,7 +106,7 @@ fn retention_does_not_count_the_age_of_a_backup() {
     let simulated_ms = world.simulation.on(world.client, runtime::wall_clock_ms);
     let shift = |by_ms| world.simulation.shift_wall_clock(world.broker, by_ms);
     shift(real_ms - BACKUP_AGE_MS - simulated_ms);
-    (0..8).for_each(|_| drop(ok(world.send("T", 0, &[7; 40_000]))));
+    (0..5).for_each(|_| drop(ok(world.send("T", 0, &[7; 400_000]))));
     let restored = restored_disk(&world.simulation, world.broker);
     world.simulation.kill(world.broker);
     world.simulation.set_disk(world.broker, restored);

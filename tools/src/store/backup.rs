@@ -6,7 +6,7 @@
 pub(super) mod command;
 mod create;
 mod cursor;
-mod cut;
+pub(super) mod cut;
 mod manifest;
 mod repository;
 mod restore;

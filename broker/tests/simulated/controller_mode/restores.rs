@@ -7,7 +7,7 @@ use protocol::response_code::ResponseCode;
 
 /// Returns a stopped broker whose restored store has 2 messages, and a stopped replica that has 4.
 fn restored_and_newer() -> (Group, Member, Member) {
-    let (group, master, slave) = Group::pair("mappedFileSizeCommitLog=131072\nmaxMessageSize=50000");
+    let (group, master, slave) = Group::pair("mappedFileSizeCommitLog=1048576\nmaxMessageSize=50000");
     group.send_ok(master, 2);
     let restored = restored_disk(&group.simulation, master.node);
     // The slave has no time to save these as acknowledged.

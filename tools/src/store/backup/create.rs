@@ -18,6 +18,8 @@ use std::time::{Duration, Instant};
 
 const ATTEMPTS_MAX: u32 = 30;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The time that a broker gets to write its open batches.
+const WRITE_WAIT: Duration = Duration::from_millis(100);
 /// Limits the unsynced data that the copy leaves in the page cache.
 const CHUNK_BYTES: u64 = 64 << 20;
 /// Files whose content an imported store has not yet written to its log.
@@ -161,7 +163,7 @@ impl Copier<'_> {
     }
 
     fn attempt(&mut self, chunks: &mut [Vec<Chunk>]) -> Result<Vec<ShardCut>, Error> {
-        let cuts = cut::take(self.files)?;
+        let cuts = cut::take(self.files, &mut || std::thread::sleep(WRITE_WAIT))?;
         self.total_bytes = self.copied_bytes;
         for (cut, chunks) in cuts.iter().zip(&mut *chunks) {
             self.keep_valid(cut, chunks)?;
@@ -217,7 +219,8 @@ impl Copier<'_> {
         }
         let crcs = cut.end_crc.zip(cursor.chain.previous);
         if cursor.chain.position == cut.end && crcs.is_none_or(|(expected, found)| expected == found) {
-            return Ok(());
+            // A truncation during the copy can look like a corrupt range.
+            return cut.check(self.files);
         }
         Err(Error::Changed {
             shard: cut.shard.get(),

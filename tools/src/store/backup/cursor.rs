@@ -108,6 +108,18 @@ impl<'a> Cursor<'a> {
         Ok(seal)
     }
 
+    /// Advances over the batches that were sealed up to a time. Returns the next one, if any, and leaves it in `batch`.
+    pub(super) fn advance_through(&mut self, time_ms: i64, batch: &mut Vec<u8>) -> Result<Option<Seal>, Error> {
+        loop {
+            let before = self.chain;
+            let next = self.next_batch(batch)?;
+            if next.is_none_or(|seal| seal.wall_clock_ms > time_ms) {
+                (self.chain, self.segment) = (before, None);
+                return Ok(next);
+            }
+        }
+    }
+
     fn open(&mut self, position: u64) -> Result<Option<BufReader<File>>, Error> {
         if !self.log.has(position) {
             self.log.refresh()?;

@@ -8,25 +8,28 @@
 //! 2. Read to the end again, which covers the causes of pass 1, and note the newest time in the new seals.
 //! 3. Include the batches that were sealed up to that time, which covers the causes of pass 2 and of each other.
 //!
+//! A topic accepts messages while its record is still in an open batch. If the first batch after the cut has a topic,
+//! pass 3 is therefore repeated up to that batch.
+//!
 //! Only times from these few moments are compared, so earlier clock steps do not matter.
 
 use super::Error;
 use super::cursor::Cursor;
 use super::repository::names_in;
 use crate::store::files::{StoreFiles, exists, read_if_exists};
-use engine::inspect::Checkpoint;
+use engine::inspect::{Checkpoint, Metadata, RecordKind, kind_and_size};
+use metadata::meta::Meta;
 use protocol::model::ShardId;
-use std::time::Duration;
 
-/// After this time, no batch can get the same timestamp as an earlier one.
-const CLOCK_TICK: Duration = Duration::from_millis(2);
+/// Limits the repetitions of pass 3 while topics are created without a break.
+const ROUNDS_MAX: u32 = 20;
 
 /// The part of one shard that a backup will hold.
 #[derive(Debug)]
-pub(super) struct ShardCut {
+pub(in crate::store) struct ShardCut {
     pub(super) shard: ShardId,
     pub(super) start: u64,
-    pub(super) end: u64,
+    pub(in crate::store) end: u64,
     /// The CRC of the last seal, if it is known.
     pub(super) end_crc: Option<u32>,
     pub(super) checkpoint_file: Option<Vec<u8>>,
@@ -39,7 +42,8 @@ pub(super) struct ShardCut {
     truncations: Vec<String>,
 }
 
-pub(super) fn take(files: &StoreFiles) -> Result<Vec<ShardCut>, Error> {
+/// `pause` must let the clock advance, and the broker write its open batches.
+pub(in crate::store) fn take(files: &StoreFiles, pause: &mut dyn FnMut()) -> Result<Vec<ShardCut>, Error> {
     let (mut cuts, mut cursors, mut batch) = (Vec::new(), Vec::new(), Vec::new());
     for shard in files.description.shards.shards() {
         // Everything that a checkpoint reflects is in the log before the checkpoint is written.
@@ -55,18 +59,35 @@ pub(super) fn take(files: &StoreFiles) -> Result<Vec<ShardCut>, Error> {
             newest_ms = newest_ms.max(seal.wall_clock_ms);
         }
     }
-    std::thread::sleep(CLOCK_TICK);
-    for (cut, cursor) in cuts.iter_mut().zip(&mut cursors) {
-        loop {
+    for _round in 0..ROUNDS_MAX {
+        pause();
+        let mut topic_ms = None;
+        for (cut, cursor) in cuts.iter_mut().zip(&mut cursors) {
+            let next = cursor.advance_through(newest_ms, &mut batch)?;
             (cut.end, cut.end_crc) = (cursor.chain.position, cursor.chain.previous);
-            let next = cursor.next_batch(&mut batch)?;
-            if next.is_none_or(|seal| seal.wall_clock_ms > newest_ms) {
-                break;
-            }
+            topic_ms = topic_ms.or(next.filter(|_| has_topic(&batch)).map(|seal| seal.wall_clock_ms));
         }
+        let Some(topic_ms) = topic_ms else { break };
+        newest_ms = topic_ms;
     }
     cuts.iter().try_for_each(|cut| cut.check(files))?;
     Ok(cuts)
+}
+
+/// Whether a batch creates or changes a topic.
+fn has_topic(mut batch: &[u8]) -> bool {
+    while let Some((kind, size)) = kind_and_size(batch)
+        && let Some((record, rest)) = batch.split_at_checked(size)
+    {
+        if kind == RecordKind::Metadata
+            && let Some(record) = Metadata::decode(record)
+            && let Ok(Meta::Topic(_)) = Meta::decode(record.kind, record.payload)
+        {
+            return true;
+        }
+        batch = rest;
+    }
+    false
 }
 
 impl ShardCut {
@@ -110,7 +131,7 @@ impl ShardCut {
     }
 
     /// Checks that the checkpoint describes the log that was read.
-    fn check(&self, files: &StoreFiles) -> Result<(), Error> {
+    pub(super) fn check(&self, files: &StoreFiles) -> Result<(), Error> {
         let (replay_start, synced) = self
             .checkpoint
             .as_ref()

@@ -1,8 +1,11 @@
 //! Backups of stores that grow, diverge, lose segments or are corrupt.
 
 use super::{SEGMENT_SIZE, TestStore, open, run, send, verify};
-use crate::store::backup::{Backup, Created, Error, Restore};
+use crate::store::backup::{Backup, Created, Error, Restore, cut};
+use crate::store::files::StoreFiles;
 use engine::{StoreOptions, prepare_store};
+use metadata::meta::{Meta, TopicChange};
+use protocol::body::topic::{DataVersion, TopicConfig};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -125,4 +128,35 @@ fn no_broker_starts_on_the_result_of_a_failed_restore() {
     assert!(matches!(&failed, Err(Error::Corrupt { path, .. }) if *path == last_chunk));
     let opened = run(prepare_store(&StoreOptions::new(work.path().join("restored-1"), 1)));
     assert!(matches!(opened, Err(engine::Error::UnfinishedImport { .. })));
+}
+
+#[test]
+fn a_cut_includes_a_topic_that_was_not_yet_written_but_no_later_message() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path();
+    append(root, b"before");
+    let topic = Meta::Topic(TopicChange {
+        version: DataVersion::default(),
+        config: TopicConfig::default().into(),
+    });
+    let (record, mut topic_end) = (topic.to_record(), None);
+    let mut write = || {
+        if topic_end.is_some() {
+            // Seals have millisecond timestamps.
+            let now_ms = runtime::wall_clock_ms();
+            while runtime::wall_clock_ms() == now_ms {
+                std::thread::yield_now();
+            }
+            return append(root, b"after");
+        }
+        topic_end = Some(run(async {
+            let shard = open(root).await;
+            let batch = shard.append_metadata(record.kind, &record.payload).unwrap();
+            shard.committed(batch).await.unwrap();
+            shard.close().await.unwrap();
+            shard.log_end().position
+        }));
+    };
+    let cuts = cut::take(&StoreFiles::find(root, None).unwrap(), &mut write).unwrap();
+    assert_eq!(Some(cuts[0].end), topic_end);
 }
