@@ -53,6 +53,12 @@ function groupList({ groups, groupCount, unreachableMasters }) {
   ];
 }
 
+/** mqadmin reports a group without offsets as an error, but every new group starts that way. */
+const loadProgress = (groupName, cluster) => runQuery("consumerProgress", { groupName, cluster }).catch((error) => {
+  if (!error.message.includes("has no committed offsets")) throw error;
+  return { queues: [], diffTotal: 0, inflightTotal: 0, consumeTps: 0 };
+});
+
 export function group(name) {
   const lag = el("div", {}, el("p", { class: "soft" }, t("Loading…")));
   const container = el("div"), position = { page: 0 };
@@ -62,7 +68,7 @@ export function group(name) {
     chart.refresh();
     try {
       // A group that never had a consumer has no retry topic, so name its clusters.
-      const parts = await Promise.all(ownClusters.map((cluster) => runQuery("consumerProgress", { groupName: name, cluster })));
+      const parts = await Promise.all(ownClusters.map((cluster) => loadProgress(name, cluster)));
       const queues = parts.flatMap((part) => part.queues), sum = (key) => parts.reduce((all, part) => all + part[key], 0);
       topics = [...new Set(queues.map((queue) => queue.topic))].filter((topic) => !topic.startsWith(RETRY));
       fill(lag, progressTable({ queues, diffTotal: sum("diffTotal"), inflightTotal: sum("inflightTotal"), consumeTps: sum("consumeTps") }, position));
