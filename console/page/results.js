@@ -20,7 +20,7 @@ export function rowTable(rows, selectBox, whenEmpty = t("No message was found.")
   return table([
     selectBox && [t("Select"), selectBox],
     [t("Stored"), stored, "time"],
-    [t("Keys"), (row) => el("bdi", {}, row.keys ?? "–"), "name"],
+    [t("Keys"), (row) => el("bdi", {}, row.keys ?? "–")],
     [t("Tag"), (row) => el("bdi", {}, row.tags ?? "–")],
     [t("Queue"), (row) => (row.waiting ? "–" : row.queueId), "n"],
     [t("Offset"), (row) => (row.waiting ? "–" : number(row.queueOffset)), "n"],

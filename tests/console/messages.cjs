@@ -1,8 +1,10 @@
 // Browser scenarios for message bodies, searches, dead letters and the live tail. Run with `pages.cjs --suite messages`.
 'use strict';
 
+const { execFile } = require('node:child_process');
 const fs = require('node:fs');
 const path = require('node:path');
+const { promisify } = require('node:util');
 const zlib = require('node:zlib');
 const { MARKUP, options, check, mqadmin, open, go, everyPage } = require('./browser.cjs');
 const { Remoting } = require('./remoting.cjs');
@@ -24,6 +26,7 @@ async function send(topic, queueId, body, properties = {}, sysFlag = 0) {
 }
 
 const createTopic = (name) => mqadmin('updateTopic', '-c', 'DefaultCluster', '-t', name, '-r', '4', '-w', '4');
+const exportTopic = async (name) => (await promisify(execFile)(options.mqadmin, ['message', 'export', '-t', name, '-n', options.namesrv])).stdout;
 const lines = (text) => text.split('\n').filter(Boolean).map((line) => JSON.parse(line));
 const equal = (found, expected) => check(JSON.stringify(found) === JSON.stringify(expected), `expected ${JSON.stringify(expected)}, found ${JSON.stringify(found)}`);
 const button = (page, name) => page.getByRole('button', { name, exact: true });
@@ -62,6 +65,8 @@ async function bodies_are_exact() {
   equal(await page.locator('.size').textContent(), '256 B');
   check((await shown()).includes('00f8 f8 f9 fa fb fc fd fe ff'), 'the hex view lacks the last bytes');
   check((await downloaded(page, 'Download')).equals(BINARY), 'the download differs from the body');
+  const numbers = '{"offset":9223372036854775807,"rate":1.5,"text":"9223372036854775807"}';
+  equal(await page.evaluate((text) => import('./exact.js').then((exact) => exact.stringifyExact(exact.parseExact(text))), numbers), numbers);
   await finish(seen);
 }
 
@@ -95,7 +100,7 @@ async function dead_letters_are_paged_and_exported() {
   await createTopic('failing');
   await broker.consume('10.0.0.7@1', 'failer', 'failing');
   for (let number = 0; number < 55; number += 1) await send('failing', 0, Buffer.concat([BINARY, Buffer.of(number)]));
-  const originals = lines(await mqadmin('message', 'export', '-t', 'failing'));
+  const originals = lines(await exportTopic('failing'));
   for (const { offsetMessageId, messageId } of originals) {
     const offset = String(BigInt(`0x${offsetMessageId.slice(-16)}`));
     await broker.request('consumerSendMsgBack', { offset, group: 'failer', delayLevel: -1, originMsgId: messageId, originTopic: 'failing', unitMode: false, maxReconsumeTimes: 16 });
@@ -111,7 +116,7 @@ async function dead_letters_are_paged_and_exported() {
   const exported = String(await downloaded(page, 'Export all'));
   equal(lines(exported).map((row) => row.storedBodyBase64).sort(), originals.map((row) => row.storedBodyBase64).sort());
   const offsets = (text) => text.match(/"physicalOffset":\d+/g);
-  equal(offsets(exported), offsets(await mqadmin('message', 'export', '-t', '%DLQ%failer')));
+  equal(offsets(exported), offsets(await exportTopic('%DLQ%failer')));
   check((await mqadmin('queryMsgById', '-t', 'failing', '-i', originals[0].offsetMessageId)).includes('exceptionDesc=dead letter'), 'mqadmin omits the dead letter');
   await go(page, pageOf('failing', originals[0]));
   equal(await page.locator('ol.life li').last().textContent(), 'failer: failed; it is a dead letter');
