@@ -1,7 +1,7 @@
 //! Online backup and restore.
 //!
-//! A backup holds each shard's log up to a consistent [`cut`], with its checkpoint and queue floors. The broker rebuilds
-//! the indexes from them. The store's files are only read, so the broker takes no part and may be of any release.
+//! A backup holds each shard's log up to a consistent [`cut`], with its checkpoint and queue floors. The broker
+//! rebuilds the indexes from them. The store is only read, so the broker takes no part and may be of any release.
 
 pub(super) mod command;
 mod create;
