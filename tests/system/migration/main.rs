@@ -23,6 +23,7 @@ const SHORT_HORIZON: u64 = 20;
 const LONG_HORIZON: u64 = 60;
 
 #[test]
+#[ignore = "long: runs Apache's servers"]
 fn an_imported_classic_broker_and_its_export_serve_the_same_messages_as_apache() {
     Twins::new(Source::Classic, SHORT_HORIZON).import().export();
 }

@@ -12,16 +12,7 @@ use std::time::Instant;
 /// Targets that use only simulated time, so that they may be starved of CPU without failing.
 const SIMULATED: [&str; 6] = ["operator", "storage", "seeds", "simulated", "simulation", "smoke"];
 /// These start first, so that no long target runs alone at the end.
-const LONGEST: [&str; 8] = [
-    "grpc",
-    "failover",
-    "migration",
-    "clients",
-    "docs",
-    "faults",
-    "access",
-    "scene",
-];
+const LONGEST: [&str; 7] = ["grpc", "failover", "clients", "docs", "faults", "access", "scene"];
 /// The first port of each worker for real-time targets (`RINGMQ_TEST_PORTS`).
 const PORTS: [&str; 2] = ["22200", "22900"];
 
