@@ -63,6 +63,8 @@ impl Transitions {
         self.writer.end_batch();
         self.writer.set_role(Role::Follower);
         self.writer.all_committed().await?;
+        // Replicated batches do not advance them.
+        self.writer.forget_next_offsets();
         self.checkpointer.persist_replica_flag(true).await
     }
 
