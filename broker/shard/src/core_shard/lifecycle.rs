@@ -81,6 +81,7 @@ impl CoreShard {
         self.delivers.set(false);
         self.demotions.update(|count| count + 1);
         self.demoted.notify_waiters();
+        self.stalls.0.take();
         self.each_feature(|feature| feature.on_slave());
     }
 
