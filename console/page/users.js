@@ -12,10 +12,10 @@ const password = (required) => el("input", { name: "password", type: "password",
 
 /** Builds a page for the cluster in the URL, or else the first one, with links to the others. */
 export function ofCluster(view, title, options, build) {
-  const content = clusters().then((known) => {
+  const content = clusters().then(async (known) => {
     const cluster = options.cluster ?? known[0];
     const links = known.map((name) => (name === cluster ? el("b", {}, name) : el("a", { href: link(view, { cluster: name }) }, name)));
-    return [known.length > 1 && el("div", { class: "bar" }, links), cluster ? build(cluster) : t("No broker is registered.")];
+    return [known.length > 1 && el("div", { class: "bar" }, links), cluster ? await build(cluster) : t("No broker is registered.")];
   });
   return { node: el("div", {}, el("h1", {}, title), whenLoaded(content)), title };
 }

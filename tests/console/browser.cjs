@@ -97,6 +97,7 @@ function faults() {
     if (clipped && !/^(INPUT|TEXTAREA|SELECT|METER)$/.test(node.tagName)) found.push(`${name(node)} needs ${node.scrollWidth} and has ${node.clientWidth}`);
   }
   if (window.hacked || document.getElementById('hacked')) found.push('text was rendered as markup');
+  if (/\[object \w+\]/.test(document.body.innerText)) found.push('an object was rendered as text');
   for (const alert of document.querySelectorAll('[role=alert]')) found.push(`error alert: ${alert.textContent}`);
   return found.slice(0, 5);
 }
