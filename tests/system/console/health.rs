@@ -41,14 +41,16 @@ impl Cluster {
             let role = if number == "0" { "ASYNC_MASTER" } else { "SLAVE" };
             let broker = format!(
                 "brokerName=broker-{kind}\nbrokerRole={role}\nbrokerId={number}\nlistenPort={}\nbrokerIP1=127.0.0.1\n\
-                 brokerIP2=127.0.0.1\nnamesrvAddr={}\nstorePathRootDir={home}\ncores=1\nmappedFileSizeCommitLog=8388608\n",
+                 brokerIP2=127.0.0.1\nnamesrvAddr={}\nstorePathRootDir={home}\ncores=1\n\
+                 mappedFileSizeCommitLog=8388608\n",
                 ports.broker,
                 self.name_servers()
             );
             let text = match kind {
                 "n" => format!(
-                    "listenPort={}\nkvConfigPath={home}/kv.json\nenableControllerInNamesrv=true\ncontrollerDLegerGroup=g\n\
-                     controllerDLegerPeers={peers}\ncontrollerDLegerSelfId={name}\ncontrollerStorePath={home}/controller\n",
+                    "listenPort={}\nkvConfigPath={home}/kv.json\nenableControllerInNamesrv=true\n\
+                     controllerDLegerGroup=g\ncontrollerDLegerPeers={peers}\ncontrollerDLegerSelfId={name}\n\
+                     controllerStorePath={home}/controller\n",
                     ports.namesrv
                 ),
                 "a" => format!("{broker}enableControllerMode=true\ncontrollerAddr={controllers}\n"),
@@ -173,8 +175,10 @@ const FAULTS: [Fault; 11] = [
     ("controller_unreachable", "5/5", |c| c.running["n2"].pause(), |c| c.running["n2"].resume()),
     ("controller_no_quorum", "5/5", |c| c.kill(&["n1", "n2"]), |c| c.start(&["n1", "n2"])),
     ("certificate_expiring", "5/5", |c| c.write_certificate(2001), |c| c.write_certificate(2999)),
-    ("broker_permission_limited", "5/5", |c| c.configure("b0", "brokerPermission", 4), |c| c.configure("b0", "brokerPermission", 6)),
-    ("replica_settings_differ", "5/5", |c| c.configure("a0", "inSyncReplicas", 2), |c| c.configure("a0", "inSyncReplicas", 1)),
+    ("broker_permission_limited", "5/5", |c| c.configure("b0", "brokerPermission", 4),
+        |c| c.configure("b0", "brokerPermission", 6)),
+    ("replica_settings_differ", "5/5", |c| c.configure("a0", "inSyncReplicas", 2),
+        |c| c.configure("a0", "inSyncReplicas", 1)),
 ];
 
 #[test]

@@ -300,7 +300,8 @@ fn broker_groups(snapshot: &Snapshot, limits: &ServerLimits) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (name, members) in members::registered(snapshot) {
         let Some(master) = members.iter().find(|broker| broker.id == 0) else {
-            let fix = "start its master; with controllers, the log line `cannot elect a master` of its brokers has the cause and the commands";
+            let fix = "start its master; with controllers, the log line `cannot elect a master` of its brokers \
+                       has the cause and the commands";
             findings.push(error(
                 "master_missing",
                 format!("replica group {name}"),
@@ -502,7 +503,8 @@ fn consumer_groups(snapshot: &Snapshot, limits: &Limits) -> Vec<Finding> {
         } else if group.lag > limits.lag {
             let cause = format!("it is {lag} behind ({topics})");
             let fix = format!(
-                "find the lagging queue and client with `mqadmin consumerProgress -g {name} -s true`; add consumers (up to one per queue) or speed them up"
+                "find the lagging queue and client with `mqadmin consumerProgress -g {name} -s true`; \
+                 add consumers (up to one per queue) or speed them up"
             );
             findings.push(
                 warning("consumer_group_lag", &about, cause, fix)

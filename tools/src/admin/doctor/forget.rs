@@ -31,7 +31,7 @@ impl Run for Forget {
                 .map_or(String::new(), |address| format!(" at {address}"));
             return Err(Error::other(
                 format!("no name server misses a broker of {name}{which}"),
-                "stop the broker first; `mqadmin cluster health` lists missing brokers, each with the command to retire it",
+                "stop the broker first; `mqadmin cluster health` lists missing brokers and how to retire them",
             ));
         }
         if context.wants_document() {
