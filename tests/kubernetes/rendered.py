@@ -8,6 +8,8 @@ import hmac
 import json
 import os
 import re
+import signal
+import socket
 import sys
 import tempfile
 import time
@@ -57,7 +59,8 @@ class Scenario:
         headers = [("x-mq-client-id", "test"), ("x-mq-date-time", date), ("authorization", authorization)]
         authority = base64.b64decode(self.cluster.find("Secret", "mq-tls")["data"]["ca.crt"])
         options = [("grpc.ssl_target_name_override", f"mq-proxy.{DOMAIN}"), ("grpc.enable_http_proxy", 0)]
-        with grpc.secure_channel(f"{self.proxy.address}:8081", grpc.ssl_channel_credentials(authority), options) as channel:
+        credentials = grpc.ssl_channel_credentials(authority)
+        with grpc.secure_channel(f"{self.proxy.address}:8081", credentials, options) as channel:
             try:
                 response = getattr(MessagingServiceStub(channel), name)(request, metadata=headers, timeout=20)
                 return list(response) if isinstance(response, grpc.Call) else [response]
@@ -107,8 +110,9 @@ class Scenario:
     def await_probe(self, kind: str, pods: list[Pod]) -> None:
         until(kind, lambda: all(pod.passes(kind) for pod in pods))
 
-    def start(self, pods: list[Pod]) -> None:
-        """Starts pods at new addresses. Their names are missing or stale until all pass their startup probes."""
+    def start(self) -> None:
+        """Starts all pods at new addresses. Their names are missing or stale until all pass their startup probes."""
+        pods = self.cluster.pods
         for pod in pods:
             pod.start()
         self.await_probe("startup", pods)
@@ -127,8 +131,7 @@ class Scenario:
         return next(pod for pod in self.brokers if pod.name == name)
 
     def install(self) -> None:
-        self.start(self.cluster.pods)
-        until("both masters are registered", lambda: len(set(re.findall(r"mq-([ab])-\d", self.admin("clusterList")))) == 2)
+        self.start()
         self.admin("updateTopic", "-c", "DefaultCluster", "-t", "orders", "-r", "2", "-w", "2")
         for group in ["install", "deleted-master", "killed-master", "new-addresses"]:
             self.admin("updateSubGroup", "-c", "DefaultCluster", "-g", group)
@@ -149,16 +152,26 @@ class Scenario:
             master.terminate()
         assert master.remove() == (-9 if killed else 0)
         self.send()
-        assert self.master() is not master
-        # A rolling update continues when the pod is ready, so it must be in sync by then.
-        self.start([master])
+        successor = self.master()
+        assert successor is not master
+        # A rolling update continues when the pod is ready, so it must not be ready while it cannot catch up.
+        successor.process.send_signal(signal.SIGSTOP)
+        master.start()
+        until("the slave is not ready", lambda: "has not caught up" in master.probe("readiness")[1])
+        successor.process.send_signal(signal.SIGCONT)
+        self.cluster.publish([master])
+        self.await_probe("readiness", self.cluster.pods)
         assert len(re.findall(r"^InSyncReplica", self.sync_state(), re.MULTILINE)) == 2, self.sync_state()
         self.verify(step)
 
     def restart_all(self) -> None:
         self.cluster.kill()
-        self.start(self.cluster.pods)
+        self.start()
         self.send()
+        # The brokers started while their names had the previous addresses.
+        prefix = socket.inet_aton(self.master().address).hex().upper() + f"{10911:08X}"
+        until("message IDs have the new address", lambda: prefix in self.admin(
+            "sendMessage", "-t", "orders", "-p", "x", "-b", "a", "-i", "0", "-o", "json"))
         assert re.search(r"fileReservedTime\W+99", self.admin("getBrokerConfig", "-c", "DefaultCluster"))
         self.verify("new addresses")
         for pod in reversed(self.cluster.pods):
