@@ -142,7 +142,7 @@ async function main() {
   const browser = await launch();
   const all = [nothing_there, one_of_each, changes_ask_first, very_many];
   const suite = options.suite && require(`./${options.suite}.cjs`);
-  const scenarios = suite ? suite : options.user ? [sign_in] : options.brief ? [one_of_each, changes_ask_first] : all;
+  const scenarios = suite ? suite : options.user ? [sign_in] : options.brief ? [one_of_each, changes_ask_first, ...require('./admin.cjs')] : all;
   const begin = Date.now();
   let passed = 0, failed = 0;
   for (const scenario of scenarios) {
