@@ -55,13 +55,13 @@ fn usage(world: &World) -> QuotaUsage {
 }
 
 /// A connection on which a test has many requests in flight.
-struct Client {
+pub(crate) struct Client {
     connection: Rc<Connection>,
     _rpc: RpcClient,
 }
 
 impl Client {
-    async fn new() -> Client {
+    pub(crate) async fn new() -> Client {
         Client::signed(None).await
     }
 
@@ -83,7 +83,7 @@ impl Client {
         async move { task.await.unwrap() }
     }
 
-    fn send(&self, topic: &str, more: &[(&'static str, &str)]) -> impl Future<Output = Timed> + use<> {
+    pub(crate) fn send(&self, topic: &str, more: &[(&'static str, &str)]) -> impl Future<Output = Timed> + use<> {
         self.start(
             Code::SEND_MESSAGE_V2,
             &send_fields(topic, more),
@@ -166,7 +166,7 @@ fn invalid_quotas_are_rejected_and_inactive_ones_are_reported() {
         ("group g send", 1),
         ("topic T send", 0),
         ("topic %RETRY%g send", 1),
-        ("topic a/b send", 1),
+        ("topic  send", 1),
         ("user  send", 1),
     ];
     for (subject, limit) in invalid {
@@ -181,8 +181,7 @@ fn invalid_quotas_are_rejected_and_inactive_ones_are_reported() {
 
 #[test]
 fn a_user_has_its_own_quota_and_can_neither_change_it_nor_use_another() {
-    let lines = "authenticationEnabled=true\nauthorizationEnabled=true\nauthenticationMetadataProvider=Local\n\
-                 authorizationMetadataProvider=Local\n\
+    let lines = "authenticationEnabled=true\nauthorizationEnabled=true\n\
                  initAuthenticationUser={\"username\":\"root\",\"password\":\"password\"}\n";
     let world = World::new(lines, &[]);
     world.run_for(5);

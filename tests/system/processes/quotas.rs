@@ -1,7 +1,6 @@
 //! Measures how a quota isolates two tenants. Run it with optimized programs.
 //!
 //! `RINGMQ_TEST_QUOTA` sets the quota in messages per second, and `RINGMQ_TEST_QUOTA_ROUNDS` the number of rounds.
-#![expect(clippy::print_stdout, reason = "the test prints its measurements")]
 
 use serde_json::Value;
 use std::process::{Child, Command, Stdio};

@@ -146,6 +146,8 @@ pub struct Summary {
     pub files: u64,
     /// Number of users written, which `mqstore restore-users` creates on Apache's broker.
     pub users: usize,
+    /// Number of quotas that were not carried over, because Apache's broker has none.
+    pub skipped_quotas: usize,
     /// Names of the metadata files written.
     pub tables: Vec<String>,
 }
@@ -231,6 +233,7 @@ impl Export {
     async fn write_logged_tables(&self, records: &[MetaRecord], summary: &mut Summary) -> Result<(), Error> {
         let logged = LoggedTables::of(records);
         let logged = logged.map_err(|kind| Error::Tables(format!("a metadata record of kind {kind} is invalid")))?;
+        summary.skipped_quotas = logged.quotas.len();
         let accounts: Vec<Account> = logged.accounts.into_values().collect();
         let has_modes = !logged.modes.message_request_mode_map.is_empty();
         for (name, logged) in [

@@ -255,6 +255,10 @@ fn print_export_summary(summary: &export::Summary, arguments: &ExportArgs, out: 
             counted(summary.users, "user")
         )?;
     }
+    if summary.skipped_quotas > 0 {
+        let quotas = counted(summary.skipped_quotas, "quota");
+        writeln!(out, "did not carry over {quotas}: Apache's broker has no quotas")?;
+    }
     if summary.redeliveries > 0 {
         let messages = counted(summary.redeliveries, "in-flight message");
         writeln!(out, "{messages} will be redelivered from retry topics")?;
