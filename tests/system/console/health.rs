@@ -175,10 +175,10 @@ const FAULTS: [Fault; 11] = [
     ("controller_unreachable", "5/5", |c| c.running["n2"].pause(), |c| c.running["n2"].resume()),
     ("controller_no_quorum", "5/5", |c| c.kill(&["n1", "n2"]), |c| c.start(&["n1", "n2"])),
     ("certificate_expiring", "5/5", |c| c.write_certificate(2001), |c| c.write_certificate(2999)),
-    ("broker_permission_limited", "5/5", |c| c.configure("b0", "brokerPermission", 4),
+    ("broker_permission_limited", "5/5", |c| c.configure("b0", "brokerPermission", 2),
         |c| c.configure("b0", "brokerPermission", 6)),
-    ("replica_settings_differ", "5/5", |c| c.configure("a0", "inSyncReplicas", 2),
-        |c| c.configure("a0", "inSyncReplicas", 1)),
+    ("replica_settings_differ", "5/5", |c| c.configure("a0", "minInSyncReplicas", 2),
+        |c| c.configure("a0", "minInSyncReplicas", 1)),
 ];
 
 #[test]

@@ -8,6 +8,9 @@ use protocol::response_code::ResponseCode;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
+/// The time that a slave gets after its start to find its master and connect.
+const CONNECT_MS: u64 = 5_000;
+
 /// The size and state of a replica group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -148,7 +151,10 @@ fn retire_command(snapshot: &Snapshot, name: &str, address: &str) -> String {
 fn disconnected_slaves(brokers: &[&Broker]) -> Vec<Finding> {
     let is_master = |broker: &&Broker| broker.id == 0 && statistic(broker, "shard0CommitLogMaxOffset").is_some();
     let is_disconnected = |slave: &&&Broker| {
-        statistic(slave, "slaveCopies") == Some("false") && statistic(slave, "truncationRefused") != Some("true")
+        let boot_ms = statistic(slave, "bootTimestamp").and_then(|text| text.parse::<i64>().ok());
+        let is_starting = boot_ms.is_some_and(|boot_ms| slave.request_ms.abs_diff(boot_ms) < CONNECT_MS);
+        let has_conflict = statistic(slave, "truncationRefused") == Some("true");
+        statistic(slave, "slaveCopies") == Some("false") && !is_starting && !has_conflict
     };
     if !brokers.iter().any(is_master) {
         return Vec::new();

@@ -114,6 +114,23 @@ fn a_leader_without_a_majority_is_no_quorum() {
 }
 
 #[test]
+fn a_slave_that_does_not_replicate_is_found_unless_it_has_just_started() {
+    let at = |request_ms| {
+        let mut snapshot = cluster(&["a", "b"], &[(0, "a"), (1, "b")]);
+        for broker in &mut snapshot.brokers {
+            broker.request_ms = request_ms;
+            let statistics = &mut broker.response.as_mut().unwrap().statistics;
+            statistics
+                .extend(["shard0CommitLogMaxOffset", "bootTimestamp"].map(|key| (key.to_owned(), "0".to_owned())));
+            statistics.extend((broker.id != 0).then(|| ("slaveCopies".to_owned(), "false".to_owned())));
+        }
+        codes(&snapshot)
+    };
+    assert!(at(1_000).is_empty());
+    assert_eq!(at(6_000), ["slave_disconnected"]);
+}
+
+#[test]
 fn a_list_that_cannot_be_read_is_a_finding() {
     let mut snapshot = cluster(&["a"], &[(0, "a")]);
     snapshot
