@@ -112,21 +112,27 @@ impl Run for Replicas {
             async move { Ok(admin.controller_metadata(&address).await?) }
         })
         .await;
-        let names: Vec<String> = groups.keys().cloned().collect();
-        let (mut controllers, mut controlled) = (Vec::new(), BTreeMap::new());
-        for (address, result) in addresses.iter().zip(results) {
-            let is_leader = result.as_ref().is_ok_and(|metadata| {
-                metadata.is_leader || metadata.controller_leader_address.as_ref() == Some(address)
+        let mut controllers: BTreeMap<String, Result<bool, Error>> = BTreeMap::new();
+        let mut reported_leader = None;
+        for (address, result) in addresses.into_iter().zip(results) {
+            let is_leader = result.map(|metadata| {
+                reported_leader = reported_leader.take().or(metadata.controller_leader_address);
+                metadata.is_leader
             });
-            let mut error = result.err();
-            if is_leader {
-                match context.admin.replicas(address, &names).await {
-                    Ok(found) => controlled.extend(found.replicas_info_table),
-                    Err(failure) => error = Some(failure.into()),
-                }
-            }
-            controllers.push(json!({"address": address, "leader": is_leader, "error": error.as_ref().map(cause)}));
+            controllers.insert(address, is_leader);
         }
+        // One configured host name can stand for several controllers, so the leader may not be listed.
+        let listed = controllers.iter().find(|(_address, state)| matches!(state, Ok(true)));
+        let leader = listed.map(|(address, _state)| address.clone()).or(reported_leader);
+        let mut controlled = BTreeMap::new();
+        if let Some(leader) = leader {
+            let names: Vec<String> = groups.keys().cloned().collect();
+            let result = context.admin.replicas(&leader, &names).await;
+            let state = result.map(|found| controlled.extend(found.replicas_info_table));
+            controllers.insert(leader, state.map(|()| true).map_err(Error::from));
+        }
+        let row = |(address, state): (&String, &Result<bool, Error>)| json!({"address": address, "leader": matches!(state, Ok(true)), "error": state.as_ref().err().map(cause)});
+        let controllers: Vec<Value> = controllers.iter().map(row).collect();
         let groups: Vec<Value> = groups
             .iter()
             .map(|(name, group)| describe(group, controlled.get(name), &statuses))
