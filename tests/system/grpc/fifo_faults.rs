@@ -3,6 +3,9 @@
 //! The topic is on two broker groups: `a` has a controller and two brokers, `b` has one broker and never fails.
 #![expect(clippy::print_stdout, reason = "the test reports its measurements")]
 
+#[path = "fifo_faults/rolling_restart.rs"]
+mod rolling_restart;
+
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tests::harness::{PortBlock, Process, binary, boot, build_maven, counter, write};

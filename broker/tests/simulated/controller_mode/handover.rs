@@ -118,7 +118,7 @@ fn request_handover(group: &Group, from: Member) -> Response {
 }
 
 #[track_caller]
-fn hand_over(group: &Group, from: Member, to: Member) {
+pub(super) fn hand_over(group: &Group, from: Member, to: Member) {
     let response = request_handover(group, from);
     assert_eq!(response.code(), ResponseCode::SUCCESS, "{:?}", response.0.remark());
     assert_eq!(group.state().master, Some(to.address()));
@@ -197,6 +197,38 @@ fn delayed_and_timer_messages_are_delivered_once_across_handovers() {
 }
 
 #[test]
+fn transactions_end_once_across_handovers() {
+    let (group, first, second) = Group::pair("");
+    let mut fields = SEND_FIELDS;
+    fields[8].1 = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}p\u{2}";
+    let halves = [b"0", b"1"].map(|body| group.request(&first.address(), RequestCode::SEND_MESSAGE, &fields, body));
+    let commit = |number: usize| {
+        let half = halves[number].as_ref().unwrap();
+        let id = half.0.ext().get("msgId").unwrap().to_cow().into_owned();
+        let physical_offset = i64::from_str_radix(&id[16..], 16).unwrap().to_string();
+        let queue_offset = half.number("queueOffset").to_string();
+        let fields = [
+            ("producerGroup", "p"),
+            ("topic", "T"),
+            ("tranStateTableOffset", &queue_offset),
+            ("commitLogOffset", &physical_offset),
+            ("commitOrRollback", "8"),
+            ("fromTransactionCheck", "false"),
+            ("msgId", &id),
+        ];
+        let response = group.request(&first.address(), RequestCode::END_TRANSACTION, &fields, b"");
+        assert_eq!(response.unwrap().code(), ResponseCode::SUCCESS);
+    };
+    hand_over(&group, first, second);
+    commit(0);
+    hand_over(&group, second, first);
+    // The first broker must not remember this transaction as open.
+    commit(0);
+    commit(1);
+    assert_eq!(bodies(&group, first), ["0", "1"]);
+}
+
+#[test]
 fn a_handover_needs_a_master_with_a_slave_in_sync() {
     let (group, master, slave) = Group::pair("");
     assert_refused(&group, slave, "not the master");
@@ -228,6 +260,7 @@ fn a_master_resumes_without_failing_a_send_if_no_election_takes_place() {
 }
 
 #[test]
+#[ignore = "long: four groups with a restart each"]
 fn killing_either_broker_during_a_handover_loses_no_message() {
     for (kills_master, millis) in [(true, 4), (true, 20), (false, 4), (false, 20)] {
         let (group, master, slave) = Group::pair("");

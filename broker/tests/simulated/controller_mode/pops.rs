@@ -74,3 +74,17 @@ fn the_new_master_honors_receipts_of_deliveries_that_were_not_replicated() {
     group.run_for(INVISIBLE_SECONDS + 1);
     assert_eq!(offsets(&pop(&group, slave)), [2]);
 }
+
+#[test]
+fn deliveries_and_receipts_survive_handovers() {
+    let (group, first, second) = Group::pair("");
+    group.send_ok(first, 2);
+    let popped = pop(&group, first);
+    assert_eq!(offsets(&popped), [0, 1]);
+    super::handover::hand_over(&group, first, second);
+    assert_eq!(acknowledge(&group, first, &popped, 0), ResponseCode::SUCCESS);
+    group.send_ok(first, 1);
+    assert_eq!(offsets(&pop(&group, first)), [2]);
+    super::handover::hand_over(&group, second, first);
+    assert_eq!(offsets(&pop(&group, first)), [0_i64; 0]);
+}
