@@ -2,7 +2,8 @@
 //! code.
 
 macro_rules! codes {
-    ($(#[$meta:meta])* $name:ident $($code:ident = $value:literal;)*) => {
+    ($(#[$meta:meta])* $name:ident $($code:ident = $value:literal;)*
+        $(@extensions $($(#[$doc:meta])* $extension:ident = $number:literal;)*)?) => {
         $(#[$meta])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $name(pub i32);
@@ -13,7 +14,12 @@ macro_rules! codes {
                 pub const $code: Self = Self($value);
             )*
 
-            /// Every code that has a name, in the order of the table.
+            $($(
+                $(#[$doc])*
+                pub const $extension: Self = Self($number);
+            )*)?
+
+            /// Every code of RocketMQ, in the order of the table.
             pub const ALL: &'static [Self] = &[$(Self::$code),*];
 
             /// RocketMQ's name for this code, or `None` if RocketMQ does not define the code.
@@ -24,11 +30,18 @@ macro_rules! codes {
                     _ => None,
                 }
             }
+
+            /// The name of a code that only RingMQ defines.
+            #[must_use]
+            pub fn extension_name(self) -> Option<&'static str> {
+                let all: &[(i32, &str)] = &[$($(($number, stringify!($extension)),)*)?];
+                all.iter().find(|(number, _name)| *number == self.0).map(|(_number, name)| *name)
+            }
         }
 
         impl core::fmt::Display for $name {
             fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-                match self.name() {
+                match self.name().or(self.extension_name()) {
                     Some(name) => write!(f, "{name}({})", self.0),
                     None => write!(f, "UNKNOWN({})", self.0),
                 }

@@ -1,15 +1,7 @@
-//! RingMQ's quotas: their requests and JSON bodies.
+//! RingMQ's quotas: the JSON bodies of their requests.
 
-use crate::request_code::RequestCode;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-
-impl RequestCode {
-    /// RingMQ extension: replaces or deletes the [`Quota`] in the body.
-    pub const UPDATE_QUOTA: RequestCode = RequestCode(19_450);
-    /// RingMQ extension: returns a [`QuotaStatus`] for each quota of a broker.
-    pub const LIST_QUOTAS: RequestCode = RequestCode(19_451);
-}
 
 /// The header field in which a proxy names the user whose quotas apply. Only a server or a super user may set it.
 pub const QUOTA_USER: &str = "quotaUser";

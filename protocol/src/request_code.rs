@@ -182,22 +182,31 @@ codes! {
     GET_LITE_GROUP_INFO = 200078;
     TRIGGER_LITE_DISPATCH = 200079;
     BATCH_ACK_MESSAGE = 200151;
-}
 
-/// RingMQ-specific request codes, well outside RocketMQ's range. Codes 19,201 to 19,205 are used between controllers.
-impl RequestCode {
+    // RingMQ's own codes are well outside RocketMQ's range. Codes 19,201 to 19,205 are used between controllers.
+    @extensions
     /// Changes the controllers' membership to the peer list in the body.
-    pub const CONTROLLER_SET_PEERS: RequestCode = RequestCode(19_206);
-    /// RingMQ extension: makes a master hand over to a slave in its SyncStateSet.
-    pub const HAND_OVER_MASTER: RequestCode = RequestCode(19_420);
-    /// RingMQ extension: a proxy reports the address of the client whose requests it will relay on this connection.
-    pub const RELAY_CLIENT: RequestCode = RequestCode(19_207);
+    CONTROLLER_SET_PEERS = 19_206;
+    /// A proxy reports the address of the client whose requests it will relay on this connection.
+    RELAY_CLIENT = 19_207;
     /// Lists the brokers that a name server expects.
-    pub const GET_EXPECTED_BROKERS: RequestCode = RequestCode(19_410);
+    GET_EXPECTED_BROKERS = 19_410;
     /// Removes retired brokers from that list.
-    pub const FORGET_BROKERS: RequestCode = RequestCode(19_411);
+    FORGET_BROKERS = 19_411;
+    /// Makes a master hand over to a slave in its SyncStateSet.
+    HAND_OVER_MASTER = 19_420;
+    /// Drains a replica group, or lifts its drain.
+    SET_DRAIN = 19_430;
+    /// Returns the data that a master still holds.
+    GET_DRAIN_REPORT = 19_431;
+    /// Gives consumer groups an offset in the queues of future topics.
+    INIT_CONSUMER_OFFSETS = 19_432;
+    /// Replaces or deletes the [`crate::quota::Quota`] in the body.
+    UPDATE_QUOTA = 19_450;
+    /// Returns a [`crate::quota::QuotaStatus`] for each quota of a broker.
+    LIST_QUOTAS = 19_451;
     /// Like `GET_SUBSCRIPTIONGROUP_CONFIG`, but never creates the group.
-    pub const FIND_SUBSCRIPTION_GROUP: RequestCode = RequestCode(19_470);
+    FIND_SUBSCRIPTION_GROUP = 19_470;
     /// Returns the rates of one statistic over the last hour and day. Has the header of `VIEW_BROKER_STATS_DATA`.
-    pub const GET_RATE_HISTORY: RequestCode = RequestCode(19_471);
+    GET_RATE_HISTORY = 19_471;
 }

@@ -1,12 +1,6 @@
 //! The drain of a replica group, and the bodies of the requests that add a group to a cluster or retire one.
 
-use protocol::request_code::RequestCode;
 use serde::{Deserialize, Serialize};
-
-/// RingMQ's requests for adding and retiring a replica group.
-pub const SET_DRAIN: RequestCode = RequestCode(19_430);
-pub const GET_DRAIN_REPORT: RequestCode = RequestCode(19_431);
-pub const INIT_CONSUMER_OFFSETS: RequestCode = RequestCode(19_432);
 
 /// The ext field of `SET_DRAIN`: `true` drains the group, and `false` lifts the drain.
 pub const DRAINED_FIELD: &str = "drained";

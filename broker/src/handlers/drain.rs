@@ -7,13 +7,14 @@ mod remainders;
 
 use crate::core::Core;
 use bytes::Bytes;
-use metadata::drain::{DRAINED_FIELD, Drain, DrainReport, SET_DRAIN, TopicConsumers};
+use metadata::drain::{DRAINED_FIELD, Drain, DrainReport, TopicConsumers};
 use metadata::error::Error;
 use metadata::meta::Meta;
 use metadata::topics::QUEUES_MAX;
 use protocol::body::{lenient, to_standard_json};
 use protocol::header_writer::HeaderWriter;
 use protocol::model::{check_group, check_topic};
+use protocol::request_code::RequestCode;
 use remoting::{NoRequests, RpcClient};
 use shard::added_queues;
 use shard::context::PerCore;
@@ -104,7 +105,7 @@ pub(crate) async fn lift_outdated(core: Rc<Core>, control: Rc<Control>) {
             }
         } else if let Some(master) = core.replica.master_broker_address() {
             let fill = |out: &mut HeaderWriter<'_>| out.put(DRAINED_FIELD, "false");
-            let sent = rpc.invoke(&master, SET_DRAIN, fill, Bytes::new(), LIFT_INTERVAL);
+            let sent = rpc.invoke(&master, RequestCode::SET_DRAIN, fill, Bytes::new(), LIFT_INTERVAL);
             if let Err(error) = sent.await {
                 tracing::debug!(%error, "failed to lift the drain; will retry");
             }

@@ -4,21 +4,22 @@ use crate::admin::{create_topic, ok, runtime_info};
 use crate::pending_messages::{COMMIT, end, half};
 use crate::pop::{acknowledge, pop};
 use crate::world::World;
-use metadata::drain::{DrainReport, GET_DRAIN_REPORT, Kind, SET_DRAIN};
+use metadata::drain::{DrainReport, Kind};
 use protocol::body::from_slice;
+use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 
 fn remaining(world: &World) -> Vec<(Kind, u64)> {
-    let report: DrainReport = from_slice(ok(world.request(GET_DRAIN_REPORT, &[], b"")).0.body()).unwrap();
+    let report: DrainReport = from_slice(ok(world.request(RequestCode::GET_DRAIN_REPORT, &[], b"")).0.body()).unwrap();
     report.remainders.iter().map(|one| (one.kind, one.count)).collect()
 }
 
 #[test]
 fn a_drain_survives_restarts_and_reports_every_kind_of_remaining_message() {
     let world = World::on_cores(2, "enableLmq=true\nenableMultiDispatch=true\n", &[]);
-    let invalid = world.request(SET_DRAIN, &[("drained", "maybe")], b"");
+    let invalid = world.request(RequestCode::SET_DRAIN, &[("drained", "maybe")], b"");
     assert_ne!(invalid.code(), ResponseCode::SUCCESS);
-    ok(world.request(SET_DRAIN, &[("drained", "true")], b""));
+    ok(world.request(RequestCode::SET_DRAIN, &[("drained", "true")], b""));
     world.stop();
     world.restart();
     assert_eq!(runtime_info(&world, "drained"), "true");

@@ -13,7 +13,7 @@ use super::replica_groups::{find, invoke_extension, master_of, some_of};
 use bytes::Bytes;
 use clap::Args;
 use client::NoFields;
-use metadata::drain::{INIT_CONSUMER_OFFSETS, TopicConsumers};
+use metadata::drain::TopicConsumers;
 use plan::Plan;
 use protocol::body::route::{BrokerData, ClusterInfo};
 use protocol::body::to_standard_json;
@@ -232,7 +232,7 @@ impl Masters {
             let mut topics: Vec<TopicConfig> = chunk.iter().map(|(_name, topic)| (*topic).clone()).collect();
             let consumers = self.consumers(context, &topics).await?;
             if !consumers.is_empty() {
-                let (request, body) = (INIT_CONSUMER_OFFSETS, to_standard_json(&consumers));
+                let (request, body) = (RequestCode::INIT_CONSUMER_OFFSETS, to_standard_json(&consumers));
                 invoke_extension(context, broker, request, &NoFields, body.into()).await?;
             }
             topics.iter_mut().for_each(|topic| to_edits(&mut topic.attributes));

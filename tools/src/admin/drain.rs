@@ -7,7 +7,7 @@ use super::replica_groups::{UserTopics, find, invoke_extension, is_ordered, is_w
 use bytes::Bytes;
 use clap::Args;
 use client::NoFields;
-use metadata::drain::{DRAINED_FIELD, DrainReport, GET_DRAIN_REPORT, Kind, Remainder, SET_DRAIN};
+use metadata::drain::{DRAINED_FIELD, DrainReport, Kind, Remainder};
 use protocol::body::from_slice;
 use protocol::body::route::{BrokerData, ClusterInfo, TopicRouteData};
 use protocol::ext::ExtFields;
@@ -192,7 +192,7 @@ impl Header for SetDrainRequest {
 
 async fn set_drain(context: &Context, master: &str, drained: bool) -> Result<(), Error> {
     let header = SetDrainRequest(drained);
-    let sent = invoke_extension(context, master, SET_DRAIN, &header, Bytes::new());
+    let sent = invoke_extension(context, master, RequestCode::SET_DRAIN, &header, Bytes::new());
     sent.await.map(drop)
 }
 
@@ -263,7 +263,8 @@ impl DrainStatus {
         let info = context.admin.cluster_info().await?;
         let group = find(&info, &status.broker_name)?;
         let master = master_of(group)?;
-        let response = invoke_extension(context, master, GET_DRAIN_REPORT, &NoFields, Bytes::new()).await?;
+        let response =
+            invoke_extension(context, master, RequestCode::GET_DRAIN_REPORT, &NoFields, Bytes::new()).await?;
         let report: DrainReport = decode(master, response.body())?;
         let (quiet, needed) = (report.quiet_ms / 1000, self.quiet_period);
         (status.drained, status.seconds_without_sends) = (Some(report.drain.is_some()), Some(quiet));
