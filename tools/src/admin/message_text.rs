@@ -1,22 +1,17 @@
 //! Formats messages for output.
 
 mod body;
-mod entropy;
-mod lz4;
-mod stream;
-mod zstd;
 
 use super::time_text::local_with_millis;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use body::Body;
+use body::{Body, Stop};
 use client::ReceivedMessage;
 use protocol::message::id::OffsetMessageId;
 use protocol::message::properties::{self, names};
 use protocol::model::{PhysicalOffset, names as topics};
 use serde_json::{Value, json};
 use std::io::{self, Write};
-use stream::Stop;
 
 /// The size of the start of a body in lists, in bytes.
 const PREVIEW_MAX: usize = 256;

@@ -1,11 +1,22 @@
 //! Decompresses a message body, up to a size limit.
 
-use super::stream::{Output, Stop};
-use super::{lz4, zstd};
 use flate2::read::ZlibDecoder;
 use protocol::message::sys_flag::{self, Compression};
+use ruzstd::decoding::StreamingDecoder;
 use std::borrow::Cow;
 use std::io::Read;
+
+/// The Zstandard decoder fills its window before it returns anything. Compression levels up to 19 use at most 8 MiB.
+const ZSTD_WINDOW_MAX: u64 = 16 << 20;
+
+/// Why decompression ended early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stop {
+    /// The output reached its limit.
+    Limit,
+    /// The input is corrupt, or needs a dictionary or too large a window.
+    Invalid,
+}
 
 /// A body as its consumer sees it.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,32 +31,43 @@ pub(super) struct Body<'a> {
 impl<'a> Body<'a> {
     /// `max` limits decompression. An uncompressed body is never truncated.
     pub(super) fn decode(stored: &'a [u8], flags: i32, max: usize) -> Body<'a> {
-        let mut output = Output::new(max);
-        let (compression, result) = match sys_flag::compression(flags) {
-            Some(Compression::Zlib) => (Some("zlib"), inflate(stored, max, &mut output)),
-            Some(Compression::Lz4) => (Some("LZ4"), lz4::decode(stored, &mut output)),
-            Some(Compression::Zstd) => (Some("ZSTD"), zstd::decode(stored, &mut output)),
-            None if flags & sys_flag::COMPRESSED == 0 => (None, Ok(())),
-            None => (Some("unknown"), Err(Stop::Invalid)),
+        let (compression, output) = match sys_flag::compression(flags) {
+            Some(Compression::Zlib) => ("zlib", read(ZlibDecoder::new(stored), max)),
+            Some(Compression::Lz4) => ("LZ4", read(lz4_flex::frame::FrameDecoder::new(stored), max)),
+            Some(Compression::Zstd) => {
+                let decoder = StreamingDecoder::new_with_max_window_size(stored, ZSTD_WINDOW_MAX);
+                ("ZSTD", decoder.ok().and_then(|decoder| read(decoder, max)))
+            }
+            None if flags & sys_flag::COMPRESSED != 0 => ("unknown", None),
+            None => {
+                return Body {
+                    bytes: Cow::Borrowed(stored),
+                    compression: None,
+                    stop: None,
+                };
+            }
         };
-        let is_stored = compression.is_none() || result == Err(Stop::Invalid);
+        let (bytes, stop) = match output {
+            Some(mut bytes) => {
+                let stop = (bytes.len() > max).then_some(Stop::Limit);
+                bytes.truncate(max);
+                (Cow::Owned(bytes), stop)
+            }
+            None => (Cow::Borrowed(stored), Some(Stop::Invalid)),
+        };
         Body {
-            bytes: if is_stored {
-                Cow::Borrowed(stored)
-            } else {
-                Cow::Owned(output.into_bytes())
-            },
-            compression,
-            stop: result.err(),
+            bytes,
+            compression: Some(compression),
+            stop,
         }
     }
 }
 
-fn inflate(stored: &[u8], max: usize, output: &mut Output) -> Result<(), Stop> {
+/// Reads one byte more than `max`, to detect a longer body. Returns `None` if the input is invalid.
+fn read(decoder: impl Read, max: usize) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
-    let read = ZlibDecoder::new(stored).take(max as u64 + 1).read_to_end(&mut bytes);
-    read.map_err(|_error| Stop::Invalid)?;
-    output.push(&bytes)
+    let limited = decoder.take((max as u64).saturating_add(1)).read_to_end(&mut bytes);
+    limited.ok().map(|_size| bytes)
 }
 
 #[cfg(test)]
