@@ -43,6 +43,7 @@ const CHINESE = {
   name_server_topics_differ: ["其主题与 {other} 的不一致，例如 {topics}", REGISTER_FIX],
   name_server_unreachable: ["请求失败：{error}", "启动它，或将其从 Broker 和客户端的 namesrvAddr 中移除"],
   open_file_limit_low: ["打开文件数上限只有 {limit}", "在 systemd 单元中设置 LimitNOFILE=655350，或运行 ulimit -n 655350"],
+  permission_denied: ["未能检查：{error}", "使用对集群有 Get 权限、对所有主题和消费组有 Get 和 List 权限的用户"],
   registration_incomplete: ["{all} 个 NameServer 中有 {missing} 个缺少其完整路由：{reasons}", "检查其 namesrvAddr 中的 NameServer 是否可达，并查看它们的日志；它会持续重试"],
   replica_group_missing: ["其所有 Broker 均未注册（{addresses}），消息不可用", "启动这些 Broker；如果该组已下线，请运行 `{command}`"],
   replica_settings_differ: ["它的 {key}={value}，而主节点为 {master}，故障切换后副本数会改变", "{command}"],

@@ -39,6 +39,8 @@ pub struct Replica {
     pub(crate) stop: Arc<StopSignal>,
     /// Set once promotion has begun, which stops replication.
     promoting: Cell<bool>,
+    /// When the controllers made this broker the master.
+    pub elected_at: Cell<Option<Instant>>,
     /// The controllers have admitted another incarnation with this broker's id.
     fenced: Cell<bool>,
     /// Notified when the master changes or the group loses its master.
@@ -94,6 +96,7 @@ impl Replica {
             delivery: Rc::clone(delivery),
             stop: Arc::clone(stop),
             promoting: Cell::new(false),
+            elected_at: Cell::new(None),
             fenced: Cell::new(false),
             master_changed: Notify::new(),
             gate: Gate::default(),
@@ -174,6 +177,7 @@ pub(crate) async fn promote(replica: &Rc<Replica>, epoch: i32, others: &[u32]) {
         "only a slave that is not fenced becomes master"
     );
     replica.promoting.set(true);
+    replica.elected_at.set(Some(Instant::now()));
     replica.master_changed.notify_waiters();
     for shard in replica.own_shards() {
         shard.slave_state.await_no_writers().await;

@@ -180,6 +180,9 @@ pub(crate) async fn put_runtime_info(core: &Core, table: &mut BTreeMap<String, S
         table.insert("masterEpoch".to_owned(), group.master_epoch.to_string());
         table.insert("inSync".to_owned(), group.in_sync.contains(&own_id).to_string());
         table.insert("syncStateSetSize".to_owned(), group.in_sync.len().to_string());
+        if let Some(time) = core.replica.elected_at.get() {
+            table.insert("electedSecondsAgo".to_owned(), time.elapsed().as_secs().to_string());
+        }
     }
     let stats = gather(core).await;
     if core.is_slave() {

@@ -9,7 +9,11 @@ use protocol::body::route::ClusterInfo;
 use protocol::body::topic::TopicConfig;
 use protocol::message::sys_flag::perm;
 use protocol::model::names::{DLQ_PREFIX, RETRY_PREFIX, is_system_topic};
+use protocol::response_code::ResponseCode;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Clients register with a new master after their next route refresh and heartbeat, each every 30 s.
+const CLIENTS_RETURN_S: u64 = 60;
 
 /// Runs all checks.
 pub(super) fn evaluate(snapshot: &Snapshot, limits: &Limits) -> Vec<Finding> {
@@ -42,8 +46,8 @@ fn name_servers(snapshot: &Snapshot) -> Vec<Finding> {
             Ok(routes) => routes,
             Err(failure) => {
                 let fix = "start it, or remove it from namesrvAddr on brokers and clients";
-                let reason = first_line(failure);
-                findings.push(error("name_server_unreachable", about, &reason, fix).with("error", reason));
+                let finding = error("name_server_unreachable", about, first_line(failure), fix);
+                findings.push(unless_denied(finding, failure));
                 continue;
             }
         };
@@ -88,13 +92,23 @@ fn name_servers(snapshot: &Snapshot) -> Vec<Finding> {
 fn unchecked(about: &str, failure: &crate::admin::error::Error) -> Finding {
     let reason = first_line(failure);
     let cause = format!("it responds, but its topics and groups were not fully checked: {reason}");
-    warning(
-        "tables_unchecked",
-        about,
-        cause,
-        "run doctor again, with a longer --timeout",
-    )
-    .with("error", reason)
+    let fix = "run doctor again, with a longer --timeout";
+    unless_denied(warning("tables_unchecked", about, cause, fix), failure)
+}
+
+pub(super) fn is_denied(failure: &crate::admin::error::Error) -> bool {
+    failure.code() == Some(ResponseCode::NO_PERMISSION)
+}
+
+/// Returns `finding` about a failed request, unless the request was denied, which says nothing about the server.
+pub(super) fn unless_denied(finding: Finding, failure: &crate::admin::error::Error) -> Finding {
+    let reason = first_line(failure);
+    if !is_denied(failure) {
+        return finding.with("error", reason);
+    }
+    let cause = format!("it was not checked: {reason}");
+    let fix = "authenticate as a user with Get on the cluster, and Get and List on all topics and groups";
+    warning("permission_denied", finding.about, cause, fix).with("error", reason)
 }
 
 pub(super) fn first_line(failure: &crate::admin::error::Error) -> String {
@@ -132,8 +146,8 @@ fn check_broker(broker: &Broker, limits: &ServerLimits) -> Vec<Finding> {
         Err(failure) => {
             let fix =
                 "check that it is running and that its registered address (brokerIP1 and listenPort) is reachable";
-            let reason = first_line(failure);
-            return vec![error("broker_unreachable", about, &reason, fix).with("error", reason)];
+            let finding = error("broker_unreachable", about, first_line(failure), fix);
+            return vec![unless_denied(finding, failure)];
         }
     };
     let mut findings = capacity::findings(&about, &response.statistics);
@@ -457,6 +471,11 @@ fn consumer_groups(snapshot: &Snapshot, limits: &Limits) -> Vec<Finding> {
         .iter()
         .filter_map(|broker| broker.response.as_ref().ok())
     {
+        let age_s = response
+            .statistics
+            .get("electedSecondsAgo")
+            .and_then(|text| text.parse::<u64>().ok());
+        let is_new_master = age_s.is_some_and(|age_s| age_s < CLIENTS_RETURN_S);
         // The broker's own groups have no consumers.
         let of_clients = response
             .groups
@@ -467,7 +486,7 @@ fn consumer_groups(snapshot: &Snapshot, limits: &Limits) -> Vec<Finding> {
             group.lag = group.lag.saturating_add(part.lag);
             group.is_receiving |= part.is_receiving;
             group.has_in_flight |= part.has_in_flight;
-            group.clients_unknown |= part.clients_unknown;
+            group.clients_unknown |= part.clients_unknown || is_new_master;
             group.topics.extend(part.topics.iter().cloned());
             group.subscriptions.extend(part.subscriptions.clone());
             group.connection = group.connection.take().or_else(|| part.connection.clone());

@@ -101,6 +101,30 @@ fn a_sync_state_set_below_the_minimum_is_found() {
 }
 
 #[test]
+fn a_denied_request_gets_the_advice_to_authenticate() {
+    let mut denied = broker("a", 0, &[]);
+    denied.response = Err(Error::Client(client::Error::Refused {
+        request: protocol::request_code::RequestCode::GET_BROKER_RUNTIME_INFO,
+        address: "a:0".to_owned(),
+        code: ResponseCode::NO_PERMISSION,
+        remark: "denied".to_owned(),
+    }));
+    let findings = check_broker(&denied, &LIMITS.servers);
+    assert!(matches!(&findings[..], [one] if one.code == "permission_denied" && one.fix.starts_with("authenticate")));
+}
+
+#[test]
+fn consumers_get_time_to_register_with_a_new_master() {
+    let elected = |seconds_ago| {
+        let mut master = broker("a", 0, &[("electedSecondsAgo", seconds_ago)]);
+        response(&mut master).groups.entry("g".to_owned()).or_default().lag = 1;
+        vec![master]
+    };
+    assert_eq!(found(elected("5")), []);
+    only(elected("60"), "consumer group g", "has no consumer");
+}
+
+#[test]
 fn a_full_disk_is_an_error_even_below_the_warning_limit() {
     let reported = broker("a", 0, &[("commitLogDiskRatio", "0.42"), ("shard1DiskFull", "true")]);
     let mut derived = broker("a", 0, &[("commitLogDiskRatio", "0.42")]);

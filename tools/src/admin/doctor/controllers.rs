@@ -1,6 +1,6 @@
 //! Queries and checks the controllers that the brokers are configured with.
 
-use super::checks::first_line;
+use super::checks::{first_line, is_denied, unless_denied};
 use super::collect::Broker;
 use super::{Finding, error, warning};
 use crate::admin::context::request_all;
@@ -100,8 +100,11 @@ pub(super) fn findings(controllers: &Controllers) -> Vec<Finding> {
     let mut findings = Vec::new();
     let failed = |address: &str, failure| {
         let fix = "start it, and check that this machine can reach it; `mqadmin controller set-peers` replaces it";
-        let reason = first_line(failure);
-        warning("controller_unreachable", format!("controller {address}"), &reason, fix).with("error", reason)
+        let about = format!("controller {address}");
+        unless_denied(
+            warning("controller_unreachable", about, first_line(failure), fix),
+            failure,
+        )
     };
     for (address, response) in &controllers.peers {
         findings.extend(response.as_ref().err().map(|failure| failed(address, failure)));
@@ -110,7 +113,11 @@ pub(super) fn findings(controllers: &Controllers) -> Vec<Finding> {
         findings.push(failed(leader, failure));
     }
     let (responding, all) = (controllers.peers.values().flatten().count(), controllers.peers.len());
-    if controllers.leader().is_none() || responding * 2 <= all {
+    let is_unknown = controllers
+        .peers
+        .values()
+        .any(|response| response.as_ref().is_err_and(is_denied));
+    if !is_unknown && (controllers.leader().is_none() || responding * 2 <= all) {
         let addresses: Vec<&str> = controllers.peers.keys().map(String::as_str).collect();
         let about = format!("controllers {}", addresses.join(";"));
         let cause = format!("no quorum was found ({responding} of {all} respond), so a failed master is not replaced");

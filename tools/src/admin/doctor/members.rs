@@ -1,6 +1,6 @@
 //! Compares the registered brokers with those that name servers and controllers expect.
 
-use super::checks::{first_line, name_of};
+use super::checks::{first_line, is_denied, name_of, unless_denied};
 use super::collect::{Broker, Snapshot};
 use super::{Finding, error, info, warning};
 use protocol::body::controller::ReplicasInfo;
@@ -81,7 +81,10 @@ fn replica_group(snapshot: &Snapshot, name: &str, brokers: &[&Broker]) -> Replic
     let of_master = |key| statistic(brokers.iter().find(|broker| broker.id == 0)?, key);
     ReplicaGroup {
         expected: brokers.len() + missing.len(),
-        online: brokers.iter().filter(|broker| broker.response.is_ok()).count(),
+        online: brokers
+            .iter()
+            .filter(|broker| broker.response.as_ref().err().is_none_or(is_denied))
+            .count(),
         in_sync: view
             .map(|view| view.in_sync_replicas.len())
             .or_else(|| of_master("syncStateSetSize")?.parse().ok()),
@@ -173,7 +176,10 @@ fn lists(snapshot: &Snapshot) -> Vec<Finding> {
         let problem = match response {
             Ok(list) => list.problem.clone(),
             Err(failure) if failure.code() != Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => {
-                Some(first_line(failure))
+                let cause = format!("its list of expected brokers was not read: {}", first_line(failure));
+                let finding = warning("expected_brokers_unknown", about, cause, "retry, and check its log");
+                findings.push(unless_denied(finding, failure));
+                continue;
             }
             Err(_unsupported) if has_list => None,
             Err(_unsupported) => {
