@@ -1,8 +1,8 @@
 //! Keeps routes current through failures of brokers and name servers.
 //!
 //! While clients use the brokers, [`Cluster::monitor`] polls one route per broker group. When a group has a new master,
-//! all routes expire and requests to the old master fail at once, so clients resume without waiting for a timeout. A
-//! broker that did not respond is *suspect*: sends avoid it until it responds to a probe.
+//! all routes expire. Requests to the old master fail as soon as it misses a probe, so clients resume without waiting
+//! for a timeout. A broker that did not respond is *suspect*: sends avoid it until it responds to a probe.
 
 use crate::cache::{Cache, is_absence};
 use crate::limits::Limits;
@@ -224,11 +224,11 @@ impl Cluster {
     }
 
     /// Fetches the route from the name servers and caches its master addresses.
-    pub(crate) async fn route_data(&self, topic: &str) -> Result<TopicRouteData, client::Error> {
+    pub(crate) async fn route_data(self: &Rc<Self>, topic: &str) -> Result<TopicRouteData, client::Error> {
         Ok(self.listing(topic).await?.data)
     }
 
-    async fn listing(&self, topic: &str) -> Result<Listing, client::Error> {
+    async fn listing(self: &Rc<Self>, topic: &str) -> Result<Listing, client::Error> {
         let client = self.name_servers.client()?;
         let header = GetRouteInfoRequest {
             topic: topic.to_owned(),
@@ -259,7 +259,7 @@ impl Cluster {
         Ok(Listing { data, deleted_ago })
     }
 
-    fn note_master(&self, broker_name: &str, address: &str, topic: &str) {
+    fn note_master(self: &Rc<Self>, broker_name: &str, address: &str, topic: &str) {
         let mut masters = self.masters.borrow_mut();
         let master = masters.entry(broker_name.to_owned()).or_insert_with(|| Master {
             address: address.to_owned(),
@@ -275,10 +275,30 @@ impl Cluster {
                 "a broker group has a new master"
             );
             self.routes.expire_all();
-            // A master that lost power leaves its connection open, with held pops that would wait out their time.
-            self.rpc.disconnect(&old);
-            self.reads.disconnect(&old);
+            runtime::spawn(Rc::clone(self).watch_former_master(broker_name.to_owned(), old));
             self.master_available.notify_waiters();
+        }
+    }
+
+    /// Closes the connections to a former master if it stops responding while requests are in flight. One that lost
+    /// power leaves them open, with held pops that would wait out their time. One that handed over forwards those
+    /// requests, and closing would lose their responses.
+    async fn watch_former_master(self: Rc<Self>, broker_name: String, address: String) {
+        let clients = [&self.rpc, &self.reads];
+        let connections = || {
+            clients
+                .into_iter()
+                .filter_map(|client| client.open_connection(&address))
+        };
+        while connections().next().is_some() && self.master_address(&broker_name).as_ref() != Some(&address) {
+            if self.is_suspect(&address) || self.probe(&address, AUTO_CREATE_TOPIC).await.is_none() {
+                clients.into_iter().for_each(|client| client.disconnect(&address));
+                return;
+            }
+            if connections().all(|connection| connection.waiting() == 0) {
+                return;
+            }
+            runtime::sleep(MONITOR_INTERVAL).await;
         }
     }
 

@@ -126,7 +126,7 @@ fn a_dead_master_blocks_only_its_own_message_groups_also_after_a_proxy_restart()
 }
 
 #[test]
-fn waiting_sends_and_receives_reach_the_new_master_within_a_second_of_an_election() {
+fn waiting_sends_and_receives_reach_the_new_master_within_two_seconds_of_an_election() {
     let world = World::new();
     let before = placement(&world);
     let simulation = &world.simulation;
@@ -138,8 +138,21 @@ fn waiting_sends_and_receives_reach_the_new_master_within_a_second_of_an_electio
     assert!(!receiving.is_finished() && !sending.is_finished());
     world.register("a", 6, &[(0, 1)]);
     let has_resumed = || sending.is_finished() && world.script.borrow().received.pops.len() == 2;
-    simulation.run_until(has_resumed, Duration::from_secs(1)).unwrap();
+    simulation.run_until(has_resumed, Duration::from_secs(2)).unwrap();
     assert_eq!(placement(&world), before);
+}
+
+#[test]
+fn a_request_stays_at_a_former_master_for_as_long_as_it_responds() {
+    let world = World::new();
+    let (simulation, pops) = (&world.simulation, || world.script.borrow().received.pops.len());
+    simulation.spawn(world.client, async { receive(&Channel::open(0).await).await });
+    world.wait(1);
+    world.register("a", 6, &[(0, 1), (1, 0)]);
+    world.wait(3);
+    assert_eq!(pops(), 1, "the response to the first pop would be lost");
+    simulation.crash(world.brokers[0]);
+    simulation.run_until(|| pops() == 2, Duration::from_secs(2)).unwrap();
 }
 
 #[test]
