@@ -56,8 +56,6 @@ pub struct Registration {
     /// The number of the newest request that the links have received.
     requested: Cell<u64>,
     first: Notify,
-    /// The broker is stopping, and must not appear in the routes again.
-    unregistered: Cell<bool>,
     /// Notified when a connection to a name server closes.
     disconnected: Rc<Notify>,
 }
@@ -94,7 +92,6 @@ pub fn start(replica: &Rc<Replica>, control: &Rc<Control>) -> Rc<Registration> {
         requested: Cell::new(0),
         dns: DnsLookup::default(),
         first: Notify::new(),
-        unregistered: Cell::new(false),
         disconnected,
     });
     runtime::spawn(Rc::clone(&registration).run());
@@ -112,7 +109,7 @@ impl Registration {
 
     /// Unregisters from all name servers, so that clients switch to other brokers.
     pub async fn unregister(self: &Rc<Self>) {
-        self.unregistered.set(true);
+        self.status().unregistered.set(true);
         self.update_links(&[]);
         self.report_progress();
         let settings = self.replica.settings();
@@ -178,7 +175,7 @@ impl Registration {
         loop {
             self.requested.set(pending.begin());
             let topics = Rc::new(pending.take_topics());
-            if !self.unregistered.get() {
+            if !self.status().unregistered.get() {
                 self.update_links(&self.name_servers());
             }
             for (link, _task) in self.links.borrow().values() {

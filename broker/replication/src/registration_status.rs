@@ -1,11 +1,15 @@
 //! Reports which name servers have this broker's routes, for readiness checks, metrics and doctor.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 /// The state of the registration with each name server. Empty on all cores but core 0.
 #[derive(Debug, Default)]
-pub struct RegistrationStatus(RefCell<BTreeMap<String, State>>);
+pub struct RegistrationStatus {
+    states: RefCell<BTreeMap<String, State>>,
+    /// The broker is stopping, and must not appear in the routes again.
+    pub(crate) unregistered: Cell<bool>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum State {
@@ -21,7 +25,7 @@ impl RegistrationStatus {
     /// The number of name servers.
     #[must_use]
     pub fn name_servers(&self) -> usize {
-        self.0.borrow().len()
+        self.states.borrow().len()
     }
 
     /// One line for each name server that lacks the complete registration: its address and the reason.
@@ -36,12 +40,15 @@ impl RegistrationStatus {
             };
             Some(format!("{address}: {reason}"))
         };
-        self.0.borrow().iter().filter_map(describe).collect()
+        self.states.borrow().iter().filter_map(describe).collect()
     }
 
     /// The reason why clients cannot find this broker, if no name server has its complete registration.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
+        if self.unregistered.get() {
+            return Some("this broker is stopping, and has left the routes".to_owned());
+        }
         let errors = self.errors();
         (!errors.is_empty() && errors.len() == self.name_servers()).then(|| {
             format!(
@@ -52,15 +59,15 @@ impl RegistrationStatus {
     }
 
     pub(crate) fn get(&self, address: &str) -> Option<State> {
-        self.0.borrow().get(address).cloned()
+        self.states.borrow().get(address).cloned()
     }
 
     /// Returns the previous state.
     pub(crate) fn set(&self, address: &str, state: State) -> Option<State> {
-        self.0.borrow_mut().insert(address.to_owned(), state)
+        self.states.borrow_mut().insert(address.to_owned(), state)
     }
 
     pub(crate) fn remove(&self, address: &str) {
-        self.0.borrow_mut().remove(address);
+        self.states.borrow_mut().remove(address);
     }
 }
