@@ -19,7 +19,8 @@ impl Admin {
             .await
     }
 
-    /// Replaces the limits of a quota; no limits delete it. If the quota limits nothing yet, returns the reason.
+    /// Replaces the limits of a quota; no limits delete it. Returns a reason if the change has no effect yet, or
+    /// if there was nothing to delete.
     ///
     /// # Errors
     /// Same as [`Client::invoke`](crate::Client::invoke).

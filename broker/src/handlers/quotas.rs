@@ -5,7 +5,7 @@ use crate::handlers::listing;
 use metadata::error::Error;
 use metadata::meta::Meta;
 use protocol::lite_topic;
-use protocol::model::{check_group, check_topic, names};
+use protocol::model::{check_new_group, check_new_topic, names};
 use protocol::quota::{Direction, Quota, QuotaKind, QuotaStatus};
 use protocol::response_code::ResponseCode;
 use runtime::TimeSlice;
@@ -18,13 +18,17 @@ use std::rc::Rc;
 const QUOTAS_MAX: usize = 10_000;
 const USERNAME_LENGTH_MAX: usize = 255;
 
-/// UPDATE_QUOTA: replaces a quota's limits. The remark reports a quota that limits nothing yet.
+/// UPDATE_QUOTA: replaces a quota's limits. The remark reports a quota that limits nothing yet, or a deletion
+/// that found none.
 pub(crate) async fn update(core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
     let quota: Quota =
         serde_json::from_slice(call.request.frame.body()).map_err(|error| Error::body(call.request.code(), error))?;
     let is_new = core.quotas.get(quota.kind, &quota.name, quota.direction).is_none();
     if quota.is_unlimited() && is_new {
-        return Ok(Response::success());
+        return Ok(Response::success().with_code(ResponseCode::SUCCESS, "no such quota"));
+    }
+    if is_new {
+        check_name(&core, &quota)?;
     }
     check(&quota)?;
     if is_new && core.quotas.count() >= QUOTAS_MAX {
@@ -43,19 +47,25 @@ pub(crate) async fn update(core: Rc<Core>, control: Rc<Control>, call: Call<Noth
     })
 }
 
-fn check(quota: &Quota) -> Result<(), Error> {
-    let (name, sends) = (quota.name.as_str(), quota.direction == Direction::Send);
-    let invalid = |problem: &str| Err(Error::InvalidParameter(format!("invalid {quota}: {problem}")));
+/// Accepts the name of an existing subject, or of one that can be created.
+fn check_name(core: &Core, quota: &Quota) -> Result<(), Error> {
+    let name = quota.name.as_str();
     match quota.kind {
         QuotaKind::User if name.is_empty() || name.len() > USERNAME_LENGTH_MAX || name.contains(char::is_control) => {
             return Err(Error::InvalidParameter(format!(
                 "invalid username in a quota; fix: use 1 to {USERNAME_LENGTH_MAX} bytes without control characters"
             )));
         }
-        QuotaKind::User => {}
-        QuotaKind::Topic => check_topic(name)?,
-        QuotaKind::Group => check_group(name)?,
+        QuotaKind::Topic if core.tables.borrow().topic(name).is_none() => check_new_topic(name)?,
+        QuotaKind::Group if !core.knows_group(name) => check_new_group(name)?,
+        _ => {}
     }
+    Ok(())
+}
+
+fn check(quota: &Quota) -> Result<(), Error> {
+    let (name, sends) = (quota.name.as_str(), quota.direction == Direction::Send);
+    let invalid = |problem: &str| Err(Error::InvalidParameter(format!("invalid {quota}: {problem}")));
     let is_topic = quota.kind == QuotaKind::Topic;
     if quota.kind == QuotaKind::Group && sends {
         invalid("a consumer group does not send; fix: limit a topic or a user")

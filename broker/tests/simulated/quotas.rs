@@ -166,7 +166,7 @@ fn invalid_quotas_are_rejected_and_inactive_ones_are_reported() {
         ("group g send", 1),
         ("topic T send", 0),
         ("topic %RETRY%g send", 1),
-        ("topic  send", 1),
+        ("topic a/b send", 1),
         ("user  send", 1),
     ];
     for (subject, limit) in invalid {
@@ -177,6 +177,8 @@ fn invalid_quotas_are_rejected_and_inactive_ones_are_reported() {
         );
     }
     assert!(ok(update("topic T send", 1)).remark().contains("does not exist"));
+    let deletion = world.request(Code::UPDATE_QUOTA, &[], quota("topic U send", "", 0).as_bytes());
+    assert_eq!(ok(deletion).remark(), "no such quota");
 }
 
 #[test]

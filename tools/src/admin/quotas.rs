@@ -122,7 +122,7 @@ impl Run for Delete {
 
 async fn change(context: &Context, out: &mut dyn Write, of: &BrokerSelector, quotas: &[Quota]) -> Result<(), Error> {
     let brokers = context.masters(&of.target()?).await?;
-    let (mut outcomes, mut unsupported) = (Outcomes::default(), Vec::new());
+    let (mut outcomes, mut unsupported, mut has_changed) = (Outcomes::default(), Vec::new(), false);
     for broker in &brokers {
         for quota in quotas {
             let result = context.admin.update_quota(broker, quota).await;
@@ -133,6 +133,10 @@ async fn change(context: &Context, out: &mut dyn Write, of: &BrokerSelector, quo
             let Some(inactive) = outcomes.record(broker, result) else {
                 break;
             };
+            if quota.is_unlimited() && inactive.is_some() {
+                continue;
+            }
+            has_changed = true;
             if !context.wants_document() {
                 let verb = if quota.is_unlimited() { "deleted" } else { "set" };
                 let note = inactive.map(|reason| format!(" (inactive: {reason})"));
@@ -145,6 +149,12 @@ async fn change(context: &Context, out: &mut dyn Write, of: &BrokerSelector, quo
         return Err(Error::other(
             format!("these brokers do not support quotas: {}", unsupported.join(", ")),
             "upgrade them, then repeat the command",
+        ));
+    }
+    if !has_changed {
+        return Err(Error::other(
+            "no broker has such a quota",
+            "list the quotas with `mqadmin quota list`",
         ));
     }
     if context.wants_document() {
