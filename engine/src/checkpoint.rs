@@ -233,8 +233,10 @@ impl Checkpoint {
     }
 
     /// The highest log position recorded in the shard's checkpoints; 0 if there are none.
-    pub(crate) async fn reached(directory: &Path, store_id: u64, shard: u8) -> Result<u64, Error> {
-        let mut reached = 0;
+    ///
+    /// Returns `None` if the log is known to be empty. A killed broker may have written more than its checkpoints show.
+    pub(crate) async fn reached(directory: &Path, store_id: u64, shard: u8) -> Result<Option<u64>, Error> {
+        let (mut reached, mut is_clean) = (0, None);
         for path in [current(directory), previous(directory)] {
             let found = match file::read(&path).await {
                 Ok(bytes) => Checkpoint::decode(&bytes).ok(),
@@ -242,9 +244,12 @@ impl Checkpoint {
                 Err(error) => return Err(Error::io("read", &path)(error)),
             };
             let found = found.filter(|found| found.store_id == store_id && found.shard == shard);
-            reached = found.map_or(0, |found| found.end.max(found.synced)).max(reached);
+            if let Some(found) = found {
+                reached = found.end.max(found.synced).max(reached);
+                is_clean.get_or_insert(found.clean && path == current(directory));
+            }
         }
-        Ok(reached)
+        Ok((reached > 0 || is_clean == Some(false)).then_some(reached))
     }
 
     /// Reads the newest valid checkpoint of this shard in `directory`, and adds errors in the other checkpoints to

@@ -10,6 +10,7 @@ use crate::store::shard_name;
 use protocol::model::{ShardCount, ShardId};
 use runtime::file::{self, DiskSpace};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -70,8 +71,13 @@ pub struct ListedPath {
     pub directory: Option<PathBuf>,
 }
 
-/// Fails unless every listed path is among `paths` or has no segments. Writes nothing.
-pub(crate) async fn check_listed(root: &Path, shards: ShardCount, paths: &[CommitlogPath]) -> Result<(), Error> {
+/// Fails unless every listed path is among `paths`, or has no segments and leaves no hole in a log. Writes nothing.
+pub(crate) async fn check_listed(
+    root: &Path,
+    shards: ShardCount,
+    segment_size: u64,
+    paths: &[CommitlogPath],
+) -> Result<(), Error> {
     let mut present = Vec::new();
     for path in paths {
         match &path.directory {
@@ -96,12 +102,29 @@ pub(crate) async fn check_listed(root: &Path, shards: ShardCount, paths: &[Commi
             ));
         }
         let path = CommitlogPath::writable(directory);
-        if has_segments(&path, root, shards).await? {
-            return Err(refuse(
-                &path.directory.unwrap_or_else(|| root.join("commitlog")),
-                "it still holds segments of this store, but is not configured; fix: list it in storePathCommitLog, or \
-                 in readOnlyCommitLogStorePaths until retention has deleted its segments",
-            ));
+        let shown = path.directory.clone().unwrap_or_else(|| root.join("commitlog"));
+        for shard in shards.shards() {
+            if !bases_in(std::slice::from_ref(&path), root, shard).await?.is_empty() {
+                return Err(refuse(
+                    &shown,
+                    "it still holds segments of this store, but is not configured; fix: list it in storePathCommitLog, \
+                     or in readOnlyCommitLogStorePaths until retention has deleted its segments",
+                ));
+            }
+        }
+        for shard in shards.shards() {
+            let bases = bases_in(paths, root, shard).await?;
+            if bases
+                .iter()
+                .zip(bases.iter().skip(1))
+                .any(|(one, next)| next - one > segment_size)
+            {
+                return Err(refuse(
+                    &shown,
+                    "it is no longer configured, but the other paths lack some segments; fix: move all its files to \
+                     PATH/shard-NN, or to shard-NN/commitlog in storePathRootDir for the default place",
+                ));
+            }
         }
     }
     Ok(())
@@ -162,16 +185,16 @@ async fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, Error> {
     }
 }
 
-async fn has_segments(path: &CommitlogPath, root: &Path, shards: ShardCount) -> Result<bool, Error> {
-    for shard in shards.shards() {
+/// The positions of a shard's segments in these paths.
+async fn bases_in(paths: &[CommitlogPath], root: &Path, shard: ShardId) -> Result<BTreeSet<u64>, Error> {
+    let mut bases = BTreeSet::new();
+    for path in paths {
         let directory = path.of_shard(root, shard);
         let files = match file::list(&directory).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             listed => listed.map_err(Error::io("list", &directory))?,
         };
-        if files.iter().any(|file| base_of_name(file).is_some()) {
-            return Ok(true);
-        }
+        bases.extend(files.iter().filter_map(|file| base_of_name(file)));
     }
-    Ok(false)
+    Ok(bases)
 }

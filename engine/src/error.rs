@@ -55,7 +55,7 @@ pub enum Error {
     },
     /// A commitlog of the store is missing.
     #[error(
-        "{} has a log that reached {reached} in shard {shard}, but {} is missing: mount its disk, or correct storePathCommitLog; to continue \
+        "{} has a log that reached at least {reached} in shard {shard}, but {} is missing: mount its disk, or correct storePathCommitLog; to continue \
          without its messages, create that directory",
         root.display(), missing.display()
     )]
@@ -85,7 +85,7 @@ pub enum Error {
     /// An import into the store has not finished.
     #[error(
         "{} holds an unfinished import; run the same mqstore import or mqstore reshard again to resume it, or delete \
-         the directory",
+         the directory, as you must after a failed mqstore backup restore",
         directory.display()
     )]
     UnfinishedImport { directory: PathBuf },

@@ -136,6 +136,7 @@ pub(crate) async fn open_shard(
         prepare_walk(&log, &mut walk, checkpoint, floors.as_ref()).await;
     }
     let mut end = find_end(&mut walk, &log, checkpoint.as_ref(), &mut found).await?;
+    mark_missing_segments(&log, &mut end);
     found.end = end.end;
     found.min = log.min().unwrap_or(end.end);
     found.torn_bytes = end.torn_to.saturating_sub(end.end);
@@ -234,6 +235,24 @@ async fn prepare_walk(
         log.expire_below(start);
     }
     checkpoint.damage = recheck(walk, &checkpoint.damage, log.min().unwrap_or(0)).await;
+}
+
+/// Marks the holes that the scan did not reach as corrupt. Readers would otherwise take them for expired data, and skip
+/// them silently.
+fn mark_missing_segments(log: &SegmentedLog, end: &mut LogEnd) {
+    let (bases, known) = (log.bases(), end.damage.len());
+    for (base, &to) in bases.iter().zip(bases.iter().skip(1)) {
+        let from = log.end_of(*base);
+        let is_marked = end.damage.iter().any(|range| range.from < to && from < range.to);
+        if from < to && to <= end.start && !is_marked {
+            let reason = "its segments are missing".to_owned();
+            tracing::error!(from, to, %reason, "the log is damaged; marking the range as corrupt");
+            end.damage.push(CorruptRange { from, to, reason });
+        }
+    }
+    if end.damage.len() > known {
+        end.damage.sort_by_key(|range| range.from);
+    }
 }
 
 /// Truncates a torn tail, and makes the rest of the log durable.

@@ -264,7 +264,7 @@ pub async fn prepare_store_on_paths(
         let reason = format!("invalid segment size of {} bytes", description.segment_size);
         return Err(Error::BadDescription { path, reason });
     }
-    commitlog_paths::check_listed(&options.root, shards, &paths).await?;
+    commitlog_paths::check_listed(&options.root, shards, description.segment_size, &paths).await?;
     for shard in shards.shards() {
         check_log_exists(&options.root, &paths, store_id, shard).await?;
     }
@@ -529,7 +529,7 @@ async fn refuse_foreign(root: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Fails if a shard's commitlog directory is missing although its checkpoint shows data. The log may be on an unmounted
+/// Fails if a shard's commitlog directory is missing although the log may have data. The log may be on an unmounted
 /// disk or at another path. Treating it as empty would hide its messages, and would hide newly written ones once the
 /// original log is restored.
 async fn check_log_exists(root: &Path, paths: &[CommitlogPath], store_id: u64, shard: ShardId) -> Result<(), Error> {
@@ -540,9 +540,7 @@ async fn check_log_exists(root: &Path, paths: &[CommitlogPath], store_id: u64, s
     }
     let missing = paths[0].of_shard(root, shard);
     let reached = Checkpoint::reached(&root.join(shard_name(shard)), store_id, shard.get()).await?;
-    if reached == 0 {
-        return Ok(());
-    }
+    let Some(reached) = reached else { return Ok(()) };
     Err(Error::NoLog {
         root: root.to_owned(),
         shard,

@@ -1,17 +1,36 @@
 //! The commitlog paths that storePathCommitLog and readOnlyCommitLogStorePaths list.
 
 use crate::BrokerConfig;
-use crate::rules::normalize;
 use engine::CommitlogPath;
 use runtime::file::{self, DiskSpace};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 /// Splits the value of either key.
 pub(crate) fn split(list: Option<&Path>) -> Vec<PathBuf> {
     let text = list.map(Path::to_string_lossy).unwrap_or_default();
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
     parts.map(PathBuf::from).collect()
+}
+
+/// Removes `.` and `..` from a path lexically, without accessing the file system.
+pub(crate) fn normalize(path: &Path) -> PathBuf {
+    let mut normalized = PathBuf::new();
+    for component in path.components() {
+        match component {
+            Component::CurDir => {}
+            Component::ParentDir
+                if normalized
+                    .components()
+                    .next_back()
+                    .is_some_and(|last| matches!(last, Component::Normal(_))) =>
+            {
+                normalized.pop();
+            }
+            other => normalized.push(other),
+        }
+    }
+    normalized
 }
 
 impl BrokerConfig {

@@ -1,6 +1,7 @@
 //! Validation beyond a key's type: names, addresses and consistency between keys. These rules do not inspect the host.
 
 use crate::collector::{Target, parse_headers};
+use crate::commitlog_paths::{normalize, split};
 use crate::finding::{Finding, Severity};
 use crate::used_keys::{BrokerConfig, BrokerRole, ExporterType};
 use crate::{access, dledger};
@@ -288,7 +289,7 @@ impl Findings<'_> {
                 &self.config.read_only_commit_log_store_paths,
             ),
         ] {
-            let listed = crate::commitlog_paths::split(list.as_deref());
+            let listed = split(list.as_deref());
             let listed: Vec<PathBuf> = listed.iter().map(|path| normalize(path)).collect();
             for (index, commitlog) in listed.iter().enumerate() {
                 self.commitlog_path(key, &root, commitlog);
@@ -474,26 +475,6 @@ impl Findings<'_> {
 /// Whether the store reserves this name in its root directory. The commitlog directory is not treated as reserved.
 fn is_reserved(name: &str) -> bool {
     name.starts_with("shard-") || matches!(name, "config" | "lock" | "store.json")
-}
-
-/// Removes `.` and `..` from a path lexically, without accessing the file system.
-pub(crate) fn normalize(path: &Path) -> PathBuf {
-    let mut normalized = PathBuf::new();
-    for component in path.components() {
-        match component {
-            Component::CurDir => {}
-            Component::ParentDir
-                if normalized
-                    .components()
-                    .next_back()
-                    .is_some_and(|last| matches!(last, Component::Normal(_))) =>
-            {
-                normalized.pop();
-            }
-            other => normalized.push(other),
-        }
-    }
-    normalized
 }
 
 /// Validates a cluster or broker name. RocketMQ accepts any text, but whitespace, commas and semicolons break the

@@ -106,3 +106,59 @@ fn a_segment_in_two_paths_stops_the_start() {
         assert!(error.contains(&copy) && error.contains("/a/shard-00"), "{error}");
     });
 }
+
+#[test]
+fn a_path_is_not_forgotten_while_its_segments_are_missing() {
+    Machine::new().run(async |_| {
+        let both = [path("/a"), path("/b")];
+        grow(&both, 3).await;
+        let segment = file::list(Path::new("/b/shard-00")).await.unwrap().remove(0);
+        let (misplaced, name) = (Path::new("/b/misplaced"), segment.file_name().unwrap());
+        file::rename(&segment, misplaced).await.unwrap();
+        assert!(refusal(&both[..1]).await.contains("lack some segments"));
+        file::rename(misplaced, &Path::new("/a/shard-00").join(name))
+            .await
+            .unwrap();
+        assert_eq!(grow(&both[..1], 0).await, ["a"; 3]);
+    });
+}
+
+#[test]
+fn another_path_is_refused_after_a_kill_before_the_first_checkpoint_with_data() {
+    let machine = Machine::new();
+    machine.run(async |_| {
+        let (shard, _) = open(&options(Path::new("/store"))).await;
+        send(&shard, "t", 0, b"body").await;
+    });
+    machine.run(async |_| assert!(refusal(&[path("/a")]).await.contains("/a/shard-00 is missing")));
+}
+
+#[test]
+fn a_missing_segment_below_the_checkpoint_is_corrupt_until_it_returns() {
+    let machine = Machine::new();
+    let store = || options(Path::new("/store"));
+    let size = store().segment_size;
+    let (segment, away) = (
+        format!("/store/shard-00/commitlog/{size:020}"),
+        Path::new("/store/away"),
+    );
+    machine.run(async move |_| {
+        let (shard, _) = open(&store()).await;
+        while shard.log_end().position < 4 * size {
+            send(&shard, "t", 0, &[7; 20_000]).await;
+        }
+        shard.close().await.unwrap();
+    });
+    let moved = segment.clone();
+    machine.run(async move |_| {
+        file::rename(Path::new(&moved), away).await.unwrap();
+        let (shard, recovered) = open(&store()).await;
+        assert_eq!(recovered.damage.len(), 1, "{recovered:?}");
+        shard.close().await.unwrap();
+    });
+    machine.run(async move |_| {
+        file::rename(away, Path::new(&segment)).await.unwrap();
+        let (_shard, recovered) = open(&store()).await;
+        assert!(recovered.damage.is_empty(), "{recovered:?}");
+    });
+}

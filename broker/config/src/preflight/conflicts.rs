@@ -3,7 +3,7 @@
 //! RocketMQ's sample master and slave files set neither a port nor a path, so two such brokers on one host would open
 //! the same ports and write to the same directory.
 
-use crate::rules::normalize;
+use crate::commitlog_paths::normalize;
 use crate::{BrokerConfig, Finding, Severity};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
