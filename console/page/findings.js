@@ -54,8 +54,9 @@ const CHINESE = {
   sync_state_set_below_minimum: ["拒绝发送：SyncStateSet 大小为 {size}，小于 minInSyncReplicas={minimum}", SLAVES_FIX],
   sync_state_set_small: ["SyncStateSet 应有 {expected} 个 Broker，现有 {size} 个，新消息的副本数减少", SLAVES_FIX],
   tables_unchecked: ["它有响应，但其主题和消费组未能全部检查：{error}", "使用更长的 --timeout 再次运行 doctor"],
-  topic_missing_on_masters: ["在 {masters} 上没有队列，负载未被分担", "如非有意设置，请对每个缺少它的主节点运行 `{command}`，并带上该主题的属性；增加队列会使顺序消息的键改变队列"],
+  topic_missing_on_masters: ["在 {masters} 上没有队列，负载未被分担", "如非有意设置，请对每个缺少它的主节点运行 `{command}`，并带上该主题的属性；新的副本组请改用 `mqadmin broker copy-metadata`；增加队列会使顺序消息的键改变队列"],
   truncation_refused: ["它有主节点缺少的已确认消息，已停止复制", "选择要保留的日志：其日志中的 `refusing to truncate the log` 给出了命令"],
+  write_permission_wiped: ["写权限已被清除，生产者不会向它发送消息", "维护结束后运行 `{command}`"],
 };
 
 /** The words of a subject that are not names. */

@@ -432,7 +432,8 @@ fn missing_topic(topic: &str, config: &TopicConfig, masters: &str) -> Finding {
     );
     let cause = format!("it has no queues on {masters}, so its load is not shared");
     let fix = format!(
-        "unless this is intended, run `{command}` with the topic's attributes for each of these masters; \
+        "unless this is intended, run `{command}` with the topic's attributes for each of these masters, or \
+         `mqadmin broker copy-metadata` for a new replica group, which also needs the users and consumer groups; \
          new queues move the keys of ordered messages"
     );
     let finding = warning("topic_missing_on_masters", format!("topic {topic}"), cause, fix);

@@ -5,12 +5,17 @@ use crate::admin::consumer::diff;
 use crate::admin::context::{Context, request_all};
 use crate::admin::error::Error;
 use crate::output::counted;
-use client::Admin;
+use bytes::Bytes;
+use client::{Admin, Client};
+use protocol::body::from_slice;
 use protocol::body::group::ConsumerConnection;
 use protocol::body::members::ExpectedBrokers;
 use protocol::body::offset::ConsumeStats;
 use protocol::body::route::ClusterInfo;
+use protocol::body::stats::KvTable;
 use protocol::body::topic::TopicConfig;
+use protocol::header::name_server::GetKvListByNamespaceRequest;
+use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,6 +78,8 @@ pub(super) struct Snapshot {
     pub(super) brokers: Vec<Broker>,
     /// The expected brokers, by the address of each responding name server.
     pub(super) expected: BTreeMap<String, Result<ExpectedBrokers, Error>>,
+    /// The replica groups whose write permission a name server has wiped.
+    pub(super) wiped: BTreeSet<String>,
     pub(super) controllers: Vec<Controllers>,
     /// In Unix milliseconds.
     pub(super) now_ms: i64,
@@ -123,19 +130,46 @@ impl Snapshot {
     }
 }
 
+/// The groups for which a RingMQ name server has saved a `wipeWritePerm`.
+async fn wiped_groups(client: &Client, name_server: &str) -> Result<Vec<String>, client::Error> {
+    let request = RequestCode::GET_KVLIST_BY_NAMESPACE;
+    let header = GetKvListByNamespaceRequest {
+        namespace: "WIPED_WRITE_PERM".to_owned(),
+    };
+    let response = match client.invoke(name_server, request, &header, Bytes::new()).await {
+        Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => return Ok(Vec::new()),
+        response => response?,
+    };
+    let table: KvTable = from_slice(response.body()).map_err(|error| client::Error::BadBody {
+        request,
+        address: name_server.to_owned(),
+        error,
+    })?;
+    Ok(table.table.into_keys().collect())
+}
+
 /// Queries the name servers, brokers and controllers about themselves, but not about topics or consumer groups.
-pub(super) async fn servers(admin: &Admin, name_servers: &[String]) -> Snapshot {
+pub(super) async fn servers(client: &Client) -> Snapshot {
+    let (admin, name_servers) = (&Admin::new(client), client.name_servers());
     let responses = request_all(name_servers.to_vec(), |server| {
-        let admin = admin.clone();
+        let (admin, client) = (admin.clone(), client.clone());
         async move {
             let info = admin.cluster_info_of(&server).await?;
-            Ok((info, admin.expected_brokers(&server).await.map_err(Error::from)))
+            let expected = async {
+                let expected = admin.expected_brokers(&server).await?;
+                Ok::<_, client::Error>((expected, wiped_groups(&client, &server).await?))
+            };
+            Ok((info, expected.await.map_err(Error::from)))
         }
     })
     .await;
     let mut snapshot = Snapshot::default();
     for (address, response) in name_servers.iter().cloned().zip(responses) {
         let response = response.map(|(info, expected)| {
+            let expected = expected.map(|(expected, wiped)| {
+                snapshot.wiped.extend(wiped);
+                expected
+            });
             snapshot.expected.insert(address.clone(), expected);
             info
         });
@@ -199,7 +233,7 @@ async fn query_broker(admin: &Admin, address: &str) -> Result<(BrokerState, i64)
 
 /// Queries all servers, their topics and groups, and the clients of at most `groups_max` groups.
 pub(super) async fn snapshot(context: &Context, groups_max: usize) -> Snapshot {
-    let mut snapshot = servers(&context.admin, context.client.name_servers()).await;
+    let mut snapshot = servers(&context.client).await;
     add_topics(&context.admin, &mut snapshot.name_servers).await;
     add_tables(&context.admin, &mut snapshot.brokers).await;
     let selected = groups_to_inspect(&snapshot.brokers, groups_max);

@@ -8,7 +8,7 @@ use crate::admin::context::Context;
 use crate::admin::error::Error;
 use crate::admin::registry::Run;
 use clap::Args;
-use client::{Admin, Client};
+use client::Client;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -30,7 +30,7 @@ pub async fn cluster_health(client: &Client) -> ClusterHealth {
 }
 
 async fn evaluate(client: &Client, limits: &ServerLimits) -> ClusterHealth {
-    let snapshot = collect::servers(&Admin::new(client), client.name_servers()).await;
+    let snapshot = collect::servers(client).await;
     let mut findings = checks::servers(&snapshot, limits);
     findings.sort();
     ClusterHealth {

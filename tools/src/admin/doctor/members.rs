@@ -111,6 +111,12 @@ pub(super) fn findings(snapshot: &Snapshot) -> Vec<Finding> {
             findings.push(finding.with("addresses", addresses).with("command", command));
             continue;
         };
+        if snapshot.wiped.contains(&name) {
+            let command = format!("mqadmin addWritePerm -b {name}");
+            let cause = "its write permission is wiped, so producers avoid it";
+            let fix = format!("when its maintenance is over, run `{command}`");
+            findings.push(warning("write_permission_wiped", about.clone(), cause, fix).with("command", command));
+        }
         for address in &group.missing {
             let command = retire_command(snapshot, &name, address);
             let (count, expected) = (brokers.len(), group.expected);

@@ -140,6 +140,15 @@ fn a_list_that_cannot_be_read_is_a_finding() {
 }
 
 #[test]
+fn a_wiped_write_permission_is_reported_for_an_existing_group() {
+    let mut snapshot = cluster(&["a"], &[(0, "a")]);
+    snapshot.wiped = ["retired".to_owned()].into();
+    assert!(codes(&snapshot).is_empty());
+    snapshot.wiped.insert(snapshot.brokers[0].name.clone());
+    assert_eq!(codes(&snapshot), ["write_permission_wiped"]);
+}
+
+#[test]
 fn a_certificate_is_a_warning_and_then_an_error() {
     let severity = |day: &str| {
         let mut snapshot = cluster(&["a"], &[(0, "a")]);
