@@ -8,7 +8,7 @@ use crate::cache::{Cache, is_absence};
 use crate::limits::Limits;
 use crate::name_servers::NameServers;
 use crate::refusal::{Outcome, Refusal};
-use crate::topic_route::{Member, TopicRoute};
+use crate::topic_route::{Member, TopicRoute, are_keys_moved};
 use bytes::Bytes;
 use protocol::body::from_slice;
 use protocol::body::route::TopicRouteData;
@@ -51,6 +51,8 @@ pub(crate) struct Cluster {
     absence_max: Duration,
     /// The latest known masters, keyed by broker name.
     masters: RefCell<BTreeMap<String, Master>>,
+    /// The names of the groups whose keys a drain has moved. This covers topics that are not used during the drain.
+    retiring: RefCell<BTreeSet<String>>,
     /// Brokers that failed to respond, keyed by address.
     suspects: RefCell<BTreeMap<String, Suspect>>,
     are_name_servers_down: Cell<bool>,
@@ -92,6 +94,7 @@ impl Cluster {
             route_age_max: limits.routes.age_max,
             absence_max: limits.broker_absence_max,
             masters: RefCell::default(),
+            retiring: RefCell::default(),
             suspects: RefCell::default(),
             are_name_servers_down: Cell::new(false),
             master_available: Notify::new(),
@@ -197,6 +200,7 @@ impl Cluster {
         let absent_since = match response {
             Some(ResponseCode::TOPIC_NOT_EXIST) => return None,
             Some(_alive) => None,
+            None if self.retiring.borrow().contains(member.name()) => return None,
             None => Some(member.absent_since.unwrap_or_else(Instant::now)),
         };
         if absent_since.is_some_and(|since| since.elapsed() >= self.absence_max) {
@@ -251,6 +255,13 @@ impl Cluster {
         for broker in &data.broker_datas {
             if let Some(address) = broker.broker_addrs.get(&0) {
                 self.note_master(&broker.broker_name, address, topic);
+            }
+        }
+        for queues in &data.queue_datas {
+            if are_keys_moved(queues) {
+                self.retiring.borrow_mut().insert(queues.broker_name.clone());
+            } else {
+                self.retiring.borrow_mut().remove(&queues.broker_name);
             }
         }
         let header = GetRouteInfoResponse::decode(response.ext()).ok();

@@ -144,7 +144,7 @@ impl Placement<'_> {
             Some((member, address)) if member.may_be_writable() => return Ok(target(member, address, queue_id)),
             Some(_drained) => (
                 "does not accept writes to the topic",
-                "restore the write permission, or delete the topic from that broker",
+                "restore the write permission, or move the keys with `mqadmin broker drain --move-ordered-keys`",
             ),
             None if member.is_some_and(|member| member.absent_since.is_some()) => (
                 "has no reachable master and is not registered",

@@ -1,6 +1,7 @@
 //! The proxy under failures of brokers and name servers, and its shutdown.
 
 mod costs;
+mod drain;
 mod world;
 
 use crate::grpc::{OVERHEAD_MAX, framed};
@@ -274,7 +275,7 @@ fn the_name_servers_follow_the_address_server() {
 }
 
 #[test]
-fn a_drain_moves_no_message_group() {
+fn a_read_only_broker_group_keeps_its_message_groups() {
     let world = World::new();
     let before = placement(&world);
     world.register("a", 4, &[(0, 0), (1, 1)]);

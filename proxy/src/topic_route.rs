@@ -1,14 +1,24 @@
 //! The proxy's view of a topic: its broker groups, and the queue of each message group. Pure logic.
 //!
 //! A message group is hashed over all write queues that the topic is configured with, whether or not they accept
-//! messages now. Neither a failover nor a drain therefore moves it. The name server drops a broker group when its last
-//! broker disconnects, so such a group is carried over from the previous view as *absent*.
+//! messages now. Neither a failover nor a missing write permission therefore moves it. The name server drops a broker
+//! group when its last broker disconnects, so such a group is carried over from the previous view as *absent*.
+//!
+//! A group that an operator drains with `--move-ordered-keys` counts as having no write queues.
 
 use protocol::body::route::{QueueData, TopicRouteData};
 use protocol::message::sys_flag::perm;
 use protocol::model::java_hash;
 use runtime::Instant;
 use std::collections::BTreeMap;
+
+/// The bit of `topicSysFlag` that a broker registers while its drain moves keys (`metadata::drain::KEYS_MOVED_FLAG`).
+const KEYS_MOVED_FLAG: i32 = 1 << 16;
+
+/// Whether a drain has moved the message groups off these queues.
+pub(crate) fn are_keys_moved(queues: &QueueData) -> bool {
+    queues.topic_sys_flag & KEYS_MOVED_FLAG != 0 && queues.perm & perm::WRITE == 0
+}
 
 /// A broker group that hosts a topic.
 #[derive(Clone, Debug)]
@@ -29,7 +39,14 @@ impl Member {
             let mut brokers = data.broker_datas.iter();
             let broker = brokers.find(|broker| broker.broker_name == queues.broker_name);
             Member {
-                queues: queues.clone(),
+                queues: QueueData {
+                    write_queue_nums: if are_keys_moved(queues) {
+                        0
+                    } else {
+                        queues.write_queue_nums
+                    },
+                    ..queues.clone()
+                },
                 addresses: broker.map(|broker| broker.broker_addrs.clone()).unwrap_or_default(),
                 seen: Instant::now(),
                 absent_since: None,

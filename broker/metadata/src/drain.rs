@@ -1,9 +1,16 @@
 //! The drain of a replica group, and the bodies of the requests that add a group to a cluster or retire one.
 
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The ext field of `SET_DRAIN`: `true` drains the group, and `false` lifts the drain.
 pub const DRAINED_FIELD: &str = "drained";
+/// The optional ext field of `SET_DRAIN` that sets [`Drain::moves_keys`].
+pub const MOVE_KEYS_FIELD: &str = "moveOrderedKeys";
+/// The bit of a registered `topicSysFlag` that makes proxies move message groups off this group. Every name server
+/// passes it on, and clients ignore it. Registering no write queues is unsafe: Apache's `updateTopicPerm` copies the
+/// queue counts of a route's first group to the other brokers.
+pub const KEYS_MOVED_FLAG: i32 = 1 << 16;
 /// The number of entries that a [`Remainder`] names.
 pub const LARGEST_MAX: usize = 10;
 
@@ -15,6 +22,9 @@ pub struct Drain {
     pub since_ms: i64,
     /// The address of the broker whose brokerPermission caused the drain. `None` if an operator requested it.
     pub permission_of: Option<String>,
+    /// Whether the operator has allowed message groups and lite topics to move to other replica groups.
+    #[serde(default)]
+    pub moves_keys: bool,
 }
 
 /// The response to `GET_DRAIN_REPORT`: what a master still holds. No field has a default, because a missing count must
@@ -74,6 +84,9 @@ impl Remainder {
         }
     }
 }
+
+/// The optional body of `GET_DRAIN_REPORT`: the groups that consume each topic on other masters.
+pub type GroupsByTopic = BTreeMap<String, BTreeSet<String>>;
 
 /// An element of the body of `INIT_CONSUMER_OFFSETS`: groups that start at the first message of a future topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

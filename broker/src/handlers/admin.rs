@@ -443,7 +443,9 @@ pub(crate) async fn update_config(core: Rc<Core>, call: Call<Nothing>) -> Outcom
         }
     })
     .await;
-    if updated.changes.iter().any(|(key, _value)| *key == "brokerPermission") {
+    // An unchanged value counts too: it lifts the drain that a former master's value caused.
+    let keys = text.lines().filter_map(|line| line.split(['=', ':']).next());
+    if keys.map(str::trim).any(|key| key == "brokerPermission") {
         super::drain::follow_permission(&core).await?;
     }
     Ok(match remoting::update_remark(&updated.notices) {

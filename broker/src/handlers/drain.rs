@@ -1,13 +1,13 @@
 //! Drains the replica group, and reports what it still holds. Runs on core 0.
 //!
-//! The drain is a record in the log, so it survives restarts and failovers. It changes only the registered permissions:
+//! The drain is a record in the log, so it survives restarts and failovers. It changes only the registration:
 //! producers keep their routes for up to 30 s, and consumers send messages back until the backlog is gone.
 
 mod remainders;
 
 use crate::core::Core;
 use bytes::Bytes;
-use metadata::drain::{DRAINED_FIELD, Drain, DrainReport, TopicConsumers};
+use metadata::drain::{DRAINED_FIELD, Drain, DrainReport, GroupsByTopic, MOVE_KEYS_FIELD, TopicConsumers};
 use metadata::error::Error;
 use metadata::meta::Meta;
 use metadata::topics::QUEUES_MAX;
@@ -39,9 +39,13 @@ pub(crate) async fn set(core: Rc<Core>, control: Rc<Control>, call: Call<Nothing
     let since_ms = control
         .drain()
         .map_or_else(runtime::wall_clock_ms, |drain| drain.since_ms);
+    let field = call.request.frame.ext().get(MOVE_KEYS_FIELD);
+    // A repeated drain must not move the keys back.
+    let have_moved = control.drain().is_some_and(|drain| drain.moves_keys);
     let drain = drained.then_some(Drain {
         since_ms,
         permission_of: None,
+        moves_keys: have_moved || field.is_some_and(|value| value.to_cow() == "true"),
     });
     record(&control, drain).await?;
     Ok(Response::success())
@@ -82,6 +86,7 @@ pub(crate) async fn follow_permission(core: &Rc<Core>) -> Result<(), Error> {
             let drain = Drain {
                 since_ms: runtime::wall_clock_ms(),
                 permission_of: Some(settings.broker_address.clone()),
+                moves_keys: false,
             };
             record(&control, Some(drain)).await
         }
@@ -116,9 +121,14 @@ pub(crate) async fn lift_outdated(core: Rc<Core>, control: Rc<Control>) {
 }
 
 /// GET_DRAIN_REPORT.
-pub(crate) async fn report(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn report(core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
     require_master(&core)?;
-    let remainders = remainders::gather(&core, &control).await?;
+    let elsewhere: GroupsByTopic = if call.request.frame.body().is_empty() {
+        GroupsByTopic::new()
+    } else {
+        lenient::from_request(call.request.frame.body()).map_err(|error| Error::body(call.request.code(), error))?
+    };
+    let remainders = remainders::gather(&core, &control, elsewhere).await?;
     // Read last, so that it covers the sends that arrived during the scan.
     let sends = core.call_all(|core| async move { core.last_send.get() }).await;
     let last = sends.into_iter().flatten().fold(control.drain_changed.get(), Ord::max);

@@ -41,6 +41,8 @@ const POPPED_BYTES_TIME: Duration = Duration::from_secs(10);
 pub(super) struct Script {
     /// The registered groups: their permission, and their brokers by ID.
     pub(super) groups: BTreeMap<&'static str, (i32, BTreeMap<i64, u8>)>,
+    /// The group whose drain moves keys.
+    pub(super) retiring: Option<&'static str>,
     /// The broker on which the topic was deleted.
     pub(super) deleted_on: Option<u8>,
     pub(super) send_time: Duration,
@@ -242,7 +244,7 @@ impl Server {
                 perm: *perm,
                 read_queue_nums: 4,
                 write_queue_nums: 4,
-                topic_sys_flag: 0,
+                topic_sys_flag: i32::from(self.script.borrow().retiring == Some(*name)) << 16,
             });
         }
         match route.queue_datas.is_empty() {

@@ -1,15 +1,15 @@
 //! Commands that drain a replica group, report whether it can be retired, and lift the drain.
 
-use super::context::Context;
+use super::context::{Context, request_all};
 use super::error::Error;
 use super::registry::{Entry, Run};
 use super::replica_groups::{UserTopics, find, invoke_extension, is_ordered, is_writable, master_of, some_of};
 use bytes::Bytes;
 use clap::Args;
 use client::NoFields;
-use metadata::drain::{DRAINED_FIELD, DrainReport, Kind, Remainder};
-use protocol::body::from_slice;
+use metadata::drain::{DRAINED_FIELD, DrainReport, GroupsByTopic, Kind, MOVE_KEYS_FIELD, Remainder};
 use protocol::body::route::{BrokerData, ClusterInfo, TopicRouteData};
+use protocol::body::{from_slice, to_standard_json};
 use protocol::ext::ExtFields;
 use protocol::header::name_server::GetRouteInfoRequest;
 use protocol::header::{Header, HeaderError};
@@ -56,12 +56,19 @@ impl Run for Drain {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let (info, name) = (context.admin.cluster_info().await?, self.status.broker_name.trim());
         let master = master_of(find(&info, name)?)?;
+        let topics = UserTopics::of(context, master).await?;
         if !is_drained(context, master).await? {
-            let topics = UserTopics::of(context, master).await?;
             let elsewhere = Elsewhere::of(context, &info, name).await?;
             check_drain(name, &topics, &elsewhere, self.move_ordered_keys)?;
         }
-        set_drain(context, master, true).await?;
+        if self.move_ordered_keys {
+            check_order_conf(context, name, &topics).await?;
+        }
+        let request = SetDrainRequest {
+            drained: true,
+            moves_keys: self.move_ordered_keys,
+        };
+        set_drain(context, master, &request).await?;
         let status = self.status.await_status(context).await;
         status.print(context, out)?;
         match self.status.wait {
@@ -76,8 +83,8 @@ fn check_drain(name: &str, topics: &UserTopics, elsewhere: &Elsewhere, moves_key
     let led: Vec<&str> = topics.led.iter().map(String::as_str).collect();
     let last = writable().map(|topic| topic.topic_name.as_str());
     let last: Vec<&str> = last.filter(|topic| !elsewhere.writable.contains(*topic)).collect();
-    let ordered = writable().filter(|topic| is_ordered(topic) && !moves_keys);
-    let ordered: Vec<&str> = ordered.map(|topic| topic.topic_name.as_str()).collect();
+    let (blocked, last): (Vec<&str>, Vec<&str>) = last.into_iter().partition(|topic| elsewhere.hosts(topic));
+    let ordered = if moves_keys { Vec::new() } else { ordered_topics(topics) };
     let refusals = [
         (
             led,
@@ -88,6 +95,12 @@ fn check_drain(name: &str, topics: &UserTopics, elsewhere: &Elsewhere, moves_key
             last,
             "is the last writable replica group of topics",
             "create them on another group with `mqadmin broker copy-metadata`, or delete them",
+        ),
+        (
+            blocked,
+            "is the last writable replica group of topics that are read-only on the other groups",
+            "make another group writable with `mqadmin addWritePerm`, `mqadmin broker undrain`, brokerPermission=6 or \
+             `mqadmin updateTopicPerm`; `mqadmin topicRoute` shows the permissions",
         ),
         (
             ordered,
@@ -101,9 +114,52 @@ fn check_drain(name: &str, topics: &UserTopics, elsewhere: &Elsewhere, moves_key
     }
 }
 
+fn ordered_topics(topics: &UserTopics) -> Vec<&str> {
+    let ordered = topics
+        .configs
+        .values()
+        .filter(|topic| is_writable(topic) && is_ordered(topic));
+    ordered.map(|topic| topic.topic_name.as_str()).collect()
+}
+
+/// Fails if the queue list of an ordered topic names the group. Producers and proxies follow that list despite a drain.
+async fn check_order_conf(context: &Context, name: &str, topics: &UserTopics) -> Result<(), Error> {
+    let mut pinned = Vec::new();
+    for topic in ordered_topics(topics) {
+        let header = GetRouteInfoRequest {
+            topic: topic.to_owned(),
+            accept_standard_json_only: Some(true),
+        };
+        let request = RequestCode::GET_ROUTEINFO_BY_TOPIC;
+        let (server, response) = context
+            .client
+            .invoke_name_server(request, &header, Bytes::new())
+            .await?;
+        let route: TopicRouteData = decode(&server, response.body())?;
+        let list = route.order_topic_conf.unwrap_or_default();
+        let mut entries = list.split(';').filter_map(|entry| entry.rsplit_once(':'));
+        if entries.any(|(group, _queues)| group.trim() == name) {
+            pinned.push(topic);
+        }
+    }
+    if pinned.is_empty() {
+        return Ok(());
+    }
+    Err(Error::other(
+        format!(
+            "ORDER_TOPIC_CONFIG keeps the keys of topics on {name}: {}",
+            some_of(&pinned)
+        ),
+        format!("remove {name} from their lists with `mqadmin updateOrderConf`"),
+    ))
+}
+
 /// The topics of the other replica groups. A group without a master has none.
 #[derive(Debug, Default)]
 struct Elsewhere {
+    /// The address and the topics of each master, drained or not.
+    masters: Vec<(String, BTreeSet<String>)>,
+    /// The topics of the groups that are not drained.
     all: BTreeSet<String>,
     writable: BTreeSet<String>,
 }
@@ -118,6 +174,9 @@ impl Elsewhere {
         {
             let Ok(master) = master_of(group) else { continue };
             let topics = UserTopics::of(context, master).await?;
+            found
+                .masters
+                .push((master.to_owned(), topics.configs.keys().cloned().collect()));
             // Another drained group is about to be retired too.
             if is_drained(context, master).await? {
                 continue;
@@ -132,6 +191,26 @@ impl Elsewhere {
             found.all.extend(topics.configs.into_keys());
         }
         Ok(found)
+    }
+
+    fn hosts(&self, topic: &str) -> bool {
+        self.masters.iter().any(|(_master, topics)| topics.contains(topic))
+    }
+
+    /// The groups that consume these topics on the other masters. An offline one may be unknown to the drained master.
+    async fn consumers(&self, context: &Context, topics: &UserTopics) -> Result<GroupsByTopic, Error> {
+        let mut consumers = GroupsByTopic::new();
+        for (master, hosted) in &self.masters {
+            let shared = || hosted.iter().filter(|topic| topics.configs.contains_key(*topic));
+            let responses = request_all(shared(), |topic: &String| {
+                let (admin, master, topic) = (context.admin.clone(), master.clone(), topic.clone());
+                async move { Ok(admin.groups_of_topic(&master, &topic).await?) }
+            });
+            for (topic, groups) in shared().zip(responses.await) {
+                consumers.entry(topic.clone()).or_default().extend(groups?);
+            }
+        }
+        Ok(consumers)
     }
 }
 
@@ -176,23 +255,31 @@ async fn is_drained(context: &Context, broker: &str) -> Result<bool, Error> {
     Ok(context.admin.runtime_info(broker).await?.contains_key(DRAINED_FIELD))
 }
 
-struct SetDrainRequest(bool);
+#[derive(Default)]
+struct SetDrainRequest {
+    drained: bool,
+    moves_keys: bool,
+}
 
 impl Header for SetDrainRequest {
     fn decode(ext: ExtFields<'_>) -> Result<Self, HeaderError> {
-        Ok(SetDrainRequest(
-            ext.get(DRAINED_FIELD).is_some_and(|value| value.to_cow() == "true"),
-        ))
+        Ok(SetDrainRequest {
+            drained: ext
+                .clone()
+                .get(DRAINED_FIELD)
+                .is_some_and(|value| value.to_cow() == "true"),
+            moves_keys: ext.get(MOVE_KEYS_FIELD).is_some_and(|value| value.to_cow() == "true"),
+        })
     }
 
     fn encode(&self, writer: &mut HeaderWriter<'_>) {
-        writer.put_bool(DRAINED_FIELD, self.0);
+        writer.put_bool(DRAINED_FIELD, self.drained);
+        writer.put_bool(MOVE_KEYS_FIELD, self.moves_keys);
     }
 }
 
-async fn set_drain(context: &Context, master: &str, drained: bool) -> Result<(), Error> {
-    let header = SetDrainRequest(drained);
-    let sent = invoke_extension(context, master, RequestCode::SET_DRAIN, &header, Bytes::new());
+async fn set_drain(context: &Context, master: &str, header: &SetDrainRequest) -> Result<(), Error> {
+    let sent = invoke_extension(context, master, RequestCode::SET_DRAIN, header, Bytes::new());
     sent.await.map(drop)
 }
 
@@ -263,26 +350,45 @@ impl DrainStatus {
         let info = context.admin.cluster_info().await?;
         let group = find(&info, &status.broker_name)?;
         let master = master_of(group)?;
-        let response =
-            invoke_extension(context, master, RequestCode::GET_DRAIN_REPORT, &NoFields, Bytes::new()).await?;
+        let topics = UserTopics::of(context, master).await?;
+        let elsewhere = Elsewhere::of(context, &info, &group.broker_name).await?;
+        let body = to_standard_json(&elsewhere.consumers(context, &topics).await?);
+        let response = invoke_extension(context, master, RequestCode::GET_DRAIN_REPORT, &NoFields, body.into()).await?;
         let report: DrainReport = decode(master, response.body())?;
         let (quiet, needed) = (report.quiet_ms / 1000, self.quiet_period);
         (status.drained, status.seconds_without_sends) = (Some(report.drain.is_some()), Some(quiet));
         let is_accepted = |remainder: &Remainder| self.accept.contains(&remainder.kind);
         (status.accepted, status.remaining) = report.remainders.into_iter().partition(is_accepted);
-        if report.drain.is_none() {
+        let Some(drain) = report.drain else {
             status
                 .obstacles
                 .push("the group is not drained; run `mqadmin broker drain`".to_owned());
             return Ok(());
-        }
+        };
         if quiet < u64::from(needed) {
             let text = format!("producers may still send: {quiet} of {needed} s have passed without a send");
             status.obstacles.push(text);
         }
-        let topics = UserTopics::of(context, master).await?;
         status.obstacles.extend(gaps_of_drain(context, group, &topics).await?);
-        let elsewhere = Elsewhere::of(context, &info, &group.broker_name).await?;
+        let ordered = ordered_topics(&topics);
+        if !drain.moves_keys && !ordered.is_empty() {
+            status.obstacles.push(format!(
+                "proxies keep the keys of ordered topics here: {}; run `mqadmin broker drain --move-ordered-keys`",
+                some_of(&ordered)
+            ));
+        }
+        if let Err(error) = check_order_conf(context, &group.broker_name, &topics).await {
+            status.obstacles.push(error.to_string().replace('\n', "; "));
+        }
+        for other in info.broker_addr_table.values() {
+            if other.cluster == group.cluster && master_of(other).is_err() {
+                let text = format!(
+                    "{} has no master, so its consumer groups are unknown",
+                    other.broker_name
+                );
+                status.obstacles.push(text);
+            }
+        }
         let mut exclusive = Remainder::new(Kind::Topics);
         for topic in topics.configs.keys().filter(|topic| !elsewhere.all.contains(*topic)) {
             exclusive.add(topic, 1);
@@ -371,7 +477,7 @@ impl Run for Undrain {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let (info, name) = (context.admin.cluster_info().await?, self.broker_name.trim());
         let master = master_of(find(&info, name)?)?;
-        set_drain(context, master, false).await?;
+        set_drain(context, master, &SetDrainRequest::default()).await?;
         let topics = UserTopics::of(context, master).await?;
         for (server, writable) in routed_as_writable(context, name, &topics).await {
             if !writable.map_err(|error| error.with_prefix("the drain is lifted, but a route is unknown"))? {

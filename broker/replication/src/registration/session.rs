@@ -12,6 +12,7 @@
 
 use super::request::{self, NO_PART, RegistrationError};
 use crate::replica::Replica;
+use metadata::drain::KEYS_MOVED_FLAG;
 use metadata::topics::{Topics, permitted};
 use protocol::body::register::{PARTIAL_MARKER, RegisterBrokerBody};
 use protocol::body::route::QueueMapping;
@@ -63,6 +64,7 @@ pub(super) struct Identity {
     /// Name servers use this to tell which of two masters is newer.
     state_version: i64,
     permission: i32,
+    moves_keys: bool,
 }
 
 /// Why a session has ended.
@@ -102,7 +104,19 @@ impl Identity {
             broker_id: replica.advertised_broker_id(),
             state_version,
             permission: replica.settings().permission & !control.drain().map_or(0, |_drain| perm::WRITE),
+            moves_keys: control.drain().is_some_and(|drain| drain.moves_keys),
         })
+    }
+
+    /// Returns a topic as the routes must show it.
+    fn registered(self, topic: &TopicConfig) -> TopicConfig {
+        let mut topic = permitted(topic, self.permission);
+        // Apache's updateTopicPerm copies the flags of a route into the stored topic.
+        topic.topic_sys_flag &= !KEYS_MOVED_FLAG;
+        if self.moves_keys {
+            topic.topic_sys_flag |= KEYS_MOVED_FLAG;
+        }
+        topic
     }
 }
 
@@ -259,7 +273,7 @@ impl<'a> Session<'a> {
             let name = &topic.topic_name;
             wrapper
                 .topic_config_table
-                .insert(name.clone(), permitted(topic, self.identity.permission));
+                .insert(name.clone(), self.identity.registered(topic));
             mappings.extend(table.mapping(name).map(|mapping| (name.clone(), mapping.summary())));
         }
         if is_partial {

@@ -4,7 +4,7 @@
 //! that queue's messages as backlog.
 
 use crate::core::Core;
-use metadata::drain::{Kind, Remainder};
+use metadata::drain::{GroupsByTopic, Kind, Remainder};
 use metadata::error::Error;
 use protocol::model::{QueueId, names};
 use runtime::TimeSlice;
@@ -24,8 +24,12 @@ struct Progress {
 
 type Topics = BTreeMap<String, Progress>;
 
-/// Returns the kinds of data that remain.
-pub(super) async fn gather(core: &Rc<Core>, control: &Control) -> Result<Vec<Remainder>, Error> {
+/// Returns the kinds of data that remain. `elsewhere` adds consumer groups that this broker may never have seen.
+pub(super) async fn gather(
+    core: &Rc<Core>,
+    control: &Control,
+    mut elsewhere: GroupsByTopic,
+) -> Result<Vec<Remainder>, Error> {
     // Messages move between queues and pending state in both directions, so the latter is read on both sides of the scan.
     let before = pending(core).await?;
     let (mut topics, mut slice) = (Topics::new(), TimeSlice::start());
@@ -41,7 +45,7 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control) -> Result<Vec<Rem
     }
     let mut found: BTreeMap<Kind, Remainder> = BTreeMap::new();
     for (topic, mut progress) in topics {
-        let mut groups = Vec::new();
+        let mut groups = elsewhere.remove(&topic).unwrap_or_default();
         // An LMQ has one queue, so the scan has seen all its groups.
         if !topic.starts_with(names::LMQ_PREFIX) {
             groups.extend(core.groups_with_offsets(&topic).await);

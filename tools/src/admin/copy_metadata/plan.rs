@@ -8,7 +8,7 @@ use protocol::body::group::SubscriptionGroupConfig;
 use protocol::body::topic::TopicConfig;
 use protocol::quota::Quota;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 type Missing<'a, T> = Vec<(&'a str, &'a T)>;
@@ -84,7 +84,7 @@ impl<'a> Plan<'a> {
 }
 
 /// Returns the wanted entries that are not present, sorted by name. Adds those that differ to `different`.
-fn missing<'a, T: PartialEq>(
+fn missing<'a, T: PartialEq + Serialize>(
     kind: &str,
     wanted: &'a BTreeMap<String, T>,
     present: &BTreeMap<String, T>,
@@ -94,11 +94,22 @@ fn missing<'a, T: PartialEq>(
     for (name, entry) in wanted {
         match present.get(name) {
             None => missing.push((name.as_str(), entry)),
-            Some(other) if other != entry => different.push(format!("{kind} {name}")),
+            Some(other) if other != entry => {
+                different.push(format!("{kind} {name} ({})", different_fields(entry, other)))
+            }
             Some(_same) => {}
         }
     }
     missing
+}
+
+/// Names the fields in which two entries differ. It omits the values, which may be passwords.
+fn different_fields<T: Serialize>(one: &T, other: &T) -> String {
+    let [one, other] = [one, other].map(|entry| serde_json::to_value(entry).unwrap_or_default());
+    let objects = [&one, &other].into_iter().filter_map(serde_json::Value::as_object);
+    let fields = objects.flat_map(serde_json::Map::keys).map(String::as_str);
+    let fields: BTreeSet<&str> = fields.filter(|field| one.get(*field) != other.get(*field)).collect();
+    Vec::from_iter(fields).join(", ")
 }
 
 /// A plan by names. It has no passwords.
