@@ -183,6 +183,29 @@ impl Account {
         Ok(())
     }
 
+    /// Like [`Account::set_rules`], for the rules of a client's request. Also rejects rules that could never match,
+    /// which files and stores may still contain.
+    ///
+    /// # Errors
+    /// As [`Account::set_rules`].
+    pub fn set_requested_rules(&mut self, policies: &[PolicyInfo]) -> Result<(), Invalid> {
+        for entry in policies.iter().flat_map(|policy| &policy.entries) {
+            let resource = entry.resource.as_deref().unwrap_or_default().trim();
+            let (_kind, name) = resource.split_once(':').unwrap_or_default();
+            if name.contains(',') || name.starts_with(char::is_whitespace) {
+                return Err(Invalid(format!(
+                    "invalid resource {resource:?}; a rule has one resource, without a comma or a space before its name"
+                )));
+            }
+            if has_only_blank_sources(entry) {
+                return Err(Invalid(format!(
+                    "the source addresses of the rule for {resource} are blank; list some, or omit them to match any"
+                )));
+            }
+        }
+        self.set_rules(policies)
+    }
+
     /// Removes the rules for `resource`, or all rules if no resource is given.
     ///
     /// # Errors
@@ -413,15 +436,25 @@ impl Rule {
         let resource = entry.resource.as_deref().unwrap_or_default();
         let decision = entry.decision.as_deref().unwrap_or_default();
         let sources = entry.source_ips.as_ref().filter(|sources| !sources.is_empty());
+        let allows = one_of("decision", decision, &[("Allow", true), ("Deny", false)])?;
+        // A stored rule may have blank addresses. It fails closed: a Deny matches every address, and an Allow none.
+        let sources = sources.filter(|_| allows || !has_only_blank_sources(entry));
         Ok(Rule {
             resource: Resource::parse(resource)?,
             actions: Actions::parse(&entry.actions)?,
             sources: sources
                 .map(|sources| Addresses::parse(&sources.join(",")))
                 .transpose()?,
-            allows: one_of("decision", decision, &[("Allow", true), ("Deny", false)])?,
+            allows,
         })
     }
+}
+
+/// Whether a rule has a list of source addresses, but no address in it.
+fn has_only_blank_sources(entry: &PolicyEntryInfo) -> bool {
+    let sources = entry.source_ips.as_deref().unwrap_or_default();
+    let mut parts = sources.iter().flat_map(|source| source.split(','));
+    !sources.is_empty() && parts.all(|part| part.trim().is_empty())
 }
 
 /// Normalizes the resource and decision of a rule, so that rules for the same resource compare equal.
@@ -483,6 +516,47 @@ mod tests {
         assert!(Account::create("a b", &info).is_err());
         assert!(Account::create("", &info).is_err());
         assert_eq!(account, before);
+    }
+
+    fn rule_from(sources: &[&str], decision: &str) -> PolicyInfo {
+        let mut policy = rule("Topic:T", decision);
+        policy.entries[0].source_ips = Some(sources.iter().map(ToString::to_string).collect());
+        policy
+    }
+
+    #[test]
+    fn a_requested_rule_that_could_never_match_is_rejected() {
+        let mut account = Account::of_operator("u".to_owned(), "p".to_owned());
+        let mut bad = Vec::from([" ", "Topic: ", "Topic: T", "Topic: *", "Topic:T,"].map(|name| rule(name, "Deny")));
+        for blank in [&[""][..], &[" "], &["", ""], &[" , "]] {
+            let mut without_action = rule("Topic:T", "Deny");
+            without_action.entries[0].actions = blank.iter().map(ToString::to_string).collect();
+            bad.extend([rule_from(blank, "Allow"), rule_from(blank, "Deny"), without_action]);
+        }
+        for policy in bad {
+            let result = account.set_requested_rules(std::slice::from_ref(&policy));
+            assert!(result.is_err(), "{policy:?}");
+        }
+        assert!(account.policies.is_empty());
+        for good in [&[][..], &["10.0.0.1", ""]] {
+            account.set_requested_rules(&[rule_from(good, "Deny")]).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_stored_rule_with_blank_addresses_loads_and_fails_closed() {
+        for policies in [
+            vec![rule("Topic:*", "Allow"), rule_from(&[""], "Deny")],
+            vec![rule("Topic:U", "Allow"), rule_from(&[""], "Allow")],
+        ] {
+            let mut account = Account::of_operator("u".to_owned(), "p".to_owned());
+            account.policies = policies;
+            let mut table = crate::AclTable::default();
+            table.set(&account).unwrap();
+            let (user, peer) = (table.get("u").unwrap(), [10, 0, 0, 1].into());
+            let may_send = |topic| user.may(Action::Pub, ResourceKind::Topic, Some(topic), peer);
+            assert_eq!((may_send("T"), may_send("U")), (false, true));
+        }
     }
 
     #[test]

@@ -103,7 +103,7 @@ pub(crate) async fn update_acl(_core: Rc<Core>, control: Rc<Control>, call: Call
     let info: AclInfo = body(&call.request)?;
     let subject = call.parameters.subject.or_else(|| info.subject.clone());
     let mut account = account_of(&control, subject.as_deref())?;
-    account.set_rules(&info.policies).map_err(invalid)?;
+    account.set_requested_rules(&info.policies).map_err(invalid)?;
     save_account(&control, account).await
 }
 
