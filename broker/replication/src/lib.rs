@@ -40,6 +40,7 @@ pub mod replica_state;
 pub mod resync;
 pub mod slave;
 pub mod slave_offsets;
+pub mod stale_logs;
 mod state_files;
 pub mod stop;
 pub mod table_files;

@@ -7,8 +7,8 @@
 //! 3. The slave replicates like a new one.
 //!
 //! The two logs no longer overlap, so they cannot be compared. Only a trusted election shows that the master had every
-//! acknowledged message. In that case the old files are deleted once the slave is in the SyncStateSet again. Otherwise
-//! they are left to the operator.
+//! acknowledged message. In that case [`crate::stale_logs`] deletes the old files. Otherwise they are left to the
+//! operator.
 
 use crate::persisted_sync_state::PersistedSyncState;
 use crate::replica::Replica;
@@ -30,11 +30,10 @@ use std::time::Duration;
 pub(crate) const REMARK: &str = "the range between them was deleted";
 
 const MARKER: &str = "resync.json";
-const STALE_PREFIX: &str = "stale-";
+pub(crate) const STALE_PREFIX: &str = "stale-";
 /// A file in a stale directory that allows deleting it.
-const DISPOSABLE: &str = "disposable";
+pub(crate) const DISPOSABLE: &str = "disposable";
 const MASTER_TIMEOUT: Duration = Duration::from_secs(10);
-const IN_SYNC_POLL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -138,7 +137,7 @@ pub async fn move_logs_aside(settings: &Settings) -> io::Result<()> {
     file::sync_directory(root).await
 }
 
-async fn has_master(settings: &Settings) -> bool {
+pub(crate) async fn has_master(settings: &Settings) -> bool {
     let connections = Connections::new(Limits::default()).signing(settings.credentials.clone());
     let rpc = RpcClient::new(connections, Rc::new(NoRequests));
     let described = async {
@@ -149,14 +148,14 @@ async fn has_master(settings: &Settings) -> bool {
 }
 
 /// The directories that contain shard directories. The root is last.
-fn directories(settings: &Settings) -> Vec<PathBuf> {
+pub(crate) fn directories(settings: &Settings) -> Vec<PathBuf> {
     let config = &settings.config;
     let mut all = config.commitlog_directories();
     all.push(config.store_path_root_dir.clone());
     all
 }
 
-fn has_prefix(path: &Path, prefix: &str) -> bool {
+pub(crate) fn has_prefix(path: &Path, prefix: &str) -> bool {
     path.file_name()
         .is_some_and(|name| name.to_string_lossy().starts_with(prefix))
 }
@@ -179,12 +178,13 @@ async fn move_files(from: &Path, to: &Path) -> io::Result<()> {
     file::replace(&to.join("store.json"), file::read(&from.join("store.json")).await?).await
 }
 
-/// The files among and below `entries`, by directory.
-async fn files_below(mut entries: Vec<PathBuf>) -> io::Result<BTreeMap<PathBuf, Vec<PathBuf>>> {
+/// The files among and below `entries`, by directory. Missing entries are skipped.
+pub(crate) async fn files_below(mut entries: Vec<PathBuf>) -> io::Result<BTreeMap<PathBuf, Vec<PathBuf>>> {
     let mut found = BTreeMap::<PathBuf, Vec<PathBuf>>::new();
     while let Some(entry) = entries.pop() {
         match file::list(&entry).await {
             Ok(children) => entries.extend(children),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
                 let directory = entry.parent().map(Path::to_owned).unwrap_or_default();
                 found.entry(directory).or_default().push(entry);
@@ -193,39 +193,4 @@ async fn files_below(mut entries: Vec<PathBuf>) -> io::Result<BTreeMap<PathBuf, 
         }
     }
     Ok(found)
-}
-
-/// Deletes the disposable stale logs once this broker is in the SyncStateSet. Runs on core 0.
-pub(crate) async fn delete_stale_logs(replica: Rc<Replica>) {
-    if let Err(error) = delete_when_in_sync(&replica).await {
-        tracing::warn!(%error, "failed to delete the log from before a resynchronization; the next start retries");
-    }
-}
-
-async fn delete_when_in_sync(replica: &Replica) -> io::Result<()> {
-    let settings = replica.settings();
-    let is_in_sync = || {
-        let group = replica.group.borrow();
-        group
-            .as_ref()
-            .is_some_and(|group| group.in_sync.contains(&settings.broker_id()))
-    };
-    for stale in file::list(&settings.config.store_path_root_dir).await? {
-        let (flag, name) = (stale.join(DISPOSABLE), stale.file_name().unwrap_or_default());
-        if !has_prefix(&stale, STALE_PREFIX) || !file::try_exists(&flag).await? {
-            continue;
-        }
-        while !is_in_sync() {
-            runtime::sleep(IN_SYNC_POLL).await;
-        }
-        let parts = directories(&settings).into_iter().map(|directory| directory.join(name));
-        for path in files_below(parts.collect()).await?.into_values().flatten() {
-            if path != flag {
-                file::remove(&path).await?;
-            }
-        }
-        file::remove(&flag).await?;
-        tracing::info!(directory = %stale.display(), "deleted the log from before the resynchronization");
-    }
-    Ok(())
 }

@@ -5,7 +5,7 @@ use crate::gaps::{self, Unconfirmed};
 use crate::reassembly::Reassembly;
 use crate::replica::Replica;
 use crate::wire::{Closed, DataFrame, Handshake, HandshakeStatus, Purpose, Receiver, Sender, SlaveReport};
-use crate::{connection, queue_floors, resync};
+use crate::{connection, queue_floors, resync, stale_logs};
 use bytes::Bytes;
 use engine::{AppendError, CopyError, LogPosition, MetaRecord, Renumbering, StoreIdentity};
 use metadata::meta::{Meta, OffsetChanges};
@@ -32,8 +32,8 @@ const OFFSETS_BATCH_INTERVAL: Duration = Duration::from_millis(50);
 /// Replicates one shard of the master while this broker is a slave.
 pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64) {
     shard.slave_state.add_writer();
-    if shard.id == protocol::model::ShardId::ZERO && replica.settings().assigned_identity.is_some() {
-        runtime::spawn(resync::delete_stale_logs(Rc::clone(&replica)));
+    if shard.id == protocol::model::ShardId::ZERO {
+        runtime::spawn(stale_logs::watch(Rc::clone(&replica)));
     }
     let mut last_logged = String::new();
     while !shard.engine.is_stopping() && replica.should_replicate() {

@@ -23,6 +23,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 enum Query {
     Health(oneshot::Sender<Health>),
     CatchingUp(oneshot::Sender<bool>),
+    StaleLogs(oneshot::Sender<Option<String>>),
     Snapshot(MetricFilter, oneshot::Sender<Snapshot>),
     SignIn(
         Box<Credentials>,
@@ -87,6 +88,12 @@ impl Monitor {
             if !matches!(catching_up, Ok(Some(false))) {
                 problems.push("this slave has not caught up with a master and joined the SyncStateSet".to_owned());
             }
+            // A stale log is no problem by itself, but may be the cause of one.
+            if !problems.is_empty()
+                && let Ok(Some(stale)) = runtime::timeout(STALL_TIMEOUT, self.query(Query::StaleLogs)).await
+            {
+                problems.extend(stale);
+            }
         }
         health
     }
@@ -134,6 +141,9 @@ impl Monitor {
                     Query::Health(reply) => drop(reply.send(health(&core).await)),
                     Query::CatchingUp(reply) => {
                         let _unread = reply.send(is_catching_up(&core).await);
+                    }
+                    Query::StaleLogs(reply) => {
+                        drop(reply.send(replication::stale_logs::describe(&core.settings()).await));
                     }
                     Query::SignIn(credentials, peer, access, reply) => {
                         drop(reply.send(sign_in(&core, &credentials, peer, access)))

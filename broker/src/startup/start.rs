@@ -130,6 +130,7 @@ async fn join_master(settings: &Settings, root: &Path) -> Result<Option<StoreIde
         source,
     };
     replication::resync::move_logs_aside(settings).await.map_err(failed)?;
+    replication::stale_logs::make_room(settings).await;
     if !settings.starts_as_slave()
         || runtime::file::try_exists(&root.join("store.json"))
             .await

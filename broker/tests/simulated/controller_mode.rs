@@ -5,6 +5,7 @@ mod maintenance;
 mod pops;
 mod quotas;
 mod restores;
+mod stale_logs;
 
 use crate::world::{LIMIT, Response};
 use broker::config::plan;

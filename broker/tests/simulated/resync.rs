@@ -63,6 +63,9 @@ fn a_resynchronization_survives_power_cuts_and_keeps_the_old_log() {
     world.await_that("the slave serves new messages", |world| {
         bodies(world, "U", 0) == ["new"]
     });
+    // Without controllers, even a full disk does not justify deleting it.
+    world.simulation.fill_disk(slave, 0);
+    world.run_for(12);
     let mut stale = list(&world, "/store".into());
     stale.retain(|path| path.to_string_lossy().contains("stale-"));
     assert_eq!(stale.len(), 1);
