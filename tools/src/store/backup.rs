@@ -40,6 +40,11 @@ pub enum Error {
     Busy(PathBuf),
     #[error("{} has no backup{}; fix: see mqstore backup list", directory.display(), id.map(|id| format!(" {id}")).unwrap_or_default())]
     NoBackup { directory: PathBuf, id: Option<u64> },
+    #[error(
+        "backup {older} has a longer log than the newest backup, {newest}, whose source lagged or was truncated; \
+         fix: see mqstore backup list, and choose one with --id"
+    )]
+    NewestIsShorter { newest: u64, older: u64 },
     #[error("{} holds backups of store {expected}, but this store is {found}: it belongs to another replica group, or was restored, resharded or recreated; fix: use a new backup directory", directory.display())]
     OtherStore {
         directory: PathBuf,

@@ -174,8 +174,14 @@ impl Command<'_> {
 
     fn list(&mut self, backups: &Path) -> Result<bool, Error> {
         let (repository, mut intact) = (Repository::open(backups)?, true);
+        // The loop reports an unreadable manifest.
+        let longer = repository.longer_than_newest().unwrap_or_default();
         for id in repository.ids()? {
-            match repository.manifest(id).map(|manifest| Summary::of(&manifest)) {
+            let summary = repository.manifest(id).map(|manifest| Summary {
+                longer_than_newest: longer.contains(&id),
+                ..Summary::of(&manifest)
+            });
+            match summary {
                 Ok(summary) if self.is_json => json_line(self.out, &summary)?,
                 Ok(summary) => self.describe(&summary, false)?,
                 Err(error) => {
@@ -209,11 +215,17 @@ impl Command<'_> {
         let repository = Repository::open(backups)?.exclusive()?;
         let deleted = repository.prune(keep)?;
         let bytes = repository.delete_unused()?;
+        let mut longer = repository.ids()?;
+        longer.truncate(longer.len().saturating_sub(keep));
         if self.is_json {
-            json_line(self.out, &json!({"deleted": deleted, "freedBytes": bytes}))?;
+            let report = json!({"deleted": deleted, "freedBytes": bytes, "keptLonger": longer});
+            json_line(self.out, &report)?;
         } else {
             let deleted = counted(deleted.len(), "backup");
             writeln!(self.out, "deleted {deleted}; freed {}", HumanBytes(bytes))?;
+            for id in longer {
+                writeln!(self.out, "kept backup {id}, which has a longer log than the newest")?;
+            }
         }
         Ok(true)
     }
@@ -250,9 +262,14 @@ impl Command<'_> {
         let source = if backup.from_slave { "slave" } else { "master" };
         let (id, started, size) = (backup.id, time(backup.started_ms), HumanBytes(backup.bytes));
         let store = &backup.store_id;
+        let mark = if backup.longer_than_newest {
+            "; has a longer log than the newest"
+        } else {
+            ""
+        };
         writeln!(
             self.out,
-            "backup {id}: {started}, {size}, from a {source} of store {store}"
+            "backup {id}: {started}, {size}, from a {source} of store {store}{mark}"
         )?;
         for (shard, log) in backup.shards.iter().enumerate() {
             if with_shards {
@@ -273,4 +290,82 @@ impl Command<'_> {
 
 fn time(ms: i64) -> String {
     jiff::Timestamp::from_millisecond(ms).map_or_else(|_| ms.to_string(), |time| time.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::backup::manifest::{Manifest, ShardCopy, VERSION};
+
+    fn commit(backups: &Path, id: u64, ends: [u64; 2]) {
+        let shard = |end| ShardCopy {
+            start: end,
+            end,
+            checkpoint: None,
+            floors: None,
+            chunks: Vec::new(),
+        };
+        let manifest = Manifest {
+            version: VERSION,
+            id,
+            started_ms: 0,
+            store_id: 1,
+            store_format: 1,
+            segment_size: 1 << 20,
+            from_slave: false,
+            shards: ends.map(shard).into(),
+        };
+        Repository::create(backups).unwrap().commit(&manifest).unwrap();
+    }
+
+    fn output(action: &Action) -> Result<String, Error> {
+        let mut out = Vec::new();
+        let mut command = Command {
+            out: &mut out,
+            is_json: false,
+            reporter: Reporter::new(true),
+        };
+        command.run(action)?;
+        drop(command);
+        Ok(String::from_utf8(out).unwrap())
+    }
+
+    #[test]
+    fn an_older_backup_with_a_longer_log_is_marked_kept_and_not_passed_over() {
+        let work = tempfile::tempdir().unwrap();
+        let backups = work.path().join("backups");
+        for (id, ends) in [(1, [10, 10]), (2, [20, 30]), (3, [40, 20])] {
+            commit(&backups, id, ends);
+        }
+        let listed = output(&Action::List {
+            backups: backups.clone(),
+        })
+        .unwrap();
+        let marks: Vec<bool> = listed.lines().map(|line| line.contains("longer log")).collect();
+        assert_eq!(marks, [false, true, false]);
+
+        let store = work.path().join("store");
+        let refused = output(&Action::Restore {
+            backups: backups.clone(),
+            store: store.clone(),
+            id: None,
+            commitlog: None,
+        });
+        assert!(
+            matches!(refused, Err(Error::NewestIsShorter { newest: 3, older: 2 })),
+            "{refused:?}"
+        );
+        assert!(!store.exists());
+
+        let prune = Action::Prune {
+            backups: backups.clone(),
+            keep: NonZeroUsize::MIN,
+        };
+        let ids = || Repository::open(&backups).unwrap().ids().unwrap();
+        assert!(output(&prune).unwrap().contains("kept backup 2"));
+        assert_eq!(ids(), [2, 3]);
+        commit(&backups, 4, [40, 30]);
+        output(&prune).unwrap();
+        assert_eq!(ids(), [4]);
+    }
 }

@@ -117,6 +117,9 @@ pub struct Summary {
     /// The size of the backup's files, including those that it shares with others.
     pub bytes: u64,
     pub shards: Vec<Coverage>,
+    /// Some shard's log is longer than in the newest backup. Only `list` sets this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub longer_than_newest: bool,
 }
 
 /// The part of a shard's log that a backup holds.
@@ -146,6 +149,7 @@ impl Summary {
             from_slave: manifest.from_slave,
             bytes: manifest.bytes(),
             shards: manifest.shards.iter().map(coverage).collect(),
+            longer_than_newest: false,
         }
     }
 

@@ -106,6 +106,31 @@ impl Repository {
         Manifest::decode(&bytes).map_err(|reason| Error::Corrupt { path, reason })
     }
 
+    /// The backups that have a longer log than the newest one in some shard, oldest first.
+    pub(super) fn longer_than_newest(&self) -> Result<Vec<u64>, Error> {
+        let (mut ids, mut longer) = (self.ids()?, Vec::new());
+        let Some(newest) = ids.pop() else {
+            return Ok(longer);
+        };
+        let newest = self.manifest(newest)?;
+        for id in ids {
+            let older = match self.manifest(id) {
+                // It cannot be restored anyway.
+                Err(Error::Corrupt { .. }) => continue,
+                older => older?,
+            };
+            if older
+                .shards
+                .iter()
+                .zip(&newest.shards)
+                .any(|(old, new)| old.end > new.end)
+            {
+                longer.push(id);
+            }
+        }
+        Ok(longer)
+    }
+
     /// Starts a data file. Only one can be unfinished at a time.
     pub(super) fn writer(&self) -> Result<DataWriter, Error> {
         let path = self.data().join(PARTIAL);
@@ -126,7 +151,7 @@ impl Repository {
         sync_directory(&self.directory)
     }
 
-    /// Deletes all but the newest `keep` backups, and returns their ids.
+    /// Deletes all but the newest `keep` backups and those with a longer log than the newest. Returns the deleted ids.
     pub(super) fn prune(&self, keep: usize) -> Result<Vec<u64>, Error> {
         let mut old = self.ids()?;
         // An old backup may be the only usable one.
@@ -137,6 +162,8 @@ impl Repository {
                 }
             }
         }
+        let longer = self.longer_than_newest()?;
+        old.retain(|id| !longer.contains(id));
         for id in &old {
             let path = self.manifest_path(*id);
             std::fs::remove_file(&path).map_err(Error::io("delete", &path))?;

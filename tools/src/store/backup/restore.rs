@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 pub struct Restore {
     /// The backup directory.
     pub from: PathBuf,
-    /// The default is the newest backup.
+    /// The default is the newest backup, unless an older one has a longer log.
     pub id: Option<u64>,
     pub to: PathBuf,
     /// A separate directory for the new store's commitlog.
@@ -45,6 +45,12 @@ impl Restore {
     pub fn run(&self, progress: Progress<'_>) -> Result<Restored, Error> {
         let repository = Repository::open(&self.from)?.shared()?;
         let manifest = repository.manifest(repository.choose(self.id)?)?;
+        if self.id.is_none()
+            && let Some(older) = repository.longer_than_newest()?.pop()
+        {
+            let newest = manifest.id;
+            return Err(Error::NewestIsShorter { newest, older });
+        }
         for directory in self.commitlog.iter().chain([&self.to]) {
             check_separate([&self.from], directory)?;
             if exists(directory)? && !is_empty(directory)? {
