@@ -45,6 +45,11 @@ pub trait Source {
     /// Verifies a user name and password for the console.
     fn sign_in(&self, credentials: Credentials, peer: IpAddr) -> BoxFuture<'_, Result<(), Rejection>>;
 
+    /// Whether the credentials of a session are known to be invalid now. A source without users has no sessions.
+    fn is_revoked(&self, _credentials: Credentials, _peer: IpAddr) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
+
     /// Whether a user at this address may read the metrics.
     fn may_read_metrics(&self, credentials: Credentials, peer: IpAddr) -> BoxFuture<'_, Result<(), Rejection>>;
 

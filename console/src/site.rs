@@ -65,7 +65,7 @@ impl Site {
                 };
             }
             return match path {
-                "/api/session" => self.session(&head.headers),
+                "/api/session" => self.session(endpoints, &head.headers).await,
                 path => file(path).unwrap_or_else(|| not_found(path)),
             };
         }
@@ -137,8 +137,17 @@ impl Site {
         respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, text + "\n")
     }
 
+    /// Ends the request's session if its user was disabled or deleted, or has a new password. Returns the `Set-Cookie`
+    /// value in that case.
+    async fn end_revoked_session(&self, endpoints: Endpoints, headers: &HeaderMap) -> Option<String> {
+        let credentials = self.sessions.credentials_of(headers)?;
+        let is_revoked = self.source.is_revoked(credentials, endpoints.peer).await;
+        is_revoked.then(|| self.sessions.end(headers))
+    }
+
     /// Returns the signed-in user, whether sign-in is required, and the version.
-    fn session(&self, headers: &HeaderMap) -> HttpResponse {
+    async fn session(&self, endpoints: Endpoints, headers: &HeaderMap) -> HttpResponse {
+        self.end_revoked_session(endpoints, headers).await;
         let user = self.sessions.credentials_of(headers);
         let name = user.as_ref().map(Credentials::access_key);
         let document = json!({"signsIn": self.source.rules().requires_sign_in, "user": name, "version": env!("CARGO_PKG_VERSION")});
@@ -163,6 +172,13 @@ impl Site {
     }
 
     async fn run_command(&self, arguments: Vec<String>, endpoints: Endpoints, headers: &HeaderMap) -> HttpResponse {
+        if let Some(cookie) = self.end_revoked_session(endpoints, headers).await {
+            let cause = "signed out: the user was disabled or deleted, or its password has changed";
+            return with_cookie(
+                error_response(StatusCode::UNAUTHORIZED, cause, "sign in again"),
+                &cookie,
+            );
+        }
         let credentials = self.sessions.credentials_of(headers);
         if self.source.rules().requires_sign_in && credentials.is_none() {
             return error_response(StatusCode::UNAUTHORIZED, "not signed in", "sign in");

@@ -13,6 +13,9 @@ use std::time::Duration;
 
 /// How long a health check of a starting broker waits for DNS.
 const LOOKUP_LIMIT: Duration = Duration::from_millis(500);
+/// How long the console waits for the check of a session, so that it stays usable on a stalled broker. The servers
+/// verify each command's credentials anyway.
+const SESSION_CHECK_LIMIT: Duration = Duration::from_secs(1);
 
 /// Starts the HTTP server if it is configured. A port that is in use does not prevent the broker from starting.
 #[must_use]
@@ -161,6 +164,13 @@ impl Source for BrokerSource {
                 .sign_in(credentials, peer, None)
                 .await
                 .map_err(Rejection::from)
+        })
+    }
+
+    fn is_revoked(&self, credentials: Credentials, peer: IpAddr) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let checked = runtime::timeout(SESSION_CHECK_LIMIT, self.questions.sign_in(credentials, peer, None));
+            matches!(checked.await, Ok(Err(metrics::SignInError::InvalidCredentials)))
         })
     }
 

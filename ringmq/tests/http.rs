@@ -227,6 +227,31 @@ fn a_secured_cluster_requires_sign_in_and_enforces_permissions() {
     assert!(refused.0 == 502 && refused.2.contains("NO_PERMISSION"), "{refused:?}");
     let allowed = up.post("/api/do/updateTopic", &operator, ann);
     assert_eq!(allowed.0, 200, "{allowed:?}");
+    assert!(!refused.2.contains("tools.yml"), "{refused:?}");
+
+    // The broker rejects the first rule, and mqadmin the second.
+    for (rule, cause) in [
+        (r#""resources":"Topic: T""#, "invalid resource"),
+        (r#""resources":"Topic:T","sourceIp":"""#, "sourceIp is blank"),
+    ] {
+        let body = format!(
+            r#"{{"clusterName":"DefaultCluster","subject":"User:ann","actions":"Pub","decision":"Deny",{rule}}}"#
+        );
+        let rejected = up.post("/api/do/createAcl", &operator, &body);
+        assert!(rejected.0 == 502 && rejected.2.contains(cause), "{rejected:?}");
+    }
+
+    // A new password ends the user's sessions.
+    let password = r#"{"clusterName":"DefaultCluster","username":"ann","password":"another-secret"}"#;
+    let changed = up.post("/api/do/updateUser", &operator, password);
+    assert_eq!(changed.0, 200, "{changed:?}");
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while up.request("GET /api/ask/clusterList", &with(&cookie), "").0 != 401 {
+        assert!(Instant::now() < deadline, "the session has not ended");
+    }
+    let session = up.request("GET /api/session", &with(&cookie), "").2;
+    assert!(session.contains(r#""user":null"#), "{session}");
+
     up.post("/api/sign-out", &operator, "{}");
     assert_eq!(up.request("GET /api/ask/clusterList", &operator, "").0, 401);
 }

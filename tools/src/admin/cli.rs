@@ -168,6 +168,8 @@ fn chosen(matches: &ArgMatches) -> Option<(&'static Entry, &ArgMatches)> {
 
 /// Limit on a decompressed message body when the command runs inside a broker process.
 const EMBEDDED_BODY_MAX: u64 = 256 << 10;
+/// An embedded command does not read mqadmin's credentials.
+const EMBEDDED_DENIED_FIX: &str = "sign in as a user with this permission, or have a super user grant it";
 
 /// The failure of an embedded command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -207,7 +209,7 @@ pub async fn run_embedded(arguments: Vec<String>, credentials: Option<Credential
         // Any problems are reported in the output.
         Ok(()) | Err(Error::Reported) => Ok(out.0),
         Err(error) => {
-            let text = error.to_string();
+            let text = error.to_string().replace(super::error::DENIED_FIX, EMBEDDED_DENIED_FIX);
             let (cause, fix) = text.split_once("\nfix: ").unwrap_or((text.as_str(), ""));
             Err(EmbeddedError {
                 cause: cause.trim().to_owned(),

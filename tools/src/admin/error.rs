@@ -6,6 +6,10 @@ use remoting::RequestError;
 use std::fmt;
 use std::io;
 
+/// The fix for a denied request, for a user of the command line.
+pub(super) const DENIED_FIX: &str = "authenticate as a user with this permission: set accessKey and secretKey in \
+                                     conf/tools.yml, or RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY";
+
 #[derive(Debug)]
 pub(super) enum Error {
     /// A server did not respond, or rejected the request.
@@ -85,25 +89,25 @@ impl fmt::Display for Error {
 pub(super) fn fix(error: &ClientError) -> String {
     match error {
         // The timeout includes connecting, so the server may also be unreachable.
-        ClientError::NoAnswer { address, error: RequestError::TimedOut { .. }, .. } => format!(
+        ClientError::NoAnswer {
+            address,
+            error: RequestError::TimedOut { .. },
+            ..
+        } => format!(
             "raise --timeout (in seconds) if {address} is busy; otherwise check that it is running and reachable"
         ),
         ClientError::NoAnswer { address, .. } => format!(
             "check that a server is listening on {address} and is reachable; set name servers with -n HOST:PORT or NAMESRV_ADDR"
         ),
         ClientError::Refused { code, .. } if *code == ResponseCode::TOPIC_NOT_EXIST => {
-            "`mqadmin topicList` lists the topics; `mqadmin updateTopic -c CLUSTER -t TOPIC` creates one"
-                .to_owned()
+            "`mqadmin topicList` lists the topics; `mqadmin updateTopic -c CLUSTER -t TOPIC` creates one".to_owned()
         }
         ClientError::Refused { code, remark, .. }
             if *code == ResponseCode::NO_PERMISSION && remark.contains("in the configuration file and restart") =>
         {
             "edit that server's configuration file, then restart it".to_owned()
         }
-        ClientError::Refused { code, .. } if *code == ResponseCode::NO_PERMISSION => {
-            "authenticate as a user with this permission: set accessKey and secretKey in conf/tools.yml, or RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY"
-                .to_owned()
-        }
+        ClientError::Refused { code, .. } if *code == ResponseCode::NO_PERMISSION => DENIED_FIX.to_owned(),
         ClientError::Refused { address, code, .. } if *code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED => format!(
             "{address} does not support this request: check that -n is a name server address (default port 9876) \
              and -b is a broker address (default port 10911)"
