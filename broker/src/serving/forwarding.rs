@@ -96,7 +96,9 @@ async fn run(core: Rc<Core>) {
         let master = core.replica.master_broker_address().filter(|_address| core.is_slave());
         let has_changed = **forwarder.destination.borrow() != master;
         let must_wait = core.replica.is_being_promoted() || (has_changed && forwarder.has_in_flight());
-        if must_wait && arrived.elapsed() < SWITCH_TIMEOUT {
+        // A quota may delay the earlier requests when they reach the new master.
+        let quota_delay = send_quotas::DELAY_MAX * u32::from(core.quotas.in_use());
+        if must_wait && arrived.elapsed() < SWITCH_TIMEOUT + quota_delay {
             serve_returned(&core);
             runtime::sleep(POLL_INTERVAL).await;
             continue;

@@ -22,10 +22,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The maximum delay of a send.
-const DELAY_MAX: Duration = Duration::from_secs(1);
+pub(super) const DELAY_MAX: Duration = Duration::from_secs(1);
 /// The delay of a rejection, because no response code makes a remoting producer pause. The Java producer makes three
 /// attempts within 3 s. After two rejections and a full delay, a stored message still gets its response in time.
 const REJECTION_DELAY: Duration = Duration::from_millis(500);
+/// How often the role is checked while sends wait.
+const ROLE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A send that quotas apply to, or that must wait behind one.
 struct Limited {
@@ -170,6 +172,9 @@ fn reject(core: &Core, to: &ReplyTo, meter: &Meter) {
 }
 
 /// Passes each waiting send to `proceed` when it is due. Never returns.
+///
+/// A former master releases all its sends at once. The new master applies the quotas again, and holds later sends only
+/// for a limited time.
 pub(crate) async fn release_due(core: Rc<Core>, proceed: fn(&Rc<Core>, &'static Row, Request)) {
     let waiting = &core.waiting_sends;
     loop {
@@ -177,11 +182,11 @@ pub(crate) async fn release_due(core: Rc<Core>, proceed: fn(&Rc<Core>, &'static 
         match waiting.first_due() {
             None => changed.await,
             Some(due) => {
-                runtime::sync::race(changed, runtime::sleep_until(due)).await;
+                runtime::sync::race(changed, runtime::sleep_until(due.min(Instant::now() + ROLE_INTERVAL))).await;
             }
         }
         let (now, mut slice) = (Instant::now(), TimeSlice::start());
-        while waiting.first_due().is_some_and(|due| due <= now)
+        while waiting.first_due().is_some_and(|due| due <= now || core.is_slave())
             && let Some((first, room)) = waiting.pop_first()
         {
             match first {

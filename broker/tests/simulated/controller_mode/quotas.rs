@@ -23,25 +23,30 @@ fn a_quota_applies_to_forwarded_sends_and_after_a_failover() {
 }
 
 #[test]
-fn sends_that_wait_during_a_handover_are_stored_in_order() {
+fn sends_that_wait_during_a_handover_and_back_are_stored_in_order() {
     let (group, master, slave) = Group::pair("");
     group.send_ok(master, 1);
     let quota = br#"{"kind":"topic","name":"T","direction":"send","messagesPerSecond":10}"#;
     let update = group.request(&master.address(), RequestCode::UPDATE_QUOTA, &[], quota);
     assert_eq!(update.unwrap().code(), ResponseCode::SUCCESS);
     let sends = group.simulation.spawn(group.client, async {
-        let client = Client::new().await;
-        let mut sends: Vec<_> = (0..10).map(|_send| client.send("T", &[])).collect();
-        for _send in 0..10 {
-            runtime::sleep(Duration::from_millis(200)).await;
+        let (client, mut sends) = (Client::new().await, Vec::new());
+        for _send in 0..300 {
             sends.push(client.send("T", &[]));
+            runtime::sleep(Duration::from_millis(33)).await;
         }
         join_all(sends).await
     });
-    group.simulation.run_for(Duration::from_millis(100));
-    group.request(&master.address(), RequestCode::HAND_OVER_MASTER, &[], b"");
-    assert_eq!(group.state().master, Some(slave.address()));
+    for (from, to, after_seconds) in [(master, slave, 1), (slave, master, 6)] {
+        group.run_for(after_seconds);
+        group.request(&from.address(), RequestCode::HAND_OVER_MASTER, &[], b"");
+        assert_eq!(group.state().master, Some(to.address()));
+    }
     let responses = group.simulation.block_on(group.client, sends, LIMIT).unwrap().unwrap();
-    let offsets: Vec<i64> = responses.iter().map(|sent| sent.0.number("queueOffset")).collect();
-    assert_eq!(offsets, (1..=20).collect::<Vec<_>>());
+    let stored = responses.iter().filter(|sent| !sent.0.remark().starts_with("[QUOTA]"));
+    let offsets: Vec<i64> = stored.map(|sent| sent.0.number("queueOffset")).collect();
+    assert!(
+        offsets.len() > 90 && offsets.iter().copied().eq((1..).take(offsets.len())),
+        "{offsets:?}"
+    );
 }
