@@ -3,8 +3,9 @@
 use super::{Group, Member};
 use crate::live_records::SMALL_SEGMENTS;
 use crate::world::LIMIT;
+use metadata::drain::KEYS_MOVED_FLAG;
 use protocol::body::from_slice;
-use protocol::body::route::TopicRouteData;
+use protocol::body::route::{QueueData, TopicRouteData};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::file;
@@ -31,10 +32,17 @@ impl Group {
 
     /// The permission of group `a` in the route of topic T.
     fn perm(&self) -> Option<i32> {
+        self.queues().map(|queues| queues.perm)
+    }
+
+    fn are_keys_moved(&self) -> bool {
+        self.queues().unwrap().topic_sys_flag == KEYS_MOVED_FLAG
+    }
+
+    fn queues(&self) -> Option<QueueData> {
         let response = self.request(NAME_SERVER, RequestCode::GET_ROUTEINFO_BY_TOPIC, &[("topic", "T")], b"")?;
         let route: TopicRouteData = from_slice(response.0.body()).ok()?;
-        let queues = route.queue_datas.iter().find(|queues| queues.broker_name == "a")?;
-        Some(queues.perm)
+        route.queue_datas.into_iter().find(|queues| queues.broker_name == "a")
     }
 
     fn ok(&self, at: &str, code: RequestCode, fields: &[(&'static str, &str)], body: &[u8]) {
@@ -103,8 +111,9 @@ fn a_group_is_replaced_by_a_new_one() {
         status["remaining"],
         json!([{"kind": "backlog", "count": 1, "largest": [["T@g", 1]]}])
     );
+    group.admin("broker drain -b a").unwrap();
     group.fail_over(master, slave);
-    assert_eq!(group.perm(), Some(4));
+    assert_eq!((group.perm(), group.are_keys_moved()), (Some(4), true));
     group.send_ok(slave, 1);
     group.commit(slave, "3");
     let status = group.json("broker drain-status -b a");
@@ -116,8 +125,67 @@ fn a_group_is_replaced_by_a_new_one() {
         group.json("broker drain-status -b a --wait 20 --quiet-period 4")["canRetire"],
         true
     );
+
+    // This consumer group has an offset only on the other master.
+    let fields = [
+        ("consumerGroup", "offline"),
+        ("topic", "T"),
+        ("queueId", "0"),
+        ("commitOffset", "0"),
+    ];
+    group.admin("updateSubGroup -b 10.0.0.3:10911 -g offline").unwrap();
+    group.ok(&new.address(), RequestCode::UPDATE_CONSUMER_OFFSET, &fields, b"");
+    let status = group.json("broker drain-status -b a");
+    assert_eq!(status["remaining"][0]["largest"], json!([["T@offline", 3]]));
     group.admin("broker undrain -b a").unwrap();
-    assert_eq!(group.perm(), Some(6));
+    assert_eq!((group.perm(), group.are_keys_moved()), (Some(6), false));
+}
+
+#[test]
+#[ignore = "long: two replica groups and a handover"]
+fn commands_name_what_blocks_a_drain_and_a_new_master_lifts_it() {
+    let (group, master, slave) = Group::pair(LINES);
+    group.send_ok(master, 1);
+    group
+        .admin("updateTopic -b 10.0.0.1:10911 -t F -a +message.type=FIFO")
+        .unwrap();
+    group.admin("updateSubGroup -b 10.0.0.1:10911 -g g").unwrap();
+    let new = group.add(3, &format!("{LINES}brokerName=b\n"), None);
+    group.await_master(new);
+    group.run_for(1);
+    group.admin("broker copy-metadata -b b --move-ordered-keys").unwrap();
+    group.admin("updateSubGroup -b 10.0.0.3:10911 -g g -q 2").unwrap();
+    let planned = group.json("broker copy-metadata -b b --dry-run");
+    assert_eq!(
+        planned["brokers"]["b"]["different"],
+        json!(["group g (retryQueueNums)"])
+    );
+    group.admin("wipeWritePerm -b b").unwrap();
+    assert!(group.admin("broker drain -b a").unwrap_err().contains("addWritePerm"));
+    group.admin("addWritePerm -b b").unwrap();
+
+    group.ok(
+        &master.address(),
+        RequestCode::UPDATE_BROKER_CONFIG,
+        &[],
+        b"brokerPermission=4",
+    );
+    let status = group.json("broker drain-status -b a");
+    assert!(
+        status["obstacles"].to_string().contains("--move-ordered-keys"),
+        "{status}"
+    );
+    assert_eq!((group.perm(), group.are_keys_moved()), (Some(4), false));
+    group.admin("broker hand-over -b a").unwrap();
+    group.run_for(3);
+    assert_eq!(group.perm(), Some(4));
+    group.ok(
+        &slave.address(),
+        RequestCode::UPDATE_BROKER_CONFIG,
+        &[],
+        b"brokerPermission=6",
+    );
+    group.await_that("the new master has lifted the drain", || group.perm() == Some(6));
 }
 
 #[test]
