@@ -207,6 +207,10 @@ impl Command<'_> {
             let problems = verify::problems(&repository, id, &mut verified, &mut progress);
             intact &= problems.is_empty();
             self.report(id, &problems)?;
+            // The backup's files can be intact although its source was not.
+            if problems.is_empty() && !self.is_json {
+                self.describe_gaps(&Summary::of(&repository.manifest(id)?))?;
+            }
         }
         Ok(intact)
     }
@@ -271,12 +275,18 @@ impl Command<'_> {
             self.out,
             "backup {id}: {started}, {size}, from a {source} of store {store}{mark}"
         )?;
-        for (shard, log) in backup.shards.iter().enumerate() {
-            if with_shards {
+        if with_shards {
+            for (shard, log) in backup.shards.iter().enumerate() {
                 let (start, end) = (log.start, log.end);
                 let newest = log.newest_ms.map_or_else(|| "never".to_owned(), time);
                 writeln!(self.out, "  shard {shard}: log {start}..{end}, last written {newest}")?;
             }
+        }
+        self.describe_gaps(backup)
+    }
+
+    fn describe_gaps(&mut self, backup: &Summary) -> io::Result<()> {
+        for (shard, log) in backup.shards.iter().enumerate() {
             for range in &log.corrupt {
                 writeln!(
                     self.out,
@@ -299,7 +309,7 @@ mod tests {
 
     fn commit(backups: &Path, id: u64, ends: [u64; 2]) {
         let shard = |end| ShardCopy {
-            start: end,
+            start: 0,
             end,
             checkpoint: None,
             floors: None,
@@ -341,7 +351,8 @@ mod tests {
             backups: backups.clone(),
         })
         .unwrap();
-        let marks: Vec<bool> = listed.lines().map(|line| line.contains("longer log")).collect();
+        let backup_lines = listed.lines().filter(|line| line.starts_with("backup"));
+        let marks: Vec<bool> = backup_lines.map(|line| line.contains("longer log")).collect();
         assert_eq!(marks, [false, true, false]);
 
         let store = work.path().join("store");
@@ -367,5 +378,14 @@ mod tests {
         commit(&backups, 4, [40, 30]);
         output(&prune).unwrap();
         assert_eq!(ids(), [4]);
+    }
+
+    #[test]
+    fn verify_names_the_ranges_that_a_backup_lacks() {
+        let work = tempfile::tempdir().unwrap();
+        let backups = work.path().join("backups");
+        commit(&backups, 1, [0, 10]);
+        let verified = output(&Action::Verify { backups, id: None }).unwrap();
+        assert!(verified.contains("shard 1: lacks 0..10"), "{verified}");
     }
 }
