@@ -8,16 +8,14 @@
 
 use protocol::body::route::{QueueData, TopicRouteData};
 use protocol::message::sys_flag::perm;
+use protocol::message::sys_flag::topic_flag;
 use protocol::model::java_hash;
 use runtime::Instant;
 use std::collections::BTreeMap;
 
-/// The bit of `topicSysFlag` that a broker registers while its drain moves keys (`metadata::drain::KEYS_MOVED_FLAG`).
-const KEYS_MOVED_FLAG: i32 = 1 << 16;
-
 /// Whether a drain has moved the message groups off these queues.
 pub(crate) fn are_keys_moved(queues: &QueueData) -> bool {
-    queues.topic_sys_flag & KEYS_MOVED_FLAG != 0 && queues.perm & perm::WRITE == 0
+    queues.topic_sys_flag & topic_flag::KEYS_MOVED != 0 && queues.perm & perm::WRITE == 0
 }
 
 /// A broker group that hosts a topic.

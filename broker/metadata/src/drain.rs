@@ -7,10 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const DRAINED_FIELD: &str = "drained";
 /// The optional ext field of `SET_DRAIN` that sets [`Drain::moves_keys`].
 pub const MOVE_KEYS_FIELD: &str = "moveOrderedKeys";
-/// The bit of a registered `topicSysFlag` that makes proxies move message groups off this group. Every name server
-/// passes it on, and clients ignore it. Registering no write queues is unsafe: Apache's `updateTopicPerm` copies the
-/// queue counts of a route's first group to the other brokers.
-pub const KEYS_MOVED_FLAG: i32 = 1 << 16;
 /// The number of entries that a [`Remainder`] names.
 pub const LARGEST_MAX: usize = 10;
 

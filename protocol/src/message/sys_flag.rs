@@ -80,6 +80,10 @@ pub mod topic_flag {
     pub const UNIT: i32 = 1;
     /// A topic with unit subscriptions.
     pub const UNIT_SUB: i32 = 2;
+    /// RingMQ extension: makes proxies move message groups off a drained replica group. Every name server passes it on,
+    /// and clients ignore it. Registering no write queues instead is unsafe: Apache's `updateTopicPerm` copies the
+    /// queue counts of a route's first group to the other brokers.
+    pub const KEYS_MOVED: i32 = 1 << 16;
 }
 
 #[cfg(test)]

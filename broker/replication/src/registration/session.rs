@@ -12,13 +12,13 @@
 
 use super::request::{self, NO_PART, RegistrationError};
 use crate::replica::Replica;
-use metadata::drain::KEYS_MOVED_FLAG;
 use metadata::topics::{Topics, permitted};
 use protocol::body::register::{PARTIAL_MARKER, RegisterBrokerBody};
 use protocol::body::route::QueueMapping;
 use protocol::body::topic::{DataVersion, TopicConfig};
 use protocol::header::name_server::{PartialRegistrationRequest, RegisterBrokerResponse};
 use protocol::message::sys_flag::perm;
+use protocol::message::sys_flag::topic_flag;
 use remoting::Connection;
 use runtime::Instant;
 use shard::context::{PerCore, Role};
@@ -112,9 +112,9 @@ impl Identity {
     fn registered(self, topic: &TopicConfig) -> TopicConfig {
         let mut topic = permitted(topic, self.permission);
         // Apache's updateTopicPerm copies the flags of a route into the stored topic.
-        topic.topic_sys_flag &= !KEYS_MOVED_FLAG;
+        topic.topic_sys_flag &= !topic_flag::KEYS_MOVED;
         if self.moves_keys {
-            topic.topic_sys_flag |= KEYS_MOVED_FLAG;
+            topic.topic_sys_flag |= topic_flag::KEYS_MOVED;
         }
         topic
     }

@@ -3,9 +3,9 @@
 use super::{Group, Member};
 use crate::live_records::SMALL_SEGMENTS;
 use crate::world::LIMIT;
-use metadata::drain::KEYS_MOVED_FLAG;
 use protocol::body::from_slice;
 use protocol::body::route::{QueueData, TopicRouteData};
+use protocol::message::sys_flag::topic_flag;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::file;
@@ -36,7 +36,7 @@ impl Group {
     }
 
     fn are_keys_moved(&self) -> bool {
-        self.queues().unwrap().topic_sys_flag == KEYS_MOVED_FLAG
+        self.queues().unwrap().topic_sys_flag == topic_flag::KEYS_MOVED
     }
 
     fn queues(&self) -> Option<QueueData> {
