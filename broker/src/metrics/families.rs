@@ -606,6 +606,7 @@ mod tests {
     fn the_dashboard_and_alerts_query_only_exported_metrics() {
         let exported = [
             include_str!("families.rs"),
+            include_str!("quotas.rs"),
             include_str!("../../../ringmq/src/health_metrics.rs"),
         ]
         .concat();
