@@ -46,7 +46,11 @@ pub(crate) async fn add_write_perm(
     let was_wiped = wiped_groups::remove(&mut server.kv().borrow_mut(), &header.broker_name);
     // Lifting a wipe restores the registered permissions, so read-only topics and a drain of the brokers stay.
     let topics = if was_wiped {
-        server.save_kv().await?;
+        if let Err(unsaved) = server.save_kv().await {
+            // A retry must find the wipe again. Otherwise it would report success, and a restart would undo that.
+            wiped_groups::insert(&mut server.kv().borrow_mut(), &header.broker_name)?;
+            return Err(unsaved);
+        }
         server.routes().borrow().topic_count(&header.broker_name)
     } else {
         server.routes().borrow_mut().add_write_perm(&header.broker_name)
