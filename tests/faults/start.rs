@@ -25,7 +25,9 @@ pub(crate) fn cold(plan: &Plan) {
     let mut broker: Vec<(Duration, u64)> = (0..rounds).map(|_| restart_broker(&mut servers)).collect();
     broker.sort_unstable();
     println!("  mqbroker: first accepted message after {}", spread(&broker));
-    assert!(broker[0].1 < 64 * MIB, "an idle broker takes {} bytes", broker[0].1);
+    // Resident memory would include the program's code, which is 48 MiB in an unoptimized build.
+    let allocated = anonymous_bytes(servers.broker().pid());
+    assert!(allocated < 32 * MIB, "an idle broker has allocated {allocated} bytes");
     if plan.minutes.is_some() {
         println!(
             "  mqbroker under 64 connections with 16 messages each for 60 s: {}",
