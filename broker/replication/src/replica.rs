@@ -132,18 +132,6 @@ impl Replica {
         self.fenced.get()
     }
 
-    /// Whether the controllers could elect this broker once it has caught up, and it has not. Only core 0 knows the
-    /// SyncStateSet; the other cores check their own logs.
-    #[must_use]
-    pub fn is_catching_up(&self) -> bool {
-        let settings = self.settings();
-        if settings.assigned_identity.is_none() || settings.is_learner() || !self.is_slave() {
-            return false;
-        }
-        let is_outside = |group: &GroupState| !group.in_sync.contains(&settings.broker_id());
-        !crate::replica_state::is_current(self) || self.group.borrow().as_ref().is_some_and(is_outside)
-    }
-
     /// On a slave: the address of the master's HA port, as `host:port`.
     #[must_use]
     pub fn master_ha_address(&self) -> Option<String> {

@@ -175,3 +175,15 @@ impl ReplicaState {
 pub(crate) fn is_current(replica: &Replica) -> bool {
     !replica.is_slave() || replica.own_shards().all(|shard| shard.slave_state.caught_up.get())
 }
+
+/// Whether the controllers could elect this broker once it has caught up, and it has not. Only core 0 knows the
+/// SyncStateSet; the other cores check their own logs.
+#[must_use]
+pub fn is_catching_up(replica: &Replica) -> bool {
+    let settings = replica.settings();
+    if settings.assigned_identity.is_none() || settings.is_learner() || !replica.is_slave() {
+        return false;
+    }
+    let group = replica.group.borrow().clone();
+    !is_current(replica) || group.is_some_and(|group| !group.in_sync.contains(&settings.broker_id()))
+}

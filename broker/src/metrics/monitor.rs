@@ -189,7 +189,9 @@ async fn health(core: &Rc<Core>) -> Health {
 
 async fn is_catching_up(core: &Rc<Core>) -> bool {
     for other in 0..core.map.cores() {
-        let result = core.call(other, |core| async move { core.replica.is_catching_up() });
+        let result = core.call(other, |core| async move {
+            replication::replica_state::is_catching_up(&core.replica)
+        });
         if result.await != Some(false) {
             return true;
         }
