@@ -23,6 +23,7 @@ pub mod orphan_queues;
 pub mod other_brokers;
 pub mod pull_offsets;
 pub mod queue_scan;
+mod quota_subjects;
 pub mod quotas;
 pub mod read_throttle;
 pub mod replies;

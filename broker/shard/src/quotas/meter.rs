@@ -56,7 +56,7 @@ pub(super) struct State {
 }
 
 impl Meter {
-    pub(super) fn new(quota: Quota, usage: QuotaUsage) -> Meter {
+    pub(crate) fn new(quota: Quota, usage: QuotaUsage) -> Meter {
         let now = Instant::now();
         Meter {
             remark: format!(
@@ -80,7 +80,7 @@ impl Meter {
     }
 
     /// Marks the meter as replaced or deleted, and returns its counters.
-    pub(super) fn retire(&self) -> QuotaUsage {
+    pub(crate) fn retire(&self) -> QuotaUsage {
         let mut state = self.state();
         state.is_retired = true;
         state.usage
