@@ -13,16 +13,18 @@ use replication::replica::Replica;
 use replication::stop::StopSignal;
 use shard::context::{Context, PerCore};
 use shard::control::Control;
+use shard::core_shard::CoreShard;
 use shard::map::CONTROL_CORE;
 use shard::other_brokers::OtherBrokers;
 use shard::requests::Request;
 use shard::store::MessageStore;
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Deref;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use tiering::TieredShard;
 
 /// The per-core state. It is private to this crate and never leaves its thread.
 pub(crate) struct Core {
@@ -39,6 +41,9 @@ pub(crate) struct Core {
     pub(crate) waiting_sends: WaitingSends,
     /// When the last send arrived at this core.
     pub(crate) last_send: std::cell::Cell<Option<runtime::Instant>>,
+    pub(crate) tiering: Arc<tiering::Shared>,
+    /// Indexed by shard number. The entries for other cores' shards are empty.
+    tiered: Vec<OnceCell<Rc<TieredShard>>>,
     control: Option<Rc<Control>>,
     route: fn(&Rc<Core>, Request),
 }
@@ -62,6 +67,7 @@ impl Core {
     pub(crate) fn new(
         context: Rc<Context>,
         stop: &Arc<StopSignal>,
+        tiering: &Arc<tiering::Shared>,
         route: fn(&Rc<Core>, Request),
         resume_pull: fn(&Rc<Core>, HeldPull),
     ) -> Rc<Core> {
@@ -78,6 +84,8 @@ impl Core {
             Core {
                 replica: Replica::new(&store, &delivery, stop),
                 control: (store.index == CONTROL_CORE).then(|| Control::new(&store)),
+                tiering: Arc::clone(tiering),
+                tiered: store.map.shards().shards().map(|_shard| OnceCell::new()).collect(),
                 store,
                 delivery,
                 other_brokers,
@@ -91,6 +99,17 @@ impl Core {
             }
         });
         core.register()
+    }
+
+    /// Creates the features of a shard that was just opened, before its metadata is recovered.
+    pub(crate) fn attach(&self, shard: &Rc<CoreShard>) {
+        self.delivery.attach(shard);
+        self.tiered[shard.id.index()].get_or_init(|| TieredShard::attach(shard, &self.tiering));
+    }
+
+    pub(crate) fn tiered(&self, shard: &CoreShard) -> &TieredShard {
+        let tiered = self.tiered[shard.id.index()].get();
+        tiered.expect("a shard is attached before it is used")
     }
 
     /// Returns the control tables, which exist only on core 0.

@@ -17,6 +17,7 @@ pub mod snapshot;
 pub mod source;
 mod subscribed_lag;
 pub mod text;
+mod tiered;
 
 pub use monitor::{Health, Monitor, SignInError};
 pub use page::MetricFilter;

@@ -7,6 +7,7 @@
 //! The commitlog holds the store's lock. Every component holds the commitlog in its last field, so the lock is released
 //! only after all tasks have exited and all files are closed.
 
+use crate::archive::Archive;
 use crate::checkpointer::{Checkpointer, CheckpointerStart};
 use crate::consume_queue::ConsumeQueues;
 use crate::indexes::Indexes;
@@ -21,12 +22,14 @@ use crate::writer::{Writer, WriterStart};
 use runtime::JoinHandle;
 use std::cell::RefCell;
 use std::fmt;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 /// The components of a [`crate::Shard`], from the highest layer to the lowest.
 pub(crate) struct Components {
     /// The tasks that [`crate::Shard::close`] waits for.
     pub(crate) tasks: RefCell<Vec<JoinHandle<()>>>,
+    /// The archive owns a handle of the shard, so the reference is weak.
+    pub(crate) archive: RefCell<Option<Weak<dyn Archive>>>,
     pub(crate) retention: Rc<LogRetention>,
     pub(crate) transitions: Transitions,
     pub(crate) checkpointer: Rc<Checkpointer>,
@@ -76,6 +79,7 @@ impl Components {
         ));
         Components {
             tasks: RefCell::default(),
+            archive: RefCell::default(),
             retention,
             transitions,
             checkpointer,

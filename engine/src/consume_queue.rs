@@ -408,23 +408,23 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// Sets the next offset of an empty queue to `next`, effective at log position `position`. Does nothing if the
-    /// queue has entries or has already reached `next`. The change becomes durable with the next checkpoint; until
+    /// Advances the next offset of a queue to `next`, effective at log position `position`. Does nothing if the
+    /// queue has already reached `next`. The change becomes durable with the next checkpoint; until
     /// then, recovery replays the metadata record at `position`.
     ///
     /// # Errors
     /// Same as [`ConsumeQueues::queue`].
-    pub fn begin_empty(&self, topic: &str, queue_id: u32, next: i64, position: u64) -> Result<(), IndexError> {
+    pub fn advance_to(&self, topic: &str, queue_id: u32, next: i64, position: u64) -> Result<(), IndexError> {
         self.log.check_page_numbers()?;
         let slot = self.queue(topic, queue_id)?;
         let mut state = self.state.borrow_mut();
-        let queue = state.queue_mut(slot);
-        if !queue.is_empty() || next <= queue.max() {
+        if next <= state.queue(slot).max() {
             return Ok(());
         }
-        queue.raise_max(next);
         // A deletion voids every earlier page of its queue.
         state.stage_deletions(&self.log);
+        state.write_tail(slot, &self.log);
+        state.queue_mut(slot).raise_max(next);
         let mut floors = Floors::new(self.log.shard, position);
         floors.add(&mut state, slot, &self.log);
         floors.finish(&mut state, &self.log);

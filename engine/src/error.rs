@@ -256,7 +256,7 @@ pub enum ReadError {
         queue_offsets: Range<i64>,
         reason: String,
     },
-    /// An index operation failed.
+    /// An index operation failed, or the archive is unavailable.
     #[error("{0}")]
     Index(String),
 }

@@ -71,7 +71,7 @@ impl Indexes {
     pub(crate) fn index(&self, batch: &Batch, role: Role) -> Result<(), IndexError> {
         for (begin, position) in &batch.begins {
             self.queues
-                .begin_empty(&begin.topic, begin.queue_id, begin.queue_offset, *position)?;
+                .advance_to(&begin.topic, begin.queue_id, begin.queue_offset, *position)?;
         }
         let mut deletions = batch.deletions.iter();
         let mut deletion = deletions.next();

@@ -88,6 +88,10 @@ impl Reader {
         self.limits.set((in_memory, on_disk));
     }
 
+    pub(crate) fn limit_in_memory(&self) -> TransferLimit {
+        self.limits.get().0
+    }
+
     /// The number of messages served since the shard was opened.
     pub(crate) fn messages_read(&self) -> u64 {
         self.read_hot.get() + self.read_cold.get()

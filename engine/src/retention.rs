@@ -204,6 +204,9 @@ impl Cleaner<'_> {
         if let Some(end) = oldest.last().max(expired.last()) {
             retention.watermarks.request_relocation(*end);
         }
+        if let Some(end) = forced {
+            retention.watermarks.overrule_expendable(*end);
+        }
         let wanted = forced.max(expired.last()).copied();
         retention
             .signal

@@ -1,5 +1,6 @@
 //! One shard of a store: a commitlog with its consume queues and key index, served by one core.
 
+mod archive;
 mod import;
 mod replication;
 mod roles;
@@ -226,7 +227,10 @@ impl Shard {
     /// requested if the rest is not in memory.
     #[must_use]
     pub fn read_hot(&self, request: &ReadRequest) -> Option<ReadResult> {
-        self.0.reader.read_hot(request)
+        match self.archive() {
+            Some(archive) => self.read_hot_with(&*archive, request),
+            None => self.0.reader.read_hot(request),
+        }
     }
 
     /// The record of a message that has just arrived, if it is still in memory.
@@ -241,14 +245,17 @@ impl Shard {
     /// [`ReadError`] if the first requested message cannot be read. [`ReadError::Damaged`] and [`ReadError::Lost`]
     /// include the offset at which to resume after skipping the message.
     pub async fn read(&self, request: &ReadRequest) -> Result<ReadResult, ReadError> {
-        self.0.reader.read(request).await
+        match self.archive() {
+            Some(archive) => Box::pin(self.read_with(&*archive, request)).await,
+            None => self.0.reader.read(request).await,
+        }
     }
 
     /// The min and max offsets of a queue as consumers see them. They are equal if the queue is empty.
     #[must_use]
     pub fn bounds(&self, queue: QueueSlot) -> (QueueOffset, QueueOffset) {
         let bounds = self.0.indexes.readable_bounds(queue);
-        (QueueOffset(bounds.start), QueueOffset(bounds.end))
+        (self.min_offset(queue, bounds.start), QueueOffset(bounds.end))
     }
 
     /// The next queue offset to be assigned, taking uncommitted appends into account.
@@ -281,7 +288,11 @@ impl Shard {
         if self.0.log.layout().offset_form().shard(physical_offset) != self.0.log.id() {
             return Ok(None);
         }
-        self.0.reader.record_at(self.position(physical_offset)).await
+        let position = self.position(physical_offset);
+        match self.0.reader.record_at(position).await? {
+            Some(record) => Ok(Some(record)),
+            None => self.archived_record_at(position).await,
+        }
     }
 
     /// Looks up a queue offset by store timestamp (milliseconds since 1970).
@@ -294,11 +305,10 @@ impl Shard {
         timestamp: i64,
         boundary: Boundary,
     ) -> Result<QueueOffset, ReadError> {
-        self.0
-            .reader
-            .offset_by_time(queue, timestamp, boundary)
-            .await
-            .map(QueueOffset)
+        match self.archive() {
+            Some(archive) => self.offset_by_time_with(&*archive, queue, (timestamp, boundary)).await,
+            None => self.local_offset_by_time(queue, timestamp, boundary).await,
+        }
     }
 
     /// When a message was stored, in milliseconds since 1970; `None` if it is missing or corrupt.
@@ -306,11 +316,10 @@ impl Shard {
     /// # Errors
     /// [`ReadError`]
     pub async fn store_time_of(&self, queue: QueueSlot, queue_offset: QueueOffset) -> Result<Option<i64>, ReadError> {
-        let time = self.0.reader.store_time_of(queue, queue_offset.0).await;
-        time.or_else(|error| match error.classify() {
-            crate::ReadFailure::Corrupt(_) => Ok(None),
-            unavailable => Err(unavailable.into()),
-        })
+        match self.local_store_time_of(queue, queue_offset).await? {
+            Some(time) => Ok(Some(time)),
+            None => self.archived_store_time_of(queue, queue_offset).await,
+        }
     }
 
     /// Consume queue entries from a queue offset on. Returns fewer than `count` at the end of the queue or before

@@ -17,6 +17,7 @@ mod fault;
 pub(crate) mod file;
 mod network;
 mod node;
+pub(crate) mod objects;
 mod report;
 pub(crate) mod socket;
 pub(crate) mod task;
@@ -27,6 +28,7 @@ mod world;
 pub use disk::image::DiskImage;
 pub use disk::states::{CrashPoint, Fate, Moment, Tear, Unsynced};
 pub use fault::{FaultKind, Faults, MILLION};
+pub use objects::{LATE_WRITE_MAX, ObjectFaults};
 pub use report::Report;
 pub use transient::Transient;
 

@@ -2,6 +2,8 @@
 
 #[path = "processes/quotas.rs"]
 mod quotas;
+#[path = "processes/tiered.rs"]
+mod tiered;
 
 use std::process::Command;
 use std::time::Duration;

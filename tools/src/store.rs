@@ -30,6 +30,7 @@ pub mod scan;
 pub mod stats;
 #[cfg(test)]
 mod tests;
+mod tiered;
 pub mod verify;
 pub mod verify_apache;
 pub mod walk;

@@ -92,6 +92,12 @@ const CLIENTS: &[Requirement] = &[
         needed_for: "the unit files",
     },
     Requirement {
+        program: "curl",
+        arguments: &["--version"],
+        package: "curl",
+        needed_for: "requests to an S3 server",
+    },
+    Requirement {
         program: "xz",
         arguments: &["--version"],
         package: "xz-utils",
@@ -132,18 +138,24 @@ fn install(tools: impl Iterator<Item = &'static Requirement>) -> Result<(), Stri
     run::check_with("apt-get", &arguments, &[("RUNLEVEL", "1")]).map_err(|error| format!("{error}; {advice}"))
 }
 
-/// Installs the tools that test the Helm chart, which Debian lacks. Without them, those tests are skipped.
-pub(crate) fn kubernetes() {
-    let prefix = run::target().join("kubernetes");
-    if prefix.join("bin/kube-apiserver").is_file() {
+/// Installs the servers and tools of the long suites that Debian lacks. Without them, their tests are skipped.
+pub(crate) fn long_suites() {
+    let kubernetes = "kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd";
+    from_conda_forge("kubernetes", "kube-apiserver", kubernetes);
+    from_conda_forge("seaweedfs", "weed", "seaweedfs=4");
+}
+
+/// Installs `packages` into a directory of the target directory, unless `program` is there.
+fn from_conda_forge(directory: &str, program: &str, packages: &str) {
+    let prefix = run::target().join(directory);
+    if prefix.join("bin").join(program).is_file() {
         return;
     }
-    let packages = "kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd";
     let prefix = prefix.to_string_lossy();
     let mut arguments = vec!["create", "-q", "-y", "--channel", "conda-forge", "--prefix", &prefix];
     arguments.extend(packages.split(' '));
     if !run::succeeds("micromamba", &arguments) {
-        println!("failed to run micromamba; the chart's tests need helm, kubectl, kube-apiserver and etcd on PATH");
+        println!("failed to run micromamba; the tests need the programs of {packages} on PATH");
     }
 }
 

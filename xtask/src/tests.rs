@@ -62,7 +62,7 @@ fn run_suites(scope: Scope, tally: &mut Tally) -> Result<Vec<String>, String> {
     let variables: &[_] = if scope == Scope::All { &[FULL] } else { &[] };
     let mut outcomes = schedule::run(&test(&[]), variables, tally)?;
     if scope == Scope::All {
-        requirements::kubernetes();
+        requirements::long_suites();
         outcomes.push(cargo::run(
             &test(&["--exclude", "engine", "--", "--ignored"]),
             &[("RUST_TEST_THREADS", "1"), FULL],
@@ -90,6 +90,7 @@ fn long_suites() -> Vec<Result<(), String>> {
         mutations::run(&crate::options("")),
         simulation::run(&words("--seeds 10000")),
         simulation::run(&words("--operator --seeds 10000")),
+        simulation::run(&words("--operator --tiered --seeds 5000")),
         simulation::run(&words("--transient --seeds 5000")),
         simulation::run(&words("--elected --seeds 1000")),
         simulation::run(&words("--waiting --replicated --seeds 1000")),

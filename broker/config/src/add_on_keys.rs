@@ -3,7 +3,7 @@
 use crate::notes::CLIENTS;
 use remoting::config_table::{Key, Kind};
 
-const TIERED: &str = "Used only by tiered storage (messageStorePlugIn), which is not implemented.";
+const TIERED: &str = "Tunes the files of RocketMQ's tiered storage. RingMQ packs all queues into shared objects.";
 
 /// Keys that are accepted and ignored.
 pub(super) const ACCEPTED: &[Key] = &[
@@ -14,7 +14,6 @@ pub(super) const ACCEPTED: &[Key] = &[
         "The broker container is not supported: each process runs one broker.",
     ),
     Key::accepted("scanAvailableNameSrv", Kind::Text, "", CLIENTS),
-    Key::accepted("commitLogRollingInterval", Kind::Text, "", TIERED),
     Key::accepted("commitLogRollingMinimumSize", Kind::Text, "", TIERED),
     Key::accepted("maxCommitJitter", Kind::Text, "", TIERED),
     Key::accepted("ossAccessKey", Kind::Text, "", TIERED).secret(),
@@ -22,37 +21,23 @@ pub(super) const ACCEPTED: &[Key] = &[
     Key::accepted("ossEndpoint", Kind::Text, "", TIERED),
     Key::accepted("ossSecretKey", Kind::Text, "", TIERED).secret(),
     Key::accepted("readAheadBatchSizeFactorThreshold", Kind::Text, "", TIERED),
-    Key::accepted("readAheadCacheExpireDuration", Kind::Text, "", TIERED),
     Key::accepted("readAheadCacheSizeThresholdRate", Kind::Text, "", TIERED),
     Key::accepted("readAheadMaxFactor", Kind::Text, "", TIERED),
     Key::accepted("readAheadMessageCountThreshold", Kind::Text, "", TIERED),
-    Key::accepted("readAheadMessageSizeThreshold", Kind::Text, "", TIERED),
     Key::accepted("readAheadMinFactor", Kind::Text, "", TIERED),
     Key::accepted("tieredBackendServiceProvider", Kind::Text, "", TIERED),
     Key::accepted("tieredMetadataServiceProvider", Kind::Text, "", TIERED),
-    Key::accepted("tieredStorageLevel", Kind::Text, "", TIERED),
     Key::accepted("tieredStoreCommitLogMaxSize", Kind::Text, "", TIERED),
     Key::accepted("tieredStoreConsumeQueueMaxSize", Kind::Text, "", TIERED),
-    Key::accepted("tieredStoreFileReservedTime", Kind::Text, "", TIERED),
     Key::accepted("tieredStoreFilepath", Kind::Text, "", TIERED),
     Key::accepted("tieredStoreGroupCommitCount", Kind::Text, "", TIERED),
-    Key::accepted("tieredStoreGroupCommitSize", Kind::Text, "", TIERED),
     Key::accepted("tieredStoreIndexFileMaxHashSlotNum", Kind::Text, "", TIERED),
     Key::accepted("tieredStoreIndexFileMaxIndexNum", Kind::Text, "", TIERED),
     Key::accepted("tieredStoreIndexFileRollingIdleInterval", Kind::Text, "", TIERED),
     Key::accepted("tieredStoreMaxGroupCommitCount", Kind::Text, "", TIERED),
-    Key::accepted("objectStoreAccessKey", Kind::Text, "", TIERED).secret(),
-    Key::accepted("objectStoreBucket", Kind::Text, "", TIERED),
-    Key::accepted("objectStoreEndpoint", Kind::Text, "", TIERED),
-    Key::accepted("objectStoreSecretKey", Kind::Text, "", TIERED).secret(),
-    Key::accepted("tieredStoreFilePath", Kind::Text, "", TIERED),
     Key::accepted("recordGetMessageResult", Kind::Text, "", TIERED),
-    Key::accepted("readAheadCacheEnable", Kind::Text, "", TIERED),
     Key::accepted("tieredStoreCrcCheckEnable", Kind::Text, "", TIERED),
     Key::accepted("tieredStoreGroupCommit", Kind::Text, "", TIERED),
-    Key::accepted("tieredStoreGroupCommitTimeout", Kind::Text, "", TIERED),
     Key::accepted("tieredStoreMaxFallBehindSize", Kind::Text, "", TIERED),
     Key::accepted("tieredStoreMaxPendingLimit", Kind::Text, "", TIERED),
-    Key::accepted("tieredStoreDeleteFileEnable", Kind::Text, "", TIERED),
-    Key::accepted("tieredStoreDeleteFileInterval", Kind::Text, "", TIERED),
 ];

@@ -263,12 +263,6 @@ pub(super) const ACCEPTED: &[Key] = &[
 /// Keys of unimplemented features, accepted only with their default value.
 pub(super) const REFUSED: &[Key] = &[
     Key::refused(
-        "messageStorePlugIn",
-        Kind::Text,
-        "",
-        "store plugins are Java classes, and tiered storage is not implemented",
-    ),
-    Key::refused(
         "fetchNamesrvAddrByAddressServer",
         Kind::Bool,
         "false",

@@ -18,6 +18,8 @@ pub enum Error {
     },
     #[error("{key} contains {value:?}, which is not a request code; fix: use comma-separated numbers, such as 105,34")]
     InvalidRequestCode { key: &'static str, value: String },
+    #[error(transparent)]
+    InvalidBucket(#[from] objects::InvalidKey),
     /// brokerIP1 is a host name that has not been resolved.
     #[error("brokerIP1={host} does not resolve to an address")]
     UnresolvedBrokerIp { host: String },

@@ -42,7 +42,7 @@ pub use reference::reference;
 pub use rules::{parse_hours, parse_labels, split_address};
 pub use update::{UpdateError, Updated};
 pub use used_keys::{
-    BrokerConfig, BrokerRole, ConsoleAccess, ExporterType, FlushDiskType, IoPathChoice, LogWriterChoice,
+    BrokerConfig, BrokerRole, ConsoleAccess, ExporterType, FlushDiskType, IoPathChoice, LogWriterChoice, TieredLevel,
     WritePathChoice,
 };
 
@@ -109,6 +109,14 @@ impl BrokerConfig {
             outgoing: self.use_tls,
             ..TlsOptions::default()
         }
+    }
+
+    /// The bucket of tiered storage; `None` if it is not configured.
+    ///
+    /// # Errors
+    /// One of its keys is missing or invalid.
+    pub fn bucket(&self) -> Result<Option<objects::Location>, objects::InvalidKey> {
+        objects::Location::from_keys(|key| self.settings.text(key))
     }
 
     /// The `host:port` address advertised to slaves.

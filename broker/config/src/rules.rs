@@ -16,6 +16,8 @@ const FRAME_MAX: u64 = 16 * 1024 * 1024;
 /// Maximum size of a record excluding its body: 32 KiB of properties, the topic and the fixed fields.
 const RECORD_OVERHEAD_MAX: u64 = 64 * 1024;
 
+const ENCRYPTION_KEY_LENGTH_MIN: usize = 16;
+
 /// Applies all rules and returns the findings.
 pub(super) fn check(config: &BrokerConfig) -> Vec<Finding> {
     let mut findings = Findings {
@@ -30,6 +32,7 @@ pub(super) fn check(config: &BrokerConfig) -> Vec<Finding> {
     findings.paths();
     findings.sizes();
     findings.retention();
+    findings.tiered_storage();
     findings.access();
     findings.metrics();
     findings.found
@@ -49,6 +52,45 @@ impl Findings<'_> {
     fn warn(&mut self, key: &str, what: &str, fix: &str) {
         self.found
             .push(Finding::about(&self.config.settings, Severity::Warning, key, what, fix));
+    }
+
+    fn tiered_storage(&mut self) {
+        let config = self.config;
+        let is_on = match config.bucket() {
+            Ok(bucket) => bucket.is_some(),
+            Err(error) => return self.found.push(Finding::new(Severity::Stop, error)),
+        };
+        let key = config.tiered_store_encryption_key.as_ref();
+        if key.is_some_and(|key| key.chars().count() < ENCRYPTION_KEY_LENGTH_MIN) {
+            let what = format!("is shorter than {ENCRYPTION_KEY_LENGTH_MIN} characters");
+            self.stop(
+                "tieredStoreEncryptionKey",
+                &what,
+                "use the output of openssl rand -base64 32",
+            );
+        }
+        if is_on && key.is_none() && config.authentication_enabled {
+            let what =
+                "is set without tieredStoreEncryptionKey, so a broker that is restored from the bucket has no users";
+            self.warn(
+                "authenticationEnabled",
+                what,
+                "set tieredStoreEncryptionKey on all replicas, and keep a copy of it",
+            );
+        }
+        let is_set =
+            |key: &&str| *config.settings.origin(key) != Origin::Default && !config.settings.text(key).is_empty();
+        if let Some(key) = ["objectStoreBucket", "tieredStoreFilePath"]
+            .into_iter()
+            .find(is_set)
+            .filter(|_| !is_on)
+        {
+            self.warn(
+                key,
+                "has no effect without messageStorePlugIn",
+                "set tieredStoreUrl to turn on tiered storage",
+            );
+        }
     }
 
     fn role(&mut self) {

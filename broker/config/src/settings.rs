@@ -50,6 +50,8 @@ pub struct Settings {
     pub query_max_by_key: usize,
     /// channelExpiredTimeout: a client expires after this time without a heartbeat.
     pub client_expiry: Duration,
+    /// The bucket of tiered storage, if it is configured.
+    pub bucket: Option<objects::Location>,
     /// The identity assigned by the controllers (enableControllerMode). It is not configuration: it is fixed at startup
     /// and survives [`Settings::reconfigured`].
     pub assigned_identity: Option<AssignedIdentity>,
@@ -111,6 +113,7 @@ impl Settings {
             query_max: count(config.default_query_max_num),
             query_max_by_key: count(config.max_msgs_num_batch),
             client_expiry: ms(config.channel_expired_timeout_ms),
+            bucket: config.bucket()?,
             assigned_identity: None,
             config,
         })

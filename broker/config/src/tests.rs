@@ -149,6 +149,9 @@ fn every_setter_of_every_version_is_known() {
     let others = include_str!("testdata/rocketmq-other-keys.tsv");
     for line in others.lines() {
         let name = line.split('\t').nth(1).unwrap();
+        if used_keys::FIELDS.iter().any(|(key, _field)| *key == name) {
+            continue;
+        }
         let (config, findings) = load(&format!("namesrvAddr=a:1\n{name}=1"));
         assert_eq!(findings.len(), 1, "{name}: {findings:#?}");
         assert!(findings[0].text.contains("b.conf line 2 has no effect"), "{findings:?}");
@@ -214,6 +217,8 @@ fn every_used_key_is_read_by_some_code() {
     for (key, field) in used_keys::FIELDS
         .iter()
         .filter(|(key, _field)| *key != "configBlackList")
+        // mqstore reads the keys of the bucket too, so they are read by name.
+        .filter(|(key, _field)| !include_str!("../../../objects/src/location.rs").contains(&format!("\"{key}\"")))
     {
         assert!(
             is_read(field),
@@ -388,14 +393,24 @@ fn an_ignored_key_is_accepted_with_a_note() {
 
 #[test]
 fn an_unimplemented_feature_prevents_startup_unless_left_at_its_default() {
-    for line in [
-        "messageStorePlugIn=org.apache.rocketmq.tieredstore.TieredMessageStore",
-        "fetchNamesrvAddrByAddressServer=true",
-    ] {
-        stops_once(line, &[line, "b.conf line 1", "cannot be honoured"]);
-    }
+    let line = "fetchNamesrvAddrByAddressServer=true";
+    stops_once(line, &[line, "b.conf line 1", "cannot be honoured"]);
     let (_config, findings) = load("namesrvAddr=a:1\naclEnable = False\nenableDLegerCommitLog=false");
     assert_eq!(findings, []);
+}
+
+#[test]
+fn invalid_settings_of_tiered_storage_prevent_startup_without_leaking_secrets() {
+    stops_once(
+        "messageStorePlugIn=org.example.Store",
+        &["org.example.Store", "Java classes"],
+    );
+    stops_once(
+        "tieredStoreUrl=s3://bucket",
+        &["objectStoreAccessKey is not set", "fix:"],
+    );
+    stops_once("tieredStoreEncryptionKey=hunter2", &["shorter than 16"]);
+    assert!(!stops("tieredStoreEncryptionKey=hunter2")[0].contains("hunter2"));
 }
 
 #[test]

@@ -605,6 +605,62 @@ used_keys! {
     /// 32 MiB (less on a host with little memory), growing by up to 512 MiB while consumers reread the same records and
     /// memory is free. It does not grow if tailCacheBytes is set.
     cold_cache_bytes: usize = "coldCacheBytes", Kind::Int { min: 0, max: 1_099_511_627_776 }, "0";
+
+    /// RingMQ only. Turns on tiered storage: s3://BUCKET/PREFIX, https://HOST:PORT/BUCKET/PREFIX or an existing directory.
+    /// All brokers of a cluster can have the same value.
+    tiered_store_url: Option<String> = "tieredStoreUrl", Kind::Text, "";
+    /// org.apache.rocketmq.tieredstore.TieredMessageStore turns on tiered storage, in objectStoreBucket or else
+    /// tieredStoreFilePath. Other plugins are not supported.
+    message_store_plug_in: Option<String> = "messageStorePlugIn", Kind::Text, "";
+    /// With messageStorePlugIn: the directory of tiered storage. It is created if necessary.
+    tiered_store_file_path: Option<String> = "tieredStoreFilePath", Kind::Text, "";
+    /// With messageStorePlugIn: the bucket of tiered storage.
+    object_store_bucket: Option<String> = "objectStoreBucket", Kind::Text, "";
+    /// The server for objectStoreBucket or an s3:// URL, such as https://HOST:PORT. The default is Amazon S3.
+    object_store_endpoint: Option<String> = "objectStoreEndpoint", Kind::Text, "";
+    /// RingMQ only. The region of the bucket. The default is us-east-1.
+    object_store_region: Option<String> = "objectStoreRegion", Kind::Text, "";
+    /// RingMQ only. Put the bucket into the host name instead of the path.
+    object_store_virtual_hosted: bool = "objectStoreVirtualHosted", Kind::Bool, "false";
+    /// The access key of the bucket.
+    object_store_access_key: Option<String> = "objectStoreAccessKey", Kind::Text, "", secret;
+    /// The secret key of the bucket.
+    object_store_secret_key: Option<String> = "objectStoreSecretKey", Kind::Text, "", secret;
+    /// RingMQ only. keys uses objectStoreAccessKey and objectStoreSecretKey. environment uses the AWS_ variables, or else
+    /// the role of the container or the instance.
+    object_store_credentials: String = "objectStoreCredentials", Kind::Choice(&["keys", "environment"]), "keys";
+    /// RingMQ only. A random text of at least 16 characters that encrypts the users in the bucket. Without it, they are
+    /// not uploaded and cannot be restored.
+    tiered_store_encryption_key: Option<String> = "tieredStoreEncryptionKey", Kind::Text, "", secret;
+    /// When uploaded messages are read from the bucket: if they are not on disk, not in memory, or always. DISABLE stops
+    /// uploads and reads.
+    tiered_storage_level: TieredLevel = "tieredStorageLevel", Kind::Choice(TieredLevel::WORDS), "NOT_IN_DISK";
+    /// Hours for which the bucket keeps the messages of a topic without reserve.time.
+    tiered_store_file_reserved_time_hours: u64 = "tieredStoreFileReservedTime", NOT_NEGATIVE, "72", updatable;
+    /// Remove expired messages and deleted topics from the bucket, and merge small objects.
+    tiered_store_delete_file_enable: bool = "tieredStoreDeleteFileEnable", Kind::Bool, "true", updatable;
+    /// Interval between two cleanups of the bucket, in milliseconds.
+    tiered_store_delete_file_interval_ms: u64 = "tieredStoreDeleteFileInterval", POSITIVE, "3600000", updatable;
+    /// The longest time that a message waits for its upload to begin, in milliseconds. It determines the recovery point.
+    tiered_store_group_commit_timeout_ms: u64 = "tieredStoreGroupCommitTimeout", POSITIVE, "30000", updatable;
+    /// Bytes of a shard's log that are uploaded together, from 4 KiB to 256 MiB. 0 means 64 MiB, or 1/64 of the memory if
+    /// that is less.
+    tiered_store_group_commit_size: u64 = "tieredStoreGroupCommitSize", NOT_NEGATIVE, "0", updatable;
+    /// RingMQ only. Uploads in flight, of all shards together. Each takes about twice tieredStoreGroupCommitSize of memory.
+    tiered_store_upload_concurrency: usize = "tieredStoreUploadConcurrency", Kind::Int { min: 1, max: 256 }, "4";
+    /// RingMQ only. Above diskSpaceCleanForciblyRatio, delete messages that are not uploaded, instead of refusing sends.
+    tiered_store_drop_when_disk_full: bool = "tieredStoreDropWhenDiskFull", Kind::Bool, "false", updatable;
+    /// The longest period that a merged object covers, in hours. It is at most a quarter of the retention.
+    commit_log_rolling_interval_hours: u64 = "commitLogRollingInterval", NOT_NEGATIVE, "24", updatable;
+    /// RingMQ only. Memory for reading from the bucket, including read-ahead. 0 means 256 MiB, or 1/16 of the memory if
+    /// that is less.
+    tiered_store_cache_bytes: u64 = "tieredStoreCacheBytes", Kind::Int { min: 0, max: 1 << 40 }, "0", updatable;
+    /// Read tiered messages ahead of their consumer.
+    read_ahead_cache_enable: bool = "readAheadCacheEnable", Kind::Bool, "true", updatable;
+    /// Bytes of one queue that are read ahead at most.
+    read_ahead_message_size_threshold: usize = "readAheadMessageSizeThreshold", NOT_NEGATIVE, "16777216", updatable;
+    /// Time after which unused tiered messages leave the cache, in milliseconds.
+    read_ahead_cache_expire_duration_ms: u64 = "readAheadCacheExpireDuration", POSITIVE, "15000", updatable;
 }
 
 macro_rules! words {
@@ -720,5 +776,19 @@ words! {
         Ring = "io_uring",
         /// Blocking threads.
         Blocking = "blocking",
+    }
+}
+
+words! {
+    /// When messages are read from tiered storage.
+    TieredLevel {
+        /// Never, and nothing is uploaded.
+        Disable = "DISABLE" | "0",
+        /// If the local log does not have them.
+        NotInDisk = "NOT_IN_DISK" | "1",
+        /// If they are not in memory.
+        NotInMemory = "NOT_IN_MEM" | "2",
+        /// Once they are uploaded.
+        Force = "FORCE" | "3",
     }
 }

@@ -1,7 +1,7 @@
 //! The delivery features: pop, timers, delay levels, transactions, compaction, LMQs, long polling and queue locks.
 //!
 //! Each feature owns its state and implements [`Feature`], through which its shard reports every life-cycle event.
-//! [`Delivery::attach`] is the only place that lists the features.
+//! [`Delivery::attach`] is the only place that lists them.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod added_properties;

@@ -66,7 +66,10 @@ pub const TOPIC_ATTRIBUTES: &[Attribute] = &[
         changeable: true,
         values: Values::Numbers(-1, 30 * 24 * 60),
     },
+    changeable(RESERVE_TIME, Values::Numbers(-1, i64::MAX)),
 ];
+/// Hours for which tiered storage keeps a topic's messages. 0 and -1 mean `tieredStoreFileReservedTime`.
+pub const RESERVE_TIME: &str = "reserve.time";
 /// Minutes from a lite topic's last message until the lite topic is deleted. -1 means never.
 pub const LITE_EXPIRATION: &str = "lite.topic.expiration";
 

@@ -30,6 +30,8 @@ pub struct Topic {
     pub by_priority: bool,
     /// `cleanup.policy` is COMPACTION: the latest message of each key is retained.
     pub is_compacted: bool,
+    /// `reserve.time`, or 0 for the broker's default.
+    pub reserve_hours: u32,
     /// Set if `message.type` is LITE, which makes this a parent topic for lite topics.
     pub lite: Option<LiteParent>,
 }
@@ -53,6 +55,7 @@ impl Topic {
             sys_flag: 0,
             by_priority: false,
             is_compacted: false,
+            reserve_hours: 0,
             lite: None,
         }
     }

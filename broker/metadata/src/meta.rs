@@ -27,6 +27,7 @@
 //! | L + 51 | in-flight messages relocated | as for L + 16, see [`pop`] |
 //! | L + 60 | quota set, or deleted if it has no limits | the quota as JSON |
 //! | L + 61 | the replica group was drained, or its drain was lifted; stored in shard 0 | the drain as JSON, or null |
+//! | L + 70 | change of the shard's catalog of tiered storage | see `tiered::record` |
 //!
 //! L is `engine::LATER_META_KINDS`. Release 6702b96 skips kinds from L up, so its brokers can replicate newer ones. New
 //! kinds must be in that range.
@@ -59,6 +60,32 @@ const FORMAT: u8 = 1;
 /// The record kind of consumer offsets.
 pub const OFFSETS_KIND: u16 = kind::CONSUMER_OFFSETS;
 
+/// What a record means for a broker that is restored from a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restorability {
+    /// A definition or a deletion.
+    Table,
+    /// It marks messages as done, which may depend on messages that were appended to other shards.
+    Progress,
+    /// It contains a password.
+    Secret,
+    /// It is not restored.
+    Transient,
+}
+
+impl Restorability {
+    #[must_use]
+    pub fn of(record_kind: u16) -> Restorability {
+        match record_kind {
+            kind::CONSUMER_OFFSETS | kind::DELAY_PROGRESS | kind::POP | kind::POP_RELOCATED => Restorability::Progress,
+            // Pre-release builds wrote accounts as kind 32.
+            kind::ACCOUNT | 32 => Restorability::Secret,
+            kind::QUEUES_LOCKED | kind::QUEUES_UNLOCKED | kind::COMPACTED_TO | kind::TIERED => Restorability::Transient,
+            _ => Restorability::Table,
+        }
+    }
+}
+
 /// Record kinds, as stored in the log. Never reuse a number.
 mod kind {
     use engine::LATER_META_KINDS as LATER;
@@ -82,6 +109,7 @@ mod kind {
     pub(super) const POP_RELOCATED: u16 = LATER + 51;
     pub(super) const DRAIN: u16 = LATER + 61;
     pub(super) const QUOTA: u16 = LATER + 60;
+    pub(super) const TIERED: u16 = LATER + 70;
 }
 
 /// One metadata record.
@@ -118,6 +146,8 @@ pub enum Meta {
     QueuesLocked(LockBatchRequestBody),
     /// A client released queue locks.
     QueuesUnlocked(UnlockBatchRequestBody),
+    /// The catalog of tiered storage changed. The crate `tiered` defines the encoding.
+    Tiered(Vec<u8>),
 }
 
 /// A created or updated topic.
@@ -257,7 +287,8 @@ impl Meta {
             | Meta::ConsumerOffsetsRemoved(_)
             | Meta::DelayProgress(_)
             | Meta::Pop(_)
-            | Meta::CompactedTo(_) => false,
+            | Meta::CompactedTo(_)
+            | Meta::Tiered(_) => false,
         }
     }
 
@@ -360,6 +391,10 @@ impl Meta {
                 write_json(locks, &mut writer);
                 kind::QUEUES_UNLOCKED
             }
+            Meta::Tiered(change) => {
+                writer.rest(change);
+                kind::TIERED
+            }
         }
     }
 
@@ -456,6 +491,7 @@ impl Meta {
             kind::DRAIN => Meta::Drain(read_json(&mut reader, "drain")?),
             kind::QUEUES_LOCKED => Meta::QueuesLocked(read_json(&mut reader, "queue locks")?),
             kind::QUEUES_UNLOCKED => Meta::QueuesUnlocked(read_json(&mut reader, "queue locks")?),
+            kind::TIERED => Meta::Tiered(reader.rest().to_vec()),
             _ => return Err(MetaError::UnknownKind { kind }),
         };
         reader.end()?;

@@ -60,6 +60,8 @@ pub struct TopicSettings {
     pub mixed_messages: bool,
     /// messageIndexEnable. Compaction needs the index to find the latest message of a key.
     pub key_index: bool,
+    /// Whether tiered storage is configured, which `reserve.time` needs.
+    pub tiered: bool,
     /// maxTopicCount.
     pub topics_max: usize,
     /// maxQueueCount.
@@ -525,6 +527,11 @@ impl Topics {
                     .to_owned(),
             ));
         }
+        if !self.settings.tiered && wanted.attributes.contains_key("+reserve.time") {
+            return Err(Error::InvalidParameter(
+                "reserve.time needs tiered storage: set tieredStoreUrl and restart the broker".to_owned(),
+            ));
+        }
         let before = self.table.get(&wanted.topic_name);
         let current: Option<&Attributes> = before.map(|config| &config.attributes);
         let attributes = attributes::edited(attributes::TOPIC_ATTRIBUTES, current, &wanted.attributes)?;
@@ -773,6 +780,8 @@ pub fn mapping_update(mapping: &QueueMapping) -> TableUpdate {
 impl From<&TopicConfig> for Topic {
     fn from(config: &TopicConfig) -> Topic {
         let has = |key: &str, value: &str| config.attributes.get(key).is_some_and(|set| set == value);
+        let reserve_time = config.attributes.get(attributes::RESERVE_TIME);
+        let reserve_hours: Option<u64> = reserve_time.and_then(|hours| hours.parse().ok());
         Topic {
             name: Arc::from(config.topic_name.as_str()),
             write_queues: u32::try_from(config.write_queue_nums).unwrap_or(0),
@@ -782,6 +791,7 @@ impl From<&TopicConfig> for Topic {
             sys_flag: config.topic_sys_flag,
             by_priority: has("message.type", "PRIORITY"),
             is_compacted: has("cleanup.policy", "COMPACTION"),
+            reserve_hours: reserve_hours.map_or(0, |hours| u32::try_from(hours).unwrap_or(u32::MAX)),
             lite: has("message.type", "LITE").then(|| {
                 let minutes = config.attributes.get(attributes::LITE_EXPIRATION);
                 let minutes = minutes.and_then(|minutes| minutes.parse().ok());

@@ -156,6 +156,7 @@ impl Control {
             | Meta::DelayProgress(_)
             | Meta::Pop(_)
             | Meta::CompactedTo(_)
+            | Meta::Tiered(_)
             | Meta::QueuesLocked(_)
             | Meta::QueuesUnlocked(_) => {}
         }
@@ -490,6 +491,7 @@ fn topic_settings(settings: &Settings) -> TopicSettings {
         protect_system_topics: config.validate_system_topic_when_update_topic,
         mixed_messages: config.enable_mixed_message_type,
         key_index: config.message_index_enable,
+        tiered: settings.bucket.is_some(),
         topics_max: config.max_topic_count,
         queues_max: config.max_queue_count,
     }
@@ -527,6 +529,7 @@ fn update_of(change: &Meta) -> Option<TableUpdate> {
         | Meta::DelayProgress(_)
         | Meta::Pop(_)
         | Meta::CompactedTo(_)
+        | Meta::Tiered(_)
         | Meta::QueuesLocked(_)
         | Meta::QueuesUnlocked(_)
         | Meta::Quota(_)

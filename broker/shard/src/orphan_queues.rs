@@ -44,8 +44,8 @@ async fn sweep(shard: &CoreShard) -> Result<(), Error> {
     let mut slice = TimeSlice::start();
     for topic in unused {
         let is_expired = |slot| {
-            let (min, end) = shard.engine.committed_bounds(slot);
-            min == end
+            // Tiered messages count too, because a restored broker may lack only the topic's configuration.
+            shard.engine.bounds(slot).0 == shard.engine.committed_bounds(slot).1
         };
         // The topic may have been created since the scan.
         if is_unused(&shard.context, &topic) && shard.engine.slots_of(&topic).into_iter().all(is_expired) {

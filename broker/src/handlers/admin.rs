@@ -43,6 +43,7 @@ pub(crate) async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Ca
         put(&mut table, &format!("limitFix.{name}"), usage.limit.fix());
     }
     super::ha::put_runtime_info(&core, &mut table).await;
+    super::tiered::put_runtime_info(&core, &mut table).await;
     let settings = core.settings();
     put(
         &mut table,

@@ -383,7 +383,7 @@ async fn stored_ms(
         if queue_offset >= shard.engine.bounds(queue).1 {
             return Ok(None);
         }
-        let time = shard.engine.store_time_of(queue, queue_offset).await;
+        let time = shard.engine.approximate_store_time_of(queue, queue_offset).await;
         time.map_err(|error| Error::store("reading a queue", &error))
     });
     pending.await.unwrap_or_else(|| Err(Error::stopping()))
@@ -498,7 +498,8 @@ pub(crate) async fn correction(core: Rc<Core>, call: Call<QueryCorrectionOffsetR
                 let mut corrections = Vec::new();
                 for shard in core.own_shards() {
                     let offsets = shard.consumer_offsets.borrow();
-                    let min_offset = |queue_id| shard.appended_bounds(&header.topic, queue_id).0;
+                    let queue = |queue_id: QueueId| shard.engine.find_queue(&header.topic, queue_id.get());
+                    let min_offset = |queue_id| queue(queue_id).map_or(0, |queue| shard.engine.bounds(queue).0.0);
                     for (queue_id, least) in offsets.least_offsets(&header.topic, &excluded, min_offset) {
                         let compared = offsets.offset(&header.topic, &header.compare_group, queue_id);
                         let is_lower = compared.is_some_and(|compared| compared < least);
@@ -617,7 +618,10 @@ async fn queue_state(shard: &CoreShard, topic: &str, queue_id: QueueId) -> Resul
     let (min, max) = shard.engine.bounds(queue);
     let mut newest_ms = 0;
     if max > min {
-        let time = shard.engine.store_time_of(queue, QueueOffset(max.0 - 1)).await;
+        let time = shard
+            .engine
+            .approximate_store_time_of(queue, QueueOffset(max.0 - 1))
+            .await;
         newest_ms = time
             .map_err(|error| Error::store("reading a queue", &error))?
             .unwrap_or(0);
@@ -651,7 +655,7 @@ async fn group_state(shard: &PopShard, pair: &Pair, queue_id: QueueId, times: Ti
     {
         let time = shard
             .engine
-            .store_time_of(queue, QueueOffset(consumer_offset - 1))
+            .approximate_store_time_of(queue, QueueOffset(consumer_offset - 1))
             .await;
         consumed_ms = time
             .map_err(|error| Error::store("reading a queue", &error))?

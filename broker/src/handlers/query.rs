@@ -73,23 +73,30 @@ pub(crate) async fn query(core: Rc<Core>, call: Call<QueryMessageRequest>) -> Ou
         .call_all(move |core| {
             let (topic, key) = (topic.clone(), Arc::clone(&key));
             async move {
-                let mut found = query_core(&core, &topic, &key, store_time_ms, max).await?;
+                let (mut found, is_partial) = query_core(&core, &topic, &key, store_time_ms, max).await?;
                 let is_complete =
                     !with_pending || add_pending(&core, &topic, &key, store_time_ms, max, &mut found.records).await?;
-                Ok::<_, Error>((found, is_complete))
+                Ok::<_, Error>((found, is_complete, is_partial))
             }
         })
         .await;
     let mut records: Vec<(i64, Bytes)> = Vec::new();
     let (mut last_timestamp, mut last_offset) = (0, 0);
-    let mut is_complete = true;
+    let (mut is_complete, mut is_partial) = (true, false);
     for one in found {
-        let (one, is_core_complete) = one?;
-        is_complete &= is_core_complete;
+        let (one, is_core_complete, is_core_partial) = one?;
+        is_partial |= is_core_partial;
+        is_complete &= is_core_complete && !is_partial;
         if one.index_last_timestamp > last_timestamp {
             (last_timestamp, last_offset) = (one.index_last_timestamp, one.index_last_offset);
         }
         records.extend(one.records.into_iter().map(|record| (store_time(&record), record)));
+    }
+    if records.is_empty() && is_partial {
+        return Err(Error::InvalidParameter(
+            "the time range has too many objects of tiered storage to search them all; fix: use a shorter range"
+                .to_owned(),
+        ));
     }
     if records.is_empty() && !with_pending {
         return Err(Error::NotFound(
@@ -150,16 +157,17 @@ async fn add_pending(
     Ok(is_complete)
 }
 
+/// Also returns whether a part of tiered storage was not searched.
 async fn query_core(
     core: &Core,
     topic: &Permit<Arc<str>>,
     key: &str,
     store_time_ms: (i64, i64),
     max: usize,
-) -> Result<KeyResult, Error> {
-    let mut all = KeyResult::default();
+) -> Result<(KeyResult, bool), Error> {
+    let (mut all, mut is_partial) = (KeyResult::default(), false);
     if !core.settings().config.reads_key_index() {
-        return Ok(all);
+        return Ok((all, is_partial));
     }
     for shard in core.own_shards() {
         let mut found = shard.engine.query(topic, key, store_time_ms, max).await?;
@@ -170,9 +178,16 @@ async fn query_core(
         let is_visible =
             |record: &Bytes| RecordView::decode(record).is_ok_and(|view| !shard.engine.is_hidden(view.physical_offset));
         found.records.retain(is_visible);
-        all.records.extend(found.records);
+        let tiered = core
+            .tiered(shard)
+            .query(topic, key, store_time_ms, max.saturating_sub(found.records.len()));
+        let mut tiered = tiered.await?;
+        // Retention may have deleted the local copy of a message between the two lookups.
+        tiered.records.retain(|record| !found.records.contains(record));
+        is_partial |= tiered.is_partial;
+        all.records.extend(found.records.into_iter().chain(tiered.records));
     }
-    Ok(all)
+    Ok((all, is_partial))
 }
 
 fn store_time(record: &Bytes) -> i64 {
@@ -189,7 +204,8 @@ pub(crate) async fn consume_queue(core: Rc<Core>, call: Call<QueryConsumeQueueRe
     let (shard, queue_id) = queue_of(&core, &topic, header.queue_id)?;
     let queue = shard.engine.find_queue(&topic, queue_id.get());
     let queue = queue.ok_or_else(|| Error::System(format!("{}@{topic} is not exist!", queue_id.get())))?;
-    let (min, max) = shard.engine.bounds(queue);
+    // Tiered messages have no entries.
+    let (min, max) = (shard.engine.committed_bounds(queue).0, shard.engine.bounds(queue).1);
     let from = QueueOffset(header.index.clamp(min.0, max.0));
     let available = usize::try_from(max.0 - from.0).unwrap_or(0);
     let count = usize::try_from(header.count)

@@ -26,7 +26,10 @@ pub(super) async fn put_windows(core: &Rc<Core>, key: &str) -> Result<Option<Win
             (&mut windows.day, 86_400),
         ] {
             let since_ms = runtime::wall_clock_ms() - i64::from(seconds) * 1000;
-            let first = shard.engine.offset_by_time(queue, since_ms, Boundary::Lower).await;
+            let first = shard
+                .engine
+                .local_offset_by_time(queue, since_ms, Boundary::Lower)
+                .await;
             let first = first.map_err(|error| Error::store("searching by time", &error))?.0;
             let end = shard.engine.bounds(queue).1.0;
             *window = window_of(u64::try_from(end - first).unwrap_or(0), seconds);

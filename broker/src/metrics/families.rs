@@ -83,6 +83,9 @@ impl Snapshot {
         }
         self.ringmq_metrics(&mut page);
         quotas::write(&mut page, &self.quotas);
+        if let Some((report, requests)) = &self.tiered {
+            super::tiered::write(&mut page, report, requests);
+        }
         self.limits(&mut page);
     }
 
@@ -607,6 +610,7 @@ mod tests {
         let exported = [
             include_str!("families.rs"),
             include_str!("quotas.rs"),
+            include_str!("tiered.rs"),
             include_str!("../../../ringmq/src/health_metrics.rs"),
         ]
         .concat();

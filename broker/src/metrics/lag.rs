@@ -122,7 +122,10 @@ impl Scan {
             Some(time) => time,
             None if self.began.elapsed() > READ_TIME_MAX => return None,
             None => {
-                let read = shard.engine.store_time_of(slot, QueueOffset(queue_offset)).await;
+                let read = shard
+                    .engine
+                    .approximate_store_time_of(slot, QueueOffset(queue_offset))
+                    .await;
                 read.ok().flatten()?
             }
         };

@@ -1,7 +1,7 @@
 //! A snapshot of the broker's state, gathered on core 0 for one metrics export.
 
 use crate::core::Core;
-use crate::handlers::{admin, connections, ha, limits, quotas};
+use crate::handlers::{admin, connections, ha, limits, quotas, tiered};
 use crate::metrics::lag::{self, Lag};
 use crate::metrics::lite_lag::{self, LiteLag};
 use crate::metrics::{MetricFilter, Slices, subscribed_lag};
@@ -52,6 +52,8 @@ pub struct Snapshot {
     /// The usage of each limit.
     pub limits: Vec<Usage>,
     pub quotas: Vec<QuotaStatus>,
+    /// `None` without tiered storage.
+    pub tiered: Option<(tiering::report::Report, tiering::report::Requests)>,
     /// Counters by topic, since the broker started. Implicit topics are last.
     pub counters: Vec<(Arc<str>, TopicCounters)>,
     /// The `message.type` attribute of each topic that has one.
@@ -107,6 +109,7 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &MetricFi
         unregistered_name_servers: core.replica.registration_status.errors().len(),
         limits: Vec::new(),
         quotas: Vec::new(),
+        tiered: None,
         counters: Vec::new(),
         message_types: BTreeMap::new(),
         clients: BTreeMap::new(),
@@ -137,6 +140,11 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &MetricFi
     }
     if filter.has("ringmq_quota_") {
         snapshot.quotas = quotas::statuses(core, control).await;
+    }
+    if filter.has("rocketmq_tiered_") || filter.has("ringmq_tiered_") {
+        snapshot.tiered = tiered::report(core, true)
+            .await
+            .map(|report| (report, core.tiering.requests()));
     }
     let needs_consumers = filter.has("rocketmq_consumer_");
     if needs_consumers || filter.has("rocketmq_producer_") {

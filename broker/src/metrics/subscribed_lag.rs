@@ -158,13 +158,15 @@ impl Sampler {
         filter: &Filter,
     ) -> Option<i64> {
         let (total, mut scanned, mut matched) = (range.end - range.start, 0_i64, 0_i64);
-        let limit = total.min(self.scanned_max.max(1));
+        // Tiered messages have no entries, so the local ones stand for them.
+        let start = range.start.max(shard.engine.committed_bounds(slot).0.0);
+        if start >= range.end {
+            return Some(total);
+        }
+        let limit = (range.end - start).min(self.scanned_max.max(1));
         while scanned < limit {
             let count = usize::try_from(limit - scanned).unwrap_or(CHUNK).min(CHUNK);
-            let entries = shard
-                .engine
-                .entries(slot, QueueOffset(range.start + scanned), count)
-                .await;
+            let entries = shard.engine.entries(slot, QueueOffset(start + scanned), count).await;
             let entries = entries.ok().filter(|entries| !entries.is_empty())?;
             self.slices.advance(entries.len()).await;
             for entry in &entries {

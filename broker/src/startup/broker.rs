@@ -57,6 +57,7 @@ pub struct Broker {
     layout: StoreLayout,
     map: ShardMap,
     mailboxes: Mailboxes<CoreMessage>,
+    tiering: Arc<tiering::Shared>,
     /// Barriers: all cores have opened their shards, are ready to listen, and have stopped.
     opened: Barrier,
     listening: Barrier,
@@ -122,6 +123,7 @@ impl Broker {
     pub fn with_origin(settings: Settings, layout: StoreLayout, cores: usize, origin: Origin) -> Arc<Broker> {
         let map = ShardMap::new(layout.shards(), cores, layout.offset_form());
         Arc::new(Broker {
+            tiering: tiering::Shared::new(&settings, layout.shards().get()),
             settings: Arc::new(settings),
             layout,
             map,
@@ -172,7 +174,13 @@ impl Broker {
         let connections = Connections::new(self.limits()).signing(self.settings.credentials.clone());
         let post = self.mailboxes.post(index);
         let context = Context::new(self.map, &self.settings, post, connections);
-        let core = Core::new(Rc::clone(&context), &self.stop, dispatch::route, pull::resume_held);
+        let core = Core::new(
+            Rc::clone(&context),
+            &self.stop,
+            &self.tiering,
+            dispatch::route,
+            pull::resume_held,
+        );
         let (control, serving) = (core.control().cloned(), Rc::clone(&core));
         runtime::spawn(Rc::clone(&context).run_outbox());
         runtime::spawn(context.run_inbox(move |request| dispatch::run_here(&serving, request)));
@@ -212,6 +220,9 @@ impl Broker {
             if core.own_shards().any(|shard| shard.engine.log_end().position > 0) {
                 self.has_history.store(true, Ordering::Release);
             }
+        }
+        if let Some(shard) = core.shard(ShardId::ZERO) {
+            core.tiered(shard).check_first_use().await?;
         }
         self.opened.wait(self.map.cores()).await;
         if let Some(control) = &control {
@@ -377,7 +388,7 @@ impl Broker {
             if let Some(control) = core.control().filter(|_control| id == ShardId::ZERO) {
                 shard.attach(&(Rc::clone(control) as Rc<dyn Feature>));
             }
-            core.delivery.attach(&shard);
+            core.attach(&shard);
             shard.slave_state.conflicts.set(compared == Compared::Conflict);
             let acknowledged = replica_state.acknowledged(id).min(shard.engine.committed_position());
             shard.slave_state.acknowledged.set(acknowledged);
@@ -427,8 +438,8 @@ impl Broker {
     }
 
     async fn open_shard(&self, id: ShardId, hooks: Hooks) -> Result<(Shard, Recovered), StartError> {
-        let (shard, recovered) =
-            Shard::open_with_holders(&self.layout, id, hooks, &delivery::WATERMARK_HOLDERS).await?;
+        let holders = [&delivery::WATERMARK_HOLDERS[..], &[tiering::HOLDER]].concat();
+        let (shard, recovered) = Shard::open_with_holders(&self.layout, id, hooks, &holders).await?;
         shard.set_disk_share(plan::disk_share(&self.settings.config));
         if self.settings.assigned_identity.is_some() {
             // Do this before any await: a checkpoint would record the whole log as visible, and the next start would

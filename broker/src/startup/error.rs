@@ -37,6 +37,8 @@ pub enum StartError {
          repair the disk and start the broker again"
     )]
     TailRecovery(#[source] replication::Error),
+    #[error("tiered storage: {0}")]
+    Tiered(#[from] tiering::Error),
     /// Apache's metadata files could not be imported into an empty store.
     #[error(transparent)]
     Import(#[from] ImportError),

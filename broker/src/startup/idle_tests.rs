@@ -65,7 +65,8 @@ async fn broker(unregisters: bool) {
         Mailboxes::new(1, 16).post(0),
         Connections::new(Limits::default()),
     );
-    let core = Core::new(Rc::clone(&context), &Arc::default(), |_, _| {}, |_, _| {});
+    let tiering = tiering::Shared::new(&settings, 1);
+    let core = Core::new(Rc::clone(&context), &Arc::default(), &tiering, |_, _| {}, |_, _| {});
     let control = core.control().unwrap();
     runtime::spawn(Rc::clone(&context).run_outbox());
     runtime::spawn(context.run_inbox(drop));

@@ -34,6 +34,7 @@ mod settings;
 mod static_topics;
 mod store_editor;
 mod table_files;
+mod tiered;
 mod topic_types;
 mod transaction_checks;
 mod unavailable_reads;

@@ -24,6 +24,13 @@ impl ConsumeQueues {
         });
     }
 
+    /// The position of the last deletion of a queue or its topic; 0 if there was none.
+    pub(crate) fn deleted_at(&self, topic: &str, queue_id: u32) -> u64 {
+        let state = self.state.borrow();
+        let topic = state.by_name.get(topic);
+        topic.map_or(0, |&topic| state.deleted_below(topic, queue_id))
+    }
+
     /// Visits the last deletion of each topic and queue, with its position. `visit` must not access the consume queues.
     pub(crate) fn for_each_deletion(&self, mut visit: impl FnMut(&str, Option<u32>, u64)) {
         let state = self.state.borrow();
@@ -35,34 +42,13 @@ impl ConsumeQueues {
         }
     }
 
-    /// Advances a queue's next offset to `end`, unless the queue has already reached it. The skipped offsets are lost.
-    /// The change becomes durable with the next checkpoint. `log_end` is the end of the log.
-    pub(crate) fn extend(&self, end: &Floor<'_>, log_end: u64) -> Result<(), IndexError> {
-        self.log.check_page_numbers()?;
-        let slot = self.queue(end.topic, end.queue_id)?;
-        let mut state = self.state.borrow_mut();
-        if end.queue_offset > state.queue(slot).max() {
-            state.stage_deletions(&self.log);
-            state.write_tail(slot, &self.log);
-            state.queue_mut(slot).raise_max(end.queue_offset);
-            let mut pages = Floors::new(self.log.shard, log_end);
-            pages.add(&mut state, slot, &self.log);
-            pages.finish(&mut state, &self.log);
-        }
-        Ok(())
-    }
-
     /// Advances the next offset of each empty queue to its floor, unless the queue was deleted at or after `as_of`.
     /// `log_min` is the start of the log. Returns the number of advanced queues.
     pub(crate) fn raise_floors(&self, floors: &[Floor<'_>], as_of: u64, log_min: u64) -> Result<usize, IndexError> {
         self.log.check_page_numbers()?;
         let mut raised = Vec::new();
         for floor in floors {
-            let deleted_at = {
-                let state = self.state.borrow();
-                let topic = state.by_name.get(floor.topic);
-                topic.map_or(0, |&topic| state.deleted_below(topic, floor.queue_id))
-            };
+            let deleted_at = self.deleted_at(floor.topic, floor.queue_id);
             if deleted_at > 0 && deleted_at >= as_of {
                 continue;
             }

@@ -89,7 +89,7 @@ impl Indexes {
         match decoded.as_ref().map(|(tag, floors)| (*tag, floors.as_deref())) {
             Some((END, Some([end]))) => self
                 .queues
-                .extend(end, log_end)
+                .advance_to(end.topic, end.queue_id, end.queue_offset, log_end)
                 .map_err(|error| InvalidFloors(error.to_string())),
             Some((DELETION, Some([deleted]))) => {
                 let position = deleted.queue_offset.cast_unsigned();

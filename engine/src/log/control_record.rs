@@ -73,7 +73,7 @@ pub(crate) const RESERVED_SIZE: usize = 2 * SEAL_SIZE + record::BLANK_SIZE_MIN;
 pub(crate) const KIND_DELETE_TOPIC: u16 = 0xff01;
 /// Engine metadata: the source log has been imported up to a position; see [`crate::imported`]. Payload: position u64.
 pub(crate) const KIND_SOURCE_POSITION: u16 = 0xff02;
-/// Engine metadata: sets the next offset of an empty queue. Payload: offset i64, queue id u32, topic.
+/// Engine metadata: advances the next offset of a queue. Payload: offset i64, queue id u32, topic.
 pub(crate) const KIND_QUEUE_BEGIN: u16 = 0xff03;
 /// Engine metadata: deletes a queue as of this record, so that it restarts at 0. Payload: queue id u32, topic.
 pub(crate) const KIND_DELETE_QUEUE: u16 = 0xff04;

@@ -176,7 +176,7 @@ impl<'a> Replay<'a> {
         match MetadataAdds::of(meta.kind, meta.payload) {
             MetadataAdds::Deletes(deletion) if is_missed_by_queues => queues.delete(&deletion, position),
             MetadataAdds::BeginsQueue(begin) if is_missed_by_queues => {
-                queues.begin_empty(&begin.topic, begin.queue_id, begin.queue_offset, position)?;
+                queues.advance_to(&begin.topic, begin.queue_id, begin.queue_offset, position)?;
             }
             MetadataAdds::ForBroker | MetadataAdds::Imported(_) if position >= self.snapshot_position => {
                 found.metadata.push(MetaRecord {

@@ -30,6 +30,8 @@ struct Holder {
     needs_from: u64,
     /// A relocation request that the holder has not received yet.
     request: Option<u64>,
+    /// Forced cleaning may delete what the holder needs.
+    is_expendable: bool,
 }
 
 impl Watermarks {
@@ -38,6 +40,7 @@ impl Watermarks {
             name,
             needs_from: 0,
             request: None,
+            is_expendable: false,
         }));
     }
 
@@ -51,6 +54,18 @@ impl Watermarks {
     /// Whether all watermarks allow deletion below `position`.
     pub(crate) fn allow(&self, position: u64) -> bool {
         self.lowest().is_none_or(|(_, needs_from)| needs_from >= position)
+    }
+
+    /// Raises the watermarks of the expendable holders to `position`.
+    pub(crate) fn overrule_expendable(&self, position: u64) {
+        for holder in self
+            .holders
+            .borrow_mut()
+            .iter_mut()
+            .filter(|holder| holder.is_expendable)
+        {
+            holder.needs_from = holder.needs_from.max(position);
+        }
     }
 
     /// Sends a relocation request to every holder that pins a record below `position`.
@@ -104,6 +119,11 @@ impl LogRetention {
             self.signal.wake();
         }
         watermarks.published.notify_waiters();
+    }
+
+    pub(crate) fn set_expendable(&self, holder: &str, is_expendable: bool) {
+        self.watermarks
+            .with_holder(holder, |holder| holder.is_expendable = is_expendable);
     }
 
     pub(crate) async fn relocation_request(&self, holder: &str) -> u64 {

@@ -1,10 +1,8 @@
 //! Importing the records of another broker's log; see [`crate::imported`].
 
 use super::Shard;
-use crate::error::Error;
 use crate::imported::{ImportError, Imported};
 use crate::message::BatchId;
-use crate::queue_floors::Floor;
 use protocol::model::QueueOffset;
 use std::ops::Range;
 
@@ -29,23 +27,16 @@ impl Shard {
     }
 
     /// Advances the next offset of a queue whose last messages the source has lost, so that their offsets are not
-    /// reused. All appends must be committed. The change becomes durable with the next checkpoint.
+    /// reused. Returns `None` if the queue has already reached `next`.
     ///
     /// # Errors
-    /// Same as [`Shard::queue`].
+    /// [`ImportError::Refused`]
     ///
     /// # Panics
-    /// Unless [`Shard::set_importing`] was called.
-    pub fn extend_queue(&self, topic: &str, queue_id: u32, next: QueueOffset) -> Result<(), Error> {
+    /// Unless [`Shard::set_importing`] was called and the queue's messages are committed.
+    pub fn extend_queue(&self, topic: &str, queue_id: u32, next: QueueOffset) -> Result<Option<BatchId>, ImportError> {
         assert!(self.0.writer.imports(), "shard {} is not importing", self.0.log.id());
-        let end = Floor {
-            topic,
-            queue_id,
-            queue_offset: next.0,
-        };
-        self.0.indexes.queues().extend(&end, self.0.log.confirmed())?;
-        self.0.writer.forget_next_offsets();
-        Ok(())
+        self.0.writer.extend_queue(topic, queue_id, next.0)
     }
 
     /// Appends the records from the source log range `part`, in order, and advances the import position to its end.

@@ -29,6 +29,14 @@ impl Shard {
         self.0.retention.relocation_request(holder).await
     }
 
+    /// Sets whether forced cleaning ignores the watermark of `holder`. Deletion by age always respects it.
+    ///
+    /// # Panics
+    /// Same as [`Shard::publish_low_watermark`].
+    pub fn set_watermark_expendable(&self, holder: &str, is_expendable: bool) {
+        self.0.retention.set_expendable(holder, is_expendable);
+    }
+
     /// The holder with the lowest watermark, and that watermark; `None` if the shard has no holders.
     #[must_use]
     pub fn low_watermark(&self) -> Option<(&'static str, u64)> {

@@ -59,14 +59,31 @@ impl Writer {
     }
 
     pub(crate) fn begin_queue(&self, topic: &str, queue_id: u32, next: i64) -> Result<Option<BatchId>, ImportError> {
+        let queue = self.imported_queue(topic, queue_id)?;
+        let bounds = self.indexes.queues().bounds(queue);
+        if !bounds.is_empty() || self.next_offset(queue) > bounds.end {
+            return Ok(None);
+        }
+        self.extend_queue(topic, queue_id, next)
+    }
+
+    fn imported_queue(&self, topic: &str, queue_id: u32) -> Result<QueueSlot, ImportError> {
         let queue = self.indexes.queues().queue(topic, queue_id);
-        let queue = queue.map_err(|error| ImportError::NoQueue {
+        queue.map_err(|error| ImportError::NoQueue {
             index: 0,
             reason: error.to_string(),
-        })?;
-        let bounds = self.indexes.queues().bounds(queue);
-        let has_messages = !bounds.is_empty() || self.next_offset(queue) > bounds.end;
-        if has_messages || next <= bounds.end {
+        })
+    }
+
+    pub(crate) fn extend_queue(&self, topic: &str, queue_id: u32, next: i64) -> Result<Option<BatchId>, ImportError> {
+        let queue = self.imported_queue(topic, queue_id)?;
+        let end = self.indexes.queues().bounds(queue).end;
+        // The indexes apply this record before the messages of its batch.
+        assert!(
+            self.next_offset(queue) <= end,
+            "{topic} queue {queue_id} has uncommitted messages"
+        );
+        if next <= end {
             return Ok(None);
         }
         let begin = QueueBegin {

@@ -119,6 +119,7 @@ pub(crate) struct World {
     pub(crate) network: RefCell<Network>,
     /// The addresses of host names.
     pub(crate) hosts: RefCell<BTreeMap<String, Vec<IpAddr>>>,
+    pub(crate) objects: RefCell<crate::sim::objects::Store>,
 }
 
 impl World {
@@ -144,6 +145,7 @@ impl World {
             disk_observer: RefCell::default(),
             network: RefCell::default(),
             hosts: RefCell::default(),
+            objects: RefCell::default(),
         })
     }
 

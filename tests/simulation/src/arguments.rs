@@ -47,6 +47,9 @@ pub(crate) struct Arguments {
     /// Run that group with transient system errors and wall clock steps. May be combined with --operator.
     #[arg(long, conflicts_with_all = ["replicated", "elected", "waiting", "canary"])]
     pub(crate) transient: bool,
+    /// With --operator: add tiered storage, whose requests fail, are slow or have an unknown outcome.
+    #[arg(long, requires = "operator")]
+    pub(crate) tiered: bool,
     /// Disable an action of --operator or --transient. May be repeated.
     #[arg(long, value_name = "ACTION")]
     pub(crate) without: Vec<Action>,
@@ -90,6 +93,7 @@ impl Arguments {
             canary: self.canary,
             operator: self.operator,
             transient: self.transient,
+            tiered: self.tiered,
             without: self.without.iter().copied().collect(),
             log: self.log,
         }
@@ -117,6 +121,7 @@ impl Arguments {
         words.extend(self.canary.then(|| "--canary".to_owned()));
         words.extend(self.operator.then(|| "--operator".to_owned()));
         words.extend(self.transient.then(|| "--transient".to_owned()));
+        words.extend(self.tiered.then(|| "--tiered".to_owned()));
         let without = self.without.iter().filter_map(ValueEnum::to_possible_value);
         words.extend(without.flat_map(|action| ["--without".to_owned(), action.get_name().to_owned()]));
         words

@@ -11,6 +11,7 @@
 //! - An acknowledged message is on `minInSyncReplicas` disks.
 //! - Master, slaves, restarted brokers and brokers with rebuilt indexes have the same [`digest`].
 //! - Deleting everything returns tables and metric series to their initial size.
+//! - With [`tiered`] storage, no history is lost, no object is leaked, and the bucket alone restores every message.
 //! - The loss of every copy is reported, and a failed sync fences the shard.
 //!
 //! A broker that refuses to continue is correct if it keeps all data and logs how to resolve the situation
@@ -30,6 +31,7 @@ pub mod plan;
 mod producers;
 mod recovery;
 mod site;
+mod tiered;
 mod topics;
 mod verify;
 
@@ -85,6 +87,9 @@ impl Site {
         self.wait(self.draw_ms(self.plan.pause_ms));
         self.verify_delivery()?;
         self.verify_equal_state()?;
+        if self.plan.tiering.is_some() {
+            self.verify_bucket()?;
+        }
         self.verify_ending(&initial)
     }
 }

@@ -27,6 +27,8 @@ pub struct Options {
     pub operator: bool,
     /// Runs that scenario with transient system errors and clock steps.
     pub transient: bool,
+    /// Runs that scenario with tiered storage and a faulty object store.
+    pub tiered: bool,
     /// Disabled actions of that scenario.
     pub without: BTreeSet<Action>,
     /// That scenario writes the servers' log to standard error.
@@ -44,6 +46,7 @@ impl Default for Options {
             canary: false,
             operator: false,
             transient: false,
+            tiered: false,
             without: BTreeSet::new(),
             log: false,
         }

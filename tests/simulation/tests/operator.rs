@@ -56,3 +56,23 @@ fn a_seed_repeats() {
         assert_eq!(hash(), hash(), "seed {seed}");
     }
 }
+
+#[test]
+fn tiered_storage_loses_and_leaks_nothing() {
+    let options = Options {
+        tiered: true,
+        ..options(true, false)
+    };
+    let outcomes: Vec<Outcome> = (0..2).map(|seed| run(seed, &options)).collect();
+    for (seed, outcome) in outcomes.iter().enumerate() {
+        assert_eq!(
+            outcome.failure, None,
+            "cargo xtask sim --operator --tiered --from {seed} --seeds 1"
+        );
+    }
+    assert!(
+        outcomes
+            .iter()
+            .any(|outcome| outcome.world.marks.contains_key("tiered block read"))
+    );
+}

@@ -15,6 +15,7 @@ mod health;
 mod machine;
 mod members;
 mod ordering;
+mod tiered;
 
 pub use certificates::Certificate;
 pub use finding::{Finding, Severity};

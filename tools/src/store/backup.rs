@@ -8,7 +8,7 @@ mod create;
 mod cursor;
 pub(super) mod cut;
 mod manifest;
-mod repository;
+pub(super) mod repository;
 mod restore;
 mod verify;
 

@@ -64,6 +64,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::RestoreUsers(arguments) => migrate::restore_users::restore_users(arguments, &mut out),
         Command::Export(arguments) => migrate::export(arguments, &mut out),
         Command::Backup(arguments) => return super::backup::command::run(arguments, &mut out),
+        Command::Tiered(arguments) => return super::tiered::run(arguments, &mut out),
         Command::Reshard(arguments) => super::reshard::command::run(arguments, &mut out),
     };
     let intact = intact.and_then(|intact| {

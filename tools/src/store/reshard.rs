@@ -23,6 +23,7 @@
 //! | `MovedShard` | Consumer offsets | They follow their queue, like all others |
 //! | `MovedQueues` | None | |
 //! | `LongPolling` | None | |
+//! | `TieredShard` | A catalog of positions in the log | A store that has one is refused |
 
 pub mod command;
 mod comparison;
@@ -59,6 +60,11 @@ pub enum Error {
     /// The source needs recovery, which would modify it.
     #[error("{} is not ready: {reason}; fix: start its broker, stop it with SIGTERM or mqshutdown, and run the command again", directory.display())]
     NotClosed { directory: PathBuf, reason: String },
+    #[error(
+        "the store uses tiered storage, whose messages the new store would lack; fix: to give them up, remove \
+         tieredStoreUrl, set tieredStorageLevel=DISABLE, and start and stop the master once"
+    )]
+    Tiered,
     /// The offsets of some queues are unknown.
     #[error(
         "the consume queues of shard {shard} are corrupt; fix: run mqstore repair {} --apply, start and stop the broker, \

@@ -518,6 +518,8 @@ impl QueuePoll<'_> {
             self.log_and_apply(events)?;
         }
         if let Some(position) = taken.first_new_position {
+            // A message from tiered storage is below the start of the log.
+            let position = position.max(self.shard.engine.log_bounds().0);
             self.shard.watermark.lower(&self.shard.engine, position);
         }
         Ok(())

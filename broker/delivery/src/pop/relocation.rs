@@ -35,15 +35,18 @@ fn ledger_queues(shard: &PopShard) -> impl Iterator<Item = (Pair, QueueId)> {
 pub(super) async fn oldest_live_position(shard: &PopShard) -> Result<Option<u64>, Error> {
     let (mut lowest, mut oldest_copy, mut slice) = (None, None, TimeSlice::start());
     for ((topic, group), queue_id) in ledger_queues(shard) {
+        let slot = shard.engine.find_queue(&topic, queue_id.get());
+        // An older message is in tiered storage, or is lost. Neither needs the log.
+        let local_min = slot.map_or(0, |slot| shard.engine.committed_bounds(slot).0.0);
         let first = shard
             .pop_ledger
             .borrow()
             .queue(&topic, &group, queue_id)
             .and_then(|queue| {
                 oldest_copy = oldest_copy.into_iter().chain(queue.oldest_copy()).min();
-                queue.first_not_relocated()
+                queue.first_not_relocated(local_min)
             });
-        if let Some((queue, queue_offset)) = shard.engine.find_queue(&topic, queue_id.get()).zip(first) {
+        if let Some((queue, queue_offset)) = slot.zip(first) {
             lowest = lowest
                 .into_iter()
                 .chain(shard.first_position(queue, queue_offset).await?)
@@ -142,7 +145,7 @@ impl GroupQueue<'_> {
             .map(|queue| queue.in_flight().collect::<Vec<_>>());
         let (mut batch, mut room, mut originals_are_safe) = (Vec::new(), self.shard.batch_room(), false);
         for (queue_offset, copy) in in_flight.unwrap_or_default() {
-            if copy.is_none() && originals_are_safe {
+            if copy.is_none() && (originals_are_safe || self.is_tiered(queue_offset)) {
                 continue;
             }
             if self.position_of(queue_offset, copy).await? >= Some(below) {
@@ -154,6 +157,10 @@ impl GroupQueue<'_> {
             } else {
                 self.read(queue_offset, copy).await?
             };
+            if record.is_none() && copy.is_none() && self.is_tiered(queue_offset) {
+                // Its segment was deleted during the read.
+                continue;
+            }
             while !room.take(record.as_ref().map_or(0, Bytes::len)) {
                 self.store(std::mem::take(&mut batch), removals).await?;
                 room = self.shard.batch_room();
@@ -161,6 +168,13 @@ impl GroupQueue<'_> {
             batch.push(Expiring { queue_offset, record });
         }
         self.store(batch, removals).await
+    }
+
+    /// Whether only tiered storage has the message, from which it is then redelivered.
+    fn is_tiered(&self, queue_offset: i64) -> bool {
+        let (engine, queue_offset) = (&self.shard.engine, protocol::model::QueueOffset(queue_offset));
+        let queue = engine.find_queue(self.topic, self.queue_id.get());
+        queue.is_some_and(|queue| engine.is_only_archived(queue, queue_offset))
     }
 
     fn has_expired(&self, queue_offset: i64) -> bool {

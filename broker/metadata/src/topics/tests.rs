@@ -20,6 +20,7 @@ fn settings() -> TopicSettings {
         protect_system_topics: true,
         mixed_messages: false,
         key_index: true,
+        tiered: false,
     }
 }
 

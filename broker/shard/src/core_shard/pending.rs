@@ -93,6 +93,9 @@ impl CoreShard {
         let Some(queue) = self.engine.find_queue(topic, queue_id.get()) else {
             return Ok(true);
         };
+        if self.engine.is_only_archived(queue, queue_offset) {
+            return Ok(false);
+        }
         let position = self.first_position(queue, queue_offset.0).await?;
         let end = self.engine.log_end().position;
         Ok(position.is_none_or(|position| end.saturating_sub(position) <= self.in_memory_distance))
@@ -121,7 +124,9 @@ impl CoreShard {
         if lost.end <= from.0 {
             return None;
         }
-        if self.lost.note(queue.index(), &lost) {
+        // No corruption spans so many offsets. A restore has skipped them on purpose, and has reported what is missing.
+        let is_restore_gap = lost.end - lost.start >= engine::archive::RESTORE_OFFSET_GAP / 2;
+        if !is_restore_gap && self.lost.note(queue.index(), &lost) {
             let (topic, queue_id) = self.engine.queue_name(queue);
             tracing::error!(
                 %topic,

@@ -148,8 +148,8 @@ async fn scan_shard(core: &Core, shard: &CoreShard, topics: &mut Topics) {
         let Some(queue_id) = QueueId::new(queue_id).filter(|_id| !deletion::is_unused(core, &topic)) else {
             continue;
         };
-        // These bounds include the messages that consumers cannot see yet.
-        let (min, end) = shard.appended_bounds(&topic, queue_id);
+        // These bounds include tiered messages, and those that consumers cannot see yet.
+        let (min, end) = (shard.engine.bounds(slot).0.0, shard.appended_bounds(&topic, queue_id).1);
         if end <= min {
             continue;
         }

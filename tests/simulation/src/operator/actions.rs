@@ -56,6 +56,8 @@ impl Site {
             Action::Partition => self.partition(),
             Action::InjectError => self.inject_error(),
             Action::StepClock => self.step_clock(),
+            Action::ObjectOutage => self.fail_object_store(),
+            Action::ReserveTime => self.change_reserve_time()?,
         }
         Ok(())
     }

@@ -5,7 +5,12 @@ use remoting::config_table::{Key, Kind, Status};
 use std::collections::BTreeMap;
 
 /// Changing these removes messages by design.
-const DESTRUCTIVE: [&str; 3] = ["transactionCheckMax", "fileReservedTime", "timerMaxDelaySec"];
+const DESTRUCTIVE: [&str; 4] = [
+    "transactionCheckMax",
+    "fileReservedTime",
+    "timerMaxDelaySec",
+    "tieredStoreDropWhenDiskFull",
+];
 
 impl Site {
     /// Returns whether the broker has confirmed the change.

@@ -15,6 +15,8 @@ pub(super) type Footprint = BTreeSet<String>;
 impl Site {
     pub(super) fn verify_ending(&mut self, initial: &Footprint) -> Result<(), Stop> {
         match (self.draw(2), self.plan.controllers) {
+            (0, 0) if self.plan.tiering.is_some() => self.verify_restore(),
+            _ if self.plan.tiering.is_some() => self.verify_deletion(initial).and_then(|()| self.verify_bucket()),
             (0, 0) if self.plan.transient && self.plan.sync_flush => self.verify_failed_sync_fences(),
             (0, 1..) if !self.plan.transient => self.verify_total_loss_is_reported(),
             _ => self.verify_deletion(initial),

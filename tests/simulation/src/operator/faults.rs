@@ -15,6 +15,7 @@ impl Site {
         for machine in &self.machines {
             self.simulation.set_faults(machine.node, self.plan.faults.clone());
         }
+        self.set_object_faults(true);
         self.may_be_fenced |= self.plan.disk_errors;
     }
 
@@ -23,6 +24,7 @@ impl Site {
         for (_at, repair) in std::mem::take(&mut self.repairs) {
             self.repair(repair);
         }
+        self.set_object_faults(false);
         let now = self.now();
         for machine in &mut self.machines {
             self.simulation.end_injections(machine.node);
@@ -34,6 +36,7 @@ impl Site {
     pub(super) fn repair(&mut self, repair: Repair) {
         match repair {
             Repair::Resume(node) => self.simulation.resume(node),
+            Repair::ObjectStore => self.set_object_faults(false),
             Repair::Heal(one, other) => self.simulation.heal(one, other),
             Repair::FreeDisk(node) => {
                 self.simulation.fill_disk(node, u64::MAX);

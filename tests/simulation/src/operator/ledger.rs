@@ -56,6 +56,8 @@ pub(super) struct Stream {
     /// False from the moment its deletion begins.
     pub(super) live: bool,
     pub(super) queues: i32,
+    /// It was given a `reserve.time` that a seed can outlast.
+    pub(super) may_expire: bool,
     pub(super) messages: BTreeMap<Id, Sent>,
     pub(super) places: BTreeMap<Place, Id>,
     /// By queue: the highest minimum offset that any replica has reported.
@@ -150,6 +152,7 @@ impl Ledger {
         self.streams.push(Stream {
             topic,
             live: true,
+            may_expire: false,
             queues,
             messages: BTreeMap::new(),
             places: BTreeMap::new(),
@@ -231,6 +234,13 @@ impl Ledger {
             let (sent, target) = (&self.streams[origin].messages[&id], &self.streams[stream]);
             sent.kind == Kind::Plain && origin < stream && target.live && sent.acknowledged && !target.topic.is_retry()
         })
+    }
+
+    /// Returns the id if this message was stored in a lifetime of the topic that has ended.
+    pub(super) fn deleted_message(&self, topic: &str, id: Id) -> Option<Id> {
+        let stream = &self.streams[*self.origins.get(id)?];
+        let sent = &stream.messages[&id];
+        (!stream.live && stream.topic.name == topic && sent.kind == Kind::Plain && sent.acknowledged).then_some(id)
     }
 
     pub(super) fn note_master(&mut self, epoch: &str, address: &str) {

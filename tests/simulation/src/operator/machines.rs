@@ -217,6 +217,7 @@ impl Site {
             ),
         });
         lines.extend((plan.copies > 1).then(|| format!("minInSyncReplicas={}", plan.copies)));
+        lines.extend(plan.tiering.as_ref().map(|tiering| tiering.config.clone()));
         lines.extend(machine.overrides.iter().map(|(key, value)| format!("{key}={value}")));
         lines.join("\n")
     }

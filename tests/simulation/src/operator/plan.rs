@@ -1,5 +1,6 @@
 //! The topology, workload and actions of a seed in operator mode.
 
+use super::tiered::Tiering;
 use super::topics::{TOPICS, Topic};
 use crate::plan::{Options, Rng, seeded_rng};
 use runtime::sim::{FaultKind, Faults};
@@ -67,6 +68,10 @@ pub enum Action {
     InjectError,
     /// Step a wall clock (`--transient`).
     StepClock,
+    /// Make all object requests fail for a while (`--tiered`).
+    ObjectOutage,
+    /// Change the `reserve.time` of a topic (`--tiered`).
+    ReserveTime,
 }
 
 /// The actions that `--transient` mixes with its own when `--operator` is not given.
@@ -76,6 +81,16 @@ const WITH_TRANSIENT_ERRORS: [Action; 5] = [
     Action::Expire,
     Action::Restart,
     Action::Elect,
+];
+
+/// With `--tiered`, each of these is likely, so that most seeds read messages that only the bucket has.
+const WITH_TIERING: [Action; 6] = [
+    Action::Expire,
+    Action::Expire,
+    Action::FillDisk,
+    Action::RecreateTopic,
+    Action::ObjectOutage,
+    Action::ReserveTime,
 ];
 
 const NEED_CONTROLLERS: [Action; 6] = [
@@ -137,6 +152,7 @@ pub(super) struct Plan {
     pub(super) faults: Faults,
     /// Whether those include disk errors, after which a shard may be fenced.
     pub(super) disk_errors: bool,
+    pub(super) tiering: Option<Tiering>,
 }
 
 impl Plan {
@@ -183,6 +199,7 @@ impl Plan {
             actions: actions(&mut draws, options, controllers),
             faults: Faults::swarm(seed, &allowed),
             disk_errors,
+            tiering: options.tiered.then(|| Tiering::new(&mut draws)),
         }
     }
 }
@@ -191,6 +208,7 @@ impl Plan {
 fn actions(draws: &mut Rng, options: &Options, controllers: u8) -> Vec<Action> {
     let percent = if options.operator { 12 << draws.below(3) } else { 40 };
     let mut actions = <Action as clap::ValueEnum>::value_variants().to_vec();
+    actions.retain(|action| !matches!(action, Action::ObjectOutage | Action::ReserveTime));
     actions.retain(|action| controllers > 0 || !NEED_CONTROLLERS.contains(action));
     actions.retain(|action| {
         let drawn = draws.below(100) < percent;
@@ -202,6 +220,9 @@ fn actions(draws: &mut Rng, options: &Options, controllers: u8) -> Vec<Action> {
     });
     if options.transient {
         actions.extend(vec![Action::InjectError; actions.len() / 3]);
+    }
+    if options.tiered {
+        actions.extend(WITH_TIERING.into_iter().filter(|_action| draws.below(3) > 0));
     }
     actions.retain(|action| !options.without.contains(action));
     actions

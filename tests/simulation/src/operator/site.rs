@@ -35,6 +35,7 @@ pub(super) enum Repair {
     Resume(NodeId),
     Heal(NodeId, NodeId),
     FreeDisk(NodeId),
+    ObjectStore,
 }
 
 pub(super) struct Site {

@@ -198,7 +198,7 @@ impl Site {
         self.pick(&optional)
     }
 
-    fn pick_stream(&self) -> Option<(usize, &'static Topic)> {
+    pub(super) fn pick_stream(&self) -> Option<(usize, &'static Topic)> {
         let topic = self.pick_topic()?;
         Some((self.ledger.borrow().stream_of(topic)?, topic))
     }

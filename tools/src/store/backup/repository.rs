@@ -240,6 +240,18 @@ pub(super) fn is_empty(directory: &Path) -> Result<bool, Error> {
     Ok(names_in(directory)?.iter().all(|name| name == "lost+found"))
 }
 
+/// Creates the directories of a new store, after checking that none of them has any content.
+pub(in crate::store) fn create_empty(directories: &[&Path]) -> Result<(), Error> {
+    for directory in directories {
+        if crate::store::files::exists(directory)? && !is_empty(directory)? {
+            return Err(Error::NotEmpty(directory.to_path_buf()));
+        }
+    }
+    directories
+        .iter()
+        .try_for_each(|directory| create_private_directory(directory))
+}
+
 /// Durably creates a directory and its missing parents, for their owner only.
 pub(super) fn create_private_directory(directory: &Path) -> Result<(), Error> {
     if exists(directory)? {

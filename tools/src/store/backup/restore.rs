@@ -4,10 +4,11 @@
 //! marked as an unfinished import until everything is verified and durable, so no broker starts on a part of it.
 
 use super::manifest::{Chunk, DataFile, Manifest, ShardCopy, Summary};
-use super::repository::{Repository, create_private_directory, is_empty, private_file, sync_directory, write_private};
+use super::repository::{
+    Repository, create_empty, create_private_directory, private_file, sync_directory, write_private,
+};
 use super::verify::{read_chunk, read_file};
 use super::{Error, Progress};
-use crate::store::files::exists;
 use crate::store::overlap::check_separate;
 use engine::{StoreIdentity, StoreLayout, StoreOptions};
 use protocol::model::ShardId;
@@ -51,15 +52,11 @@ impl Restore {
             let newest = manifest.id;
             return Err(Error::NewestIsShorter { newest, older });
         }
-        for directory in self.commitlog.iter().chain([&self.to]) {
+        let directories: Vec<&Path> = self.commitlog.iter().chain([&self.to]).map(PathBuf::as_path).collect();
+        for directory in &directories {
             check_separate([&self.from], directory)?;
-            if exists(directory)? && !is_empty(directory)? {
-                return Err(Error::NotEmpty(directory.clone()));
-            }
         }
-        for directory in self.commitlog.iter().chain([&self.to]) {
-            create_private_directory(directory)?;
-        }
+        create_empty(&directories)?;
         let work = async {
             let layout = engine::prepare_store(&self.options(&manifest)).await?;
             let mut writer = StoreWriter {

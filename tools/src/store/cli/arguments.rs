@@ -10,6 +10,7 @@ use crate::store::migrate::saved_tables::SaveTablesArgs;
 use crate::store::migrate::verify_copy::VerifyCopyArgs;
 use crate::store::migrate::{ExportArgs, ImportArgs};
 use crate::store::reshard::command::ReshardArgs;
+use crate::store::tiered::TieredArgs;
 use clap::{Args, Parser, Subcommand};
 use std::ops::Range;
 use std::path::PathBuf;
@@ -198,6 +199,8 @@ Exit codes: 0 complete, 1 incomplete, 2 usage.")]
     Reshard(ReshardArgs),
     /// Create, list, verify, prune and restore incremental backups; the broker can be running
     Backup(BackupArgs),
+    /// Show or verify the bucket of tiered storage, or restore a store from it
+    Tiered(TieredArgs),
 }
 
 #[derive(Debug, Args)]

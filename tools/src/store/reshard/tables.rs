@@ -113,6 +113,8 @@ impl Tables {
                 // A position in the old log. Without it, compaction inspects the older values again, and finds that
                 // their copies have superseded them.
                 Meta::CompactedTo(_) => {}
+                // The source is refused unless the catalog is empty.
+                Meta::Tiered(_) => {}
             }
         }
         if shard != ShardId::ZERO && !tables.control.is_empty() {

@@ -182,21 +182,11 @@ impl Target {
             shard.append_chunk().await?;
             shard.settle().await?;
         }
-        let mut with_lost_tail = Vec::new();
         for (topic, queue_id, queue) in queues.filter(|(.., queue)| queue.end > queue.next) {
             let (home, end) = (home_of(topic, queue_id, self.layout.shards()), QueueOffset(queue.end));
-            if queue.messages > 0 {
-                with_lost_tail.push((home, topic, queue_id, end));
-                continue;
-            }
             let shard = &mut self.shards[home.index()];
-            let batch = shard.retry(|engine| engine.begin_queue(topic, queue_id, end)).await?;
+            let batch = shard.retry(|engine| engine.extend_queue(topic, queue_id, end)).await?;
             shard.last_batch = batch.or(shard.last_batch);
-        }
-        for (home, topic, queue_id, end) in with_lost_tail {
-            let shard = &self.shards[home.index()];
-            shard.settle().await?;
-            shard.engine.extend_queue(topic, queue_id, end)?;
         }
         Ok(())
     }

@@ -207,10 +207,10 @@ impl QueueLedger {
 
     /// The offset of the first in-flight message that has not been relocated.
     #[must_use]
-    pub(crate) fn first_not_relocated(&self) -> Option<i64> {
+    pub(crate) fn first_not_relocated(&self, from: i64) -> Option<i64> {
         self.messages
-            .keys()
-            .copied()
+            .range(from..)
+            .map(|(offset, _entry)| *offset)
             .find(|offset| !self.copies.contains_key(offset))
     }
 

@@ -54,6 +54,9 @@ impl ShardSurvey {
             directory: files.root().to_owned(),
             reason: format!("shard {id} was not shut down cleanly"),
         })?;
+        if tiered::record::has_catalog(&checkpoint.metadata) {
+            return Err(Error::Tiered);
+        }
         let log = files.log(id)?.min().unwrap_or(0).min(checkpoint.end)..checkpoint.end;
         let index = Index::read(files, id, &log)?;
         let tables = Tables::read(&checkpoint.metadata, id, shards);

@@ -1,0 +1,47 @@
+//! The state of tiered storage in the runtime information, from which doctor derives its findings.
+
+use crate::core::Core;
+use shard::context::PerCore;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use tiering::report::Report;
+
+/// The sum of all shards; `None` if the broker does not use tiered storage.
+pub(crate) async fn report(core: &Rc<Core>, with_topics: bool) -> Option<Report> {
+    let of_cores = core.call_all(move |core| async move {
+        let mut reports = Vec::new();
+        for shard in core.own_shards() {
+            reports.extend(core.tiered(shard).report(with_topics).await);
+        }
+        reports
+    });
+    of_cores.await.into_iter().flatten().reduce(Report::merged)
+}
+
+pub(crate) async fn put_runtime_info(core: &Rc<Core>, table: &mut BTreeMap<String, String>) {
+    let Some(report) = report(core, false).await else {
+        return;
+    };
+    let timeout_ms = core.settings().config.tiered_store_group_commit_timeout_ms;
+    let entries = [
+        ("tieredStoreBacklogBytes", Some(report.backlog_bytes.to_string())),
+        ("tieredStoreBacklogMillis", Some(report.backlog_ms.to_string())),
+        (
+            "tieredStoreRecoveryPoint",
+            report.uploaded_ms.map(|time_ms| time_ms.to_string()),
+        ),
+        ("tieredStoreBytes", Some(report.bytes.to_string())),
+        ("tieredStoreObjects", Some(report.objects.to_string())),
+        ("tieredStoreDroppedBytes", Some(report.dropped_bytes.to_string())),
+        ("tieredStoreDamagedObjects", Some(report.damaged.len().to_string())),
+        ("tieredStoreDamage", report.damaged.into_iter().next()),
+        ("tieredStoreUploadError", report.upload_error),
+        ("tieredStoreReadError", report.read_error),
+        ("config.tieredStoreGroupCommitTimeout", Some(timeout_ms.to_string())),
+    ];
+    table.extend(
+        entries
+            .into_iter()
+            .filter_map(|(key, value)| Some((key.to_owned(), value?))),
+    );
+}

@@ -1,0 +1,270 @@
+//! Outages, damage and wrong configurations.
+
+use super::{ON, bodies, evict, expected, lines, metric, objects_with, query, read_all, send, world};
+use crate::admin::{delete_topic, min_offset, ok, runtime_info};
+use crate::live_records::SMALL_SEGMENTS;
+use crate::world::World;
+use protocol::response_code::ResponseCode;
+use runtime::sim::{MILLION, ObjectFaults};
+
+fn set_outage(world: &World, is_down: bool) {
+    let failed = if is_down { MILLION } else { 0 };
+    world.simulation.set_object_faults(ObjectFaults {
+        failed,
+        ..ObjectFaults::default()
+    });
+}
+
+/// A broker with a small disk, tiered messages, and then an outage.
+fn in_outage(more: &str) -> World {
+    let world = World::new(&format!("{SMALL_SEGMENTS}{ON}{more}"), &[]);
+    world.simulation.set_disk_capacity(world.broker, 160 << 20);
+    send(&world, "T", 0..3, true);
+    send(&world, "recreated", 0..2, true);
+    set_outage(&world, true);
+    send(&world, "T", 3..5, false);
+    world
+}
+
+/// Sends until a message is refused for ten seconds. Returns the number of accepted messages.
+fn overfill(world: &World) -> i64 {
+    let is_accepted = |number: &i32| {
+        (0..10).any(|attempt| {
+            world.run_for(u64::from(attempt > 0 || number % 8 == 0));
+            world.send("filling", number % 2, &[7; 400_000]).code() == ResponseCode::SUCCESS
+        })
+    };
+    (0..480).take_while(is_accepted).count().try_into().unwrap()
+}
+
+#[test]
+fn during_an_outage_a_full_disk_refuses_sends_and_nothing_is_lost() {
+    let world = in_outage("");
+    let accepted = overfill(&world);
+    assert!(accepted < 480 && world.send("T", 0, b"refused").remark().contains("is full"));
+    assert_eq!(runtime_info(&world, "commitLogMinOffset"), "0");
+    assert!(runtime_info(&world, "tieredStoreUploadError").contains("simulated failure"));
+    assert!(metric(&world, "ringmq_tiered_backlog_bytes") > accepted * 400_000);
+    assert_eq!(metric(&world, "rocketmq_tiered_store_dispatch_behind"), accepted + 2);
+    set_outage(&world, false);
+    world.await_that("sends are accepted", |world| {
+        world.send("other", 0, b"m").code() == ResponseCode::SUCCESS
+    });
+    assert_eq!(read_all(&world, "T"), expected(0..5));
+    assert_eq!(min_offset(&world, "filling", 0), 0);
+}
+
+#[test]
+fn if_the_operator_chose_to_drop_sends_continue_and_a_deleted_topic_stays_deleted() {
+    let world = in_outage("tieredStoreDropWhenDiskFull=true\n");
+    delete_topic(&world, "recreated");
+    send(&world, "recreated", 10..14, false);
+    assert_eq!(overfill(&world), 480);
+    assert!(metric(&world, "ringmq_tiered_dropped_bytes_total") > 0);
+    world.stop();
+    set_outage(&world, false);
+    world.restart();
+    send(&world, "T", 5..6, false);
+    world.run_for(20);
+    assert_eq!(read_all(&world, "T"), ["m0", "m1", "m2", "m5"]);
+    assert_eq!(read_all(&world, "recreated"), [""; 0]);
+}
+
+#[test]
+fn an_unreachable_or_missing_object_is_an_error_and_is_never_skipped() {
+    let world = world("tieredStoreDeleteFileEnable=false\n");
+    send(&world, "T", 0..4, true);
+    evict(&world);
+    set_outage(&world, true);
+    world.simulation.kill(world.broker);
+    world.restart();
+    assert_eq!(min_offset(&world, "T", 0), 0);
+    for refused in [
+        world.pull("g", "T", 0, 0),
+        query(&world, "T", "k0"),
+        crate::pop::pop(&world, &[]).0,
+    ] {
+        assert_eq!(refused.code(), ResponseCode::SYSTEM_ERROR);
+        assert!(refused.remark().contains("tiered storage is unavailable") && !refused.remark().contains("/bucket"));
+    }
+    ok(world.send("other", 0, b"sends continue"));
+    set_outage(&world, false);
+    world.run_for(1);
+    // The last of four runs is the root, through which the others are found.
+    let root = objects_with(&world, "k3 all").remove(0);
+    let bytes = world.simulation.objects()[&root].clone();
+    world.simulation.set_object(&root, None);
+    for offset in 0..3 {
+        assert_eq!(bodies(&world.pull("g", "T", 0, offset)), expected(offset..offset + 1));
+    }
+    assert_eq!(world.pull("g", "T", 0, 3).code(), ResponseCode::SYSTEM_ERROR);
+    assert!(runtime_info(&world, "tieredStoreDamage").contains(&root));
+    world.simulation.set_object(&root, Some(bytes));
+    world.run_for(25);
+    assert_eq!(read_all(&world, "T"), expected(0..4));
+    assert_eq!(runtime_info(&world, "tieredStoreDamagedObjects"), "0");
+}
+
+#[test]
+fn a_corrupt_object_is_reported_and_costs_only_its_own_messages() {
+    let world = world("tieredStoreDeleteFileEnable=false\n");
+    send(&world, "T", 0..8, true);
+    evict(&world);
+    let objects = world.simulation.objects();
+    let damage = |number: i64, change: fn(&mut Vec<u8>)| {
+        let key = objects_with(&world, &format!("k{number} all")).remove(0);
+        let mut bytes = objects[&key].to_vec();
+        change(&mut bytes);
+        world.simulation.set_object(&key, Some(bytes.into()));
+    };
+    damage(1, |bytes| bytes[90] ^= 1);
+    damage(3, |bytes| bytes.fill(0));
+    damage(7, |bytes| bytes.truncate(10));
+    assert_eq!(read_all(&world, "T"), ["m0", "m2", "m4", "m5", "m6"]);
+    assert_eq!(runtime_info(&world, "lostMessages"), "3");
+    assert_eq!(runtime_info(&world, "tieredStoreDamagedObjects"), "3");
+    let verify = async {
+        let mut damaged = 0;
+        for shard in 0..2 {
+            let verified = tiered::verify::verify(&super::prefix().of_shard(shard), true, &mut |_, _| {}).await;
+            damaged += verified.unwrap().damaged.len();
+        }
+        damaged
+    };
+    assert_eq!(
+        world
+            .simulation
+            .block_on(world.client, verify, crate::world::LIMIT)
+            .unwrap(),
+        3
+    );
+    let update = b"tieredStoreDeleteFileEnable=true\ntieredStoreFileReservedTime=0\n";
+    ok(world.request(protocol::request_code::RequestCode::UPDATE_BROKER_CONFIG, &[], update));
+    world.run_for(70);
+    assert_eq!(
+        (
+            min_offset(&world, "T", 0),
+            runtime_info(&world, "tieredStoreDamagedObjects").as_str()
+        ),
+        (8, "0")
+    );
+}
+
+#[test]
+fn the_log_is_kept_while_the_bucket_corrupts_uploads() {
+    let world = world("");
+    world.run_for(3);
+    let corrupting = ObjectFaults {
+        corrupted: MILLION,
+        ..ObjectFaults::default()
+    };
+    world.simulation.set_object_faults(corrupting);
+    send(&world, "T", 0..2, false);
+    evict(&world);
+    assert_eq!(runtime_info(&world, "commitLogMinOffset"), "0");
+    world.simulation.set_object_faults(ObjectFaults::default());
+    evict(&world);
+    assert_ne!(runtime_info(&world, "commitLogMinOffset"), "0");
+    assert_eq!(read_all(&world, "T"), expected(0..2));
+}
+
+#[test]
+fn corrupt_manifests_are_replaced_from_the_log_and_an_emptied_bucket_is_refused() {
+    let world = world("");
+    send(&world, "T", 0..2, true);
+    evict(&world);
+    let restart_with = |bytes: Option<&'static str>| {
+        world.stop();
+        for key in world
+            .simulation
+            .objects()
+            .into_keys()
+            .filter(|key| key.contains("/manifests/"))
+        {
+            world.simulation.set_object(&key, bytes.map(Into::into));
+        }
+        world.restart();
+        world.run_for(70);
+        assert_eq!(read_all(&world, "T"), expected(0..2));
+    };
+    restart_with(Some("garbage"));
+    assert_eq!(super::catalogs(&world).len(), 2);
+    restart_with(None);
+    assert!(runtime_info(&world, "tieredStoreUploadError").contains("lacks manifest"));
+}
+
+#[test]
+fn a_new_store_refuses_to_start_on_the_prefix_of_another() {
+    let world = world("");
+    send(&world, "T", 0..1, true);
+    world.stop();
+    let objects = world.simulation.objects();
+    world
+        .simulation
+        .set_disk(world.broker, world.simulation.backup(world.client));
+    world.restart();
+    let error = world.await_end().unwrap_err();
+    assert!(
+        error.contains("belongs to store") && error.contains("mqstore tiered restore"),
+        "{error}"
+    );
+    assert!(world.simulation.objects() == objects);
+}
+
+#[test]
+fn a_store_that_is_behind_its_bucket_does_not_change_it() {
+    let world = world("");
+    send(&world, "T", 0..1, true);
+    let old = world.simulation.backup(world.broker);
+    send(&world, "T", 1..3, true);
+    world.simulation.kill(world.broker);
+    let uploaded = objects_with(&world, "KEYS");
+    world.simulation.set_disk(world.broker, old);
+    world.restart();
+    send(&world, "T", 7..9, false);
+    evict(&world);
+    world.run_for(70);
+    assert!(runtime_info(&world, "tieredStoreUploadError").contains("shorter or differs"));
+    assert_eq!(objects_with(&world, "KEYS"), uploaded);
+    assert_eq!(read_all(&world, "T"), ["m0", "m7", "m8"]);
+}
+
+#[test]
+fn tiered_messages_are_given_up_only_by_an_explicit_setting() {
+    let world = world("");
+    send(&world, "T", 0..2, true);
+    evict(&world);
+    let restart_with = |lines: &str| {
+        world.stop();
+        world.configure(lines);
+        world.restart();
+    };
+    restart_with(SMALL_SEGMENTS);
+    assert_eq!(world.pull("g", "T", 0, 0).code(), ResponseCode::SYSTEM_ERROR);
+    assert!(runtime_info(&world, "tieredStoreUploadError").contains("tieredStorageLevel=DISABLE"));
+    restart_with(&lines("tieredStorageLevel=DISABLE\n"));
+    assert_eq!(min_offset(&world, "T", 0), 2);
+    restart_with(&lines(""));
+    assert_eq!(read_all(&world, "T"), expected(0..2));
+    restart_with(&format!("{SMALL_SEGMENTS}tieredStorageLevel=DISABLE\n"));
+    world.run_for(1);
+    restart_with(SMALL_SEGMENTS);
+    assert_eq!(min_offset(&world, "T", 0), 2);
+    assert!(!world.metrics().contains("tiered"));
+}
+
+#[test]
+fn a_slave_without_a_bucket_keeps_what_its_master_has_not_uploaded() {
+    let world = World::with_slave(&lines(""), "cleanResourceInterval=1000\n");
+    set_outage(&world, true);
+    send(&world, "T", 0..2, false);
+    evict(&world);
+    world.use_slave();
+    assert_eq!(read_all(&world, "T"), expected(0..2));
+    set_outage(&world, false);
+    world.use_master();
+    world.run_for(10);
+    evict(&world);
+    world.use_slave();
+    assert_ne!(runtime_info(&world, "commitLogMinOffset"), "0");
+}

@@ -1,0 +1,154 @@
+//! Brokers that are restored from their bucket.
+
+use super::{evict, expected, objects_with, prefix, read_all, send, world};
+use crate::admin::{create_group, create_topic, delete_topic, lists, max_offset, ok, runtime_info};
+use crate::pending_messages::half;
+use crate::pop::pop;
+use crate::world::{LIMIT, STORE, World};
+use engine::archive::RESTORE_OFFSET_GAP;
+use protocol::message::delay_levels::DelayLevels;
+use protocol::request_code::RequestCode;
+use tiered::restore::{Error, Restore, Restored, Users};
+use tiered::tables::SecretKey;
+
+const KEY: &str = "0123456789abcdef";
+
+/// Destroys the broker's disk, and restores its store.
+fn restore(world: &World, key: Option<&'static str>) -> Result<Restored, Error> {
+    let simulation = &world.simulation;
+    simulation.kill(world.broker);
+    let run = async move {
+        let restore = Restore {
+            prefix: prefix(),
+            to: STORE.into(),
+            commitlog: None,
+            users: Users::Restore(key.map(SecretKey::new)),
+            delay_levels: DelayLevels::parse("1s 3h").unwrap(),
+        };
+        restore.run(&mut |_, _| {}).await
+    };
+    let host = u8::try_from(simulation.draw(250)).unwrap();
+    let node = simulation.node("restorer", [10, 0, 9, host].into());
+    simulation.start(node, runtime::signal::terminated);
+    let restored = simulation.block_on(node, run, LIMIT).unwrap()?;
+    simulation.crash(node);
+    simulation.set_disk(world.broker, simulation.disk(node));
+    world.restart();
+    Ok(restored)
+}
+
+#[test]
+fn a_restore_has_everything_up_to_its_recovery_point_and_reuses_no_offset() {
+    let world = world("enableLmq=true\nenableMultiDispatch=true\n");
+    create_topic(&world, "C", 1, "+cleanup.policy=COMPACTION");
+    create_topic(&world, "empty", 1, "");
+    send(&world, "T", 0..4, true);
+    send(&world, "deleted", 0..1, true);
+    send(&world, "C", 0..1, false);
+    ok(world.send_with("timer", 0, "TIMER_DELAY_SEC\u{1}200\u{2}", b"m0"));
+    ok(world.send_with("timer", 0, "TIMER_DELAY_SEC\u{1}1\u{2}", b"m1"));
+    half(&world, "transaction", 0, "", "half");
+    assert_eq!(
+        pop(&world, &[("maxMsgNums", "1"), ("invisibleTime", "100000")]).1.len(),
+        1
+    );
+    create_group(&world, "puller");
+    ok(world.commit("puller", "T", 0, 3));
+    delete_topic(&world, "deleted");
+    evict(&world);
+    ok(world.send_with("multi", 0, "INNER_MULTI_DISPATCH\u{1}%LMQ%a\u{2}", b"m0"));
+    world.run_for(6);
+    let lost = send(&world, "T", 4..5, false).remove(0).number("queueOffset");
+    let restored = restore(&world, None).unwrap();
+    assert!(
+        restored.downloaded_bytes < 100_000 && restored.tiered_bytes > 2_000_000,
+        "{restored:?}"
+    );
+    assert_eq!(world.committed("puller", "T", 0).number("offset"), 3);
+    assert!(!lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "deleted"));
+    assert_eq!(
+        send(&world, "T", 5..6, false)[0].number("queueOffset"),
+        lost + RESTORE_OFFSET_GAP
+    );
+    for topic in ["C", "%LMQ%a", "empty"] {
+        assert!(max_offset(&world, topic, 0) >= RESTORE_OFFSET_GAP, "{topic}");
+    }
+    world.produce("p");
+    world.run_for(200);
+    assert_eq!(world.checks()[0], "transaction: half");
+    let check = |messages: &[&str]| {
+        assert_eq!(read_all(&world, "T"), messages);
+        assert_eq!(read_all(&world, "timer"), ["m1", "m0"]);
+        assert_eq!(
+            (read_all(&world, "C"), read_all(&world, "%LMQ%a")),
+            (expected(0..1), expected(0..1))
+        );
+        assert_eq!(runtime_info(&world, "lostMessages"), "0");
+    };
+    check(&["m0", "m1", "m2", "m3", "m5"]);
+    let mut popped: Vec<String> = (0..6)
+        .flat_map(|_| pop(&world, &[]).1)
+        .map(|message| message.body)
+        .collect();
+    popped.sort();
+    assert_eq!(popped, ["m0", "m1", "m2", "m3", "m5"]);
+    // The second restore follows the first at once, and the third follows uploads of the restored store.
+    restore(&world, None).unwrap();
+    let next = send(&world, "T", 6..7, false)[0].number("queueOffset");
+    restore(&world, None).unwrap();
+    assert!(send(&world, "T", 7..8, true)[0].number("queueOffset") > next);
+    check(&["m0", "m1", "m2", "m3", "m5", "m7"]);
+}
+
+/// The retry is in the other shard, whose upload lags, and the consumer's progress would skip the original.
+#[test]
+fn progress_is_not_restored_ahead_of_the_messages_of_other_shards() {
+    let world = world("tieredStoreGroupCommitTimeout=600000\ntieredStoreGroupCommitSize=100000\n");
+    create_group(&world, "g");
+    send(&world, "T", 0..1, true);
+    ok(world.send("T", 1, b"retry"));
+    ok(world.commit("g", "T", 0, 1));
+    ok(world.send("T", 0, &[7; 400_000]));
+    world.run_for(3);
+    restore(&world, None).unwrap();
+    assert_eq!(read_all(&world, "T").len(), 2);
+    assert_eq!(super::bodies(&world.pull("g", "T", 1, 0)), [""; 0]);
+    assert_ne!(
+        world.committed("g", "T", 0).code(),
+        protocol::response_code::ResponseCode::SUCCESS
+    );
+}
+
+#[test]
+fn passwords_reach_the_bucket_only_encrypted() {
+    for key in [None, Some(KEY)] {
+        let world = world(&key.map_or_else(String::new, |key| format!("tieredStoreEncryptionKey={key}\n")));
+        let user = br#"{"username":"ada","password":"hunter2","userType":"Normal"}"#;
+        ok(world.request(RequestCode::AUTH_CREATE_USER, &[("username", "ada")], user));
+        world.run_for(5);
+        assert_eq!(objects_with(&world, "hunter2"), [""; 0]);
+        if key.is_some() {
+            assert!(matches!(restore(&world, None), Err(Error::WrongKey)));
+            assert!(matches!(restore(&world, Some("another key")), Err(Error::WrongKey)));
+        }
+        assert_eq!(restore(&world, key).unwrap().lacks_users, key.is_none());
+        assert_eq!(lists(&world, RequestCode::AUTH_LIST_USER, "ada"), key.is_some());
+    }
+}
+
+#[test]
+fn a_broker_of_the_old_store_cannot_change_a_restored_bucket() {
+    let world = world("");
+    send(&world, "T", 0..2, true);
+    let old = world.simulation.backup(world.broker);
+    restore(&world, None).unwrap();
+    world.run_for(5);
+    world.simulation.kill(world.broker);
+    let objects = world.simulation.objects();
+    world.simulation.set_disk(world.broker, old);
+    world.restart();
+    send(&world, "T", 2..3, true);
+    world.run_for(70);
+    assert!(runtime_info(&world, "tieredStoreUploadError").contains("belongs to store"));
+    assert!(world.simulation.objects() == objects);
+}

@@ -1,0 +1,101 @@
+//! The changes for the next manifest. They have no effect until the [`crate::writer`] commits them.
+
+use crate::state::State;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use tiered::catalog::{Change, Head, Object, QueueName, hull};
+use tiered::queue::Queue;
+
+pub(crate) struct Draft {
+    state: Rc<State>,
+    pub(crate) head: Head,
+    /// Objects that are uploaded and verified.
+    pub(crate) added: Vec<Arc<Object>>,
+    pub(crate) removed: Vec<Arc<Object>>,
+    /// `None` removes the queue.
+    queues: BTreeMap<QueueName, Option<Arc<Queue>>>,
+}
+
+impl Draft {
+    pub(crate) fn new(state: &Rc<State>, head: Head) -> Draft {
+        Draft {
+            state: Rc::clone(state),
+            head,
+            added: Vec::new(),
+            removed: Vec::new(),
+            queues: BTreeMap::new(),
+        }
+    }
+
+    /// Whether it changes nothing but the head.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.added.is_empty() && self.removed.is_empty() && self.queues.is_empty()
+    }
+
+    /// A queue as it is after these changes.
+    pub(crate) fn queue(&self, name: &QueueName) -> Option<Arc<Queue>> {
+        match self.queues.get(name) {
+            Some(changed) => changed.clone(),
+            None => self.state.catalog.borrow().queues().get(name).cloned(),
+        }
+    }
+
+    /// Sets a queue, or removes it if all its messages have expired.
+    pub(crate) fn set_queue(&mut self, name: QueueName, queue: Queue) {
+        let has_messages = !queue.positions().is_empty();
+        self.queues.insert(name, has_messages.then(|| Arc::new(queue)));
+    }
+
+    /// Removes a deleted queue. Maintenance then removes its messages from the objects.
+    pub(crate) fn delete_queue(&mut self, name: &QueueName) {
+        if let Some(queue) = self.queue(name) {
+            self.revise_later(&queue);
+            self.queues.insert(name.clone(), None);
+        }
+    }
+
+    pub(crate) fn delete_topic(&mut self, topic: &Arc<str>) {
+        let changed = self
+            .queues
+            .range((Arc::clone(topic), 0)..=(Arc::clone(topic), u32::MAX));
+        let mut names: Vec<QueueName> = changed.map(|(name, _)| name.clone()).collect();
+        names.extend(
+            self.state
+                .catalog
+                .borrow()
+                .queues_of(topic)
+                .map(|(name, _)| name.clone()),
+        );
+        names.iter().for_each(|name| self.delete_queue(name));
+    }
+
+    /// Applies a change of the topic's `reserve.time` to a queue. Returns whether there was one.
+    pub(crate) fn reclassify(&mut self, name: &QueueName, queue: &mut Queue) -> bool {
+        let hours = self.state.reserve_hours(name, queue);
+        let has_changed = std::mem::replace(&mut queue.reserve_hours, hours) != hours;
+        if has_changed {
+            self.revise_later(queue);
+        }
+        has_changed
+    }
+
+    fn revise_later(&mut self, queue: &Queue) {
+        self.head.to_revise = hull(self.head.to_revise.take(), Some(queue.positions()));
+    }
+
+    /// The changes, in an order in which every queue always finds its objects.
+    pub(crate) fn changes(&self) -> impl Iterator<Item = Change> {
+        let queues = self.queues.iter().map(|(name, queue)| match queue {
+            Some(queue) => Change::Queue(name.clone(), Arc::clone(queue)),
+            None => Change::QueueRemoved(name.clone()),
+        });
+        let removed = self.removed.iter().map(|object| Change::ObjectRemoved(object.key()));
+        self.added
+            .iter()
+            .cloned()
+            .map(Change::Object)
+            .chain(queues)
+            .chain(removed)
+    }
+}

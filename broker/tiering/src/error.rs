@@ -1,0 +1,34 @@
+//! Why a master cannot upload.
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Bucket(#[from] tiered::Error),
+    #[error(
+        "the store has tiered messages, but this broker has no bucket; fix: set tieredStoreUrl as on the other replicas, or \
+         set tieredStorageLevel=DISABLE to give up those messages"
+    )]
+    NotConfigured,
+    #[error("a master of epoch {bucket} has written to the bucket, and this broker is in epoch {own}")]
+    Deposed { bucket: u32, own: u32 },
+    #[error(
+        "{name} has the log up to position {uploaded}, and this log is shorter or differs; fix: make a replica that has \
+         that position the master, or restore with mqstore tiered restore"
+    )]
+    Diverged { name: String, uploaded: u64 },
+    #[error("waiting for {0}")]
+    Waiting(&'static str),
+    #[error("failed to read the commitlog: {0}")]
+    Log(#[from] engine::ReadError),
+}
+
+impl Error {
+    /// Whether only an operator can resolve it.
+    pub(crate) fn needs_operator(&self) -> bool {
+        match self {
+            Error::Bucket(error) => !error.is_transient(),
+            Error::NotConfigured | Error::Diverged { .. } => true,
+            Error::Deposed { .. } | Error::Waiting(_) | Error::Log(_) => false,
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! Connects tiered storage to the life cycle of its shard.
+
+use crate::Error;
+use crate::lookups::{self, Found};
+use crate::reader::Reader;
+use crate::report::Report;
+use crate::shared::Shared;
+use crate::state::State;
+use crate::task;
+use auth::Permit;
+use engine::archive::Archive;
+use metadata::meta::Meta;
+use objects::Priority;
+use runtime::TimeSlice;
+use shard::core_shard::CoreShard;
+use shard::feature::{BoxFuture, Deleted, Feature, LiveRecords, Source, Watermark};
+use shard::queue_scan;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tiered::catalog::{Change, Class};
+use tiered::manifests;
+use tiered::queue::Queue;
+use tiered::record::{Record, next_chunk};
+
+/// The name of the low watermark.
+pub const HOLDER: &str = "tiered storage";
+/// How long a start waits for the bucket.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long retention's request waits for an upload. Retention repeats it.
+const FLUSH_WAIT: Duration = Duration::from_secs(2);
+/// How long a failed read is reported if no other follows.
+const READ_ERROR_PERIOD: Duration = Duration::from_secs(60);
+
+/// The tiered storage of one shard. It is attached even if the broker has no bucket, because its master may have one.
+#[derive(Debug)]
+pub struct TieredShard {
+    state: Rc<State>,
+    reader: Rc<Reader>,
+}
+
+impl TieredShard {
+    /// Creates the feature of a shard that was just opened, before its metadata is recovered.
+    #[must_use]
+    pub fn attach(shard: &Rc<CoreShard>, shared: &Arc<Shared>) -> Rc<TieredShard> {
+        let state = Rc::new(State {
+            shard: Rc::clone(shard),
+            shared: Arc::clone(shared),
+            catalog: Default::default(),
+            watermark: Watermark::new(HOLDER),
+            status: Default::default(),
+            is_flush_wanted: Default::default(),
+            wake: Default::default(),
+            committed: Default::default(),
+        });
+        let reader = Reader::new(&state);
+        let tiered = Rc::new(TieredShard { state, reader });
+        shard.attach(&(Rc::clone(&tiered) as Rc<dyn Feature>));
+        if shared.is_on() {
+            tiered.serve_reads();
+        }
+        tiered
+    }
+
+    fn serve_reads(&self) {
+        let archive: Rc<dyn Archive> = self.reader.clone();
+        self.state.shard.engine.set_archive(Rc::downgrade(&archive));
+    }
+
+    /// Refuses a wrong configuration before the first upload. Later, or if the bucket is merely unreachable, the broker
+    /// must start anyway, because sends do not depend on the bucket.
+    ///
+    /// # Errors
+    /// The credentials or the bucket are wrong, or the prefix belongs to another store.
+    pub async fn check_first_use(&self) -> Result<(), Error> {
+        let State {
+            shard, shared, catalog, ..
+        } = &*self.state;
+        if !shared.is_on() || catalog.borrow().head().is_some_and(|head| head.manifest > 0) {
+            return Ok(());
+        }
+        let check = async {
+            let prefix = shared.prefix(shard.id.get(), Priority::Low).await?;
+            manifests::check_owner(&prefix, shard.engine.store().store_id).await
+        };
+        match runtime::timeout(CHECK_TIMEOUT, check).await {
+            Ok(Err(error)) if !error.is_transient() && !error.is_damage() => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Looks up messages that only the bucket has, newest first. Call this after the local lookup.
+    ///
+    /// # Errors
+    /// The bucket is unavailable.
+    pub async fn query(
+        &self,
+        topic: &Permit<Arc<str>>,
+        key: &str,
+        store_time_ms: (i64, i64),
+        max: usize,
+    ) -> Result<Found, metadata::error::Error> {
+        if self.state.shared.is_disabled() || max == 0 {
+            return Ok(Found::default());
+        }
+        let found = lookups::by_key(&self.reader.fetcher, (&topic.topic().into(), key), store_time_ms, max).await;
+        found.map_err(|error| metadata::error::Error::store("searching by key", &crate::reader::unavailable(&error)))
+    }
+
+    /// `None` if the shard does not use tiered storage. `with_topics` adds the counters of each topic.
+    pub async fn report(&self, with_topics: bool) -> Option<Report> {
+        let State {
+            shard,
+            shared,
+            catalog,
+            status,
+            ..
+        } = &*self.state;
+        let head = catalog.borrow().head().cloned();
+        let head = head
+            .or_else(|| shared.is_on().then(Default::default))
+            .filter(|_| !shared.is_disabled())?;
+        let (scanned, uploaded_ms) = status.borrow().scanned.unwrap_or((head.uploaded, head.uploaded_ms));
+        let (log_start, end) = shard.engine.log_bounds();
+        let behind_since_ms = match uploaded_ms {
+            0 => shard.engine.earliest_store_time().await.ok().flatten(),
+            time_ms => Some(time_ms),
+        };
+        // A slave cannot tell whether the rest of its log needs an upload.
+        let is_master = !shard.context.is_slave();
+        let backlog_bytes = if is_master {
+            end.saturating_sub(scanned.max(log_start))
+        } else {
+            0
+        };
+        let behind_since_ms = behind_since_ms.filter(|_| backlog_bytes > 0);
+        let mut report = Report {
+            backlog_bytes,
+            backlog_ms: behind_since_ms.map_or(0, |since_ms| (runtime::wall_clock_ms() - since_ms).max(0)),
+            uploaded_ms: Some(uploaded_ms).filter(|time_ms| *time_ms > 0),
+            dropped_bytes: if is_master {
+                log_start.saturating_sub(scanned)
+            } else {
+                0
+            },
+            ..Report::default()
+        };
+        self.add_status(&mut report, with_topics);
+        if with_topics {
+            self.add_messages_behind(&mut report).await;
+        }
+        Some(report)
+    }
+
+    fn add_status(&self, report: &mut Report, with_topics: bool) {
+        let (catalog, status) = (self.state.catalog.borrow(), self.state.status.borrow());
+        let unconfigured = (!self.state.shared.has_bucket()).then(|| Error::NotConfigured.to_string());
+        let read_error = status
+            .read_error
+            .as_ref()
+            .filter(|(at, _)| at.elapsed() < READ_ERROR_PERIOD);
+        let damaged = status
+            .damaged
+            .iter()
+            .filter(|(key, _)| catalog.objects().contains_key(key));
+        (report.bytes, report.objects) = (catalog.bytes(), catalog.objects().len());
+        report.dropped_bytes += status.dropped_bytes;
+        report.upload_error = unconfigured
+            .or(status.upload_error.clone())
+            .or(status.maintenance_error.clone());
+        report.read_error = read_error.map(|(_at, error)| error.to_string());
+        report.damaged = damaged.map(|(_key, (_at, error))| error.clone()).collect();
+        (report.cache_entries, report.cache_bytes) = self.reader.fetcher.usage();
+        if with_topics {
+            report.counters = status.counters.clone();
+        }
+    }
+
+    async fn add_messages_behind(&self, report: &mut Report) {
+        let (state, mut queues, mut slice) = (&self.state, Vec::new(), TimeSlice::start());
+        queue_scan::each_queue(&state.shard, |slot, _topic, (min, end)| {
+            queues.extend((min < end).then_some((slot, min.0, end.0)));
+        })
+        .await;
+        let uploaded = state.catalog.borrow().head().map_or(0, |head| head.uploaded);
+        for (slot, min, end) in queues {
+            slice.step().await;
+            let name = state.shard.engine.queue_name(slot);
+            if !matches!(state.class_of(&name.0), Some(Class::Tiered(_))) {
+                continue;
+            }
+            let next = match state.live_queue(&name) {
+                Some(queue) => queue.end().max(min),
+                // Its messages may have expired in the bucket.
+                None if state
+                    .shard
+                    .first_position(slot, end - 1)
+                    .await
+                    .is_ok_and(|last| last < Some(uploaded)) =>
+                {
+                    end
+                }
+                None => min,
+            };
+            report.counters.topics.entry(name.0).or_default().behind += (end - next).max(0).unsigned_abs();
+        }
+    }
+
+    /// Once the log is deleted without an upload, only this flag remembers that a queue was deleted in it.
+    fn with_deletion(&self, entry: Change) -> Change {
+        let acknowledged = self.state.shard.acknowledged_position();
+        match entry {
+            Change::Queue(name, queue) if !queue.is_deleted && self.state.is_deleted(&name, &queue, acknowledged) => {
+                let flagged = Queue {
+                    is_deleted: true,
+                    ..Queue::clone(&queue)
+                };
+                let change = Change::Queue(name, Arc::new(flagged));
+                self.state.catalog.borrow_mut().apply(change.clone());
+                change
+            }
+            entry => entry,
+        }
+    }
+}
+
+impl Feature for TieredShard {
+    fn apply(&self, record: &Meta, _source: Source) {
+        let Meta::Tiered(payload) = record else { return };
+        match Record::decode(payload) {
+            Ok(record) => self.state.apply(record),
+            // The watermark stays where it is, so nothing is deleted that this broker could not find in the bucket.
+            Err(error) => {
+                tracing::error!(shard = self.state.shard.id.get(), %error, "failed to update the catalog of tiered storage")
+            }
+        }
+        if !self.state.shared.is_disabled() {
+            self.serve_reads();
+        }
+    }
+
+    fn snapshot(&self, records: &mut Vec<Meta>) {
+        let head = self.state.catalog.borrow().head().cloned();
+        records.extend(head.map(|head| Record::Reset(Some(head)).to_meta()));
+    }
+
+    fn snapshot_tables(self: Rc<Self>) -> Box<dyn Iterator<Item = Meta>> {
+        let mut last = None;
+        let mut entries = std::iter::from_fn(move || {
+            let entry = self.state.catalog.borrow().entry_after(last.as_ref())?;
+            last = Some(entry.clone());
+            Some(self.with_deletion(entry))
+        });
+        let chunks = std::iter::from_fn(move || next_chunk(&mut entries));
+        Box::new(chunks.map(|chunk| Record::Entries(chunk).to_meta()))
+    }
+
+    fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>> {
+        Some(self)
+    }
+
+    fn on_master(self: Rc<Self>) {
+        let state = &self.state;
+        if let Some(position) = state.needed_from() {
+            state.watermark.lower(&state.shard.engine, position);
+        }
+        if state.shared.is_on() || state.catalog.borrow().head().is_some() {
+            state.shard.spawn_as_master(task::run(Rc::clone(state)));
+        }
+    }
+
+    fn on_slave(&self) {
+        let mut status = self.state.status.borrow_mut();
+        (status.scanned, status.upload_error, status.maintenance_error) = (None, None, None);
+    }
+
+    fn on_deleted(&self, deleted: Deleted<'_>) {
+        if let Deleted::Topic(topic) = deleted {
+            self.state.status.borrow_mut().counters.topics.remove(topic);
+        }
+    }
+}
+
+impl LiveRecords for TieredShard {
+    fn watermark(&self) -> &Watermark {
+        &self.state.watermark
+    }
+
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, metadata::error::Error>> {
+        let shard = &self.state.shard;
+        let may_drop = shard.context.settings().config.tiered_store_drop_when_disk_full;
+        shard.engine.set_watermark_expendable(HOLDER, may_drop);
+        Box::pin(std::future::ready(Ok(self.state.needed_from())))
+    }
+
+    /// Uploads the log now, instead of waiting until an object is full.
+    fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), metadata::error::Error>> {
+        Box::pin(async move {
+            if self.state.needed_from().is_some_and(|position| position < below) {
+                let committed = self.state.committed.notified();
+                self.state.is_flush_wanted.set(true);
+                self.state.wake.notify_one();
+                let _late = runtime::timeout(FLUSH_WAIT, committed).await;
+            }
+            Ok(())
+        })
+    }
+}

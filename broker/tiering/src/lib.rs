@@ -1,0 +1,29 @@
+//! Tiered storage in the broker. The crate `tiered` defines what the bucket contains.
+//!
+//! The master of each shard runs one [`task`], which alternates between [`upload`] and [`maintenance`]. Both change the
+//! bucket only through the [`writer`]. Every replica keeps a copy of the catalog, and serves old messages through the
+//! [`reader`].
+#![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+
+mod cache;
+mod draft;
+mod error;
+mod feature;
+mod fetcher;
+mod lookups;
+mod maintenance;
+mod read_ahead;
+mod reader;
+pub mod report;
+mod scan;
+mod search;
+mod shared;
+mod state;
+mod task;
+mod upload;
+mod writer;
+
+pub use error::Error;
+pub use feature::{HOLDER, TieredShard};
+pub use lookups::Found;
+pub use shared::Shared;

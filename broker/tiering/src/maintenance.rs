@@ -1,0 +1,336 @@
+//! Removes expired messages, deleted topics and abandoned uploads from the bucket, and merges small objects.
+//!
+//! An object holds topics with one `reserve.time`, so it usually expires as a whole. It is rewritten if only some of its
+//! queues must go, or have another `reserve.time` now. Each step is a small commit, and due uploads run between two steps.
+
+use crate::Error;
+use crate::draft::Draft;
+use crate::state::State;
+use crate::upload::Uploader;
+use crate::writer;
+use runtime::TimeSlice;
+use runtime::sync::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tiered::catalog::{Change, Class, Object, ObjectId, QueueName, hull};
+use tiered::messages::{self, Run, RunEntry};
+use tiered::queue::{Point, Queue};
+
+/// The objects that are read at a time, and revised for one manifest.
+const OBJECTS_AT_ONCE: usize = 16;
+/// The objects that are rewritten for one manifest.
+const REWRITES_AT_ONCE: usize = 2;
+const MERGED_MAX: usize = 512;
+/// A merged object covers at most so much of the log, which bounds a search by position.
+const MERGED_SPAN_MAX: u64 = 16 << 30;
+
+struct Pass<'a> {
+    uploader: &'a mut Uploader,
+    state: Rc<State>,
+    /// The longest retention of any queue.
+    longest: Duration,
+}
+
+pub(crate) async fn run(uploader: &mut Uploader) -> Result<(), Error> {
+    let state = Rc::clone(&uploader.writer.state);
+    let mut pass = Pass {
+        uploader,
+        longest: state.retention(0),
+        state,
+    };
+    if pass
+        .state
+        .shard
+        .context
+        .settings()
+        .config
+        .tiered_store_delete_file_enable
+    {
+        pass.reclassify().await?;
+        pass.revise_marked().await?;
+        let classes: Vec<Class> = pass.state.catalog.borrow().classes().collect();
+        for class in classes {
+            pass.expire(class).await?;
+            pass.merge(class).await?;
+        }
+    }
+    pass.release_local_messages();
+    pass.delete_unlisted().await
+}
+
+impl Pass<'_> {
+    async fn reclassify(&mut self) -> Result<(), Error> {
+        let (mut draft, mut slice) = (self.uploader.draft(), TimeSlice::start());
+        for entry in writer::entries(&self.state) {
+            if let Change::Queue(name, queue) = entry {
+                let mut queue = Arc::unwrap_or_clone(queue);
+                let has_changed = draft.reclassify(&name, &mut queue);
+                self.longest = self.longest.max(self.state.retention(queue.reserve_hours));
+                if has_changed {
+                    draft.set_queue(name, queue);
+                }
+            }
+            slice.step().await;
+        }
+        let Some(marked) = draft.head.to_revise.take() else {
+            return Ok(());
+        };
+        draft.head.in_revision = hull(draft.head.in_revision.take(), Some(marked));
+        self.uploader.commit(draft).await
+    }
+
+    async fn revise_marked(&mut self) -> Result<(), Error> {
+        let Some(positions) = self.uploader.writer.head().in_revision else {
+            return Ok(());
+        };
+        let objects = self.state.catalog.borrow().tiered_objects(&positions);
+        self.revise(objects.into_iter().map(|object| (object, None)).collect())
+            .await?;
+        let mut draft = self.uploader.draft();
+        draft.head.in_revision = None;
+        self.uploader.commit(draft).await
+    }
+
+    /// Objects expire in the order of the log, so that one with a wrong time takes no earlier one with it.
+    async fn expire(&mut self, class: Class) -> Result<(), Error> {
+        let Class::Tiered(hours) = class else { return Ok(()) };
+        let (retention, mut expired, mut undated) = (self.state.retention(hours), Vec::new(), Vec::new());
+        for object in self.state.catalog.borrow().of_class(class) {
+            undated.push(Arc::clone(object));
+            match self.state.shard.engine.age_of(object.newest_ms) {
+                Some(age) if age < retention => break,
+                Some(age) => expired.extend(undated.drain(..).map(|object| (object, Some(age)))),
+                // It is at least as old as the next object with a valid time.
+                None => {}
+            }
+        }
+        self.revise(expired).await
+    }
+
+    /// Removes or rewrites the objects that hold anything that does not belong in them. With its age, an object's
+    /// messages may expire.
+    async fn revise(&mut self, objects: Vec<(Arc<Object>, Option<Duration>)>) -> Result<(), Error> {
+        let prefix = self.uploader.writer.prefix.clone();
+        for objects in objects.chunks(OBJECTS_AT_ONCE) {
+            let tables = join_all(
+                objects
+                    .iter()
+                    .map(|(object, _age)| messages::read_runs(&prefix, object)),
+            )
+            .await;
+            let mut draft = self.uploader.draft();
+            for ((object, age), runs) in objects.iter().zip(tables) {
+                let is_revised = match runs {
+                    Ok(runs) => self.revise_one(&mut draft, (object, *age), &runs).await?,
+                    Err(error) => self.tolerate_damage(object, error).map(|()| false)?,
+                };
+                if !is_revised && *age >= Some(self.longest) {
+                    self.give_up(&mut draft, object).await;
+                }
+                if draft.added.len() >= REWRITES_AT_ONCE {
+                    self.commit(draft).await?;
+                    draft = self.uploader.draft();
+                }
+            }
+            self.commit(draft).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns false if the object is damaged.
+    async fn revise_one(
+        &mut self,
+        draft: &mut Draft,
+        (object, age): (&Arc<Object>, Option<Duration>),
+        runs: &[RunEntry],
+    ) -> Result<bool, Error> {
+        let (mut classes, mut slice) = (BTreeSet::new(), TimeSlice::start());
+        for run in runs {
+            if let Some(mut queue) = owner(draft, &run.queue, run.since, run.last).map(Arc::unwrap_or_clone)
+                && age >= Some(self.state.retention(self.state.reserve_hours(&run.queue, &queue)))
+            {
+                queue.expire_through(run.last);
+                draft.set_queue(run.queue.clone(), queue);
+            }
+            classes.insert(self.class_of(draft, &run.queue, run.since, run.last));
+            slice.step().await;
+        }
+        match Vec::from_iter(classes)[..] {
+            [Some(class)] if class == object.class => Ok(true),
+            [None] => {
+                runtime::mark!("object expired or deleted");
+                draft.removed.push(Arc::clone(object));
+                Ok(true)
+            }
+            _ => self.rewrite(draft, std::slice::from_ref(object)).await,
+        }
+    }
+
+    /// The class in which a run belongs; `None` if it is expired or deleted.
+    fn class_of(&self, draft: &Draft, name: &QueueName, since: u64, last: Point) -> Option<Class> {
+        let queue = owner(draft, name, since, last)?;
+        Some(Class::Tiered(self.state.reserve_hours(name, &queue)))
+    }
+
+    /// Replaces objects with one for each class of their remaining runs. Returns false if one of them is damaged.
+    async fn rewrite(&mut self, draft: &mut Draft, objects: &[Arc<Object>]) -> Result<bool, Error> {
+        let _slot = Arc::clone(&self.state.shared.upload_slots).acquire_owned().await;
+        let (prefix, mut classes) = (self.uploader.writer.prefix.clone(), BTreeMap::<Class, Vec<Run>>::new());
+        let (mut dropped, mut slice) = (Vec::new(), TimeSlice::start());
+        for objects in objects.chunks(OBJECTS_AT_ONCE) {
+            let contents = join_all(objects.iter().map(|object| messages::read_object(&prefix, object))).await;
+            for (object, runs) in objects.iter().zip(contents) {
+                let runs = match runs {
+                    Ok(runs) => runs,
+                    Err(error) => return self.tolerate_damage(object, error).map(|()| false),
+                };
+                for run in runs {
+                    let last = run.messages[run.messages.len() - 1].point;
+                    let class = match object.class {
+                        Class::Tiered(_) => self.class_of(draft, &run.queue, run.since, last),
+                        class => Some(class),
+                    };
+                    class
+                        .map_or(&mut dropped, |class| classes.entry(class).or_default())
+                        .push(run);
+                    slice.step().await;
+                }
+            }
+        }
+        runtime::low_priority::run(move || drop(dropped)).await;
+        for (class, runs) in classes {
+            let id = self.uploader.writer.next_id();
+            let encode = move || messages::encode_object(id, class, &messages::join_runs(runs));
+            draft.added.push(writer::store(&prefix, encode).await?);
+        }
+        runtime::mark!("objects rewritten");
+        draft.removed.extend(objects.iter().cloned());
+        Ok(true)
+    }
+
+    fn tolerate_damage(&self, object: &Object, error: tiered::Error) -> Result<(), Error> {
+        if !error.is_damage() {
+            return Err(error.into());
+        }
+        self.state.note_damage(object, 0, &error);
+        Ok(())
+    }
+
+    /// Removes a damaged object that is older than any retention. Its queues are unknown, so all of them expire up to it.
+    async fn give_up(&self, draft: &mut Draft, object: &Arc<Object>) {
+        let mut slice = TimeSlice::start();
+        for entry in writer::entries(&self.state) {
+            if let Change::Queue(name, _) = entry
+                && let Some(queue) = draft
+                    .queue(&name)
+                    .filter(|queue| queue.min.position < object.positions.end)
+            {
+                let mut queue = Arc::unwrap_or_clone(queue);
+                queue.min.position = object.positions.end;
+                draft.set_queue(name, queue);
+            }
+            slice.step().await;
+        }
+        draft.removed.push(Arc::clone(object));
+    }
+
+    async fn merge(&mut self, class: Class) -> Result<(), Error> {
+        for objects in self.groups_to_merge(class) {
+            // An upload in between may have removed some.
+            if objects.iter().all(|object| self.state.has(object)) {
+                let mut draft = self.uploader.draft();
+                self.rewrite(&mut draft, &objects).await?;
+                self.commit(draft).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Consecutive small objects. A merged object expires with its newest message, so it covers a limited time.
+    fn groups_to_merge(&self, class: Class) -> Vec<Vec<Arc<Object>>> {
+        let settings = self.state.shard.context.settings();
+        let retention = match class {
+            Class::Tiered(hours) => self.state.retention(hours),
+            Class::Local => Duration::from_millis(settings.retention_ms().unsigned_abs()),
+            Class::Snapshot | Class::Changes => return Vec::new(),
+        };
+        let period = (retention / 4).min(Duration::from_secs(
+            3600 * settings.config.commit_log_rolling_interval_hours,
+        ));
+        let (size_max, status) = (self.state.object_bytes(), self.state.status.borrow());
+        let (mut groups, mut size): (Vec<Vec<Arc<Object>>>, u64) = (Vec::new(), 0);
+        for object in self.state.catalog.borrow().of_class(class) {
+            let fits = |group: &&mut Vec<Arc<Object>>| {
+                size + object.size <= size_max
+                    && group.len() < MERGED_MAX
+                    && object.positions.end.saturating_sub(group[0].positions.start) <= MERGED_SPAN_MAX
+                    && Duration::from_millis(object.newest_ms.abs_diff(group[0].oldest_ms)) <= period
+            };
+            if object.size > size_max / 2 || status.damaged.contains_key(&object.key()) {
+                size = size_max;
+            } else if let Some(group) = groups.last_mut().filter(fits) {
+                group.push(Arc::clone(object));
+                size += object.size;
+            } else {
+                groups.push(vec![Arc::clone(object)]);
+                size = object.size;
+            }
+        }
+        groups.retain(|group| group.len() > 1);
+        groups
+    }
+
+    /// Messages that are not tiered leave the bucket with the first snapshot after they have left the local log.
+    fn release_local_messages(&mut self) {
+        let log_start = self.state.shard.engine.log_bounds().0;
+        let catalog = self.state.catalog.borrow();
+        let covered = catalog
+            .of_class(Class::Snapshot)
+            .next_back()
+            .map_or(0, |snapshot| snapshot.log_start);
+        let mut local = catalog.overlapping(Class::Local, covered..log_start);
+        if local.any(|object| object.positions.end <= log_start) {
+            self.uploader.request_snapshot();
+        }
+    }
+
+    async fn delete_unlisted(&mut self) -> Result<(), Error> {
+        let writer = &self.uploader.writer;
+        let existing = writer.prefix.list_objects().await?;
+        let listed = writer::entries(&self.state).map_while(|entry| match entry {
+            Change::Object(object) => Some(object.id),
+            _ => None,
+        });
+        let listed = writer::collect(listed).await;
+        let mut unlisted: Vec<ObjectId> = runtime::low_priority::run(move || {
+            let listed = BTreeSet::from_iter(listed);
+            existing
+                .into_iter()
+                .map(|(id, _size)| id)
+                .filter(|id| !listed.contains(id))
+                .collect()
+        })
+        .await;
+        unlisted.retain(|id| writer.may_delete_unlisted(*id));
+        if !unlisted.is_empty() {
+            runtime::mark!("abandoned object deleted");
+        }
+        Ok(writer.delete(&unlisted).await?)
+    }
+
+    async fn commit(&mut self, draft: Draft) -> Result<(), Error> {
+        if !draft.is_empty() {
+            self.uploader.commit(draft).await?;
+        }
+        self.uploader.upload_if_due().await.map(drop)
+    }
+}
+
+/// The queue of a run, unless the run has expired or belongs to a deleted queue.
+fn owner(draft: &Draft, name: &QueueName, since: u64, last: Point) -> Option<Arc<Queue>> {
+    draft
+        .queue(name)
+        .filter(|queue| queue.since == since && last.position >= queue.min.position)
+}

@@ -1,0 +1,110 @@
+//! Reads the next blocks of a queue before its consumer needs them.
+//!
+//! A miss reads only a little ahead, because it may be a single lookup. The first use of such a block shows a sequential
+//! reader, and extends the window. All windows together take at most half of the cache.
+
+use crate::fetcher::{Access, Fetcher};
+use crate::search::{Located, Search};
+use runtime::Instant;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use tiered::catalog::QueueName;
+use tiered::messages::BlockEntry;
+use tiered::queue::Queue;
+
+/// The window after a miss, and the largest one, in blocks of the current size. The limit bounds the index pages.
+const BLOCKS_AFTER_MISS: usize = 2;
+const BLOCKS_MAX: usize = 64;
+
+#[derive(Debug, Default)]
+pub(crate) struct ReadAhead {
+    /// By [`Queue::since`]: the queues that were read recently.
+    streams: RefCell<BTreeMap<u64, Stream>>,
+}
+
+#[derive(Debug)]
+struct Stream {
+    used_at: Instant,
+    is_running: bool,
+    /// The consumer's offset from which the window is extended again.
+    refill: std::ops::Range<i64>,
+}
+
+/// The block that a consumer has just begun.
+pub(crate) struct Current {
+    pub(crate) name: QueueName,
+    pub(crate) queue: Arc<Queue>,
+    pub(crate) block: BlockEntry,
+    pub(crate) messages: usize,
+    pub(crate) access: Access,
+}
+
+impl ReadAhead {
+    pub(crate) fn start(self: &Rc<Self>, fetcher: &Rc<Fetcher>, current: Current) {
+        let settings = fetcher.state.shard.context.settings();
+        if current.access == Access::Hit || !settings.config.read_ahead_cache_enable {
+            return;
+        }
+        let mut streams = self.streams.borrow_mut();
+        if !streams.contains_key(&current.queue.since) {
+            let expiry = fetcher.expiry();
+            streams.retain(|_since, stream| stream.is_running || stream.used_at.elapsed() < expiry);
+        }
+        let share = fetcher.capacity() / 2 / (streams.len() + 1);
+        let stream = streams.entry(current.queue.since).or_insert_with(|| Stream {
+            used_at: Instant::now(),
+            is_running: false,
+            refill: 0..0,
+        });
+        stream.used_at = Instant::now();
+        let (first, size) = (current.block.first, current.block.extent.size as usize);
+        let is_covered = current.access == Access::FirstHit && stream.refill.contains(&first);
+        let blocks_max = if current.access == Access::Miss {
+            BLOCKS_AFTER_MISS
+        } else {
+            BLOCKS_MAX
+        };
+        let bytes = share
+            .min(settings.config.read_ahead_message_size_threshold)
+            .min(blocks_max * size.max(64 << 10));
+        if stream.is_running || is_covered || bytes < size {
+            return;
+        }
+        let count = |messages: usize| i64::try_from(messages).unwrap_or(i64::MAX);
+        let from = first + count(current.messages);
+        let window = count(current.messages * (bytes / size).min(blocks_max));
+        // A consumer within the first quarter of the window still has enough ahead of it.
+        stream.refill = if current.access == Access::Miss {
+            0..0
+        } else {
+            from..from + window / 4
+        };
+        stream.is_running = true;
+        let (this, fetcher) = (Rc::clone(self), Rc::clone(fetcher));
+        runtime::spawn(async move {
+            read(&fetcher, &current, from..from + window, bytes).await;
+            if let Some(stream) = this.streams.borrow_mut().get_mut(&current.queue.since) {
+                stream.is_running = false;
+            }
+        });
+    }
+}
+
+async fn read(fetcher: &Rc<Fetcher>, current: &Current, offsets: std::ops::Range<i64>, mut bytes: usize) {
+    let search = Search {
+        fetcher,
+        name: &current.name,
+        queue: &current.queue,
+    };
+    for Located { object, run } in search.runs_within(offsets.clone()).await {
+        for block in run.blocks.iter().filter(|block| offsets.contains(&block.first)) {
+            // The consumer's own read reports an error.
+            if bytes == 0 || fetcher.read_ahead(&object, block.extent).await.is_err() {
+                return;
+            }
+            bytes = bytes.saturating_sub(block.extent.size as usize);
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! A shard's copy of the catalog, and what uploads and reads both need to interpret it.
+
+use crate::report::{Counters, TopicCounters};
+use crate::shared::Shared;
+use protocol::model::names::LMQ_PREFIX;
+use runtime::Instant;
+use runtime::sync::Notify;
+use shard::core_shard::CoreShard;
+use shard::feature::Watermark;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tiered::catalog::{Catalog, Class, Object, ObjectKey, QueueName};
+use tiered::queue::Queue;
+use tiered::record::Record;
+
+const OBJECT_BYTES_DEFAULT: u64 = 64 << 20;
+const OBJECT_BYTES_MIN: u64 = 4 << 10;
+/// With its tables, an object must stay below 4 GiB.
+const OBJECT_BYTES_MAX: u64 = 256 << 20;
+/// More damaged objects than this are not tracked. `mqstore tiered verify` lists all.
+const DAMAGED_MAX: usize = 1024;
+
+#[derive(Debug)]
+pub(crate) struct State {
+    pub(crate) shard: Rc<CoreShard>,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) catalog: RefCell<Catalog>,
+    pub(crate) watermark: Watermark,
+    pub(crate) status: RefCell<Status>,
+    /// Retention needs the rest of the log uploaded now.
+    pub(crate) is_flush_wanted: Cell<bool>,
+    /// Wakes the master's task.
+    pub(crate) wake: Notify,
+    pub(crate) committed: Notify,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Status {
+    /// On a master: the position and the time up to which nothing is left to upload.
+    pub(crate) scanned: Option<(u64, i64)>,
+    pub(crate) upload_error: Option<String>,
+    pub(crate) maintenance_error: Option<String>,
+    /// The last read, if it failed because the bucket was unavailable.
+    pub(crate) read_error: Option<(Instant, tiered::Error)>,
+    /// Each damaged object, with the position of the part that failed.
+    pub(crate) damaged: BTreeMap<ObjectKey, (u32, String)>,
+    pub(crate) dropped_bytes: u64,
+    pub(crate) counters: Counters,
+}
+
+impl State {
+    pub(crate) fn apply(&self, record: Record) {
+        record.apply_to(&mut self.catalog.borrow_mut());
+        if let Some(position) = self.needed_from() {
+            self.watermark.lower(&self.shard.engine, position);
+        }
+    }
+
+    /// The position from which retention must keep the log.
+    pub(crate) fn needed_from(&self) -> Option<u64> {
+        let is_beginning = self.shared.is_on() && !self.shard.context.is_slave();
+        let uploaded = self.catalog.borrow().head().map(|head| head.uploaded);
+        let uploaded = uploaded
+            .or(is_beginning.then_some(0))
+            .filter(|_| !self.shared.is_disabled())?;
+        Some(uploaded.max(self.shard.engine.log_bounds().0))
+    }
+
+    /// The tiered part of a queue, unless the queue has been deleted since.
+    pub(crate) fn live_queue(&self, name: &QueueName) -> Option<Arc<Queue>> {
+        let queue = self.catalog.borrow().queues().get(name).cloned();
+        queue.filter(|queue| !self.is_deleted(name, queue, u64::MAX))
+    }
+
+    /// Whether a queue was deleted after its last upload and before position `below`.
+    pub(crate) fn is_deleted(&self, name: &QueueName, queue: &Queue, below: u64) -> bool {
+        queue.is_deleted || (queue.last.position + 1..below).contains(&self.shard.engine.deleted_at(&name.0, name.1))
+    }
+
+    /// The class for a topic's messages; `None` if the topic does not exist.
+    pub(crate) fn class_of(&self, topic: &str) -> Option<Class> {
+        if tiered::is_internal(topic) || topic.starts_with(LMQ_PREFIX) {
+            return Some(Class::Local);
+        }
+        let topic = self.shard.context.tables.borrow().topic(topic)?;
+        Some(if topic.is_compacted {
+            Class::Local
+        } else {
+            Class::Tiered(topic.reserve_hours)
+        })
+    }
+
+    /// The `reserve.time` that applies to a queue now. A failover can undo the deletion of its topic, so it then keeps
+    /// the previous one.
+    pub(crate) fn reserve_hours(&self, name: &QueueName, queue: &Queue) -> u32 {
+        match self.class_of(&name.0) {
+            Some(Class::Tiered(hours)) if !self.is_deleted(name, queue, u64::MAX) => hours,
+            _ => queue.reserve_hours,
+        }
+    }
+
+    pub(crate) fn retention(&self, reserve_hours: u32) -> Duration {
+        let hours = match reserve_hours {
+            0 => {
+                self.shard
+                    .context
+                    .settings()
+                    .config
+                    .tiered_store_file_reserved_time_hours
+            }
+            hours => hours.into(),
+        };
+        Duration::from_secs(hours.saturating_mul(3600))
+    }
+
+    /// The size of a full object.
+    pub(crate) fn object_bytes(&self) -> u64 {
+        let bytes = match self.shard.context.settings().config.tiered_store_group_commit_size {
+            0 => OBJECT_BYTES_DEFAULT.min(self.shared.memory / 64),
+            chosen => chosen,
+        };
+        bytes.clamp(OBJECT_BYTES_MIN, OBJECT_BYTES_MAX)
+    }
+
+    /// Counts messages, unless their topic has been deleted.
+    pub(crate) fn count(&self, topic: &Arc<str>, add: impl FnOnce(&mut TopicCounters)) {
+        if self.class_of(topic).is_some() {
+            add(self
+                .status
+                .borrow_mut()
+                .counters
+                .topics
+                .entry(Arc::clone(topic))
+                .or_default());
+        }
+    }
+
+    pub(crate) fn has(&self, object: &Object) -> bool {
+        self.catalog.borrow().objects().contains_key(&object.key())
+    }
+
+    /// Reports a corrupt or missing object, once.
+    pub(crate) fn note_damage(&self, object: &Object, at: u32, error: &tiered::Error) {
+        let (shard, damaged) = (self.shard.id.get(), &mut self.status.borrow_mut().damaged);
+        damaged.retain(|key, _| self.catalog.borrow().objects().contains_key(key));
+        // A slave may not know yet that the master has replaced the object.
+        let may_be_replaced = error.is_missing() && self.shard.context.is_slave();
+        if self.has(object) && !may_be_replaced && damaged.len() < DAMAGED_MAX && !damaged.contains_key(&object.key()) {
+            tracing::error!(shard, %error, "an object of tiered storage is corrupt or missing");
+            damaged.insert(object.key(), (at, error.to_string()));
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! The task of a shard's master: it takes over the bucket, then uploads and maintains it.
+//!
+//! No send waits for it. While it fails, the watermark keeps the log, and sends are refused only when the disk is full.
+
+use crate::state::State;
+use crate::upload::Uploader;
+use crate::writer::{self, Writer};
+use crate::{Error, maintenance};
+use runtime::Instant;
+use runtime::sync::race;
+use std::rc::Rc;
+use std::time::Duration;
+use tiered::catalog::Head;
+use tiered::record::Record;
+
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The delay of maintenance after a start, a failure or the deletion of a topic, if its interval is longer.
+const MAINTENANCE_SOON: Duration = Duration::from_secs(60);
+
+struct Task {
+    state: Rc<State>,
+    uploader: Option<Uploader>,
+    /// A new master's configuration, such as the encryption key, may differ from that of the last snapshot.
+    wants_snapshot: bool,
+    maintained_at: Instant,
+    is_maintenance_complete: bool,
+    failures: u32,
+}
+
+pub(crate) async fn run(state: Rc<State>) {
+    let (shard, shared) = (&state.shard, &state.shared);
+    match (shared.has_bucket(), shared.is_disabled()) {
+        (true, false) => {}
+        (true, true) => return,
+        (false, true) => {
+            tracing::warn!(
+                shard = shard.id.get(),
+                "tiered storage is turned off; forgetting the messages in its bucket"
+            );
+            return writer::append(&state, Record::Reset(None)).await;
+        }
+        (false, false) => return log_failure(&state, &Error::NotConfigured),
+    }
+    if state.catalog.borrow().head().is_none() {
+        let head = Head {
+            store: shard.engine.store().into(),
+            uploaded: shard.engine.log_bounds().0,
+            ..Head::default()
+        };
+        // From now on the slaves keep their logs too.
+        writer::append(&state, Record::Begun(head)).await;
+    }
+    let mut task = Task {
+        state,
+        uploader: None,
+        wants_snapshot: true,
+        maintained_at: Instant::now(),
+        is_maintenance_complete: false,
+        failures: 0,
+    };
+    loop {
+        match task.step().await {
+            Ok(has_uploaded) => task.succeeded(has_uploaded).await,
+            Err(error) => task.failed(&error).await,
+        }
+    }
+}
+
+impl Task {
+    async fn step(&mut self) -> Result<bool, Error> {
+        let uploader = match self.uploader.take().filter(Uploader::is_valid) {
+            Some(uploader) => uploader,
+            None => Uploader::new(Writer::open(&self.state).await?, self.wants_snapshot),
+        };
+        let uploader = self.uploader.insert(uploader);
+        let has_uploaded = uploader.upload_if_due().await?;
+        self.wants_snapshot = uploader.wants_snapshot();
+        let state = &self.state;
+        let interval = Duration::from_millis(
+            state
+                .shard
+                .context
+                .settings()
+                .config
+                .tiered_store_delete_file_interval_ms,
+        );
+        let has_garbage = state
+            .catalog
+            .borrow()
+            .head()
+            .is_some_and(|head| head.to_revise.is_some());
+        let is_urgent = has_garbage || !self.is_maintenance_complete;
+        if self.maintained_at.elapsed()
+            >= if is_urgent {
+                interval.min(MAINTENANCE_SOON)
+            } else {
+                interval
+            }
+        {
+            let outcome = maintenance::run(uploader).await;
+            (self.maintained_at, self.is_maintenance_complete) = (Instant::now(), outcome.is_ok());
+            if let Err(error) = &outcome {
+                tracing::warn!(shard = state.shard.id.get(), %error, "failed to clean up the bucket; will retry");
+            }
+            state.status.borrow_mut().maintenance_error = outcome.err().map(|error| error.to_string());
+        }
+        Ok(has_uploaded)
+    }
+
+    async fn succeeded(&mut self, has_uploaded: bool) {
+        self.failures = 0;
+        if self.state.status.borrow_mut().upload_error.take().is_some() {
+            tracing::info!(
+                shard = self.state.shard.id.get(),
+                "uploads to tiered storage have resumed"
+            );
+        }
+        if !has_uploaded {
+            let timeout_ms = self
+                .state
+                .shard
+                .context
+                .settings()
+                .config
+                .tiered_store_group_commit_timeout_ms;
+            let poll = Duration::from_millis((timeout_ms / 4).clamp(20, 500));
+            race(runtime::sleep(poll), self.state.wake.notified()).await;
+        }
+    }
+
+    async fn failed(&mut self, error: &Error) {
+        self.failures = self.failures.saturating_add(1);
+        // At a start, waiting is normal for a moment.
+        if !matches!(error, Error::Waiting(_)) || self.failures >= 8 {
+            let previous = self.state.status.borrow_mut().upload_error.replace(error.to_string());
+            if previous.is_none() || self.failures.is_multiple_of(64) {
+                log_failure(&self.state, error);
+            }
+        }
+        runtime::sleep(PAUSE_MIN.saturating_mul(1 << self.failures.min(8)).min(PAUSE_MAX)).await;
+    }
+}
+
+fn log_failure(state: &State, error: &Error) {
+    let shard = state.shard.id.get();
+    if error.needs_operator() {
+        tracing::error!(shard, %error, "cannot upload to tiered storage; keeping the local log");
+    } else {
+        tracing::warn!(shard, %error, "failed to upload to tiered storage; will retry");
+    }
+}

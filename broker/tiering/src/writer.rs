@@ -1,0 +1,288 @@
+//! The right to change a shard's prefix.
+//!
+//! The manifests are the truth, and the catalog in the log is a copy that may lag behind them. A new writer therefore
+//! loads the manifests, fences the previous writer with one of its own, and logs the difference. A change is committed
+//! in the bucket first, then logged, and only then acted on.
+
+use crate::Error;
+use crate::draft::Draft;
+use crate::state::State;
+use bytes::Bytes;
+use objects::Priority;
+use runtime::TimeSlice;
+use runtime::sync::join_all;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tiered::catalog::{Catalog, Change, Head, Object, ObjectId};
+use tiered::manifests::{self, Chain};
+use tiered::prefix::Prefix;
+use tiered::record::{Record, next_chunk};
+
+const APPEND_PAUSE: Duration = Duration::from_millis(20);
+/// The interval and the limit of a wait for the replicas.
+const REPLICA_POLL: Duration = Duration::from_millis(10);
+const REPLICA_WAIT: Duration = Duration::from_secs(5);
+const DELETIONS_AT_ONCE: usize = 16;
+
+pub(crate) struct Writer {
+    pub(crate) state: Rc<State>,
+    pub(crate) prefix: Prefix,
+    /// `None` after a commit with an unknown outcome. The writer must then be opened again.
+    chain: Option<Chain>,
+    /// The last id that was used.
+    last_id: ObjectId,
+}
+
+impl Writer {
+    pub(crate) async fn open(state: &Rc<State>) -> Result<Writer, Error> {
+        let engine = &state.shard.engine;
+        let prefix = state.shared.prefix(state.shard.id.get(), Priority::Low).await?;
+        let (loaded, mut chain) = load(state, &prefix).await?;
+        let mut head = loaded.head().cloned().expect("a loaded catalog has a head");
+        head.check_owner(&prefix, engine.store().store_id)?;
+        check_log(state, &prefix, &head).await?;
+        // A master that was deposed without knowing it gets no acknowledgement, and so does not fence its successor.
+        append(state, Record::Entries(Vec::new())).await;
+        if !await_safe(state, engine.log_end().position).await {
+            return Err(Error::Waiting("the slaves"));
+        }
+        (head.manifest, head.epoch) = (chain.newest + 1, engine.epoch());
+        let entries = if chain.needs_full() {
+            collect(loaded.entries()).await
+        } else {
+            Vec::new()
+        };
+        chain.commit(&prefix, &head, entries, true).await?;
+        let difference = collect(difference(state, &loaded)).await;
+        log(state, &head, difference.into_iter().flatten()).await;
+        tracing::info!(
+            shard = prefix.shard(),
+            prefix = prefix.url(""),
+            manifest = head.manifest,
+            "uploading to tiered storage"
+        );
+        runtime::mark!("bucket taken over");
+        Ok(Writer {
+            state: Rc::clone(state),
+            prefix,
+            chain: Some(chain),
+            last_id: ObjectId {
+                term: head.manifest,
+                number: 0,
+                store_id: head.store.id,
+                epoch: head.epoch,
+            },
+        })
+    }
+
+    pub(crate) fn is_valid(&self) -> bool {
+        self.chain.is_some()
+    }
+
+    pub(crate) fn head(&self) -> Head {
+        let head = self.state.catalog.borrow().head().cloned();
+        head.expect("an open writer has logged a head")
+    }
+
+    pub(crate) fn next_id(&mut self) -> ObjectId {
+        self.last_id.number += 1;
+        self.last_id
+    }
+
+    /// Whether this writer or an earlier one wrote the object. If the catalog lacks it, no later one can list it.
+    pub(crate) fn may_delete_unlisted(&self, id: ObjectId) -> bool {
+        self.is_valid() && id.term <= self.last_id.term
+    }
+
+    pub(crate) async fn commit(&mut self, mut draft: Draft) -> Result<(), Error> {
+        let state = &self.state;
+        let mut chain = self.chain.take().ok_or(Error::Waiting("the manifests"))?;
+        let before = self.head();
+        assert!(
+            draft.head.uploaded >= before.uploaded,
+            "the upload would go back from {before:?}"
+        );
+        draft.head.manifest = chain.newest + 1;
+        let mut changes = if chain.needs_full() {
+            collect(entries(state)).await
+        } else {
+            Vec::new()
+        };
+        changes.extend(collect(draft.changes()).await);
+        chain.commit(&self.prefix, &draft.head, changes, false).await?;
+        log(state, &draft.head, draft.changes()).await;
+        self.chain = Some(chain);
+        state.committed.notify_waiters();
+        if !draft.removed.is_empty() {
+            // A slave that does not know of the removal fails to read, and its consumer retries.
+            state.shard.await_slaves(state.shard.engine.log_end().position).await;
+            let ids: Vec<ObjectId> = draft.removed.iter().map(|object| object.id).collect();
+            let _maintenance_retries = self.delete(&ids).await;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn delete(&self, ids: &[ObjectId]) -> Result<(), tiered::Error> {
+        for ids in ids.chunks(DELETIONS_AT_ONCE) {
+            let deletions = ids
+                .iter()
+                .map(async |id| self.prefix.delete(&Prefix::object_name(*id)).await);
+            join_all(deletions).await.into_iter().collect::<Result<(), _>>()?;
+        }
+        Ok(())
+    }
+}
+
+/// Encodes an object off the core, uploads it and verifies it.
+pub(crate) async fn store(
+    prefix: &Prefix,
+    encode: impl FnOnce() -> (Object, Bytes) + Send + 'static,
+) -> Result<Arc<Object>, tiered::Error> {
+    let (object, bytes) = runtime::low_priority::run(encode).await;
+    prefix.upload(object.id, bytes).await?;
+    Ok(Arc::new(object))
+}
+
+/// Loads the catalog from the bucket. For an unused prefix, or for corrupt manifests of which the log has a complete
+/// copy, returns the copy.
+async fn load(state: &State, prefix: &Prefix) -> Result<(Catalog, Chain), Error> {
+    let logged = state.catalog.borrow().head().map_or(0, |head| head.manifest);
+    let missing = |number| tiered::Error::MissingManifest {
+        name: prefix.url(""),
+        number,
+    };
+    let chain = match manifests::load(prefix).await {
+        Ok((_catalog, chain)) if chain.newest < logged => return Err(missing(logged).into()),
+        Ok((catalog, chain)) if chain.newest > 0 => return Ok((catalog, chain)),
+        Ok((_empty, chain)) => {
+            // Shard 0 decides the owner, so that two stores cannot each take some of the shards.
+            let store_id = state.shard.engine.store().store_id;
+            if prefix.shard() != 0 && !manifests::check_owner(&prefix.of_shard(0), store_id).await? {
+                return Err(Error::Waiting("the first manifest of shard 0"));
+            }
+            // They would be deleted as abandoned.
+            if !prefix.list_objects().await?.is_empty() {
+                return Err(missing(1).into());
+            }
+            chain
+        }
+        Err(error) if manifests::is_broken(&error) && manifests::newest(prefix).await? == logged => {
+            tracing::warn!(shard = prefix.shard(), %error, "replacing damaged manifests with the catalog in the log");
+            Chain::broken(logged)
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let mut copy = state.catalog.borrow().clone();
+    if chain.newest == 0 {
+        // The store's id changes if it is restored from a backup.
+        let store = state.shard.engine.store().into();
+        copy.apply(Change::Head(Head {
+            store,
+            ..copy.head().cloned().unwrap_or_default()
+        }));
+    }
+    Ok((copy, chain))
+}
+
+/// Checks that this log continues the one that was uploaded.
+async fn check_log(state: &State, prefix: &Prefix, head: &Head) -> Result<(), Error> {
+    let engine = &state.shard.engine;
+    if head.epoch > engine.epoch() {
+        return Err(Error::Deposed {
+            bucket: head.epoch,
+            own: engine.epoch(),
+        });
+    }
+    let chain = engine.chain_at(head.uploaded).await?;
+    let (start, end) = engine.log_bounds();
+    let is_unknown = head.chain.is_none() || head.uploaded < start || chain.is_none() && !engine.damage().is_empty();
+    if head.uploaded <= end && (is_unknown || chain == head.chain) {
+        return Ok(());
+    }
+    Err(Error::Diverged {
+        name: prefix.url(""),
+        uploaded: head.uploaded,
+    })
+}
+
+/// The position up to which no crash or failover can change the log.
+pub(crate) fn safe_position(state: &State) -> u64 {
+    state
+        .shard
+        .acknowledged_position()
+        .min(state.shard.engine.synced_position())
+}
+
+/// Returns whether the log became safe up to `position` in time.
+pub(crate) async fn await_safe(state: &State, position: u64) -> bool {
+    let began = runtime::Instant::now();
+    while safe_position(state) < position && began.elapsed() < REPLICA_WAIT {
+        runtime::sleep(REPLICA_POLL).await;
+    }
+    safe_position(state) >= position
+}
+
+/// The entries of the catalog, without a borrow between two of them.
+pub(crate) fn entries(state: &State) -> impl Iterator<Item = Change> {
+    let after = |previous: Option<&Change>| state.catalog.borrow().entry_after(previous);
+    std::iter::successors(after(None), move |previous| after(Some(previous)))
+}
+
+/// For each entry of either catalog, the change that makes the logged one equal to the loaded one, if it needs any.
+fn difference(state: &State, loaded: &Catalog) -> impl Iterator<Item = Option<Change>> {
+    let changed = loaded.entries().map(|entry| {
+        let logged = state.catalog.borrow();
+        match entry {
+            Change::Object(ref object) => (logged.objects().get(&object.key()) != Some(object)).then_some(entry),
+            Change::Queue(name, mut queue) => {
+                let logged = logged.queues().get(&name);
+                if logged.is_some_and(|logged| logged.is_deleted && logged.since == queue.since) {
+                    Arc::make_mut(&mut queue).is_deleted = true;
+                }
+                (logged != Some(&queue)).then_some(Change::Queue(name, queue))
+            }
+            _ => None,
+        }
+    });
+    let removed = entries(state).map(|entry| match entry {
+        Change::Object(object) if !loaded.objects().contains_key(&object.key()) => {
+            Some(Change::ObjectRemoved(object.key()))
+        }
+        Change::Queue(name, _) if !loaded.queues().contains_key(&name) => Some(Change::QueueRemoved(name)),
+        _ => None,
+    });
+    changed.chain(removed)
+}
+
+/// Collects in time slices.
+pub(crate) async fn collect<T>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let (mut collected, mut slice) = (Vec::new(), TimeSlice::start());
+    for item in items {
+        collected.push(item);
+        slice.step().await;
+    }
+    collected
+}
+
+/// Logs and applies the changes of a committed manifest.
+async fn log(state: &State, head: &Head, changes: impl Iterator<Item = Change>) {
+    let (mut changes, mut slice) = (changes.chain([Change::Head(head.clone())]), TimeSlice::start());
+    while let Some(chunk) = next_chunk(&mut changes) {
+        append(state, Record::Committed(head.manifest, chunk)).await;
+        slice.step().await;
+    }
+}
+
+/// Appends a record and applies it, however long the log refuses it. It may use the space that sends cannot, because it
+/// lets retention free the disk.
+pub(crate) async fn append(state: &State, record: Record) {
+    let meta = [record.to_meta()];
+    while let Err(error) = state.shard.append_relocated(&[], &meta) {
+        if !matches!(error, metadata::error::Error::Busy(_)) {
+            state.status.borrow_mut().upload_error = Some(format!("failed to log the catalog: {error}"));
+        }
+        runtime::sleep(APPEND_PAUSE).await;
+    }
+    state.apply(record);
+}

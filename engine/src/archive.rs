@@ -1,0 +1,54 @@
+//! The interface to a second store, which holds messages that the local log may no longer have.
+//!
+//! It is a trait because its implementation, tiered storage, is built on top of the engine.
+
+use crate::QueueSlot;
+use crate::error::ReadError;
+use bytes::Bytes;
+use std::ops::Range;
+use std::pin::Pin;
+
+/// The number of offsets that a queue skips when its store is restored from an archive. Consumers may have seen
+/// messages that were not archived, so their offsets must not be reused.
+pub const RESTORE_OFFSET_GAP: i64 = 1_000_000_000;
+
+/// A read from an archive. [`ReadError::Lost`] is the only error that lets the reader skip messages.
+pub type ArchiveRead<'a, T> = Pin<Box<dyn Future<Output = Result<T, ReadError>> + 'a>>;
+
+/// When the archive serves a message that the local log also has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ArchivePreference {
+    /// Only if the local copy is corrupt.
+    Never,
+    /// If it is not in memory.
+    OverDisk,
+    Always,
+}
+
+/// Consecutive messages of a queue.
+#[derive(Clone, Debug)]
+pub struct Archived {
+    /// The offset of the first record. Without records, the offset at which the reader continues.
+    pub first: i64,
+    pub records: Bytes,
+}
+
+/// See [`crate::Shard::set_archive`].
+pub trait Archive {
+    /// The archived offsets of a queue, which may have holes. `None` if there are none.
+    fn offsets(&self, queue: QueueSlot) -> Option<Range<i64>>;
+
+    fn preference(&self) -> ArchivePreference;
+
+    /// Reads up to `count` messages from offset `from`. Returns none if `from` is in a hole.
+    fn read(&self, queue: QueueSlot, from: i64, count: usize) -> ArchiveRead<'_, Archived>;
+
+    /// The message that starts at this position of the log.
+    fn record_at(&self, position: u64) -> ArchiveRead<'_, Option<Bytes>>;
+
+    /// The offset after the last message that was stored before `time_ms`, or else the first archived offset.
+    fn offset_by_time(&self, queue: QueueSlot, time_ms: i64) -> ArchiveRead<'_, i64>;
+
+    /// The approximate store time of a message, found without I/O.
+    fn estimate_store_time(&self, queue: QueueSlot, queue_offset: i64) -> Option<i64>;
+}

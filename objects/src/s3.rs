@@ -1,0 +1,130 @@
+//! An S3-compatible server as a bucket. It uses hyper and ring, which the programs already contain.
+
+use crate::location::Server;
+use http_body_util::BodyExt as _;
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::{Client, connect};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpResponseBody,
+    HttpService,
+};
+use object_store::{ClientOptions, RetryConfig};
+use runtime::objects::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Shorter than Amazon S3's, so that a request does not race with the server's close.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+/// The timeout of a request without a payload. It bounds each page of a listing.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+
+pub(crate) fn open(server: &Server) -> Result<AmazonS3, Error> {
+    let mut builder = match &server.keys {
+        Some((access, secret)) => AmazonS3Builder::new()
+            .with_access_key_id(access)
+            .with_secret_access_key(secret),
+        None => AmazonS3Builder::from_env(),
+    };
+    if !server.region.is_empty() {
+        builder = builder.with_region(&server.region);
+    }
+    if let Some(endpoint) = &server.endpoint {
+        let text = endpoint.as_str().trim_end_matches('/');
+        builder = builder.with_endpoint(match server.is_virtual_hosted {
+            true => text.replacen("://", &format!("://{}.", server.bucket), 1),
+            false => text.to_owned(),
+        });
+    }
+    // The caller retries, so that the simulator covers that too.
+    let retry = RetryConfig {
+        max_retries: 0,
+        ..RetryConfig::default()
+    };
+    builder
+        .with_bucket_name(&server.bucket)
+        .with_virtual_hosted_style_request(server.is_virtual_hosted)
+        // Alibaba's OSS lacks it.
+        .with_disable_bulk_delete(true)
+        .with_retry(retry)
+        .with_http_connector(Connections::new()?)
+        .build()
+        .map_err(|error| Error::Refused(format!("{error}; fix: check the objectStore keys")))
+}
+
+/// Recognizes the responses that only an operator can resolve. The library reports some of them only as text.
+pub(crate) fn refusal(error: &str) -> Option<Error> {
+    let code = error
+        .split_once("<Code>")
+        .and_then(|(_, rest)| rest.split_once("</Code>"));
+    let code = code.map(|(code, _)| code).or_else(|| {
+        let mut statuses = ["403 Forbidden", "401 Unauthorized"].into_iter();
+        statuses.find(|status| error.contains(status))
+    })?;
+    let (problem, fix) = match code {
+        "NoSuchBucket" => ("the bucket does not exist", "create it, or correct its name"),
+        "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "401 Unauthorized" => (
+            "the server rejected the credentials",
+            "check objectStoreAccessKey and objectStoreSecretKey",
+        ),
+        "AccessDenied" | "403 Forbidden" => (
+            "the server denied access",
+            "check objectStoreAccessKey and objectStoreSecretKey, and allow that user to list, get, put and delete objects",
+        ),
+        "PermanentRedirect" | "AuthorizationHeaderMalformed" => {
+            ("the bucket is in another region", "set objectStoreRegion")
+        }
+        "RequestTimeTooSkewed" => ("the server's clock differs from this host's", "synchronize the clocks"),
+        _ => return None,
+    };
+    Some(Error::Refused(format!("{problem} ({code}); fix: {fix}")))
+}
+
+#[derive(Clone, Debug)]
+struct Connections(Client<HttpsConnector<connect::HttpConnector>, HttpRequestBody>);
+
+impl Connections {
+    #[expect(deprecated, reason = "like the servers, it does without post-quantum algorithms")]
+    fn new() -> Result<Connections, Error> {
+        // Without roots, plain HTTP works and TLS fails with an unknown issuer.
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(|error| Error::Unavailable(format!("failed to set up TLS: {error}")))?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let mut tcp = connect::HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+        let mut client = Client::builder(TokioExecutor::new());
+        client.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
+        Ok(Connections(client.build(connector.enable_http1().wrap_connector(tcp))))
+    }
+}
+
+impl HttpConnector for Connections {
+    fn connect(&self, _options: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Connections {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let limit = if request.body().is_empty() {
+            RESPONSE_TIMEOUT
+        } else {
+            Duration::MAX
+        };
+        let response = tokio::time::timeout(limit, self.0.request(request)).await;
+        let response = response.map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?;
+        let response = response.map_err(|error| HttpError::new(HttpErrorKind::Request, error))?;
+        let interrupted = |error| HttpError::new(HttpErrorKind::Interrupted, error);
+        Ok(response.map(|body| HttpResponseBody::new(body.map_err(interrupted))))
+    }
+}

@@ -1,0 +1,241 @@
+//! The part of a bucket that belongs to one shard, and the requests to it.
+//!
+//! ```text
+//! CLUSTER/BROKER/shard-NN/manifests/NUMBER
+//! CLUSTER/BROKER/shard-NN/objects/STORE-EPOCH-TERM-NUMBER
+//! ```
+//!
+//! A request that fails quickly is repeated a few times. So is a read that fails verification, because the bytes may
+//! have been corrupted in transit.
+
+use crate::Error;
+use crate::catalog::ObjectId;
+use bytes::Bytes;
+use runtime::Instant;
+use runtime::objects::{self, Bucket, Listed, PutMode};
+use runtime::sync::join_all;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+const ATTEMPTS: u32 = 4;
+const PAUSE: Duration = Duration::from_millis(25);
+/// No attempt begins later than this, so that a consumer gets its error in time.
+const RETRY_PERIOD: Duration = Duration::from_secs(3);
+/// An upload is read back in parts of this size, several at a time.
+const PART_SIZE: usize = 4 << 20;
+const PARTS_AT_ONCE: usize = 4;
+
+pub(crate) const MANIFESTS: &str = "manifests";
+const OBJECTS: &str = "objects";
+
+#[derive(Clone, Debug)]
+pub struct Prefix {
+    bucket: Bucket,
+    group: Arc<str>,
+    shard: u8,
+}
+
+impl Prefix {
+    /// The prefix of shard 0 of a replica group.
+    #[must_use]
+    pub fn new(bucket: Bucket, cluster_name: &str, broker_name: &str) -> Prefix {
+        Prefix {
+            bucket,
+            group: format!("{cluster_name}/{broker_name}").into(),
+            shard: 0,
+        }
+    }
+
+    /// The prefix of another shard of the same group.
+    #[must_use]
+    pub fn of_shard(&self, shard: u8) -> Prefix {
+        Prefix { shard, ..self.clone() }
+    }
+
+    #[must_use]
+    pub fn shard(&self) -> u8 {
+        self.shard
+    }
+
+    fn path(&self, name: &str) -> String {
+        format!("{}/shard-{:02}/{name}", self.group, self.shard)
+    }
+
+    /// The URL of a name within this prefix.
+    #[must_use]
+    pub fn url(&self, name: &str) -> String {
+        format!("{}/{}", self.bucket.url(), self.path(name))
+    }
+
+    #[must_use]
+    pub fn object_name(id: ObjectId) -> String {
+        format!("{OBJECTS}/{id}")
+    }
+
+    /// Uploads an object, and returns once it has been read back and compared.
+    ///
+    /// # Errors
+    /// A request failed, or the bucket keeps returning other bytes.
+    pub async fn upload(&self, id: ObjectId, bytes: Bytes) -> Result<(), Error> {
+        let name = Prefix::object_name(id);
+        let mut attempts = 1..ATTEMPTS;
+        loop {
+            let put = async || {
+                self.bucket
+                    .put(&self.path(&name), bytes.clone(), PutMode::Overwrite)
+                    .await
+            };
+            self.retry("write", &name, put).await?;
+            match self.compare(&name, &bytes).await {
+                Err(error) if error.is_damage() && attempts.next().is_some() => runtime::mark!("upload repeated"),
+                compared => return compared,
+            }
+        }
+    }
+
+    async fn compare(&self, name: &str, bytes: &Bytes) -> Result<(), Error> {
+        let starts: Vec<usize> = (0..bytes.len()).step_by(PART_SIZE).collect();
+        for starts in starts.chunks(PARTS_AT_ONCE) {
+            let parts = starts.iter().map(async |&start| {
+                let written = bytes.slice(start..bytes.len().min(start + PART_SIZE));
+                let read = self.get(name, start as u64..(start + written.len()) as u64).await?;
+                match runtime::low_priority::run(move || read == written).await {
+                    true => Ok(()),
+                    false => Err(self.corrupt(name, "it differs from the uploaded bytes".to_owned())),
+                }
+            });
+            join_all(parts).await.into_iter().collect::<Result<(), Error>>()?;
+        }
+        Ok(())
+    }
+
+    /// Writes an object that must not exist, and reads it back. Returns false if another writer has created it.
+    pub(crate) async fn create(&self, name: &str, bytes: &Bytes) -> Result<bool, Error> {
+        match self
+            .retry("write", name, async || self.put_new(name, bytes).await)
+            .await
+        {
+            // An earlier attempt may have created it.
+            Ok(())
+            | Err(Error::Request {
+                cause: objects::Error::AlreadyExists,
+                ..
+            }) => {}
+            Err(error) => return Err(error),
+        }
+        match self.compare(name, bytes).await {
+            Err(Error::Corrupt { .. }) => Ok(false),
+            compared => compared.map(|()| true),
+        }
+    }
+
+    /// Checks that the bucket refuses to create an object that exists with these bytes.
+    pub(crate) async fn check_conditional_writes(&self, name: &str, bytes: &Bytes) -> Result<(), Error> {
+        match self
+            .retry("write", name, async || self.put_new(name, bytes).await)
+            .await
+        {
+            Err(Error::Request {
+                cause: objects::Error::AlreadyExists,
+                ..
+            }) => Ok(()),
+            Err(error) => Err(error),
+            Ok(()) => Err(Error::NoConditionalWrites {
+                name: self.bucket.url().to_owned(),
+            }),
+        }
+    }
+
+    async fn put_new(&self, name: &str, bytes: &Bytes) -> Result<(), objects::Error> {
+        self.bucket.put(&self.path(name), bytes.clone(), PutMode::Create).await
+    }
+
+    /// Reads a range of an object, and verifies it with `decode`, which returns the reason why it is corrupt.
+    pub(crate) async fn read<T>(
+        &self,
+        name: &str,
+        range: Range<u64>,
+        decode: impl AsyncFn(Bytes) -> Result<T, String>,
+    ) -> Result<T, Error> {
+        let mut attempts = 0..1;
+        loop {
+            let bytes = self.get(name, range.clone()).await?;
+            let decoded = match bytes.len() as u64 == range.end - range.start {
+                true => decode(bytes).await,
+                false => Err(format!("it ends before byte {}", range.end)),
+            };
+            if decoded.is_ok() || attempts.next().is_none() {
+                return decoded.map_err(|reason| self.corrupt(name, reason));
+            }
+        }
+    }
+
+    async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, Error> {
+        if range.is_empty() {
+            return Ok(Bytes::new());
+        }
+        self.retry("read", name, async || {
+            self.bucket.get(&self.path(name), range.clone()).await
+        })
+        .await
+    }
+
+    pub(crate) async fn list(&self, directory: &str) -> Result<Vec<Listed>, Error> {
+        self.retry("list", directory, async || {
+            self.bucket.list(&self.path(directory)).await
+        })
+        .await
+    }
+
+    /// The objects that exist, with their sizes. Files with other names are ignored.
+    ///
+    /// # Errors
+    /// The request failed.
+    pub async fn list_objects(&self) -> Result<Vec<(ObjectId, u64)>, Error> {
+        let listed = self.list(OBJECTS).await?.into_iter();
+        let parse = move || {
+            listed
+                .filter_map(|object| Some((ObjectId::parse(&object.name)?, object.size)))
+                .collect()
+        };
+        Ok(runtime::low_priority::run(parse).await)
+    }
+
+    /// # Errors
+    /// The request failed.
+    pub async fn delete(&self, name: &str) -> Result<(), Error> {
+        self.retry("delete", name, async || self.bucket.delete(&self.path(name)).await)
+            .await
+    }
+
+    pub(crate) fn corrupt(&self, name: &str, reason: String) -> Error {
+        let name = self.url(name);
+        Error::Corrupt { name, reason }
+    }
+
+    async fn retry<T>(
+        &self,
+        action: &'static str,
+        name: &str,
+        request: impl AsyncFn() -> Result<T, objects::Error>,
+    ) -> Result<T, Error> {
+        let (began, mut attempt) = (Instant::now(), 1);
+        loop {
+            match request().await {
+                Err(objects::Error::Unavailable(_)) if attempt < ATTEMPTS && began.elapsed() < RETRY_PERIOD => {
+                    runtime::sleep(PAUSE * attempt * attempt).await;
+                    attempt += 1;
+                }
+                Err(cause) => {
+                    return Err(Error::Request {
+                        action,
+                        name: self.url(name),
+                        cause,
+                    });
+                }
+                Ok(response) => return Ok(response),
+            }
+        }
+    }
+}

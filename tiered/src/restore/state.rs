@@ -1,0 +1,145 @@
+//! A shard's metadata at its recovery point: the oldest snapshot in the catalog, and the changes since.
+
+use super::{Error, Users};
+use crate::catalog::{Catalog, Class, QueueName};
+use crate::prefix::Prefix;
+use crate::tables::{self, Content, Entry};
+use engine::MetaRecord;
+use metadata::meta::{Meta, Restorability};
+use protocol::model::{QueueId, ShardCount, ShardId, home_shard};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// The records to apply, in order.
+    pub(super) records: Vec<MetaRecord>,
+    /// The highest known next offset of each queue.
+    pub(super) ends: BTreeMap<QueueName, i64>,
+    /// The position of the last deletion of each topic or queue.
+    deletions: BTreeMap<(Arc<str>, Option<u32>), u64>,
+    /// The start of the snapshot.
+    from: u64,
+    pub(super) lacks_users: bool,
+    pub(super) downloaded_bytes: u64,
+}
+
+impl State {
+    pub(super) async fn read(
+        prefix: &Prefix,
+        catalog: &Catalog,
+        settled_ms: i64,
+        users: &Users,
+    ) -> Result<State, Error> {
+        let snapshot = catalog.of_class(Class::Snapshot).next();
+        let snapshot = snapshot.ok_or_else(|| Error::NoRecoveryPoint(prefix.url("")))?;
+        let mut state = State {
+            from: snapshot.positions.start,
+            downloaded_bytes: snapshot.size,
+            ..State::default()
+        };
+        for entry in tables::read_object(prefix, snapshot).await? {
+            state.apply(entry, users)?;
+        }
+        // Progress in this shard may depend on a message in another one, such as a retry. Without that progress, the
+        // original message is delivered again instead of being lost.
+        let mut is_settled = true;
+        for object in catalog.overlapping(Class::Changes, snapshot.positions.start..u64::MAX) {
+            state.downloaded_bytes += object.size;
+            for entry in tables::read_object(prefix, object).await? {
+                let is_progress = matches!(entry.content, Content::Record(kind, _) if Restorability::of(kind) == Restorability::Progress);
+                is_settled &= entry.time_ms < settled_ms;
+                if entry.position >= snapshot.positions.start && (is_settled || !is_progress) {
+                    state.apply(entry, users)?;
+                }
+            }
+        }
+        Ok(state)
+    }
+
+    fn apply(&mut self, entry: Entry, users: &Users) -> Result<(), Error> {
+        match (entry.content, users) {
+            (Content::Record(kind, payload), _) => self.records.push(MetaRecord { kind, payload }),
+            (Content::Encrypted(kind, stored), Users::Restore(key)) => {
+                let payload = key
+                    .as_ref()
+                    .and_then(|key| key.decrypt(&stored))
+                    .ok_or(Error::WrongKey)?;
+                self.records.push(MetaRecord { kind, payload });
+            }
+            (Content::Encrypted(..), Users::Skip) => self.lacks_users = true,
+            (Content::Omitted, _) => {
+                // An older version of that user may have permissions or a password that were revoked.
+                self.records
+                    .retain(|record| Restorability::of(record.kind) != Restorability::Secret);
+                self.lacks_users = true;
+            }
+            (Content::Deleted(topic, queue_id), _) => {
+                let queues =
+                    (Arc::clone(&topic), queue_id.unwrap_or(0))..=(Arc::clone(&topic), queue_id.unwrap_or(u32::MAX));
+                self.ends.extract_if(queues, |_name, _end| true).for_each(drop);
+                self.note_deletion((topic, queue_id), entry.position);
+            }
+            (Content::Queue { name, end, deleted_at }, _) => {
+                self.note_deletion((Arc::clone(&name.0), Some(name.1)), deleted_at);
+                self.ends.insert(name, end);
+            }
+        }
+        Ok(())
+    }
+
+    fn note_deletion(&mut self, queues: (Arc<str>, Option<u32>), position: u64) {
+        if position > 0 {
+            let last = self.deletions.entry(queues).or_default();
+            *last = position.max(*last);
+        }
+    }
+
+    /// Whether a message at this position belongs to a queue that still exists.
+    pub(super) fn is_live(&self, name: &QueueName, position: u64) -> bool {
+        let deleted_at = |queue_id| {
+            self.deletions
+                .get(&(Arc::clone(&name.0), queue_id))
+                .copied()
+                .unwrap_or(0)
+        };
+        let is_known = position >= self.from || self.ends.contains_key(name);
+        is_known && position >= deleted_at(None).max(deleted_at(Some(name.1)))
+    }
+
+    /// The topics with their number of queues, if this is shard 0.
+    pub(super) fn topics(&self) -> BTreeMap<String, u32> {
+        let mut topics = BTreeMap::new();
+        for record in &self.records {
+            match Meta::decode_known(record) {
+                Ok(Some(Meta::Topic(change))) => {
+                    let queues = change.config.write_queue_nums.max(change.config.read_queue_nums);
+                    topics.insert(change.config.topic_name.clone(), u32::try_from(queues).unwrap_or(0));
+                }
+                Ok(Some(Meta::TopicDeleted(deletion))) => drop(topics.remove(&deletion.name)),
+                _ => {}
+            }
+        }
+        topics
+    }
+
+    /// Adds the ends of the tiered queues, and the queues whose first messages may have been lost.
+    pub(super) fn add_queues(
+        &mut self,
+        catalog: &Catalog,
+        topics: &BTreeMap<String, u32>,
+        (shard, shards): (ShardId, ShardCount),
+    ) {
+        for (name, queue) in catalog.queues() {
+            let end = self.ends.entry(name.clone()).or_default();
+            *end = queue.end().max(*end);
+        }
+        for (topic, queues) in topics {
+            let topic: Arc<str> = topic.as_str().into();
+            let ids = (0..*queues).filter_map(QueueId::new);
+            for queue_id in ids.filter(|queue_id| home_shard(&topic, *queue_id, shards) == shard) {
+                self.ends.entry((Arc::clone(&topic), queue_id.get())).or_default();
+            }
+        }
+    }
+}
