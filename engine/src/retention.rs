@@ -295,6 +295,10 @@ impl LogRetention {
         self.watermarks.register(holders);
     }
 
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.signal.is_blocking()
+    }
+
     fn rules(&self) -> Retention {
         self.rules.borrow().clone()
     }

@@ -432,6 +432,12 @@ impl Shard {
         self.0.writer.is_disk_full()
     }
 
+    /// Whether retention wants to delete a segment that a low watermark keeps.
+    #[must_use]
+    pub fn is_retention_blocked(&self) -> bool {
+        self.0.retention.is_blocked()
+    }
+
     /// The system error that currently keeps the shard from reading or writing, if any. It clears without a restart
     /// when the operation succeeds. A fenced shard is reported by [`crate::ShardStats::fenced`] instead.
     #[must_use]

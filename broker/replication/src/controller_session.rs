@@ -251,7 +251,10 @@ impl ControllerSession {
 
     /// Whether another broker should become master instead of this one.
     fn hands_over(&self, health: &[Health]) -> bool {
-        self.stopping.get() || health.iter().any(|logs| logs.stalled)
+        // Only a master can upload or relocate what fills the disk, so a group without one would never recover.
+        let must_free_disk = self.obstacle.borrow().is_some() && health.iter().any(|logs| logs.retention_blocked);
+        let is_full = !must_free_disk && health.iter().any(|logs| logs.disk_full);
+        self.stopping.get() || is_full || health.iter().any(|logs| logs.stalled)
     }
 
     /// Sends a heartbeat. Returns the group state, and whether the group's master is an earlier incarnation of this
@@ -599,6 +602,8 @@ struct Health {
     epoch: i32,
     /// At least one log no longer accepts writes.
     stalled: bool,
+    disk_full: bool,
+    retention_blocked: bool,
     /// The sum of the logs' known acknowledged positions.
     acknowledged: u64,
     /// See [`is_current`].
@@ -625,7 +630,9 @@ fn health(replica: &Replica) -> Health {
         let waits = shard.oldest_uncommitted_send();
         let waits_long = waits.is_some_and(|since| Instant::now() - since > STALL_TIMEOUT);
         let not_writable = !replica.is_slave() && shard.engine.follows() && replica.gate.is_open();
-        health.stalled |= not_writable || shard.engine.is_stopping() || waits_long || shard.engine.is_disk_full();
+        health.stalled |= not_writable || shard.engine.is_stopping() || waits_long;
+        health.disk_full |= shard.engine.is_disk_full();
+        health.retention_blocked |= shard.engine.is_retention_blocked();
     }
     health
 }

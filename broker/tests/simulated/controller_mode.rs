@@ -6,6 +6,7 @@ mod pops;
 mod quotas;
 mod restores;
 mod stale_logs;
+mod tiered;
 
 use crate::world::{LIMIT, Response};
 use broker::config::plan;

@@ -10,14 +10,16 @@ mod group;
 mod speed;
 
 use bucket::{Bucket, S3_URL};
-use client::{Admin, Client, Message, Producer};
+use client::{Admin, Client, Message, Producer, PullConsumer};
 use group::Group;
 use runtime::objects::PutMode;
 use serde_json::Value;
 use std::collections::HashSet;
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
-use tests::harness::{FlushMode, JavaLoad, Process, Separate, Setup, assert_nothing_lost, binary, setting};
+use tests::harness::{
+    FlushMode, JavaLoad, Process, Separate, Setup, assert_nothing_lost, binary, setting, workspace, write,
+};
 use tests::load::{Load, Options, count, read_back, run_on_loop};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -69,20 +71,15 @@ fn await_uploaded(broker: &str) {
     });
 }
 
-/// The history is `disks` times the size of a broker's disk.
-fn outgrow_the_disk(bucket: &Bucket, disk_size: usize, disks: usize, lines: &str) {
+fn outgrow_the_disk(bucket: &Bucket, disk_size: usize, history_size: usize, lines: &str) {
     const SIZE: usize = 16 << 10;
     let mut group = Group::start(bucket, disk_size, lines);
-    let arguments = [
-        "--namesrv",
-        &group.name_server(),
-        "--size",
-        &SIZE.to_string(),
-        "--poll",
-        "500",
-    ];
-    let mut load = JavaLoad::start_with(&[], "History", &arguments);
-    let messages = (disk_size * disks / SIZE) as u64;
+    let arguments = format!(
+        "--namesrv {} --size {SIZE} --poll 500 --retries 50",
+        group.name_server()
+    );
+    let mut load = JavaLoad::start_with(&[], "History", &Vec::from_iter(arguments.split(' ')));
+    let messages = (history_size / SIZE) as u64;
     let await_thirds = |load: &mut JavaLoad, thirds: u64| {
         while load.acknowledged() < messages * thirds / 3 {
             load.await_more(100);
@@ -91,13 +88,12 @@ fn outgrow_the_disk(bucket: &Bucket, disk_size: usize, disks: usize, lines: &str
     await_thirds(&mut load, 1);
 
     group.destroy(0);
-    group.await_in_sync(1, 1);
+    group.await_in_sync(1);
     group.start_broker(0);
     await_thirds(&mut load, 2);
-    group.await_in_sync(1, 2);
+    group.await_in_sync(2);
 
     bucket.set_available(false);
-    let master = group.address(1);
     await_that("a full disk refuses sends", LIMIT, || {
         let sent = run_on_loop(async {
             let producer = Producer::new(&Client::new(&group.name_server()).unwrap(), "p");
@@ -106,7 +102,7 @@ fn outgrow_the_disk(bucket: &Bucket, disk_size: usize, disks: usize, lines: &str
         sent.is_err_and(|error| error.to_string().contains("disk"))
     });
     await_that("the outage is reported", LIMIT, || {
-        !info(&master, "tieredStoreUploadError").is_empty()
+        !info(&group.await_in_sync(2), "tieredStoreUploadError").is_empty()
     });
     bucket.set_available(true);
     load.await_more(100);
@@ -116,7 +112,11 @@ fn outgrow_the_disk(bucket: &Bucket, disk_size: usize, disks: usize, lines: &str
     let report = load.result();
     println!("read and checked in {:.1?}: {report}", began.elapsed());
     assert_nothing_lost(&report, messages, 0);
+    // A master hands over if its slave has space first.
+    let master = group.await_in_sync(2);
     assert_eq!(info(&master, "tieredStoreDroppedBytes"), "0");
+    let deleted: usize = info(&master, "commitLogMinOffset").parse().unwrap();
+    assert!(deleted > history_size / 2, "only {deleted} bytes have left the disk");
     let verified = expect(
         0,
         "mqstore",
@@ -127,7 +127,10 @@ fn outgrow_the_disk(bucket: &Bucket, disk_size: usize, disks: usize, lines: &str
 
 #[test]
 fn history_outgrows_the_disk_through_a_failover_and_an_outage() {
-    outgrow_the_disk(&Bucket::directory(), 128 * MIB, 2, SMALL);
+    // Reserves and indexes take most of the usable space, which leaves about 30 MiB for the logs.
+    let lines =
+        format!("{SMALL}diskMaxUsedSpaceRatio=42\ndiskSpaceCleanForciblyRatio=42\ndiskSpaceWarningLevelRatio=48\n");
+    outgrow_the_disk(&Bucket::directory(), 320 * MIB, 90 * MIB, &lines);
 }
 
 #[test]
@@ -135,7 +138,7 @@ fn history_outgrows_the_disk_through_a_failover_and_an_outage() {
 fn history_outgrows_the_disk_on_s3() {
     let disk_size = usize::try_from(setting("RINGMQ_TEST_DISK_MIB", 1024)).unwrap() * MIB;
     let lines = format!("mappedFileSizeCommitLog={}\n", (disk_size / 32).max(8 * MIB));
-    outgrow_the_disk(&Bucket::seaweedfs(), disk_size, 10, &lines);
+    outgrow_the_disk(&Bucket::seaweedfs(), disk_size, 10 * disk_size, &lines);
 }
 
 /// Follows docs/operating/backup.md.
@@ -149,7 +152,7 @@ fn restore_both_replicas(bucket: &Bucket, disk_size: usize, messages: u64, lines
     let (origin, origin_ms) = (Instant::now(), now_ms());
     let load = Load::start(&group.name_server(), &options);
     load.await_more(messages, 10 * LIMIT);
-    await_uploaded(&group.address(0));
+    await_uploaded(&group.await_in_sync(2));
     load.await_more(messages / 10, LIMIT);
     (0..2).rev().for_each(|broker| group.destroy(broker));
     let (destroyed, history) = (Instant::now(), load.stop());
@@ -166,7 +169,7 @@ fn restore_both_replicas(bucket: &Bucket, disk_size: usize, messages: u64, lines
     let restored: Value = serde_json::from_str(&expect(0, "mqstore", &format!("{restore} --take-over"))).unwrap();
     group.start_broker(0);
     group.tell_controller("electMaster -c DefaultCluster -b 1");
-    group.await_in_sync(0, 1);
+    group.await_in_sync(1);
     let later = Load::start(&group.name_server(), &Options::new("Later"));
     later.await_more(1, LIMIT);
     println!("first send after {:.2?}: {restored}", began.elapsed());
@@ -175,9 +178,9 @@ fn restore_both_replicas(bucket: &Bucket, disk_size: usize, messages: u64, lines
 
     // A slave that has never seen the history serves it after a failover.
     group.start_broker(1);
-    group.await_in_sync(0, 2);
+    group.await_in_sync(2);
     group.destroy(0);
-    group.await_in_sync(1, 1);
+    group.await_in_sync(1);
     let pulls = read_back(&group.name_server(), "History").unwrap();
     let ids = pulls.iter().flat_map(|pull| &pull.messages);
     let ids: HashSet<_> = ids.map(|(_offset, body)| body.as_ref().unwrap().id).collect();
@@ -207,7 +210,7 @@ fn restore_both_replicas(bucket: &Bucket, disk_size: usize, messages: u64, lines
 
 #[test]
 fn both_replicas_are_restored_from_the_bucket() {
-    restore_both_replicas(&Bucket::directory(), 128 * MIB, 2000, SMALL);
+    restore_both_replicas(&Bucket::directory(), 256 * MIB, 2000, SMALL);
 }
 
 #[test]
@@ -273,4 +276,35 @@ fn mistakes_and_corruption_are_reported_on_s3() {
         ("objectStoreAccessKey=wrong", "objectStoreAccessKey"),
     ];
     report_mistakes_and_corruption(&Bucket::seaweedfs(), &wrong);
+}
+
+#[test]
+fn a_bucket_of_the_first_format_is_restored() {
+    let (bucket, home) = (Bucket::directory(), tempfile::tempdir().unwrap());
+    let mut tar = Command::new("tar");
+    tar.arg("xzf")
+        .arg(workspace().join("tests/stores/bucket-1/bucket.tar.gz"));
+    assert!(tar.args(["-C", &bucket.url()]).status().unwrap().success());
+    let lines = format!(
+        "{}{SMALL}brokerName=broker-a\nbindAddress=127.0.0.1\ntieredStoreEncryptionKey=the key of the sample",
+        bucket.lines()
+    );
+    let (file, store) = (write(home.path(), "broker.conf", &lines), home.path().join("store"));
+    expect(0, "mqstore", &format!("tiered verify -c {}", file.display()));
+    let restore = format!("tiered restore --take-over -c {} {}", file.display(), store.display());
+    expect(0, "mqstore", &restore);
+
+    let servers = Separate::with(&Setup::new(FlushMode::Async).store(&store).line(&lines));
+    let (name_server, broker) = (servers.ports.namesrv_address(), servers.ports.broker_address());
+    let admin = |arguments: &str| expect(0, "mqadmin", &format!("{arguments} -n {name_server}"));
+    assert_eq!(count(&read_back(&name_server, "Museum").unwrap()), 24);
+    assert!(admin("queryMsgByKey -t Museum -k key-7 -o json").contains("body 7"));
+    assert!(admin(&format!("listUser -b {broker}")).contains("curator"));
+    let offset = run_on_loop(async {
+        let consumer = PullConsumer::new(&Client::new(&name_server).unwrap(), "Visitors");
+        consumer
+            .committed_offset(&consumer.queues("Museum").await.unwrap()[0])
+            .await
+    });
+    assert_eq!(offset.unwrap(), Some(4));
 }

@@ -1,3 +1,5 @@
+//! Tests of the objects that hold messages.
+
 use super::*;
 use proptest::prelude::*;
 use protocol::message::record::RecordFields;

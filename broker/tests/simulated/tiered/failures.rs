@@ -41,7 +41,8 @@ fn overfill(world: &World) -> i64 {
 fn during_an_outage_a_full_disk_refuses_sends_and_nothing_is_lost() {
     let world = in_outage("");
     let accepted = overfill(&world);
-    assert!(accepted < 480 && world.send("T", 0, b"refused").remark().contains("is full"));
+    let refusal = world.send("filling", 0, &[7; 400_000]).remark();
+    assert!(accepted < 480 && refusal.contains("is full"), "{accepted}: {refusal}");
     assert_eq!(runtime_info(&world, "commitLogMinOffset"), "0");
     assert!(runtime_info(&world, "tieredStoreUploadError").contains("simulated failure"));
     assert!(metric(&world, "ringmq_tiered_backlog_bytes") > accepted * 400_000);

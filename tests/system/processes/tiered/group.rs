@@ -52,7 +52,7 @@ impl Group {
             );
             std::fs::write(group.file(broker), text).unwrap();
             group.start_broker(broker);
-            group.await_in_sync(0, broker + 1);
+            group.await_in_sync(broker + 1);
         }
         group
     }
@@ -63,10 +63,6 @@ impl Group {
 
     fn controller(&self) -> String {
         self.ports[1].namesrv_address()
-    }
-
-    pub(super) fn address(&self, broker: usize) -> String {
-        self.ports[broker].broker_address()
     }
 
     pub(super) fn file(&self, broker: usize) -> PathBuf {
@@ -95,20 +91,28 @@ impl Group {
         await_that(&arguments, LIMIT, || run("mqadmin", &arguments).0 == 0);
     }
 
-    /// Waits until `master` is in the route and the SyncStateSet has this many live members.
-    pub(super) fn await_in_sync(&self, master: usize, members: usize) {
-        let is_in_sync = async || {
+    /// Waits until the SyncStateSet has this many live members and its master is in the route. Returns the master.
+    pub(super) fn await_in_sync(&self, members: usize) -> String {
+        let find = async || {
             let admin = Admin::new(&Client::new(&self.name_server()).unwrap());
-            let groups = admin
-                .replicas(&self.controller(), &["broker-a".to_owned()])
-                .await
-                .ok()?;
-            let alive = groups.replicas_info_table.get("broker-a")?.in_sync_replicas.iter();
-            let alive = alive.filter(|broker| broker.alive).count();
-            Some(alive == members && admin.masters("DefaultCluster").await.ok()? == [self.address(master)])
+            let groups = admin.replicas(&self.controller(), &["broker-a".to_owned()]).await;
+            let group = groups.ok()?.replicas_info_table.remove("broker-a")?;
+            let alive = group.in_sync_replicas.iter().filter(|broker| broker.alive).count();
+            let master = admin.masters("DefaultCluster").await.ok()?.pop();
+            let runs = |broker: usize| {
+                self.brokers[broker]
+                    .as_ref()
+                    .map(|_| self.ports[broker].broker_address())
+            };
+            let is_current = master == group.master_address && [runs(0), runs(1)].contains(&master);
+            master.filter(|_| alive == members && is_current)
         };
-        let what = format!("broker {master} leads {members} members");
-        await_that(&what, LIMIT, || run_on_loop(is_in_sync()) == Some(true));
+        let mut master = None;
+        await_that(&format!("a master leads {members} members"), LIMIT, || {
+            master = run_on_loop(find());
+            master.is_some()
+        });
+        master.unwrap()
     }
 }
 

@@ -182,7 +182,7 @@ intended:
       - {operation: 'grpc-send: message group of 64 bytes', field: code, apache: ILLEGAL_MESSAGE_GROUP, ringmq: OK}
 
   - subject: Topic attribute `reserve.time`
-    ringmq: Rejected
+    ringmq: Rejected without tiered storage
     apache: Accepted, and used only by tiered storage
     reason: It would promise a retention time that has no effect.
     rules:

@@ -14,6 +14,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.Callable;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.zip.CRC32;
 import org.apache.rocketmq.client.consumer.DefaultMQPullConsumer;
@@ -32,7 +33,8 @@ import org.apache.rocketmq.remoting.protocol.body.UnlockBatchRequestBody;
 
 /**
  * Sends while the test kills the broker, then reads all messages back:
- * {@code Load --namesrv HOST:PORT --topic T --recording FILE [--threads 8] [--queues 8] [--size 512] [--poll 30000] [--pause 0]}.
+ * {@code Load --namesrv HOST:PORT --topic T --recording FILE [--threads 8] [--queues 8] [--size 512] [--poll 30000] [--pause 0]
+ * [--retries 0]}. {@code retries} is how often a failed request of the final read is repeated.
  *
  * <p>Commands are read from standard input. {@code count} prints {@code ACKED n}. {@code gap} prints {@code GAP ns},
  * the longest time between two acknowledgements since the previous {@code gap}. {@code lock CLIENT} and
@@ -77,6 +79,11 @@ public final class Load {
         for (int i = 0; i + 1 < arguments.length; i += 2) {
             options.put(arguments[i].substring(2), arguments[i + 1]);
         }
+        // The clients' threads would keep the process alive after a failure.
+        Thread.currentThread().setUncaughtExceptionHandler((thread, failure) -> {
+            failure.printStackTrace();
+            System.exit(1);
+        });
         new Load(options).run();
         System.exit(0);
     }
@@ -223,12 +230,13 @@ public final class Load {
         DefaultMQPullConsumer consumer = new DefaultMQPullConsumer("it_load_reader");
         consumer.setNamesrvAddr(options.get("namesrv"));
         consumer.start();
-        for (MessageQueue queue : consumer.fetchSubscribeMessageQueues(topic)) {
-            long end = consumer.maxOffset(queue);
-            long from = consumer.minOffset(queue);
+        for (MessageQueue queue : retried(() -> consumer.fetchSubscribeMessageQueues(topic))) {
+            long end = retried(() -> consumer.maxOffset(queue));
+            long from = retried(() -> consumer.minOffset(queue));
             while (from < end) {
                 long began = System.nanoTime();
-                PullResult result = consumer.pull(queue, "*", from, 32, 10_000);
+                long offset = from;
+                PullResult result = retried(() -> consumer.pull(queue, "*", offset, 32, 10_000));
                 if (result.getPullStatus() != PullStatus.FOUND) {
                     System.out.println("UNREAD " + queue + " from " + from + ": " + result);
                     break;
@@ -238,6 +246,19 @@ public final class Load {
             }
         }
         consumer.shutdown();
+    }
+
+    private <T> T retried(Callable<T> request) throws Exception {
+        for (int left = Integer.parseInt(options.getOrDefault("retries", "0")); ; left--) {
+            try {
+                return request.call();
+            } catch (Exception e) {
+                if (left == 0) {
+                    throw e;
+                }
+                pause(200);
+            }
+        }
     }
 
     private void recordPull(int queueId, long began, long from, PullResult result) throws IOException {
