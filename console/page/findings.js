@@ -37,7 +37,7 @@ const CHINESE = {
   limit_near: ["接近 {limit} 的上限：{used} / {max}", "参见 docs/operating/sizing.md"],
   limit_reached: ["已达到 {limit} 的上限：{used} / {max}", "参见 docs/operating/sizing.md"],
   master_missing: ["没有主节点", "启动其主节点；使用 Controller 时，Broker 日志中的 `cannot elect a master` 给出了原因和命令"],
-  messages_lost: ["磁盘数据损坏，{count} 条消息读取失败", "运行 `mqstore verify STORE` 定位损坏；从节点可能有完好的副本"],
+  messages_lost: ["数据损坏，{count} 条消息读取失败", "运行 `mqstore verify STORE` 定位损坏；从节点可能有完好的副本"],
   name_server_brokers_differ: ["其 Broker 与 {other} 的不一致：{brokers} 只在其中一个上注册", REGISTER_FIX],
   name_server_empty: ["没有已注册的 Broker", "启动 Broker，并在 -n 或 namesrvAddr 中指定此 NameServer"],
   name_server_topics_differ: ["其主题与 {other} 的不一致，例如 {topics}", REGISTER_FIX],

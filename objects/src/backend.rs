@@ -97,7 +97,15 @@ impl Backend for Threaded {
             PutMode::Overwrite => object_store::PutMode::Overwrite,
             PutMode::Create => object_store::PutMode::Create,
         };
+        let directory = self.directory.clone();
         self.request(name, async move |store, path| {
+            if let Some(directory) = directory {
+                let failed = |error: std::io::Error| object_store::Error::Generic {
+                    store: "directory",
+                    source: error.into(),
+                };
+                directory.create_parents(&path).await.map_err(failed)?;
+            }
             store.put_opts(&path, bytes.into(), mode.into()).await.map(drop)
         })
     }

@@ -54,6 +54,15 @@ fn invalid(key: &'static str, problem: impl Into<String>, fix: impl Into<String>
 }
 
 impl Location {
+    /// The same location, but a missing directory is an error.
+    #[must_use]
+    pub fn existing(mut self) -> Location {
+        if let Place::Directory { creates, .. } = &mut self.0 {
+            *creates = false;
+        }
+        self
+    }
+
     /// Reads the location from configuration keys; `text` returns an empty string for a key that is not set. Returns
     /// `None` if tiered storage is off.
     ///

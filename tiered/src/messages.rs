@@ -278,24 +278,36 @@ impl Block {
     }
 }
 
-/// Reads a block for consumers, with the physical offsets that `physical` computes from log positions.
+/// Reads adjacent blocks for consumers in one request, with the physical offsets that `physical` computes from log
+/// positions.
 ///
 /// # Errors
-/// The block is unavailable or corrupt.
-pub async fn read_block(
+/// A block is unavailable or corrupt.
+///
+/// # Panics
+/// If `extents` is empty.
+pub async fn read_blocks(
     prefix: &Prefix,
-    (id, extent): (ObjectId, Extent),
+    (id, extents): (ObjectId, &[Extent]),
     physical: impl Fn(u64) -> PhysicalOffset,
-) -> Result<Block, Error> {
-    let name = Prefix::object_name(id);
-    let decode = async |bytes: Bytes| Block::decode(&name, extent, &bytes);
-    let Block { records, points } = prefix.read(&name, extent.range(), decode).await?;
-    let mut records = BytesMut::from(records);
-    for (point, start) in &points {
-        set_physical_offset(&mut records[*start..], physical(point.position).to_wire());
-    }
-    let records = records.freeze();
-    Ok(Block { records, points })
+) -> Result<Vec<Block>, Error> {
+    let (name, first) = (Prefix::object_name(id), extents[0]);
+    let decode = async |mut bytes: Bytes| {
+        let decode = |extent: &Extent| Block::decode(&name, *extent, &bytes.split_to(extent.size as usize));
+        extents.iter().map(decode).collect::<Result<Vec<Block>, String>>()
+    };
+    let range = first.range().start..extents[extents.len() - 1].range().end;
+    let for_consumers = |Block { records, points }| {
+        // A copy lets the cache free each block on its own.
+        let mut records = BytesMut::from(&records[..]);
+        for (point, start) in &points {
+            set_physical_offset(&mut records[*start..], physical(point.position).to_wire());
+        }
+        let records = records.freeze();
+        Block { records, points }
+    };
+    let blocks = prefix.read(&name, range, decode).await?;
+    Ok(blocks.into_iter().map(for_consumers).collect())
 }
 
 /// Reads the entries of [`Lookup::page`].

@@ -23,8 +23,8 @@ const PAUSE: Duration = Duration::from_millis(25);
 /// No attempt begins later than this, so that a consumer gets its error in time.
 const RETRY_PERIOD: Duration = Duration::from_secs(3);
 /// An upload is read back in parts of this size, several at a time.
-const PART_SIZE: usize = 4 << 20;
-const PARTS_AT_ONCE: usize = 4;
+const PART_SIZE: usize = 8 << 20;
+const PARTS_AT_ONCE: usize = 2;
 
 pub(crate) const MANIFESTS: &str = "manifests";
 const OBJECTS: &str = "objects";

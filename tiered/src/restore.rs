@@ -37,7 +37,7 @@ pub enum Error {
     )]
     OtherShape(String),
     #[error(
-        "the users in the bucket are encrypted with another key than tieredStoreEncryptionKey; fix: set the key that the \
+        "the users in the bucket are encrypted, and tieredStoreEncryptionKey is missing or differs; fix: set the key that the \
          broker used, or pass --without-users"
     )]
     WrongKey,

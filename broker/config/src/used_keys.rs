@@ -635,7 +635,7 @@ used_keys! {
     /// When uploaded messages are read from the bucket: if they are not on disk, not in memory, or always. DISABLE stops
     /// uploads and reads.
     tiered_storage_level: TieredLevel = "tieredStorageLevel", Kind::Choice(TieredLevel::WORDS), "NOT_IN_DISK";
-    /// Hours for which the bucket keeps the messages of a topic without reserve.time.
+    /// Hours for which the bucket keeps the messages of a topic without reserve.time. 0 deletes them at the next cleanup.
     tiered_store_file_reserved_time_hours: u64 = "tieredStoreFileReservedTime", NOT_NEGATIVE, "72", updatable;
     /// Remove expired messages and deleted topics from the bucket, and merge small objects.
     tiered_store_delete_file_enable: bool = "tieredStoreDeleteFileEnable", Kind::Bool, "true", updatable;

@@ -64,6 +64,10 @@ impl Cache {
         (self.entries.len(), self.bytes)
     }
 
+    pub(crate) fn contains(&self, key: Key) -> bool {
+        self.entries.contains_key(&key)
+    }
+
     pub(crate) fn get(&mut self, key: Key) -> Option<Rc<Slot>> {
         let entry = self.entries.get_mut(&key)?;
         // An error expires even if it is used, so that a repaired object is read again.

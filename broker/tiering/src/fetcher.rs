@@ -19,6 +19,8 @@ const REQUESTS_MAX: usize = 64;
 const REQUESTS_PER_SHARD_MIN: usize = 8;
 /// After a request has failed, reads fail at once for this long instead of queuing behind further timeouts.
 const FAIL_FAST_PERIOD: Duration = Duration::from_millis(500);
+/// Adjacent blocks are read together up to this size.
+const REQUEST_SIZE_MAX: u32 = 2 << 20;
 /// The memory of a decoded run, without its blocks and children.
 const RUN_OVERHEAD: usize = size_of::<RunEntry>() + 128;
 
@@ -39,8 +41,9 @@ pub(crate) enum Access {
 }
 
 #[derive(Clone, Copy)]
-enum Kind {
-    Block,
+enum Kind<'a> {
+    /// With other blocks that are wanted soon.
+    Block(&'a [Extent]),
     Runs,
     Lookups,
 }
@@ -96,7 +99,7 @@ impl Fetcher {
         object: &Arc<Object>,
         extent: Extent,
     ) -> Result<(Rc<Block>, Access), Error> {
-        let (slot, is_new) = self.start(object, (extent, Kind::Block), Need::Now).await?;
+        let (slot, is_new) = self.start(object, (extent, Kind::Block(&[])), Need::Now).await?;
         let access = match (is_new, slot.was_used.replace(true)) {
             (true, _) => Access::Miss,
             (false, false) => Access::FirstHit,
@@ -113,9 +116,15 @@ impl Fetcher {
         Ok((block, access))
     }
 
-    /// Starts to read a block, and returns without waiting for it.
-    pub(crate) async fn read_ahead(self: &Rc<Self>, object: &Arc<Object>, extent: Extent) -> Result<(), Error> {
-        self.start(object, (extent, Kind::Block), Need::Ahead).await.map(drop)
+    /// Starts to read a block, and returns without waiting for it. Adjacent blocks of `wanted` share its request.
+    pub(crate) async fn read_ahead(
+        self: &Rc<Self>,
+        object: &Arc<Object>,
+        extent: Extent,
+        wanted: &[Extent],
+    ) -> Result<(), Error> {
+        let started = self.start(object, (extent, Kind::Block(wanted)), Need::Ahead).await;
+        started.map(drop)
     }
 
     /// The runs in the index page of a queue, including those of other queues.
@@ -154,7 +163,7 @@ impl Fetcher {
     async fn start(
         self: &Rc<Self>,
         object: &Arc<Object>,
-        (extent, kind): (Extent, Kind),
+        (extent, kind): (Extent, Kind<'_>),
         need: Need,
     ) -> Result<(Rc<Slot>, bool), Error> {
         let (key, mut permit) = ((object.id, extent.at), None);
@@ -178,14 +187,63 @@ impl Fetcher {
             }
             self.completed.notified().await;
         };
+        let (kind, extents) = match kind {
+            Kind::Block(wanted) => (Kind::Block(&[]), self.reserve_adjacent(object, extent, wanted)),
+            Kind::Runs => (Kind::Runs, vec![extent]),
+            Kind::Lookups => (Kind::Lookups, vec![extent]),
+        };
         let (fetcher, object) = (Rc::clone(self), Arc::clone(object));
         runtime::spawn(async move {
-            let read = fetcher.read(&object, extent, kind).await;
-            fetcher.complete(&object, extent, read);
+            fetcher.load(&object, &extents, kind).await;
             drop(permit);
             fetcher.expire().await;
         });
         Ok((slot, true))
+    }
+
+    /// Extends a reserved block in both directions with blocks of `wanted` that the cache lacks and has space for.
+    fn reserve_adjacent(&self, object: &Object, first: Extent, wanted: &[Extent]) -> Vec<Extent> {
+        let (mut extents, mut cache, capacity) = (vec![first], self.cache.borrow_mut(), self.capacity());
+        let (mut start, mut end) = (first.at, first.at + first.size);
+        loop {
+            let is_next = |next: &&Extent| {
+                let is_adjacent = next.at == end || next.at + next.size == start;
+                is_adjacent && end - start + next.size <= REQUEST_SIZE_MAX && !cache.contains((object.id, next.at))
+            };
+            let Some(&next) = wanted.iter().find(is_next) else {
+                break;
+            };
+            let limits = (capacity, capacity / 2);
+            if cache
+                .reserve((object.id, next.at), next.size as usize, limits)
+                .is_none()
+            {
+                break;
+            }
+            (start, end) = (start.min(next.at), end.max(next.at + next.size));
+            extents.push(next);
+        }
+        extents.sort_unstable();
+        extents
+    }
+
+    /// Reads reserved entries, and completes them.
+    async fn load(&self, object: &Object, extents: &[Extent], kind: Kind<'_>) {
+        match self.read(object, extents, kind).await {
+            Ok(items) => {
+                std::iter::zip(extents, items).for_each(|(extent, item)| self.complete(object, *extent, Ok(item)))
+            }
+            // Consumers skip a corrupt block, so its neighbors must not share that outcome.
+            Err(error) if error.is_damage() && extents.len() > 1 => {
+                for extent in extents {
+                    let read = self.read(object, &[*extent], kind).await;
+                    self.complete(object, *extent, read.map(|mut items| items.remove(0)));
+                }
+            }
+            Err(error) => extents
+                .iter()
+                .for_each(|extent| self.complete(object, *extent, Err(error.clone()))),
+        }
     }
 
     fn check_available(&self) -> Result<(), Error> {
@@ -195,28 +253,28 @@ impl Fetcher {
         }
     }
 
-    /// Returns the item with its size in memory.
-    async fn read(&self, object: &Object, extent: Extent, kind: Kind) -> Result<(Item, usize), Error> {
-        let engine = &self.state.shard.engine;
+    /// Returns an item for each extent, with its size in memory.
+    async fn read(&self, object: &Object, extents: &[Extent], kind: Kind<'_>) -> Result<Vec<(Item, usize)>, Error> {
+        let (engine, extent) = (&self.state.shard.engine, extents[0]);
         let prefix = self.state.shared.prefix(engine.id().get(), Priority::Normal).await?;
         Ok(match kind {
-            Kind::Block => {
+            Kind::Block(_) => {
                 let physical = |position| engine.physical_offset(position);
-                let block = messages::read_block(&prefix, (object.id, extent), physical).await?;
+                let blocks = messages::read_blocks(&prefix, (object.id, extents), physical).await?;
                 runtime::mark!("tiered block read");
-                let size = block.size();
-                (Item::Block(Rc::new(block)), size)
+                let sized = blocks.into_iter().map(|block| (block.size(), block));
+                sized.map(|(size, block)| (Item::Block(Rc::new(block)), size)).collect()
             }
             Kind::Runs => {
                 let runs = messages::read_page(&prefix, object, extent).await?;
                 let size =
                     |run: &RunEntry| RUN_OVERHEAD + size_of_val(&run.blocks[..]) + size_of_val(&run.children[..]);
                 let size = runs.iter().map(size).sum();
-                (Item::Runs(runs.into_iter().map(Rc::new).collect()), size)
+                vec![(Item::Runs(runs.into_iter().map(Rc::new).collect()), size)]
             }
             Kind::Lookups => {
                 let entries = messages::read_lookups(&prefix, object, extent).await?;
-                (Item::Lookups(entries[..].into()), entries.len())
+                vec![(Item::Lookups(entries[..].into()), entries.len())]
             }
         })
     }

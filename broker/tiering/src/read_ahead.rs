@@ -2,16 +2,19 @@
 //!
 //! A miss reads only a little ahead, because it may be a single lookup. The first use of such a block shows a sequential
 //! reader, and extends the window. All windows together take at most half of the cache.
+//!
+//! The queues of a topic are adjacent in an object, so one request also reads the blocks in their windows.
 
-use crate::fetcher::{Access, Fetcher};
+use crate::fetcher::{Access, Fetcher, Need};
 use crate::search::{Located, Search};
 use runtime::Instant;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use tiered::catalog::QueueName;
-use tiered::messages::BlockEntry;
+use tiered::messages::{BlockEntry, Extent, RunEntry};
 use tiered::queue::Queue;
 
 /// The window after a miss, and the largest one, in blocks of the current size. The limit bounds the index pages.
@@ -29,7 +32,8 @@ struct Stream {
     used_at: Instant,
     is_running: bool,
     /// The consumer's offset from which the window is extended again.
-    refill: std::ops::Range<i64>,
+    refill: Range<i64>,
+    window: Range<i64>,
 }
 
 /// The block that a consumer has just begun.
@@ -57,6 +61,7 @@ impl ReadAhead {
             used_at: Instant::now(),
             is_running: false,
             refill: 0..0,
+            window: 0..0,
         });
         stream.used_at = Instant::now();
         let (first, size) = (current.block.first, current.block.extent.size as usize);
@@ -81,30 +86,46 @@ impl ReadAhead {
         } else {
             from..from + window / 4
         };
-        stream.is_running = true;
+        (stream.is_running, stream.window) = (true, from..from + window);
         let (this, fetcher) = (Rc::clone(self), Rc::clone(fetcher));
         runtime::spawn(async move {
-            read(&fetcher, &current, from..from + window, bytes).await;
+            this.read(&fetcher, &current, from..from + window, bytes).await;
             if let Some(stream) = this.streams.borrow_mut().get_mut(&current.queue.since) {
                 stream.is_running = false;
             }
         });
     }
-}
 
-async fn read(fetcher: &Rc<Fetcher>, current: &Current, offsets: std::ops::Range<i64>, mut bytes: usize) {
-    let search = Search {
-        fetcher,
-        name: &current.name,
-        queue: &current.queue,
-    };
-    for Located { object, run } in search.runs_within(offsets.clone()).await {
-        for block in run.blocks.iter().filter(|block| offsets.contains(&block.first)) {
+    async fn read(&self, fetcher: &Rc<Fetcher>, current: &Current, offsets: Range<i64>, mut bytes: usize) {
+        let search = Search {
+            fetcher,
+            name: &current.name,
+            queue: &current.queue,
+        };
+        for Located { object, run } in search.runs_within(offsets.clone()).await {
             // The consumer's own read reports an error.
-            if bytes == 0 || fetcher.read_ahead(&object, block.extent).await.is_err() {
+            let Ok(page) = fetcher.runs(&object, &current.name, Need::Ahead).await else {
                 return;
+            };
+            let wanted = self.in_other_windows(&page, current);
+            for block in run.blocks.iter().filter(|block| offsets.contains(&block.first)) {
+                if bytes == 0 || fetcher.read_ahead(&object, block.extent, &wanted).await.is_err() {
+                    return;
+                }
+                bytes = bytes.saturating_sub(block.extent.size as usize);
             }
-            bytes = bytes.saturating_sub(block.extent.size as usize);
         }
+    }
+
+    /// The blocks of an index page that the consumers of other queues will need next.
+    fn in_other_windows(&self, page: &[Rc<RunEntry>], current: &Current) -> Vec<Extent> {
+        let (streams, mut wanted) = (self.streams.borrow(), Vec::new());
+        for run in page.iter().filter(|run| run.since != current.queue.since) {
+            if let Some(stream) = streams.get(&run.since) {
+                let blocks = run.blocks.iter().filter(|block| stream.window.contains(&block.first));
+                wanted.extend(blocks.map(|block| block.extent));
+            }
+        }
+        wanted
     }
 }

@@ -15,6 +15,7 @@ use group::Group;
 use runtime::objects::PutMode;
 use serde_json::Value;
 use std::collections::HashSet;
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
 use tests::harness::{
@@ -264,6 +265,8 @@ fn mistakes_and_corruption_are_reported() {
     let bucket = Bucket::directory();
     let missing = format!("tieredStoreUrl={}/missing", bucket.url());
     report_mistakes_and_corruption(&bucket, &[(&missing, "create or mount it")]);
+    let created = std::fs::metadata(format!("{}/DefaultCluster", bucket.url())).unwrap();
+    assert_eq!(created.permissions().mode() & 0o007, 0);
 }
 
 #[test]

@@ -123,7 +123,7 @@ impl Command<'_> {
     async fn run(&mut self, action: &Action) -> Result<bool, Error> {
         let (Action::Status(source) | Action::Verify { source, .. } | Action::Restore { source, .. }) = action;
         let file = BrokerFile::read(&source.config)?;
-        let bucket = objects::open(&file.location, objects::Priority::Normal).await?;
+        let bucket = objects::open(&file.location.existing(), objects::Priority::Normal).await?;
         let prefix = Prefix::new(bucket, &file.cluster_name, &file.broker_name);
         let mut is_intact = true;
         match action {

@@ -269,3 +269,30 @@ fn a_slave_without_a_bucket_keeps_what_its_master_has_not_uploaded() {
     world.use_slave();
     assert_ne!(runtime_info(&world, "commitLogMinOffset"), "0");
 }
+
+#[test]
+fn queues_that_are_read_together_share_requests_but_not_corruption() {
+    let world = world("tieredStoreDeleteFileEnable=false\n");
+    for number in 0..30 {
+        for queue in [0, 2] {
+            ok(world.send("T", queue, format!("m{number}q{queue};").as_bytes()));
+        }
+        world.run_for(2);
+    }
+    evict(&world);
+    let key = objects_with(&world, "m20q2;").remove(0);
+    let mut bytes = world.simulation.objects()[&key].to_vec();
+    let at = bytes.windows(6).position(|window| window == b"m20q2;").unwrap();
+    bytes[at] ^= 1;
+    world.simulation.set_object(&key, Some(bytes.into()));
+    let downloads = || metric(&world, "rocketmq_tiered_store_provider_download_bytes_count");
+    let (before, mut read) = (downloads(), Vec::new());
+    for offset in 0..30 {
+        let pulls = [0, 2].map(|queue| bodies(&world.pull("g", "T", queue, offset)));
+        read.extend(pulls.into_iter().flatten());
+    }
+    assert!(read.contains(&"m20q0;".to_owned()) && !read.iter().any(|body| body.contains("20q2")));
+    assert_eq!(std::collections::BTreeSet::from_iter(read).len(), 59);
+    // Each object has one index page and two blocks.
+    assert!(downloads() - before < 3 * 30, "{}", downloads() - before);
+}

@@ -35,9 +35,12 @@ impl Bucket {
         let hosts = Hosts::new(1).unwrap_or_else(|why| skip::because(&why));
         hosts.enter(1);
         let home = tempfile::tempdir().unwrap();
-        let arguments = "server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false \
+        let arguments = "server -dir=/tmp -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false \
                          -master.volumeSizeLimitMB=1024 -volume.max=60 -s3 -s3.port=8333";
-        let mut command = Command::new(weed);
+        // The server's parts communicate through sockets in /tmp, which all its instances would share.
+        let script = r#"exec 3< "$(command -v "$0")" && mount --bind . /tmp && exec /proc/self/fd/3 "$@""#;
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", script]).arg(weed);
         command.args(arguments.split(' ')).current_dir(home.path());
         command.env("AWS_ACCESS_KEY_ID", ACCESS_KEY);
         let server = Process::start("weed", command.env("AWS_SECRET_ACCESS_KEY", SECRET_KEY));

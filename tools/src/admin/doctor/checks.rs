@@ -203,9 +203,18 @@ fn check_broker(broker: &Broker, limits: &ServerLimits) -> Vec<Finding> {
     }
     findings.extend(disk(&about, response, limits));
     if let Ok(lost @ 1..) = text("lostMessages").parse::<u64>() {
-        let fix = "run `mqstore verify STORE` to locate the corruption; a slave may have intact copies";
+        let (place, fix) = match text("tieredStoreBytes").is_empty() {
+            true => (
+                "on disk",
+                "run `mqstore verify STORE` to locate the corruption; a slave may have intact copies",
+            ),
+            false => (
+                "on disk or in tiered storage",
+                "run `mqstore tiered verify` and `mqstore verify STORE` to locate the corruption",
+            ),
+        };
         let cause = format!(
-            "failed to read {} because of corruption on disk",
+            "failed to read {} because of corruption {place}",
             counted(lost, "message")
         );
         findings.push(error("messages_lost", &about, cause, fix).with("count", lost));
