@@ -75,22 +75,16 @@ impl Prefix {
 
     /// Uploads an object, and returns once it has been read back and compared.
     ///
+    /// It never overwrites, because an attempt that has timed out may still arrive after the comparison. After an error,
+    /// the caller must therefore use another id.
+    ///
     /// # Errors
-    /// A request failed, or the bucket keeps returning other bytes.
+    /// A request failed, or the bucket returns other bytes.
     pub async fn upload(&self, id: ObjectId, bytes: Bytes) -> Result<(), Error> {
         let name = Prefix::object_name(id);
-        let mut attempts = 1..ATTEMPTS;
-        loop {
-            let put = async || {
-                self.bucket
-                    .put(&self.path(&name), bytes.clone(), PutMode::Overwrite)
-                    .await
-            };
-            self.retry("write", &name, put).await?;
-            match self.compare(&name, &bytes).await {
-                Err(error) if error.is_damage() && attempts.next().is_some() => runtime::mark!("upload repeated"),
-                compared => return compared,
-            }
+        match self.create(&name, &bytes).await? {
+            true => Ok(()),
+            false => Err(self.corrupt(&name, "it differs from the uploaded bytes".to_owned())),
         }
     }
 

@@ -63,8 +63,10 @@ fn tiered_storage_loses_and_leaks_nothing() {
         tiered: true,
         ..options(true, false)
     };
-    let outcomes: Vec<Outcome> = (0..2).map(|seed| run(seed, &options)).collect();
-    for (seed, outcome) in outcomes.iter().enumerate() {
+    // 43 has a corrupt write that arrives late, and 66 an in-flight message that outlives local retention.
+    let seeds = [0, 43, 66];
+    let outcomes = seeds.map(|seed| run(seed, &options));
+    for (seed, outcome) in seeds.iter().zip(&outcomes) {
         assert_eq!(
             outcome.failure, None,
             "cargo xtask sim --operator --tiered --from {seed} --seeds 1"

@@ -178,6 +178,14 @@ impl GroupQueue<'_> {
     }
 
     fn has_expired(&self, queue_offset: i64) -> bool {
+        let engine = &self.shard.engine;
+        let queue = engine.find_queue(self.topic, self.queue_id.get());
+        // With tiered storage, a message outlives local retention.
+        if self.shard.context.settings().bucket.is_some()
+            && queue.is_some_and(|queue| queue_offset >= engine.bounds(queue).0.0)
+        {
+            return false;
+        }
         let ledger = self.shard.pop_ledger.borrow();
         let queue = ledger.queue(self.topic, self.group, self.queue_id);
         let visible_ms = queue.and_then(|queue| queue.visible_at_ms(queue_offset));

@@ -200,10 +200,7 @@ impl Site {
                 "deleteWhen={}\ncleanResourceInterval=1000\nslaveTimeout=900",
                 hours.join(";")
             ),
-            format!(
-                "messageDelayLevel={}",
-                LEVELS.map(|seconds| format!("{seconds}s")).join(" ")
-            ),
+            format!("messageDelayLevel={}", level_setting()),
             format!("timerMaxDelaySec={}", TIMER_MAX.as_secs()),
             "transactionTimeOut=1000\ntransactionCheckInterval=1000\ntransactionCheckMax=100000000".to_owned(),
         ];
@@ -250,4 +247,9 @@ impl Site {
         self.simulation.set_disk(self.machines[index].node, disk);
         self.last_replacement = Some(self.now());
     }
+}
+
+/// The value of `messageDelayLevel`.
+pub(super) fn level_setting() -> String {
+    LEVELS.map(|seconds| format!("{seconds}s")).join(" ")
 }

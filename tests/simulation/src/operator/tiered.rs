@@ -4,7 +4,7 @@
 //! `reserve.time`.
 
 use super::ledger::id_of;
-use super::machines::BROKER_NAME;
+use super::machines::{BROKER_NAME, level_setting};
 use super::site::{Repair, Site, Stop};
 use crate::cluster::CLUSTER;
 use crate::plan::Rng;
@@ -209,7 +209,7 @@ impl Site {
                 to: "/store".into(),
                 commitlog: None,
                 users: Users::Skip,
-                delay_levels: DelayLevels::default(),
+                delay_levels: DelayLevels::parse(&level_setting()).expect("the levels are valid"),
             };
             restore
                 .run(&mut |_, _| {})
