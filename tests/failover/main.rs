@@ -115,6 +115,7 @@ fn the_cluster_continues_without_an_unresponsive_server() {
 }
 
 #[test]
+#[ignore = "long: the simulator covers full and failing disks with controllers"]
 fn the_cluster_continues_without_a_broker_whose_disk_rejects_writes() {
     let requirements = [Requirement::LoopExt4, Requirement::Freeze];
     let mut drill = drill(Programs::Current, &requirements, Cluster::add_disks);

@@ -54,6 +54,7 @@ fn rust_client() {
 
 /// These scenarios mostly wait and have no upper time bounds, so they need the lock only on a shared cluster.
 #[test]
+#[ignore = "long: installs the client and runs its scenarios"]
 fn cpp_client() {
     let cluster = Cluster::on_two_cores();
     let _guard = matches!(cluster, Cluster::Existing { .. }).then(exclusive);

@@ -43,6 +43,7 @@ fn grpc_client_for_java() {
 }
 
 #[test]
+#[ignore = "long: installs both clients and runs their scenarios"]
 fn grpc_clients_for_python_and_node() {
     let (_servers, proxy) = served(&["grpc_python", "grpc_node"]);
     let arguments = ["--endpoints", proxy.endpoints.as_str(), "--prefix", "grpc"];

@@ -62,12 +62,12 @@ impl Findings<'_> {
         };
         let key = config.tiered_store_encryption_key.as_ref();
         if key.is_some_and(|key| key.chars().count() < ENCRYPTION_KEY_LENGTH_MIN) {
-            let what = format!("is shorter than {ENCRYPTION_KEY_LENGTH_MIN} characters");
-            self.stop(
-                "tieredStoreEncryptionKey",
-                &what,
-                "use the output of openssl rand -base64 32",
+            // The value is secret, so the finding must not quote it.
+            let text = format!(
+                "tieredStoreEncryptionKey is shorter than {ENCRYPTION_KEY_LENGTH_MIN} characters; fix: use the output of \
+                 openssl rand -base64 32"
             );
+            self.found.push(Finding::new(Severity::Stop, text));
         }
         if is_on && key.is_none() && config.authentication_enabled {
             let what =

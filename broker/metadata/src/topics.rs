@@ -528,7 +528,7 @@ impl Topics {
             ));
         }
         if !self.settings.tiered && wanted.attributes.contains_key("+reserve.time") {
-            return Err(Error::InvalidParameter(
+            return Err(Error::System(
                 "reserve.time needs tiered storage: set tieredStoreUrl and restart the broker".to_owned(),
             ));
         }

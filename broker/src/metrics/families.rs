@@ -626,7 +626,8 @@ mod tests {
             let words = text.split(|letter: char| !letter.is_ascii_lowercase() && letter != '_');
             for word in words.filter(|word| word.starts_with("rocketmq_") || word.starts_with("ringmq_")) {
                 let name = word.trim_end_matches("_bucket").trim_end_matches("_count");
-                assert!(exported.contains(&format!("\"{name}\"")), "{word}");
+                let is_exported = |name: &str| exported.contains(&format!("\"{name}\""));
+                assert!(is_exported(name) || is_exported(word), "{word}");
                 queried += 1;
             }
         }

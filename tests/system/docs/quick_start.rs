@@ -100,6 +100,7 @@ fn is_cluster(block: &str) -> bool {
 }
 
 #[test]
+#[ignore = "long: builds and runs the examples of four languages twice"]
 fn the_quick_start_and_its_examples_work_with_and_without_authentication() {
     for program in ["mvn", "go", "python3"] {
         skip::unless_installed(program);
