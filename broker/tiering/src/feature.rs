@@ -79,6 +79,10 @@ impl TieredShard {
         if !shared.is_on() || catalog.borrow().head().is_some_and(|head| head.manifest > 0) {
             return Ok(());
         }
+        // After a truncation, a slave may lack its catalog until the master sends it.
+        if shard.engine.metadata_wanted().await {
+            return Ok(());
+        }
         let check = async {
             let prefix = shared.prefix(shard.id.get(), Priority::Low).await?;
             manifests::check_owner(&prefix, shard.engine.store().store_id).await
