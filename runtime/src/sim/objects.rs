@@ -76,11 +76,8 @@ impl Simulated {
 impl Backend for Simulated {
     fn put(&self, name: String, bytes: Bytes, mode: PutMode) -> Response<()> {
         // A corrupt manifest could not be replaced. Real stores reject one, because its checksum is sent with it.
-        let bytes = if mode == PutMode::Overwrite {
-            transfer(bytes)
-        } else {
-            bytes
-        };
+        let is_object = name.contains("/objects/");
+        let bytes = if is_object { transfer(bytes) } else { bytes };
         Box::pin(write(Operation::Put, Write::Put(self.key(&name), bytes, mode)))
     }
 

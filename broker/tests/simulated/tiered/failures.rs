@@ -152,7 +152,6 @@ fn a_corrupt_object_is_reported_and_costs_only_its_own_messages() {
 }
 
 #[test]
-#[ignore = "the simulator does not corrupt conditional writes yet"]
 fn the_log_is_kept_while_the_bucket_corrupts_uploads() {
     let world = world("");
     world.run_for(3);
