@@ -293,7 +293,7 @@ pub(super) fn seeds() -> std::ops::Range<u64> {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     match number("RINGMQ_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("RINGMQ_SEEDS").unwrap_or(skip::sample_or_full(8, 100)),
+        None => 0..number("RINGMQ_SEEDS").unwrap_or(skip::sample_or_full(16, 100)),
     }
 }
 

@@ -27,6 +27,9 @@ public final class Strangers {
         void run() throws Exception;
     }
 
+    /** The first route request includes loading the TLS classes, which can exceed the default of 3 s on a busy host. */
+    private static final int TIMEOUT_MS = 20_000;
+
     private static int passed;
     private static int failed;
 
@@ -55,6 +58,7 @@ public final class Strangers {
             CountDownLatch came = new CountDownLatch(1);
             DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(topic + "_group", right);
             consumer.setNamesrvAddr(namesrv);
+            consumer.setMqClientApiTimeout(TIMEOUT_MS);
             consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
             consumer.subscribe(topic, "*");
             consumer.setMessageListener((MessageListenerConcurrently) (messages, context) -> {
@@ -96,7 +100,8 @@ public final class Strangers {
         DefaultMQProducer producer = new DefaultMQProducer("strangers", hook);
         producer.setInstanceName(Long.toString(System.nanoTime()));
         producer.setNamesrvAddr(namesrv);
-        producer.setSendMsgTimeout(10_000);
+        producer.setMqClientApiTimeout(TIMEOUT_MS);
+        producer.setSendMsgTimeout(TIMEOUT_MS);
         producer.setRetryTimesWhenSendFailed(0);
         producer.start();
         try {
