@@ -55,7 +55,9 @@ impl Reserve {
         if len > 2 * size + START_SIZE {
             return self.open().await?.set_len(size + START_SIZE).await;
         }
-        let room = self.available().await.unwrap_or(0) + len.saturating_sub(START_SIZE);
+        // A file system that reports no size has `u64::MAX` bytes available.
+        let available = self.available().await.unwrap_or(0);
+        let room = available.saturating_add(len.saturating_sub(START_SIZE));
         let size = size.min(room / ROOM_FACTOR / STEP * STEP);
         if size < SIZE_MIN || len >= size + START_SIZE || self.inodes() < INODES_ROOM {
             return Ok(());
