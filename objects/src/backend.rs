@@ -6,8 +6,8 @@ use crate::{Priority, s3};
 use bytes::Bytes;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{ObjectStore, ObjectStoreExt as _};
-use runtime::objects::{Backend, Error, Listed, PutMode, Response};
+use object_store::{ObjectStore, ObjectStoreExt as _, PutMode};
+use runtime::objects::{Backend, Error, Listed, Response};
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -92,11 +92,7 @@ impl Threaded {
 }
 
 impl Backend for Threaded {
-    fn put(&self, name: String, bytes: Bytes, mode: PutMode) -> Response<()> {
-        let mode = match mode {
-            PutMode::Overwrite => object_store::PutMode::Overwrite,
-            PutMode::Create => object_store::PutMode::Create,
-        };
+    fn create(&self, name: String, bytes: Bytes) -> Response<()> {
         let directory = self.directory.clone();
         self.request(name, async move |store, path| {
             if let Some(directory) = directory {
@@ -106,7 +102,10 @@ impl Backend for Threaded {
                 };
                 directory.create_parents(&path).await.map_err(failed)?;
             }
-            store.put_opts(&path, bytes.into(), mode.into()).await.map(drop)
+            store
+                .put_opts(&path, bytes.into(), PutMode::Create.into())
+                .await
+                .map(drop)
         })
     }
 

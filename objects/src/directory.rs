@@ -1,8 +1,9 @@
 //! A directory as a bucket, usually on a network file system.
 
 use object_store::local::LocalFileSystem;
+use runtime::file::create_directory_blocking;
 use runtime::objects::Error;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,7 @@ impl Directory {
             ))
         };
         if creates {
-            create_private(root).map_err(|error| refused(&error))?;
+            create_directory_blocking(root).map_err(|error| refused(&error))?;
         }
         std::fs::read_dir(root).map_err(|error| refused(&error))?;
         let store = LocalFileSystem::new_with_prefix(root).map_err(|error| refused(&error))?;
@@ -45,7 +46,7 @@ impl Directory {
     /// The library would create the directories of an object so that every user can read it.
     pub(crate) async fn create_parents(&self, object: &object_store::path::Path) -> std::io::Result<()> {
         let path = self.root.join(object.as_ref());
-        tokio::task::spawn_blocking(move || path.parent().map_or(Ok(()), create_private)).await?
+        tokio::task::spawn_blocking(move || path.parent().map_or(Ok(()), create_directory_blocking)).await?
     }
 
     /// Deletes the library's old temporary files (`NAME#N`), which no listing shows.
@@ -63,9 +64,4 @@ impl Directory {
         };
         let _next_listing_retries = tokio::task::spawn_blocking(remove).await;
     }
-}
-
-/// Creates directories with the permissions of a store.
-fn create_private(path: &Path) -> std::io::Result<()> {
-    std::fs::DirBuilder::new().recursive(true).mode(0o750).create(path)
 }

@@ -487,21 +487,26 @@ pub async fn create_directory(path: &Path) -> io::Result<()> {
         return sim::create_directory(path).await;
     }
     let path = path.to_owned();
-    crate::task::blocking(move || {
-        let missing: Vec<&Path> = path
-            .ancestors()
-            .take_while(|directory| !directory_exists(directory))
-            .collect();
-        std::fs::DirBuilder::new()
-            .recursive(true)
-            .mode(DIRECTORY_MODE)
-            .create(&path)?;
-        for made in missing {
-            std::fs::File::open(parent(made))?.sync_all()?;
-        }
-        Ok(())
-    })
-    .await
+    crate::task::blocking(move || create_directory_blocking(&path)).await
+}
+
+/// [`create_directory`] for a thread without an event loop.
+///
+/// # Errors
+/// As mkdir(2) and fsync(2).
+pub fn create_directory_blocking(path: &Path) -> io::Result<()> {
+    let missing: Vec<&Path> = path
+        .ancestors()
+        .take_while(|directory| !directory_exists(directory))
+        .collect();
+    std::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(DIRECTORY_MODE)
+        .create(path)?;
+    for made in missing {
+        std::fs::File::open(parent(made))?.sync_all()?;
+    }
+    Ok(())
 }
 
 /// Permissions for new files. Other users get no access, because stores hold messages and passwords. The group has read

@@ -22,7 +22,6 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(300);
 pub enum Error {
     #[error("it does not exist")]
     NotFound,
-    /// The object of a [`PutMode::Create`] exists.
     #[error("it already exists")]
     AlreadyExists,
     /// The configuration is wrong, for example the credentials or the bucket. The text includes the fix.
@@ -31,13 +30,6 @@ pub enum Error {
     /// A retry may succeed.
     #[error("{0}")]
     Unavailable(String),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PutMode {
-    Overwrite,
-    /// Fails if the object exists.
-    Create,
 }
 
 /// An entry of a listing.
@@ -53,7 +45,8 @@ pub type Response<T> = Pin<Box<dyn Future<Output = Result<T, Error>>>>;
 
 /// An object store in which a successful write is atomic, durable, and visible to every later request.
 pub trait Backend: Send + Sync {
-    fn put(&self, name: String, bytes: Bytes, mode: PutMode) -> Response<()>;
+    /// Fails if the object exists.
+    fn create(&self, name: String, bytes: Bytes) -> Response<()>;
     /// Returns fewer bytes if the object ends within the range.
     fn get(&self, name: String, range: Range<u64>) -> Response<Bytes>;
     /// Lists the objects directly under `directory`, in any order.
@@ -129,11 +122,13 @@ impl Bucket {
         &self.url
     }
 
+    /// Writes an object. It never overwrites, so a write that arrives late cannot replace a verified one.
+    ///
     /// # Errors
     /// [`Error`]
-    pub async fn put(&self, name: &str, bytes: Bytes, mode: PutMode) -> Result<(), Error> {
+    pub async fn create(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
         let size = bytes.len() as u64;
-        let response = self.backend.put(name.to_owned(), bytes, mode);
+        let response = self.backend.create(name.to_owned(), bytes);
         self.complete(Operation::Put, size, response).await
     }
 

@@ -12,7 +12,7 @@ use crate::Error;
 use crate::catalog::ObjectId;
 use bytes::Bytes;
 use runtime::Instant;
-use runtime::objects::{self, Bucket, Listed, PutMode};
+use runtime::objects::{self, Bucket, Listed};
 use runtime::sync::join_all;
 use std::ops::Range;
 use std::sync::Arc;
@@ -106,10 +106,7 @@ impl Prefix {
 
     /// Writes an object that must not exist, and reads it back. Returns false if another writer has created it.
     pub(crate) async fn create(&self, name: &str, bytes: &Bytes) -> Result<bool, Error> {
-        match self
-            .retry("write", name, async || self.put_new(name, bytes).await)
-            .await
-        {
+        match self.put_new(name, bytes).await {
             // An earlier attempt may have created it.
             Ok(())
             | Err(Error::Request {
@@ -126,10 +123,7 @@ impl Prefix {
 
     /// Checks that the bucket refuses to create an object that exists with these bytes.
     pub(crate) async fn check_conditional_writes(&self, name: &str, bytes: &Bytes) -> Result<(), Error> {
-        match self
-            .retry("write", name, async || self.put_new(name, bytes).await)
-            .await
-        {
+        match self.put_new(name, bytes).await {
             Err(Error::Request {
                 cause: objects::Error::AlreadyExists,
                 ..
@@ -141,8 +135,9 @@ impl Prefix {
         }
     }
 
-    async fn put_new(&self, name: &str, bytes: &Bytes) -> Result<(), objects::Error> {
-        self.bucket.put(&self.path(name), bytes.clone(), PutMode::Create).await
+    async fn put_new(&self, name: &str, bytes: &Bytes) -> Result<(), Error> {
+        let request = async || self.bucket.create(&self.path(name), bytes.clone()).await;
+        self.retry("write", name, request).await
     }
 
     /// Reads a range of an object, and verifies it with `decode`, which returns the reason why it is corrupt.

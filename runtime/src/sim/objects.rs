@@ -1,6 +1,6 @@
 //! The simulated object store, which all nodes share. It outlives their crashes and the loss of their disks.
 
-use crate::objects::{Backend, Error, Listed, Operation, PutMode, Response};
+use crate::objects::{Backend, Error, Listed, Operation, Response};
 use crate::sim::Simulation;
 use crate::sim::time::Sleep;
 use crate::sim::world::World;
@@ -40,17 +40,15 @@ pub(crate) struct Store {
 
 #[derive(Debug)]
 enum Write {
-    Put(String, Bytes, PutMode),
+    Create(String, Bytes),
     Delete(String),
 }
 
 impl Store {
     fn write(&mut self, write: Write) -> Result<(), Error> {
         match write {
-            Write::Put(name, _, PutMode::Create) if self.objects.contains_key(&name) => {
-                return Err(Error::AlreadyExists);
-            }
-            Write::Put(name, bytes, _) => self.objects.insert(name, bytes),
+            Write::Create(name, _) if self.objects.contains_key(&name) => return Err(Error::AlreadyExists),
+            Write::Create(name, bytes) => self.objects.insert(name, bytes),
             Write::Delete(name) => self.objects.remove(&name),
         };
         Ok(())
@@ -74,11 +72,11 @@ impl Simulated {
 }
 
 impl Backend for Simulated {
-    fn put(&self, name: String, bytes: Bytes, mode: PutMode) -> Response<()> {
+    fn create(&self, name: String, bytes: Bytes) -> Response<()> {
         // A corrupt manifest could not be replaced. Real stores reject one, because its checksum is sent with it.
         let is_object = name.contains("/objects/");
         let bytes = if is_object { transfer(bytes) } else { bytes };
-        Box::pin(write(Operation::Put, Write::Put(self.key(&name), bytes, mode)))
+        Box::pin(write(Operation::Put, Write::Create(self.key(&name), bytes)))
     }
 
     fn get(&self, name: String, range: Range<u64>) -> Response<Bytes> {

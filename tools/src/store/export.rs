@@ -23,7 +23,6 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 pub(super) mod counts;
@@ -99,8 +98,7 @@ pub(super) fn unreadable(record: &RecordView<'_>) -> impl FnOnce(RecordError) ->
 
 /// Creates a directory that other users cannot read, like those of the source.
 fn create_directory(path: &Path) -> Result<(), Error> {
-    let created = std::fs::DirBuilder::new().recursive(true).mode(0o750).create(path);
-    created.map_err(io_error("create directory", path))
+    runtime::file::create_directory_blocking(path).map_err(io_error("create directory", path))
 }
 
 /// The parameters of an export.
