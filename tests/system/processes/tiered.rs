@@ -12,7 +12,6 @@ mod speed;
 use bucket::{Bucket, S3_URL};
 use client::{Admin, Client, Message, Producer, PullConsumer};
 use group::Group;
-use runtime::objects::PutMode;
 use serde_json::Value;
 use std::collections::HashSet;
 use std::os::unix::fs::PermissionsExt as _;
@@ -253,7 +252,8 @@ fn report_mistakes_and_corruption(bucket: &Bucket, wrong: &[(&str, &str)]) {
         let path = format!("{directory}/{}", largest.name);
         let mut bytes = client.get(&path, 0..largest.size).await.unwrap().to_vec();
         bytes[200] ^= 1;
-        client.put(&path, bytes.into(), PutMode::Overwrite).await.unwrap();
+        client.delete(&path).await.unwrap();
+        client.create(&path, bytes.into()).await.unwrap();
         largest.name
     });
     let output = expect(1, "mqstore", &verify);

@@ -2,7 +2,7 @@
 
 use super::collect::{Broker, BrokerState, Group, NameServer, Snapshot};
 use super::{
-    Finding, Limits, ServerLimits, capacity, certificates, controllers, error, info, members, ordering, warning,
+    Finding, Limits, ServerLimits, capacity, certificates, controllers, error, info, members, ordering, tiered, warning,
 };
 use crate::output::counted;
 use protocol::body::route::ClusterInfo;
@@ -151,7 +151,7 @@ fn check_broker(broker: &Broker, limits: &ServerLimits) -> Vec<Finding> {
         }
     };
     let mut findings = capacity::findings(&about, &response.statistics);
-    findings.extend(super::tiered::findings(&about, &response.statistics));
+    findings.extend(tiered::findings(&about, &response.statistics));
     findings.extend(response.incomplete.iter().map(|failure| unchecked(&about, failure)));
     let text = |name: &str| response.statistics.get(name).map_or("", String::as_str);
     for (name, reason) in response.statistics.iter().filter(|(name, _)| name.ends_with("Fenced")) {
@@ -365,6 +365,11 @@ fn broker_groups(snapshot: &Snapshot, limits: &ServerLimits) -> Vec<Finding> {
                     findings.push(finding.with("key", key).with("value", after).with("master", now));
                 }
             }
+            findings.extend(tiered::unprepared_slave(
+                name_of(slave),
+                &of_master.statistics,
+                &of_slave.statistics,
+            ));
             let behind = bytes_behind(&of_master.statistics, &of_slave.statistics);
             if behind > limits.slave_lag {
                 let fix = "check the slave's log for a replication error; otherwise its disk or network is too slow";

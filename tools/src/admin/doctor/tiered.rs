@@ -21,10 +21,12 @@ pub(super) fn findings(about: &str, statistics: &BTreeMap<String, String>) -> Ve
     let is_late = backlog_ms > BACKLOG_MS + 2 * number("config.tieredStoreGroupCommitTimeout");
     let (seconds, mut findings) = (backlog_ms / 1000, Vec::new());
     if let Some(reason) = statistics.get("tieredStoreUploadError") {
+        let (problem, fix) = split_fix(reason);
         let cause =
-            format!("it fails to write to tiered storage, with a backlog of {backlog} and {seconds} s: {reason}");
-        let fix = "check the bucket and its credentials; the broker retries, and keeps its log until the disk is full";
-        let finding = warning("tiered_upload_failing", about, cause, fix).error_if(is_late || reason.contains("fix:"));
+            format!("it fails to write to tiered storage, with a backlog of {backlog} and {seconds} s: {problem}");
+        let retry = "check the bucket; the broker retries, and keeps its log until the disk is full";
+        let finding = warning("tiered_upload_failing", about, cause, fix.unwrap_or(retry));
+        let finding = finding.error_if(is_late || fix.is_some());
         findings.push(
             finding
                 .with("backlog", backlog)
@@ -41,8 +43,9 @@ pub(super) fn findings(about: &str, statistics: &BTreeMap<String, String>) -> Ve
         );
     }
     if let Some(reason) = statistics.get("tieredStoreReadError") {
-        let cause = format!("consumers of tiered messages are waiting: {reason}");
-        let fix = "check the bucket and its credentials; consumers retry and skip nothing";
+        let (problem, fix) = split_fix(reason);
+        let cause = format!("consumers of tiered messages are waiting: {problem}");
+        let fix = fix.unwrap_or("check the bucket; consumers retry and skip nothing");
         findings.push(error("tiered_read_failing", about, cause, fix).with("error", reason));
     }
     if let Some(reason) = statistics.get("tieredStoreDamage") {
@@ -63,6 +66,27 @@ pub(super) fn findings(about: &str, statistics: &BTreeMap<String, String>) -> Ve
     findings
 }
 
+/// An error that needs an operator ends with its own fix.
+fn split_fix(reason: &str) -> (&str, Option<&str>) {
+    let parts = reason.split_once("; fix: ");
+    parts.map_or((reason, None), |(problem, fix)| (problem, Some(fix)))
+}
+
+/// Reports a slave that could not take over its master's bucket: one of an earlier release, or one that is disabled.
+pub(super) fn unprepared_slave(
+    about: String,
+    master: &BTreeMap<String, String>,
+    slave: &BTreeMap<String, String>,
+) -> Option<Finding> {
+    let is_tiered = |statistics: &BTreeMap<String, String>| statistics.contains_key("tieredStoreBytes");
+    (is_tiered(master) && !is_tiered(slave)).then(|| {
+        let cause =
+            "its master uses tiered storage and it does not, so after a failover consumers would skip the history";
+        let fix = "upgrade it if necessary, copy the master's tieredStore and objectStore keys, and restart it";
+        error("tiered_slave_unprepared", about, cause, fix)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -74,6 +98,26 @@ mod tests {
             .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         let findings = findings("broker", &statistics.collect()).into_iter();
         findings.map(|finding| (finding.code, finding.severity)).collect()
+    }
+
+    #[test]
+    fn a_finding_has_one_fix() {
+        for key in ["tieredStoreUploadError", "tieredStoreReadError"] {
+            let statistics = [(key.to_owned(), "no bucket; fix: set the URL".to_owned())].into();
+            let finding = findings("broker", &statistics).remove(0);
+            assert!(finding.cause.ends_with("no bucket") && finding.fix == "set the URL");
+        }
+    }
+
+    #[test]
+    fn only_a_slave_without_the_tiered_storage_of_its_master_is_reported() {
+        let (on, off) = (
+            [("tieredStoreBytes".to_owned(), "0".to_owned())].into(),
+            BTreeMap::new(),
+        );
+        let pairs = [(&on, &off), (&on, &on), (&off, &on), (&off, &off)];
+        let found = pairs.map(|(master, slave)| unprepared_slave(String::new(), master, slave).is_some());
+        assert_eq!(found, [true, false, false, false]);
     }
 
     #[test]
