@@ -78,6 +78,13 @@ impl Findings<'_> {
                 "set tieredStoreEncryptionKey on all replicas, and keep a copy of it",
             );
         }
+        if is_on && config.tiered_store_file_reserved_time_hours == 0 {
+            self.warn(
+                "tieredStoreFileReservedTime",
+                "deletes the history of every topic without reserve.time at the next cleanup",
+                "to keep it, set a number of hours, or tieredStoreDeleteFileEnable=false",
+            );
+        }
         let is_set =
             |key: &&str| *config.settings.origin(key) != Origin::Default && !config.settings.text(key).is_empty();
         if let Some(key) = ["objectStoreBucket", "tieredStoreFilePath"]

@@ -414,6 +414,14 @@ fn invalid_settings_of_tiered_storage_prevent_startup_without_leaking_secrets() 
 }
 
 #[test]
+fn a_tiered_retention_of_zero_is_not_mistaken_for_unlimited() {
+    warns(
+        "tieredStoreUrl=/bucket\ntieredStoreFileReservedTime=0",
+        &["deletes the history"],
+    );
+}
+
+#[test]
 fn invalid_access_settings_prevent_startup_without_leaking_secrets() {
     stops_once(
         "authorizationEnabled=true",

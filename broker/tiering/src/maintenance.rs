@@ -31,6 +31,9 @@ struct Pass<'a> {
     state: Rc<State>,
     /// The longest retention of any queue.
     longest: Duration,
+    /// The number and the size of the objects that were removed, and of those that replace them.
+    removed: (usize, u64),
+    added: (usize, u64),
 }
 
 pub(crate) async fn run(uploader: &mut Uploader) -> Result<(), Error> {
@@ -39,6 +42,8 @@ pub(crate) async fn run(uploader: &mut Uploader) -> Result<(), Error> {
         uploader,
         longest: state.retention(0),
         state,
+        removed: (0, 0),
+        added: (0, 0),
     };
     if pass
         .state
@@ -55,6 +60,15 @@ pub(crate) async fn run(uploader: &mut Uploader) -> Result<(), Error> {
             pass.expire(class).await?;
             pass.merge(class).await?;
         }
+    }
+    if pass.removed.0 > 0 {
+        tracing::info!(
+            shard = pass.state.shard.id.get(),
+            removed_objects = pass.removed.0,
+            added_objects = pass.added.0,
+            freed_bytes = pass.removed.1.saturating_sub(pass.added.1),
+            "cleaned up tiered storage"
+        );
     }
     pass.release_local_messages();
     pass.delete_unlisted().await
@@ -322,6 +336,10 @@ impl Pass<'_> {
 
     async fn commit(&mut self, draft: Draft) -> Result<(), Error> {
         if !draft.is_empty() {
+            for (sum, objects) in [(&mut self.removed, &draft.removed), (&mut self.added, &draft.added)] {
+                sum.0 += objects.len();
+                sum.1 += objects.iter().map(|object| object.size).sum::<u64>();
+            }
             self.uploader.commit(draft).await?;
         }
         self.uploader.upload_if_due().await.map(drop)
