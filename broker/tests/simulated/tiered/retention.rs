@@ -2,6 +2,7 @@
 
 use super::{count_objects, evict, expected, objects_with, query, read_all, send, world};
 use crate::admin::{create_group, create_topic, delete_topic, min_offset, ok};
+use crate::pop::{bodies, pop};
 use crate::world::World;
 use protocol::response_code::ResponseCode;
 use tiered::catalog::Class;
@@ -57,6 +58,16 @@ fn each_topic_expires_by_its_current_reserve_time() {
     skip_hours(&world, 4);
     assert_eq!(mins(), [3; 5]);
     assert_eq!(objects_with(&world, "KEYS"), [""; 0]);
+}
+
+#[test]
+fn an_unacknowledged_pop_outlives_local_retention() {
+    let world = world("fileReservedTime=1\n");
+    send(&world, "T", 0..2, true);
+    assert_eq!(bodies(&pop(&world, &[]).1), expected(0..2));
+    skip_hours(&world, 3);
+    evict(&world);
+    assert_eq!(bodies(&pop(&world, &[]).1), expected(0..2));
 }
 
 #[test]
