@@ -299,8 +299,8 @@ impl Control {
         Ok(Some(batch))
     }
 
-    /// Checks that the log is writable before an operator's change is applied to the tables. Otherwise a checkpoint
-    /// could persist a change that never reaches the log or the slaves.
+    /// Checks that the log is writable before a change is applied to the tables. Otherwise a checkpoint could persist a
+    /// change that never reaches the log or the slaves.
     ///
     /// # Errors
     /// The log is not writable.
@@ -392,6 +392,10 @@ impl Control {
     /// # Errors
     /// The name is invalid, or the log rejects the record.
     pub async fn ensure_group_topic(&self, wanted: GroupTopic<'_>) -> Result<(), Error> {
+        let existing = self.topics.borrow().get(wanted.topic).map(|config| config.order);
+        if existing.is_none_or(|is_ordered| wanted.order && !is_ordered) {
+            self.check_writable()?;
+        }
         let needed = self.topics.borrow_mut().for_group(wanted, runtime::wall_clock_ms())?;
         self.record_if_created(needed).await
     }
@@ -401,6 +405,9 @@ impl Control {
     /// # Errors
     /// The name is invalid, the topic may not be created, or the log rejects the record.
     pub(crate) async fn ensure_topic_of_send(&self, hint: SendHint<'_>) -> Result<(), Error> {
+        if self.topics.borrow().get(hint.topic).is_none() {
+            self.check_writable()?;
+        }
         let needed = self.topics.borrow_mut().for_send(hint, runtime::wall_clock_ms())?;
         self.record_if_created(needed).await
     }

@@ -176,7 +176,8 @@ async fn store_report(
 async fn prepare_group(core: &Rc<Core>, control: &Control, data: &ConsumerData) -> Result<bool, Error> {
     check_group(&data.group_name)?;
     let config = control.get_or_create_group(&data.group_name).await?;
-    if config.retry_queue_nums > 0 {
+    // Consumers must be able to read from a full disk. A later heartbeat or the first retry creates the topic.
+    if config.retry_queue_nums > 0 && control.check_writable().is_ok() {
         let retry_topic = topics::retry_topic(&data.group_name);
         let queues = u32::try_from(config.retry_queue_nums).unwrap_or(1);
         let order = {
