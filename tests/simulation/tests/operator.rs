@@ -63,8 +63,9 @@ fn tiered_storage_loses_and_leaks_nothing() {
         tiered: true,
         ..options(true, false)
     };
-    // 43 has a corrupt write that arrives late, and 66 an in-flight message that outlives local retention.
-    let seeds = [0, 43, 66];
+    // 43 has a corrupt write that arrives late, and 66 an in-flight message that outlives local retention. 2236 creates
+    // a topic on a full disk, 2271 restores a recreated topic, and 3400 reads from a slave that lacks its catalog.
+    let seeds = [43, 66, 2236, 2271, 3400];
     let outcomes = seeds.map(|seed| run(seed, &options));
     for (seed, outcome) in seeds.iter().zip(&outcomes) {
         assert_eq!(

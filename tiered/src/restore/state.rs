@@ -7,7 +7,7 @@ use crate::tables::{self, Content, Entry};
 use engine::MetaRecord;
 use metadata::meta::{Meta, Restorability};
 use protocol::model::{QueueId, ShardCount, ShardId, home_shard};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 #[derive(Debug, Default)]
@@ -16,10 +16,15 @@ pub(super) struct State {
     pub(super) records: Vec<MetaRecord>,
     /// The highest known next offset of each queue.
     pub(super) ends: BTreeMap<QueueName, i64>,
+    /// The queues in the snapshot. Any other queue was deleted before it, or has no earlier messages.
+    existing: BTreeSet<QueueName>,
     /// The position of the last deletion of each topic or queue.
     deletions: BTreeMap<(Arc<str>, Option<u32>), u64>,
     /// The start of the snapshot.
     from: u64,
+    /// Messages below this position had left the local log before the snapshot, which may not know of their deletion.
+    /// The bucket still has those that share an object with later ones.
+    log_start: u64,
     pub(super) lacks_users: bool,
     pub(super) downloaded_bytes: u64,
 }
@@ -33,8 +38,13 @@ impl State {
     ) -> Result<State, Error> {
         let snapshot = catalog.of_class(Class::Snapshot).next();
         let snapshot = snapshot.ok_or_else(|| Error::NoRecoveryPoint(prefix.url("")))?;
+        // Until the upload has passed the snapshot, the bucket may lack the copies of relocated messages.
+        let is_passed = catalog
+            .head()
+            .is_some_and(|head| snapshot.positions.end <= head.uploaded);
         let mut state = State {
             from: snapshot.positions.start,
+            log_start: if is_passed { snapshot.log_start } else { 0 },
             downloaded_bytes: snapshot.size,
             ..State::default()
         };
@@ -82,6 +92,7 @@ impl State {
             }
             (Content::Queue { name, end, deleted_at }, _) => {
                 self.note_deletion((Arc::clone(&name.0), Some(name.1)), deleted_at);
+                self.existing.insert(name.clone());
                 self.ends.insert(name, end);
             }
         }
@@ -95,7 +106,7 @@ impl State {
         }
     }
 
-    /// Whether a message at this position belongs to a queue that still exists.
+    /// Whether a message at this position was still in the local log, in a queue that still exists.
     pub(super) fn is_live(&self, name: &QueueName, position: u64) -> bool {
         let deleted_at = |queue_id| {
             self.deletions
@@ -103,8 +114,8 @@ impl State {
                 .copied()
                 .unwrap_or(0)
         };
-        let is_known = position >= self.from || self.ends.contains_key(name);
-        is_known && position >= deleted_at(None).max(deleted_at(Some(name.1)))
+        let is_known = position >= self.from || self.existing.contains(name);
+        is_known && position >= self.log_start.max(deleted_at(None)).max(deleted_at(Some(name.1)))
     }
 
     /// The topics with their number of queues, if this is shard 0.
