@@ -12,6 +12,12 @@ use std::pin::Pin;
 /// messages that were not archived, so their offsets must not be reused.
 pub const RESTORE_OFFSET_GAP: i64 = 1_000_000_000;
 
+/// Whether a restore has skipped these missing offsets on purpose. No corruption spans so many.
+#[must_use]
+pub fn is_restore_gap(queue_offsets: &Range<i64>) -> bool {
+    queue_offsets.end.saturating_sub(queue_offsets.start) >= RESTORE_OFFSET_GAP / 2
+}
+
 /// A read from an archive. [`ReadError::Lost`] is the only error that lets the reader skip messages.
 pub type ArchiveRead<'a, T> = Pin<Box<dyn Future<Output = Result<T, ReadError>> + 'a>>;
 

@@ -5,6 +5,7 @@
 mod gaps;
 mod readable;
 
+use crate::archive::is_restore_gap;
 use crate::consume_queue::{ConsumeQueues, StoredEntry};
 use crate::error::{Error, ReadError};
 use crate::indexed::MessageAdds;
@@ -19,6 +20,7 @@ use crate::{IndexError, QueueSlot};
 use readable::Hidden;
 use runtime::sync::{Either, Notify, Semaphore, race};
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
@@ -38,6 +40,8 @@ pub(crate) struct Indexes {
     merger_wake: Notify,
     /// Held while corrupt runs of the key index are rebuilt.
     reindex_lock: Semaphore,
+    /// The restore gaps for which the log has been searched: queue, offsets and first position.
+    searched_gaps: RefCell<BTreeSet<(QueueSlot, [i64; 2], u64)>>,
     hooks: Rc<Hooks>,
     /// Dropped last, so that the index files are closed before the store's lock is released.
     log: Rc<CommitLog>,
@@ -51,6 +55,7 @@ impl Indexes {
             hidden: RefCell::default(),
             merger_wake: Notify::new(),
             reindex_lock: Semaphore::new(1),
+            searched_gaps: RefCell::default(),
             hooks,
             log,
         }
@@ -155,13 +160,24 @@ impl Indexes {
 
     /// Rebuilds the entries of a hole from the log.
     async fn fill(&self, hole: &crate::consume_queue::Hole) -> Result<(), ReadError> {
-        tracing::warn!(shard = self.log.id().get(), %hole, "consume queue entries are missing or corrupt; rebuilding them from the commitlog");
+        // A restore gap is searched once, because missing entries may adjoin it.
+        let offsets = &hole.queue_offsets;
+        let gap = is_restore_gap(offsets).then_some((hole.slot, [offsets.start, offsets.end], hole.positions.start));
+        match &gap {
+            Some(gap) if self.searched_gaps.borrow().contains(gap) => return Ok(()),
+            Some(_) => {}
+            None => {
+                tracing::warn!(shard = self.log.id().get(), %hole, "consume queue entries are missing or corrupt; rebuilding them from the commitlog");
+            }
+        }
         let from = hole.positions.start.max(self.log.min());
         let to = hole.positions.end.min(self.log.confirmed());
         let mut entries: Vec<(i64, StoredEntry)> = Vec::new();
         self.log
             .each_record(from, to, |position, view| {
-                let is_expected = view.topic == hole.topic && view.queue_id.get() == hole.queue_id;
+                let is_expected = view.topic == hole.topic
+                    && view.queue_id.get() == hole.queue_id
+                    && offsets.contains(&view.queue_offset.0);
                 if is_expected
                     && let Some(entry) = MessageAdds::of_record(view, &self.hooks).entry(position, view.bytes)
                 {
@@ -169,7 +185,11 @@ impl Indexes {
                 }
             })
             .await?;
-        self.queues.fill_stored(hole, &entries).await.map_err(ReadError::from)
+        self.queues.fill_stored(hole, &entries).await?;
+        self.searched_gaps
+            .borrow_mut()
+            .extend(gap.filter(|_| entries.is_empty()));
+        Ok(())
     }
 
     pub(crate) async fn try_write_indexes(&self) -> Result<(), Error> {

@@ -124,9 +124,8 @@ impl CoreShard {
         if lost.end <= from.0 {
             return None;
         }
-        // No corruption spans so many offsets. A restore has skipped them on purpose, and has reported what is missing.
-        let is_restore_gap = lost.end - lost.start >= engine::archive::RESTORE_OFFSET_GAP / 2;
-        if !is_restore_gap && self.lost.note(queue.index(), &lost) {
+        // A restore has already reported what is missing.
+        if !engine::archive::is_restore_gap(&lost) && self.lost.note(queue.index(), &lost) {
             let (topic, queue_id) = self.engine.queue_name(queue);
             tracing::error!(
                 %topic,
