@@ -1,6 +1,7 @@
 //! Measures the cost of tiered storage on SeaweedFS. Run it with optimized programs.
 //!
-//! `RINGMQ_TEST_ROUNDS` sets the number of rounds, and `RINGMQ_TEST_MIB` the amount of data.
+//! `RINGMQ_TEST_ROUNDS` sets the number of rounds, `RINGMQ_TEST_MIB` the amount of data, and `RINGMQ_TEST_OBJECT_MIB` the
+//! size of the objects in the catch-up.
 
 use super::bucket::{Bucket, curl};
 use super::{await_uploaded, expect};
@@ -77,26 +78,42 @@ fn objects(bucket: &Bucket, cluster: &str) -> Vec<(String, u64)> {
 #[expect(clippy::cast_precision_loss, reason = "a rate")]
 fn catch_up_of_one_topic_among_200_and_a_plain_download() {
     let bucket = Bucket::seaweedfs();
-    let mut servers = start(&format!("{}tieredStorageLevel=FORCE", bucket.lines()));
+    let object_size = setting("RINGMQ_TEST_OBJECT_MIB", 64) << 20;
+    // A cleanup would replace objects during the download.
+    let mut servers = start(&format!(
+        "{}tieredStorageLevel=FORCE\ntieredStoreDeleteFileEnable=false\ntieredStoreGroupCommitSize={object_size}",
+        bucket.lines()
+    ));
     fill(&servers, "--topics 200 --queues 4");
-    let objects = objects(&bucket, "DefaultCluster");
-    let ratio = median(|round| {
-        let began = Instant::now();
+    let mut objects = objects(&bucket, "DefaultCluster");
+    objects.retain(|(_, size)| *size > object_size / 2);
+    let download = |arguments: &[&str], bytes: u64| {
+        let (began, mut curl) = (Instant::now(), curl());
+        curl.arg("--fail-early").args(arguments);
         assert!(
-            curl()
-                .args(objects.iter().map(|(url, _)| url))
+            curl.args(objects.iter().map(|(url, _)| url))
                 .status()
                 .unwrap()
                 .success()
         );
-        let plain = objects.iter().map(|(_, size)| size).sum::<u64>() as f64 / began.elapsed().as_secs_f64() / 1e6;
+        bytes as f64 / began.elapsed().as_secs_f64() / 1e6
+    };
+    let ratio = median(|round| {
+        let plain = download(&[], objects.iter().map(|(_, size)| size).sum());
+        // The server's own limit for reads as small as one topic's part of an object.
+        let part = object_size / 200;
+        let range = format!("{}-{}", round * part, (round + 1) * part - 1);
+        let ranged = download(
+            &["--parallel", "--parallel-max", "16", "--range", &range],
+            part * objects.len() as u64,
+        );
         // A restart empties the cache.
         assert!(servers.stop_broker());
         servers.start_broker();
         let messages = quantity() / 200 * 9 / 10;
         let load = format!("consume -t T-{round} --from-first -q {messages} --pull-max 1024 -w 4");
         let read = bench(&servers, &load)["messages_per_second"].as_f64().unwrap() * 1024.0 / 1e6;
-        println!("round {round}: catch-up {read:.0} MB/s, plain download {plain:.0} MB/s");
+        println!("round {round}: catch-up {read:.0} MB/s, plain download {plain:.0} MB/s, ranges {ranged:.0} MB/s");
         read / plain
     });
     println!("median catch-up over plain download: {ratio:.2} (target: at least 0.7)");
