@@ -166,6 +166,14 @@ fn restore_both_replicas(bucket: &Bucket, disk_size: usize, messages: u64, lines
         store.display()
     );
     assert!(expect(1, "mqstore", &restore).contains("--take-over"));
+    let (separate, text) = (file.with_extension("separate"), std::fs::read_to_string(&file).unwrap());
+    std::fs::write(&separate, text + "\nstorePathCommitLog=/elsewhere\n").unwrap();
+    let incomplete = format!(
+        "tiered restore --take-over -c {} {}",
+        separate.display(),
+        store.display()
+    );
+    assert!(expect(1, "mqstore", &incomplete).contains("--commitlog"));
     let restored: Value = serde_json::from_str(&expect(0, "mqstore", &format!("{restore} --take-over"))).unwrap();
     group.start_broker(0);
     group.tell_controller("electMaster -c DefaultCluster -b 1");

@@ -93,6 +93,11 @@ enum Error {
          usable data, stop them all and pass --take-over"
     )]
     NotConfirmed,
+    #[error(
+        "storePathCommitLog is {0}, so the broker would not find a commitlog in the store's directory; fix: pass one of \
+         those directories with --commitlog"
+    )]
+    NoCommitlog(String),
     #[error("failed to write the output: {0}")]
     Output(#[from] io::Error),
 }
@@ -139,10 +144,13 @@ impl Command<'_> {
                 without_users,
                 ..
             } => {
+                if let (None, Some(configured)) = (commitlog, file.commitlog) {
+                    return Err(Error::NoCommitlog(configured));
+                }
                 let restore = Restore {
                     prefix,
                     to: store.clone(),
-                    commitlog: commitlog.clone(),
+                    commitlog: commitlog.clone().filter(|path| *path != store.join("commitlog")),
                     users: if *without_users {
                         Users::Skip
                     } else {

@@ -15,6 +15,8 @@ pub(super) struct BrokerFile {
     pub(super) broker_name: String,
     pub(super) key: Option<SecretKey>,
     pub(super) delay_levels: DelayLevels,
+    /// `storePathCommitLog`, unless it includes the default directory.
+    pub(super) commitlog: Option<String>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +47,15 @@ impl BrokerFile {
         let set = |key: &str| Some(text(key)).filter(|value| !value.is_empty());
         let location = Location::from_keys(text).map_err(|error: InvalidKey| error.to_string())?;
         let levels = set("messageDelayLevel").map(DelayLevels::parse).transpose();
+        let is_default = |directory: &str| {
+            let roots = [text("storePathRootDir"), "${storePathRootDir}"];
+            roots
+                .iter()
+                .any(|root| Path::new(root).join("commitlog") == Path::new(directory.trim()))
+        };
+        let commitlog = set("storePathCommitLog").filter(|list| !list.split(',').any(is_default));
         Ok(BrokerFile {
+            commitlog: commitlog.map(str::to_owned),
             location: location.ok_or("tiered storage is not configured; fix: set tieredStoreUrl")?,
             cluster_name: set("brokerClusterName").unwrap_or("DefaultCluster").to_owned(),
             // The broker's default is the name of its host, which may be gone.
@@ -57,5 +67,26 @@ impl BrokerFile {
                 .map_err(|reason| format!("messageDelayLevel: {reason}"))?
                 .unwrap_or_default(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_commitlog_outside_the_store_is_separate() {
+        let values = [
+            "",
+            "/data/commitlog/",
+            "${storePathRootDir}/commitlog",
+            "/fast, /data/commitlog",
+            "/fast",
+        ];
+        let found = values.map(|value| {
+            let text = format!("tieredStoreUrl=/b\nbrokerName=a\nstorePathRootDir=/data\nstorePathCommitLog={value}");
+            BrokerFile::parse(&text).unwrap().commitlog.is_some()
+        });
+        assert_eq!(found, [false, false, false, false, true]);
     }
 }
