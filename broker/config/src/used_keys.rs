@@ -632,8 +632,8 @@ used_keys! {
     /// RingMQ only. A random text of at least 16 characters that encrypts the users in the bucket. Without it, they are
     /// not uploaded and cannot be restored.
     tiered_store_encryption_key: Option<String> = "tieredStoreEncryptionKey", Kind::Text, "", secret;
-    /// When uploaded messages are read from the bucket: if they are not on disk, not in memory, or always. DISABLE stops
-    /// uploads and reads.
+    /// When uploaded messages are read from the bucket: if they are not on disk, not in memory, or always. DISABLE pauses
+    /// uploads and reads, and the disk keeps the backlog. Without a bucket, it gives up the tiered messages.
     tiered_storage_level: TieredLevel = "tieredStorageLevel", Kind::Choice(TieredLevel::WORDS), "NOT_IN_DISK";
     /// Hours for which the bucket keeps the messages of a topic without reserve.time. 0 deletes them at the next cleanup.
     tiered_store_file_reserved_time_hours: u64 = "tieredStoreFileReservedTime", NOT_NEGATIVE, "72", updatable;

@@ -136,7 +136,7 @@ async fn queue_with_history(
 ) -> Result<(Rc<CoreShard>, Option<QueueSlot>), Error> {
     let (shard, queue) = found_queue(core, topic, queue_id)?;
     // Without its catalog, a slave would report the start of the local log, and the consumer would skip the history.
-    if core.is_slave() && core.settings().config.tiered_store_url.is_some() && shard.engine.metadata_wanted().await {
+    if core.is_slave() && core.settings().bucket.is_some() && shard.engine.metadata_wanted().await {
         let reason = "this slave is waiting for the catalog of tiered storage from its master";
         return Err(Error::NotAvailable(reason.to_owned()));
     }

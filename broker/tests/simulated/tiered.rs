@@ -27,6 +27,12 @@ fn world(more: &str) -> World {
     World::new(&lines(more), &[])
 }
 
+fn restart_with(world: &World, lines: &str) {
+    world.stop();
+    world.configure(lines);
+    world.restart();
+}
+
 /// Sends messages whose body, key and tag follow from their number, each in its own upload if `pause` is set.
 fn send(world: &World, topic: &str, numbers: std::ops::Range<i64>, pause: bool) -> Vec<Response> {
     let send = |number: i64| {
@@ -38,11 +44,15 @@ fn send(world: &World, topic: &str, numbers: std::ops::Range<i64>, pause: bool) 
     numbers.map(send).collect()
 }
 
-/// Makes the local logs drop as much as they may of what was sent so far.
-fn evict(world: &World) {
+fn fill_segments(world: &World) {
     for number in 0..6 {
         ok(world.send("filling", number % 2, &[7; 400_000]));
     }
+}
+
+/// Makes the local logs drop as much as they may of what was sent so far.
+fn evict(world: &World) {
+    fill_segments(world);
     for available in [DISK_SIZE / 100 * 12, u64::MAX] {
         for node in world.slave.into_iter().chain([world.broker]) {
             world.simulation.set_disk_capacity(node, DISK_SIZE);

@@ -9,11 +9,14 @@ pub enum Error {
          set tieredStorageLevel=DISABLE to give up those messages"
     )]
     NotConfigured,
+    #[error("tieredStorageLevel=DISABLE has paused tiered storage; fix: remove that key before the disk is full")]
+    Paused,
     #[error("a master of epoch {bucket} has written to the bucket, and this broker is in epoch {own}")]
     Deposed { bucket: u32, own: u32 },
     #[error(
         "{name} has the log up to position {uploaded}, and this log is shorter or differs; fix: make a replica that has \
-         that position the master, or restore with mqstore tiered restore"
+         that position the master, or restore with mqstore tiered restore; first consume what this broker has accepted, \
+         which both discard"
     )]
     Diverged { name: String, uploaded: u64 },
     #[error("waiting for {0}")]
@@ -27,7 +30,7 @@ impl Error {
     pub(crate) fn needs_operator(&self) -> bool {
         match self {
             Error::Bucket(error) => !error.is_transient(),
-            Error::NotConfigured | Error::Diverged { .. } => true,
+            Error::NotConfigured | Error::Paused | Error::Diverged { .. } => true,
             Error::Deposed { .. } | Error::Waiting(_) | Error::Log(_) => false,
         }
     }

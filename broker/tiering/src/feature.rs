@@ -104,7 +104,7 @@ impl TieredShard {
         store_time_ms: (i64, i64),
         max: usize,
     ) -> Result<Found, metadata::error::Error> {
-        if self.state.shared.is_disabled() || max == 0 {
+        if self.state.shared.is_given_up() || max == 0 {
             return Ok(Found::default());
         }
         let found = lookups::by_key(&self.reader.fetcher, (&topic.topic().into(), key), store_time_ms, max).await;
@@ -123,7 +123,7 @@ impl TieredShard {
         let head = catalog.borrow().head().cloned();
         let head = head
             .or_else(|| shared.is_on().then(Default::default))
-            .filter(|_| !shared.is_disabled())?;
+            .filter(|_| !shared.is_given_up())?;
         let (scanned, uploaded_ms) = status.borrow().scanned.unwrap_or((head.uploaded, head.uploaded_ms));
         let (log_start, end) = shard.engine.log_bounds();
         let behind_since_ms = match uploaded_ms {
@@ -158,7 +158,7 @@ impl TieredShard {
 
     fn add_status(&self, report: &mut Report, with_topics: bool) {
         let (catalog, status) = (self.state.catalog.borrow(), self.state.status.borrow());
-        let unconfigured = (!self.state.shared.has_bucket()).then(|| Error::NotConfigured.to_string());
+        let unused = self.state.shared.location().err().map(|error| error.to_string());
         let read_error = status
             .read_error
             .as_ref()
@@ -169,7 +169,7 @@ impl TieredShard {
             .filter(|(key, _)| catalog.objects().contains_key(key));
         (report.bytes, report.objects) = (catalog.bytes(), catalog.objects().len());
         report.dropped_bytes += status.dropped_bytes;
-        report.upload_error = unconfigured
+        report.upload_error = unused
             .or(status.upload_error.clone())
             .or(status.maintenance_error.clone());
         report.read_error = read_error.map(|(_at, error)| error.to_string());
@@ -238,7 +238,7 @@ impl Feature for TieredShard {
                 tracing::error!(shard = self.state.shard.id.get(), %error, "failed to update the catalog of tiered storage")
             }
         }
-        if !self.state.shared.is_disabled() {
+        if !self.state.shared.is_given_up() {
             self.serve_reads();
         }
     }

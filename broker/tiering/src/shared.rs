@@ -52,16 +52,21 @@ impl Shared {
         })
     }
 
-    pub(crate) fn has_bucket(&self) -> bool {
-        self.location.is_some()
-    }
-
-    pub(crate) fn is_disabled(&self) -> bool {
-        self.level == TieredLevel::Disable
+    /// The bucket, or why this broker does not use one. It then treats its tiered messages as in an outage.
+    pub(crate) fn location(&self) -> Result<&Location, crate::Error> {
+        match &self.location {
+            Some(_) if self.level == TieredLevel::Disable => Err(crate::Error::Paused),
+            location => location.as_ref().ok_or(crate::Error::NotConfigured),
+        }
     }
 
     pub(crate) fn is_on(&self) -> bool {
-        self.has_bucket() && !self.is_disabled()
+        self.location().is_ok()
+    }
+
+    /// Whether the operator has given up the tiered messages. Only then may consumers skip them.
+    pub(crate) fn is_given_up(&self) -> bool {
+        self.location.is_none() && self.level == TieredLevel::Disable
     }
 
     pub(crate) fn shards(&self) -> usize {
@@ -82,11 +87,9 @@ impl Shared {
     }
 
     async fn open(&self, priority: Priority) -> Result<Bucket, tiered::Error> {
-        let opened = match &self.location {
-            Some(location) => objects::open(location, priority).await,
-            None => Err(runtime::objects::Error::Refused(
-                crate::Error::NotConfigured.to_string(),
-            )),
+        let opened = match self.location() {
+            Ok(location) => objects::open(location, priority).await,
+            Err(error) => Err(runtime::objects::Error::Refused(error.to_string())),
         };
         let requests = Arc::clone(&self.requests);
         let bucket = opened.map_err(|cause| tiered::Error::Request {

@@ -65,7 +65,7 @@ impl State {
         let uploaded = self.catalog.borrow().head().map(|head| head.uploaded);
         let uploaded = uploaded
             .or(is_beginning.then_some(0))
-            .filter(|_| !self.shared.is_disabled())?;
+            .filter(|_| !self.shared.is_given_up())?;
         Some(uploaded.max(self.shard.engine.log_bounds().0))
     }
 
@@ -144,10 +144,11 @@ impl State {
 
     /// Reports a corrupt or missing object, once.
     pub(crate) fn note_damage(&self, object: &Object, at: u32, error: &tiered::Error) {
-        let (shard, damaged) = (self.shard.id.get(), &mut self.status.borrow_mut().damaged);
+        let (shard, mut status) = (self.shard.id.get(), self.status.borrow_mut());
+        // Only a master that has taken over the bucket knows that no other has replaced the object.
+        let may_be_replaced = error.is_missing() && status.scanned.is_none();
+        let damaged = &mut status.damaged;
         damaged.retain(|key, _| self.catalog.borrow().objects().contains_key(key));
-        // A slave may not know yet that the master has replaced the object.
-        let may_be_replaced = error.is_missing() && self.shard.context.is_slave();
         if self.has(object) && !may_be_replaced && damaged.len() < DAMAGED_MAX && !damaged.contains_key(&object.key()) {
             tracing::error!(shard, %error, "an object of tiered storage is corrupt or missing");
             damaged.insert(object.key(), (at, error.to_string()));

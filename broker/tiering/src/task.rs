@@ -30,17 +30,15 @@ struct Task {
 
 pub(crate) async fn run(state: Rc<State>) {
     let (shard, shared) = (&state.shard, &state.shared);
-    match (shared.has_bucket(), shared.is_disabled()) {
-        (true, false) => {}
-        (true, true) => return,
-        (false, true) => {
-            tracing::warn!(
-                shard = shard.id.get(),
-                "tiered storage is turned off; forgetting the messages in its bucket"
-            );
-            return writer::append(&state, Record::Reset(None)).await;
-        }
-        (false, false) => return log_failure(&state, &Error::NotConfigured),
+    if shared.is_given_up() {
+        tracing::warn!(
+            shard = shard.id.get(),
+            "tiered storage is turned off; forgetting the messages in its bucket"
+        );
+        return writer::append(&state, Record::Reset(None)).await;
+    }
+    if let Err(error) = shared.location() {
+        return log_failure(&state, &error);
     }
     if state.catalog.borrow().head().is_none() {
         let head = Head {

@@ -24,6 +24,11 @@ impl Shard {
         self.0.archive.replace(Some(archive));
     }
 
+    #[must_use]
+    pub fn has_archive(&self) -> bool {
+        self.archive().is_some()
+    }
+
     /// Whether only the archive has the message at this offset.
     #[must_use]
     pub fn is_only_archived(&self, queue: QueueSlot, queue_offset: QueueOffset) -> bool {

@@ -181,9 +181,7 @@ impl GroupQueue<'_> {
         let engine = &self.shard.engine;
         let queue = engine.find_queue(self.topic, self.queue_id.get());
         // With tiered storage, a message outlives local retention.
-        if self.shard.context.settings().bucket.is_some()
-            && queue.is_some_and(|queue| queue_offset >= engine.bounds(queue).0.0)
-        {
+        if engine.has_archive() && queue.is_some_and(|queue| queue_offset >= engine.bounds(queue).0.0) {
             return false;
         }
         let ledger = self.shard.pop_ledger.borrow();

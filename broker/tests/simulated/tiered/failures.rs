@@ -1,10 +1,12 @@
 //! Outages, damage and wrong configurations.
 
-use super::{ON, bodies, evict, expected, lines, metric, objects_with, query, read_all, send, world};
+use super::{ON, bodies, evict, expected, lines, metric, objects_with, query, read_all, restart_with, send, world};
 use crate::admin::{delete_topic, min_offset, ok, runtime_info};
 use crate::live_records::SMALL_SEGMENTS;
+use crate::pop::pop;
 use crate::world::World;
 use protocol::response_code::ResponseCode;
+use runtime::objects::Operation;
 use runtime::sim::{MILLION, ObjectFaults};
 
 fn set_outage(world: &World, is_down: bool) {
@@ -231,20 +233,53 @@ fn a_store_that_is_behind_its_bucket_does_not_change_it() {
 }
 
 #[test]
+fn a_store_that_is_behind_its_bucket_does_not_report_merged_objects_as_damage() {
+    let world = world("");
+    send(&world, "T", 0..3, true);
+    evict(&world);
+    let old = world.simulation.backup(world.broker);
+    send(&world, "T", 3..5, true);
+    world.run_for(70);
+    world.simulation.kill(world.broker);
+    world.simulation.set_disk(world.broker, old);
+    world.restart();
+    assert_eq!(world.pull("g", "T", 0, 0).code(), ResponseCode::SYSTEM_ERROR);
+    assert_eq!(metric(&world, "ringmq_tiered_damaged_objects"), 0);
+}
+
+#[test]
+fn a_pause_is_reported_makes_no_request_and_loses_nothing() {
+    let world = world("");
+    send(&world, "T", 0..2, true);
+    evict(&world);
+    restart_with(&world, &lines("tieredStorageLevel=DISABLE\n"));
+    let requests =
+        || [Operation::Get, Operation::Put, Operation::List].map(|kind| world.simulation.object_requests(kind));
+    let before = requests();
+    send(&world, "T", 2..4, true);
+    evict(&world);
+    assert_eq!(min_offset(&world, "T", 0), 0);
+    assert_eq!(world.pull("g", "T", 0, 0).code(), ResponseCode::SYSTEM_ERROR);
+    assert_eq!(bodies(&world.pull("g", "T", 0, 2)), expected(2..4));
+    assert!(pop(&world, &[]).1.is_empty());
+    assert!(runtime_info(&world, "tieredStoreUploadError").contains("paused"));
+    assert!(metric(&world, "ringmq_tiered_backlog_bytes") > 0);
+    assert_eq!(requests(), before);
+    restart_with(&world, &lines(""));
+    evict(&world);
+    assert_eq!(read_all(&world, "T"), expected(0..4));
+    assert_eq!(crate::pop::bodies(&pop(&world, &[]).1)[0], "m0");
+}
+
+#[test]
 fn tiered_messages_are_given_up_only_by_an_explicit_setting() {
     let world = world("");
     send(&world, "T", 0..2, true);
     evict(&world);
-    let restart_with = |lines: &str| {
-        world.stop();
-        world.configure(lines);
-        world.restart();
-    };
+    let restart_with = |lines: &str| restart_with(&world, lines);
     restart_with(SMALL_SEGMENTS);
     assert_eq!(world.pull("g", "T", 0, 0).code(), ResponseCode::SYSTEM_ERROR);
     assert!(runtime_info(&world, "tieredStoreUploadError").contains("tieredStorageLevel=DISABLE"));
-    restart_with(&lines("tieredStorageLevel=DISABLE\n"));
-    assert_eq!(min_offset(&world, "T", 0), 2);
     restart_with(&lines(""));
     assert_eq!(read_all(&world, "T"), expected(0..2));
     restart_with(&format!("{SMALL_SEGMENTS}tieredStorageLevel=DISABLE\n"));

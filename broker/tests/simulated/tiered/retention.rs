@@ -1,7 +1,10 @@
 //! What leaves the bucket, and when.
 
-use super::{count_objects, evict, expected, objects_with, query, read_all, send, world};
+use super::{
+    count_objects, evict, expected, fill_segments, lines, objects_with, query, read_all, restart_with, send, world,
+};
 use crate::admin::{create_group, create_topic, delete_topic, min_offset, ok};
+use crate::live_records::SMALL_SEGMENTS;
 use crate::pop::{bodies, pop};
 use crate::world::World;
 use protocol::response_code::ResponseCode;
@@ -62,12 +65,23 @@ fn each_topic_expires_by_its_current_reserve_time() {
 
 #[test]
 fn an_unacknowledged_pop_outlives_local_retention() {
-    let world = world("fileReservedTime=1\n");
-    send(&world, "T", 0..2, true);
-    assert_eq!(bodies(&pop(&world, &[]).1), expected(0..2));
-    skip_hours(&world, 3);
-    evict(&world);
-    assert_eq!(bodies(&pop(&world, &[]).1), expected(0..2));
+    let paused = lines("tieredStorageLevel=DISABLE\n");
+    for meanwhile in [&lines(""), &paused, SMALL_SEGMENTS] {
+        let world = world("fileReservedTime=1\n");
+        send(&world, "T", 0..2, true);
+        assert_eq!(bodies(&pop(&world, &[]).1), expected(0..2));
+        fill_segments(&world);
+        world.run_for(3);
+        restart_with(
+            &world,
+            &format!("{meanwhile}fileReservedTime=1\ncleanResourceInterval=1000\n"),
+        );
+        skip_hours(&world, 3);
+        evict(&world);
+        restart_with(&world, &lines("fileReservedTime=1\n"));
+        evict(&world);
+        assert_eq!(bodies(&pop(&world, &[]).1), expected(0..2), "{meanwhile}");
+    }
 }
 
 #[test]

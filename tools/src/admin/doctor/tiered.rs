@@ -72,7 +72,7 @@ fn split_fix(reason: &str) -> (&str, Option<&str>) {
     parts.map_or((reason, None), |(problem, fix)| (problem, Some(fix)))
 }
 
-/// Reports a slave that could not take over its master's bucket: one of an earlier release, or one that is disabled.
+/// Reports a slave that could not take over its master's bucket: one of an earlier release, or one that has given it up.
 pub(super) fn unprepared_slave(
     about: String,
     master: &BTreeMap<String, String>,
