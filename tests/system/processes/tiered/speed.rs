@@ -89,7 +89,7 @@ fn catch_up_of_one_topic_among_200_and_a_plain_download() {
     objects.retain(|(_, size)| *size > object_size / 2);
     let download = |arguments: &[&str], bytes: u64| {
         let (began, mut curl) = (Instant::now(), curl());
-        curl.arg("--fail-early").args(arguments);
+        curl.args(["--fail-early", "--no-progress-meter"]).args(arguments);
         assert!(
             curl.args(objects.iter().map(|(url, _)| url))
                 .status()
