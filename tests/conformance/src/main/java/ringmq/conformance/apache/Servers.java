@@ -7,7 +7,9 @@ import java.net.InetSocketAddress;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import org.apache.rocketmq.broker.BrokerController;
 import org.apache.rocketmq.broker.BrokerStartup;
+import org.apache.rocketmq.namesrv.NamesrvController;
 import org.apache.rocketmq.namesrv.NamesrvStartup;
 import org.apache.rocketmq.proxy.config.Configuration;
 import org.apache.rocketmq.proxy.config.ConfigurationManager;
@@ -26,6 +28,7 @@ import org.apache.rocketmq.proxy.processor.DefaultMessagingProcessor;
 public final class Servers {
     private static final String LOOPBACK = "127.0.0.1";
     private static final long HOUR_MS = 3_600_000;
+    private static final long POLL_INTERVAL_MS = 100;
 
     private Servers() {}
 
@@ -39,9 +42,11 @@ public final class Servers {
         System.setProperty("tls.server.mode", "disabled");
         try {
             String names = "bindAddress=" + LOOPBACK + "\nlistenPort=" + arguments[1];
-            NamesrvStartup.main(new String[] {"-c", write(home, "namesrv.conf", names)});
+            NamesrvController nameServer =
+                NamesrvStartup.main0(new String[] {"-c", write(home, "namesrv.conf", names)});
             String broker = resource("broker.conf") + resource("apache-broker.conf") + "listenPort=" + arguments[2];
-            BrokerStartup.main(new String[] {"-n", namesrv, "-c", write(home, "broker.conf", broker)});
+            String[] options = {"-n", namesrv, "-c", write(home, "broker.conf", broker)};
+            awaitRegistration(BrokerStartup.start(BrokerStartup.createBrokerController(options)), nameServer);
             startProxy(write(home, "proxy.json", resource("proxy.json")), Integer.parseInt(arguments[3]));
         } catch (Exception failure) {
             // The threads of the servers that did start would keep the JVM running.
@@ -49,6 +54,19 @@ public final class Servers {
             Runtime.getRuntime().halt(1);
         }
         System.out.println("READY");
+    }
+
+    /**
+     * The proxy fails to start without the cluster's route. The broker skips its first registration if its background
+     * scan has not yet reached the name server, and repeats it only after ten seconds.
+     */
+    private static void awaitRegistration(BrokerController broker, NamesrvController nameServer)
+            throws InterruptedException {
+        String cluster = broker.getBrokerConfig().getBrokerClusterName();
+        while (nameServer.getRouteInfoManager().pickupTopicRouteData(cluster) == null) {
+            Thread.sleep(POLL_INTERVAL_MS);
+            broker.registerBrokerAll(true, false, true);
+        }
     }
 
     /** Assembles the proxy in cluster mode. Apache's own launcher listens on every interface. */
