@@ -109,13 +109,9 @@ fn cleaning_unused_topics_keeps_lmqs_while_they_are_disabled() {
     let lmq = "enableLmq=true\nenableMultiDispatch=true\n";
     let world = World::new(lmq, &[]);
     ok(world.send_with("T", 0, "INNER_MULTI_DISPATCH\u{1}%LMQ%a\u{2}", b"kept"));
-    world.stop();
-    world.configure("");
-    world.restart();
+    world.restart_with("");
     ok(world.request(RequestCode::CLEAN_UNUSED_TOPIC, &[], b""));
-    world.stop();
-    world.configure(lmq);
-    world.restart();
+    world.restart_with(lmq);
     assert_eq!(bodies(&world, "%LMQ%a", 0), ["kept"]);
 }
 

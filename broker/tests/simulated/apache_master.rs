@@ -358,9 +358,7 @@ fn a_slave_replicates_an_apache_masters_messages_tables_and_offsets_and_takes_ov
     world.run_for(3);
     assert_eq!((committed(0), committed(3)), (9, 104));
     world.simulation.kill(pair.master);
-    world.stop();
-    world.configure(MASTER);
-    world.restart();
+    world.restart_with(MASTER);
     pair.assert_replicated();
     assert_eq!((committed(0), committed(3)), (9, 104));
     for (queue_id, next) in [
@@ -390,9 +388,7 @@ fn a_topic_missing_from_the_tables_is_recreated_at_takeover() {
     });
     pair.await_replication();
     world.simulation.kill(pair.master);
-    world.stop();
-    world.configure(MASTER);
-    world.restart();
+    world.restart_with(MASTER);
     assert_eq!(world.pull("g", "fresh", 2, 0).code(), ResponseCode::SUCCESS);
     assert_eq!(world.pull("g", "%RETRY%g", 0, 0).code(), ResponseCode::SUCCESS);
     let sent = world.send("fresh", 2, b"to the new master");
@@ -443,9 +439,7 @@ fn only_undelivered_delayed_messages_are_delivered_after_takeover() {
     pair.await_replication();
     world.run_for(3);
     world.simulation.kill(pair.master);
-    world.stop();
-    world.configure(MASTER);
-    world.restart();
+    world.restart_with(MASTER);
     let waiting = world.pull("g", "T", 6, 0);
     assert_ne!(waiting.code(), ResponseCode::SUCCESS);
     world.run_for(70);
@@ -488,9 +482,7 @@ fn a_master_with_state_in_rocksdb_is_not_replicated_until_the_loss_is_accepted()
     world.configure(&format!("{SLAVE}migrationAcceptLoss=rocksdb-pops\n"));
     world.restart();
     pair.await_replication();
-    world.stop();
-    world.configure(MASTER);
-    world.restart();
+    world.restart_with(MASTER);
     pair.assert_replicated();
 }
 
@@ -516,9 +508,7 @@ fn a_copy_that_has_not_caught_up_does_not_take_over() {
     world.configure(SLAVE);
     world.restart();
     world.run_for(5);
-    world.stop();
-    world.configure(MASTER);
-    world.restart();
+    world.restart_with(MASTER);
     pair.assert_replicated();
 }
 

@@ -12,6 +12,7 @@ use protocol::message::record::Records;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::objects::{Bucket, Operation};
+use runtime::sim::{MILLION, ObjectFaults};
 use tiered::catalog::{Catalog, Class};
 use tiered::prefix::Prefix;
 
@@ -27,10 +28,12 @@ fn world(more: &str) -> World {
     World::new(&lines(more), &[])
 }
 
-fn restart_with(world: &World, lines: &str) {
-    world.stop();
-    world.configure(lines);
-    world.restart();
+fn set_outage(world: &World, is_down: bool) {
+    let failed = if is_down { MILLION } else { 0 };
+    world.simulation.set_object_faults(ObjectFaults {
+        failed,
+        ..ObjectFaults::default()
+    });
 }
 
 /// Sends messages whose body, key and tag follow from their number, each in its own upload if `pause` is set.

@@ -334,6 +334,13 @@ impl World {
         *self.conf.borrow_mut() = [CONF, lines].concat();
     }
 
+    /// Stops the broker cleanly, and starts it with these added configuration lines.
+    pub(crate) fn restart_with(&self, lines: &str) {
+        self.stop();
+        self.configure(lines);
+        self.restart();
+    }
+
     pub(crate) fn run_for(&self, seconds: u64) {
         self.simulation.run_for(Duration::from_secs(seconds));
     }

@@ -79,15 +79,11 @@ impl Master {
         self.pair.await_replication();
         world.run_for(3);
         world.simulation.kill(*master);
-        world.stop();
         let master = format!("{MASTER}shards=4\nrecallMessageEnable=true\n");
-        world.configure(&format!("{master}timerStopDequeue=true\n"));
-        world.restart();
+        world.restart_with(&format!("{master}timerStopDequeue=true\n"));
         let marked = replication::apache::mark(Path::new(STORE));
         world.simulation.block_on(world.broker, marked, LIMIT).unwrap().unwrap();
-        world.stop();
-        world.configure(&master);
-        world.restart();
+        world.restart_with(&master);
     }
 
     fn delivered(&self) -> Vec<String> {

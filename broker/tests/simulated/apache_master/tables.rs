@@ -63,9 +63,7 @@ fn metadata_age_ms(world: &World) -> Option<u64> {
 
 fn take_over(pair: &Pair) {
     pair.world.simulation.kill(pair.master);
-    pair.world.stop();
-    pair.world.configure(MASTER);
-    pair.world.restart();
+    pair.world.restart_with(MASTER);
 }
 
 #[test]

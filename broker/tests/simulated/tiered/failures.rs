@@ -1,6 +1,6 @@
 //! Outages, damage and wrong configurations.
 
-use super::{ON, bodies, evict, expected, lines, metric, objects_with, query, read_all, restart_with, send, world};
+use super::{ON, bodies, evict, expected, lines, metric, objects_with, query, read_all, send, set_outage, world};
 use crate::admin::{delete_topic, min_offset, ok, runtime_info};
 use crate::live_records::SMALL_SEGMENTS;
 use crate::pop::pop;
@@ -8,14 +8,6 @@ use crate::world::World;
 use protocol::response_code::ResponseCode;
 use runtime::objects::Operation;
 use runtime::sim::{MILLION, ObjectFaults};
-
-fn set_outage(world: &World, is_down: bool) {
-    let failed = if is_down { MILLION } else { 0 };
-    world.simulation.set_object_faults(ObjectFaults {
-        failed,
-        ..ObjectFaults::default()
-    });
-}
 
 /// A broker with a small disk, tiered messages, and then an outage.
 fn in_outage(more: &str) -> World {
@@ -176,7 +168,7 @@ fn corrupt_manifests_are_replaced_from_the_log_and_an_emptied_bucket_is_refused(
     let world = world("");
     send(&world, "T", 0..2, true);
     evict(&world);
-    let restart_with = |bytes: Option<&'static str>| {
+    let replace_manifests = |bytes: Option<&'static str>| {
         world.stop();
         for key in world
             .simulation
@@ -190,9 +182,9 @@ fn corrupt_manifests_are_replaced_from_the_log_and_an_emptied_bucket_is_refused(
         world.run_for(70);
         assert_eq!(read_all(&world, "T"), expected(0..2));
     };
-    restart_with(Some("garbage"));
+    replace_manifests(Some("garbage"));
     assert_eq!(super::catalogs(&world).len(), 2);
-    restart_with(None);
+    replace_manifests(None);
     assert!(runtime_info(&world, "tieredStoreUploadError").contains("lacks manifest"));
 }
 
@@ -252,7 +244,7 @@ fn a_pause_is_reported_makes_no_request_and_loses_nothing() {
     let world = world("");
     send(&world, "T", 0..2, true);
     evict(&world);
-    restart_with(&world, &lines("tieredStorageLevel=DISABLE\n"));
+    world.restart_with(&lines("tieredStorageLevel=DISABLE\n"));
     let requests =
         || [Operation::Get, Operation::Put, Operation::List].map(|kind| world.simulation.object_requests(kind));
     let before = requests();
@@ -265,7 +257,7 @@ fn a_pause_is_reported_makes_no_request_and_loses_nothing() {
     assert!(runtime_info(&world, "tieredStoreUploadError").contains("paused"));
     assert!(metric(&world, "ringmq_tiered_backlog_bytes") > 0);
     assert_eq!(requests(), before);
-    restart_with(&world, &lines(""));
+    world.restart_with(&lines(""));
     evict(&world);
     assert_eq!(read_all(&world, "T"), expected(0..4));
     assert_eq!(crate::pop::bodies(&pop(&world, &[]).1)[0], "m0");
@@ -276,15 +268,14 @@ fn tiered_messages_are_given_up_only_by_an_explicit_setting() {
     let world = world("");
     send(&world, "T", 0..2, true);
     evict(&world);
-    let restart_with = |lines: &str| restart_with(&world, lines);
-    restart_with(SMALL_SEGMENTS);
+    world.restart_with(SMALL_SEGMENTS);
     assert_eq!(world.pull("g", "T", 0, 0).code(), ResponseCode::SYSTEM_ERROR);
     assert!(runtime_info(&world, "tieredStoreUploadError").contains("tieredStorageLevel=DISABLE"));
-    restart_with(&lines(""));
+    world.restart_with(&lines(""));
     assert_eq!(read_all(&world, "T"), expected(0..2));
-    restart_with(&format!("{SMALL_SEGMENTS}tieredStorageLevel=DISABLE\n"));
+    world.restart_with(&format!("{SMALL_SEGMENTS}tieredStorageLevel=DISABLE\n"));
     world.run_for(1);
-    restart_with(SMALL_SEGMENTS);
+    world.restart_with(SMALL_SEGMENTS);
     assert_eq!(min_offset(&world, "T", 0), 2);
     assert!(!world.metrics().contains("tiered"));
 }

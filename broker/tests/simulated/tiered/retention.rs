@@ -1,8 +1,6 @@
 //! What leaves the bucket, and when.
 
-use super::{
-    count_objects, evict, expected, fill_segments, lines, objects_with, query, read_all, restart_with, send, world,
-};
+use super::{count_objects, evict, expected, fill_segments, lines, objects_with, query, read_all, send, world};
 use crate::admin::{create_group, create_topic, delete_topic, min_offset, ok};
 use crate::live_records::SMALL_SEGMENTS;
 use crate::pop::{bodies, pop};
@@ -72,13 +70,10 @@ fn an_unacknowledged_pop_outlives_local_retention() {
         assert_eq!(bodies(&pop(&world, &[]).1), expected(0..2));
         fill_segments(&world);
         world.run_for(3);
-        restart_with(
-            &world,
-            &format!("{meanwhile}fileReservedTime=1\ncleanResourceInterval=1000\n"),
-        );
+        world.restart_with(&format!("{meanwhile}fileReservedTime=1\ncleanResourceInterval=1000\n"));
         skip_hours(&world, 3);
         evict(&world);
-        restart_with(&world, &lines("fileReservedTime=1\n"));
+        world.restart_with(&lines("fileReservedTime=1\n"));
         evict(&world);
         assert_eq!(bodies(&pop(&world, &[]).1), expected(0..2), "{meanwhile}");
     }
