@@ -301,7 +301,9 @@ fn a_bucket_of_the_first_format_is_restored() {
     );
     let (file, store) = (write(home.path(), "broker.conf", &lines), home.path().join("store"));
     expect(0, "mqstore", &format!("tiered verify -c {}", file.display()));
-    let restore = format!("tiered restore --take-over -c {} {}", file.display(), store.display());
+    // Naming the default commitlog directory must not make it a separate one.
+    let (file, directory) = (file.display(), store.display());
+    let restore = format!("tiered restore --take-over -c {file} {directory} --commitlog {directory}/commitlog");
     expect(0, "mqstore", &restore);
 
     let servers = Separate::with(&Setup::new(FlushMode::Async).store(&store).line(&lines));

@@ -94,10 +94,11 @@ enum Error {
     )]
     NotConfirmed,
     #[error(
-        "storePathCommitLog is {0}, so the broker would not find a commitlog in the store's directory; fix: pass one of \
-         those directories with --commitlog"
+        "storePathCommitLog is {}, so the broker would not find a commitlog in the store's directory; fix: pass one of \
+         those directories with --commitlog",
+        .0.display()
     )]
-    NoCommitlog(String),
+    NoCommitlog(PathBuf),
     #[error("failed to write the output: {0}")]
     Output(#[from] io::Error),
 }

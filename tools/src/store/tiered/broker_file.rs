@@ -1,10 +1,11 @@
-//! The keys of a broker's configuration file that locate and decrypt its bucket.
+//! The settings of a broker's configuration file that locate and decrypt its bucket.
 //!
 //! Reading them from the file keeps secrets off the command line.
 
-use objects::{InvalidKey, Location};
+use config::{BrokerConfig, Finding, Machine, Severity, Sources};
+use objects::Location;
 use protocol::message::delay_levels::DelayLevels;
-use remoting::{properties_file, text_file};
+use remoting::config_table::Origin;
 use std::path::{Path, PathBuf};
 use tiered::tables::SecretKey;
 
@@ -16,7 +17,7 @@ pub(super) struct BrokerFile {
     pub(super) key: Option<SecretKey>,
     pub(super) delay_levels: DelayLevels,
     /// `storePathCommitLog`, unless it includes the default directory.
-    pub(super) commitlog: Option<String>,
+    pub(super) commitlog: Option<PathBuf>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -28,51 +29,55 @@ pub(super) struct Error {
 
 impl BrokerFile {
     pub(super) fn read(path: &Path) -> Result<BrokerFile, Error> {
-        let failed = |problem| Error {
+        let bytes = std::fs::read(path).map_err(|error| error.to_string());
+        let parsed = bytes.and_then(|bytes| BrokerFile::parse(path, &bytes));
+        parsed.map_err(|problem| Error {
             path: path.to_owned(),
             problem,
-        };
-        let bytes = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
-        let (text, _encoding) = text_file::decode(&bytes).map_err(|error| failed(error.to_string()))?;
-        BrokerFile::parse(&text).map_err(failed)
-    }
-
-    fn parse(text: &str) -> Result<BrokerFile, String> {
-        let properties =
-            properties_file::parse(text).map_err(|error| format!("line {}: {}", error.line, error.problem))?;
-        let text = |key: &str| {
-            let last = properties.entries.iter().rfind(|property| property.key == key);
-            last.map_or("", |property| property.value.as_str())
-        };
-        let set = |key: &str| Some(text(key)).filter(|value| !value.is_empty());
-        let location = Location::from_keys(text).map_err(|error: InvalidKey| error.to_string())?;
-        let levels = set("messageDelayLevel").map(DelayLevels::parse).transpose();
-        let is_default = |directory: &str| {
-            let roots = [text("storePathRootDir"), "${storePathRootDir}"];
-            roots
-                .iter()
-                .any(|root| Path::new(root).join("commitlog") == Path::new(directory.trim()))
-        };
-        let commitlog = set("storePathCommitLog").filter(|list| !list.split(',').any(is_default));
-        Ok(BrokerFile {
-            commitlog: commitlog.map(str::to_owned),
-            location: location.ok_or("tiered storage is not configured; fix: set tieredStoreUrl")?,
-            cluster_name: set("brokerClusterName").unwrap_or("DefaultCluster").to_owned(),
-            // The broker's default is the name of its host, which may be gone.
-            broker_name: set("brokerName")
-                .ok_or("brokerName is not set; fix: set the name that the broker used")?
-                .to_owned(),
-            key: set("tieredStoreEncryptionKey").map(SecretKey::new),
-            delay_levels: levels
-                .map_err(|reason| format!("messageDelayLevel: {reason}"))?
-                .unwrap_or_default(),
         })
     }
+
+    fn parse(path: &Path, bytes: &[u8]) -> Result<BrokerFile, String> {
+        let sources = Sources {
+            file: Some((path, bytes)),
+            options: &[],
+            machine: &Machine::detect(),
+        };
+        let (config, _notices) = BrokerConfig::load(&sources).map_err(first_error)?;
+        let location = config.bucket().map_err(|error| error.to_string())?;
+        let location = location.ok_or("tiered storage is not configured; fix: set tieredStoreUrl")?;
+        // The default is the name of this host, which need not be the broker's.
+        if !matches!(config.settings.origin("brokerName"), Origin::File { .. }) {
+            return Err("brokerName is not set; fix: set the name that the broker used".to_owned());
+        }
+        let has_default_commitlog = config.commitlog_paths().iter().any(|path| path.directory.is_none());
+        Ok(BrokerFile {
+            location,
+            cluster_name: config.broker_cluster_name,
+            broker_name: config.broker_name,
+            key: config.tiered_store_encryption_key.as_deref().map(SecretKey::new),
+            delay_levels: DelayLevels::parse(&config.message_delay_level)
+                .map_err(|reason| format!("messageDelayLevel: {reason}"))?,
+            commitlog: config.store_path_commit_log.filter(|_| !has_default_commitlog),
+        })
+    }
+}
+
+fn first_error(findings: Vec<Finding>) -> String {
+    let first = findings.into_iter().find(|finding| finding.severity == Severity::Stop);
+    first.map(|finding| finding.text).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse(lines: &str) -> Result<BrokerFile, String> {
+        BrokerFile::parse(
+            Path::new("broker.conf"),
+            format!("tieredStoreUrl=/b\n{lines}").as_bytes(),
+        )
+    }
 
     #[test]
     fn only_a_commitlog_outside_the_store_is_separate() {
@@ -84,9 +89,18 @@ mod tests {
             "/fast",
         ];
         let found = values.map(|value| {
-            let text = format!("tieredStoreUrl=/b\nbrokerName=a\nstorePathRootDir=/data\nstorePathCommitLog={value}");
-            BrokerFile::parse(&text).unwrap().commitlog.is_some()
+            let lines = format!("brokerName=a\nstorePathRootDir=/data\nstorePathCommitLog={value}");
+            parse(&lines).unwrap().commitlog.is_some()
         });
         assert_eq!(found, [false, false, false, false, true]);
+    }
+
+    #[test]
+    fn values_mean_what_they_mean_to_the_broker() {
+        let file = parse("brokerClusterName=east  \nbrokerName=${brokerClusterName}-a\n").unwrap();
+        assert_eq!([file.cluster_name, file.broker_name], ["east", "east-a"]);
+        assert!(parse("").unwrap_err().contains("brokerName is not set"));
+        let invalid = parse("brokerName=a\nlistenPort=many\n").unwrap_err();
+        assert!(invalid.contains("listenPort"), "{invalid}");
     }
 }
