@@ -37,6 +37,7 @@ impl Site {
         match repair {
             Repair::Resume(node) => self.simulation.resume(node),
             Repair::ObjectStore => self.set_object_faults(false),
+            Repair::ResumeTiering => self.set_tiering_paused(false),
             Repair::Heal(one, other) => self.simulation.heal(one, other),
             Repair::FreeDisk(node) => {
                 self.simulation.fill_disk(node, u64::MAX);

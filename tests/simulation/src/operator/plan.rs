@@ -68,7 +68,7 @@ pub enum Action {
     InjectError,
     /// Step a wall clock (`--transient`).
     StepClock,
-    /// Make all object requests fail for a while (`--tiered`).
+    /// Make all object requests fail for a while, or pause tiered storage (`--tiered`).
     ObjectOutage,
     /// Change the `reserve.time` of a topic (`--tiered`).
     ReserveTime,
@@ -199,7 +199,7 @@ impl Plan {
             actions: actions(&mut draws, options, controllers),
             faults: Faults::swarm(seed, &allowed),
             disk_errors,
-            tiering: options.tiered.then(|| Tiering::new(&mut draws)),
+            tiering: options.tiered.then(|| Tiering::new(seed, &mut draws)),
         }
     }
 }

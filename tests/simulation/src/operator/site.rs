@@ -36,6 +36,7 @@ pub(super) enum Repair {
     Heal(NodeId, NodeId),
     FreeDisk(NodeId),
     ObjectStore,
+    ResumeTiering,
 }
 
 pub(super) struct Site {

@@ -18,6 +18,7 @@ use tiered::prefix::Prefix;
 use tiered::restore::{Restore, Users};
 
 const URL: &str = "/bucket";
+const LEVEL_KEY: &str = "tieredStorageLevel";
 /// Longer than any seed.
 const LONG_HOURS: u32 = 100_000;
 /// Covers the uploader's longest pause, a request timeout and a cleanup.
@@ -28,14 +29,16 @@ const CLEANUP_LIMIT: Duration = Duration::from_secs(40);
 pub(super) struct Tiering {
     pub(super) config: String,
     pub(super) faults: ObjectFaults,
+    /// Whether the operator pauses tiered storage in place of each outage.
+    pauses: bool,
 }
 
 impl Tiering {
-    pub(super) fn new(draws: &mut Rng) -> Tiering {
+    pub(super) fn new(seed: u64, draws: &mut Rng) -> Tiering {
         let mut pick = |choices: &[u32]| choices[draws.below_usize(choices.len() as u64)];
         let config = format!(
             "tieredStoreUrl={URL}\ntieredStoreFileReservedTime={LONG_HOURS}\ntieredStoreGroupCommitTimeout={}\n\
-             tieredStoreGroupCommitSize={}\ntieredStoreDeleteFileInterval={}\ntieredStoreCacheBytes={}\ntieredStorageLevel={}",
+             tieredStoreGroupCommitSize={}\ntieredStoreDeleteFileInterval={}\ntieredStoreCacheBytes={}\n{LEVEL_KEY}={}",
             pick(&[100, 400, 1_500]),
             pick(&[4_096, 65_536, 1 << 20]),
             pick(&[1_000, 4_000]),
@@ -49,7 +52,11 @@ impl Tiering {
             slow: pick(&[0, 2_000, 20_000]),
             corrupted: pick(&[0, 50_000]),
         };
-        Tiering { config, faults }
+        Tiering {
+            config,
+            faults,
+            pauses: seed % 4 == 1,
+        }
     }
 }
 
@@ -63,6 +70,13 @@ fn prefix() -> Prefix {
 
 impl Site {
     pub(super) fn fail_object_store(&mut self) {
+        if self.plan.tiering.as_ref().is_some_and(|tiering| tiering.pauses) {
+            self.note("(pause)");
+            self.set_tiering_paused(true);
+            self.repairs
+                .push((self.now() + self.draw_ms(15_000), Repair::ResumeTiering));
+            return;
+        }
         let outage = match self.draw(2) {
             0 => ObjectFaults {
                 failed: MILLION,
@@ -76,6 +90,19 @@ impl Site {
         self.simulation.set_object_faults(outage);
         self.repairs
             .push((self.now() + self.draw_ms(8_000), Repair::ObjectStore));
+    }
+
+    /// The key takes effect at a restart, which the supervisor performs.
+    pub(super) fn set_tiering_paused(&mut self, is_paused: bool) {
+        for machine in &mut self.machines {
+            machine.overrides.remove(LEVEL_KEY);
+            machine
+                .overrides
+                .extend(is_paused.then(|| (LEVEL_KEY, "DISABLE".to_owned())));
+        }
+        for index in self.members() {
+            self.kill(index);
+        }
     }
 
     pub(super) fn set_object_faults(&self, are_on: bool) {
