@@ -170,6 +170,7 @@ impl Indexes {
                 tracing::warn!(shard = self.log.id().get(), %hole, "consume queue entries are missing or corrupt; rebuilding them from the commitlog");
             }
         }
+        runtime::mark!("log searched for missing entries");
         let from = hole.positions.start.max(self.log.min());
         let to = hole.positions.end.min(self.log.confirmed());
         let mut entries: Vec<(i64, StoredEntry)> = Vec::new();

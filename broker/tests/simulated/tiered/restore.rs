@@ -100,6 +100,21 @@ fn a_restore_has_everything_up_to_its_recovery_point_and_reuses_no_offset() {
     check(&["m0", "m1", "m2", "m3", "m5", "m7"]);
 }
 
+#[test]
+fn the_log_is_searched_once_for_the_offsets_that_a_restore_skipped() {
+    let world = world("");
+    create_topic(&world, "C", 1, "+cleanup.policy=COMPACTION");
+    send(&world, "C", 0..1, true);
+    restore(&world, None).unwrap();
+    send(&world, "C", 1..2, false);
+    let searches = || {
+        assert_eq!(read_all(&world, "C"), expected(0..2));
+        world.simulation.report().marks["log searched for missing entries"]
+    };
+    let first = searches();
+    assert_eq!([searches(), searches()], [first; 2]);
+}
+
 /// The retry is in the other shard, whose upload lags, and the consumer's progress would skip the original.
 #[test]
 fn progress_is_not_restored_ahead_of_the_messages_of_other_shards() {
