@@ -20,7 +20,7 @@ use crate::signals::{CheckpointSignal, RetentionSignal};
 use crate::transitions::Transitions;
 use crate::writer::{Writer, WriterStart};
 use runtime::JoinHandle;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::rc::{Rc, Weak};
 
@@ -30,6 +30,8 @@ pub(crate) struct Components {
     pub(crate) tasks: RefCell<Vec<JoinHandle<()>>>,
     /// The archive owns a handle of the shard, so the reference is weak.
     pub(crate) archive: RefCell<Option<Weak<dyn Archive>>>,
+    /// See [`crate::Shard::lacks_metadata`].
+    pub(crate) lacks_metadata: Cell<bool>,
     pub(crate) retention: Rc<LogRetention>,
     pub(crate) transitions: Transitions,
     pub(crate) checkpointer: Rc<Checkpointer>,
@@ -80,6 +82,7 @@ impl Components {
         Components {
             tasks: RefCell::default(),
             archive: RefCell::default(),
+            lacks_metadata: Cell::new(false),
             retention,
             transitions,
             checkpointer,

@@ -27,7 +27,7 @@ use crate::imported;
 use crate::key_index::{KeyIndex, KeyIndexOptions};
 use crate::log::batches::LogPosition;
 use crate::log::control_record::Seal;
-use crate::log::cut::want_metadata;
+use crate::log::cut::{is_metadata_wanted, want_metadata};
 use crate::log::log_walk::{LogWalk, Unsound, VerifiedBatch};
 use crate::log::log_writer::LogWriter;
 use crate::log::recheck::recheck;
@@ -148,6 +148,7 @@ pub(crate) async fn open_shard(
     {
         want_metadata(&directory).await?;
     }
+    let lacks_metadata = (checkpoint.is_none() && found.min > 0) || is_metadata_wanted(&directory).await;
     found.shown = checkpoint
         .as_ref()
         .map_or(end.end, |last| last.shown.unwrap_or(last.end).min(end.end));
@@ -217,6 +218,7 @@ pub(crate) async fn open_shard(
         floors_dirty: !floors_are_current,
     };
     let components = Components::new(log, (indexes.queues, indexes.keys), hooks, writer, checkpointer);
+    components.lacks_metadata.set(lacks_metadata);
     Ok((components, found))
 }
 

@@ -80,7 +80,7 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: 
     let mut conn = connection::connect(address, replica.settings().credentials.as_ref()).await?;
     let end = shard.engine.log_end();
     let broker_id = u32::try_from(replica.settings().broker_id()).unwrap_or(u32::MAX);
-    let metadata_wanted = shard.engine.metadata_wanted().await;
+    let metadata_wanted = shard.engine.lacks_metadata();
     let handshake = Handshake {
         store_format: StoreIdentity::FORMAT,
         purpose: if metadata_wanted {

@@ -80,7 +80,7 @@ pub(crate) async fn max(core: Rc<Core>, call: Call<GetMaxOffsetRequest>) -> Outc
 /// GET_MIN_OFFSET: returns the offset of the oldest message of a queue.
 pub(crate) async fn min(core: Rc<Core>, call: Call<GetMinOffsetRequest>) -> Outcome {
     let header = call.parameters;
-    let (shard, queue) = queue_with_history(&core, &header.topic, header.queue_id).await?;
+    let (shard, queue) = found_queue(&core, &header.topic, header.queue_id)?;
     let offset = queue.map_or(0, |queue| shard.engine.bounds(queue).0.0);
     Ok(Response::header(GetMinOffsetResponse { offset }))
 }
@@ -89,7 +89,7 @@ pub(crate) async fn min(core: Rc<Core>, call: Call<GetMinOffsetRequest>) -> Outc
 /// message stored at or before it.
 pub(crate) async fn search(core: Rc<Core>, call: Call<SearchOffsetRequest>) -> Outcome {
     let header = call.parameters;
-    let (shard, queue) = queue_with_history(&core, &header.topic, header.queue_id).await?;
+    let (shard, queue) = found_queue(&core, &header.topic, header.queue_id)?;
     let boundary = match header.boundary_type.as_deref() {
         Some(text) if text.eq_ignore_ascii_case("upper") => Boundary::Upper,
         _ => Boundary::Lower,
@@ -105,7 +105,7 @@ pub(crate) async fn search(core: Rc<Core>, call: Call<SearchOffsetRequest>) -> O
 /// GET_EARLIEST_MSG_STORETIME: returns the store time of a queue's oldest message, or -1 if the queue is empty.
 pub(crate) async fn earliest(core: Rc<Core>, call: Call<GetEarliestMsgStoretimeRequest>) -> Outcome {
     let header = call.parameters;
-    let (shard, queue) = queue_with_history(&core, &header.topic, header.queue_id).await?;
+    let (shard, queue) = found_queue(&core, &header.topic, header.queue_id)?;
     let mut timestamp = -1;
     if let Some(queue) = queue {
         let (min, _max) = shard.engine.bounds(queue);
@@ -126,21 +126,6 @@ pub(crate) fn queue_of(core: &Core, topic: &str, queue_id: i32) -> Result<(Rc<Co
     let shard = core.shard(home).cloned();
     let shard = shard.ok_or_else(|| Error::System(format!("shard {} is not on this core", home.get())))?;
     Ok((shard, queue_id))
-}
-
-/// Like [`found_queue`], for requests whose response depends on where the queue starts.
-async fn queue_with_history(
-    core: &Core,
-    topic: &str,
-    queue_id: i32,
-) -> Result<(Rc<CoreShard>, Option<QueueSlot>), Error> {
-    let (shard, queue) = found_queue(core, topic, queue_id)?;
-    // Without its catalog, a slave would report the start of the local log, and the consumer would skip the history.
-    if core.is_slave() && core.settings().bucket.is_some() && shard.engine.metadata_wanted().await {
-        let reason = "this slave is waiting for the catalog of tiered storage from its master";
-        return Err(Error::NotAvailable(reason.to_owned()));
-    }
-    Ok((shard, queue))
 }
 
 fn found_queue(core: &Core, topic: &str, queue_id: i32) -> Result<(Rc<CoreShard>, Option<QueueSlot>), Error> {

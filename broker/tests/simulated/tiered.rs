@@ -1,6 +1,7 @@
 //! Tiered storage: reads of messages that the local log no longer has.
 
 mod failures;
+mod missing_catalog;
 mod restore;
 mod retention;
 

@@ -56,7 +56,7 @@ impl TieredShard {
         let reader = Reader::new(&state);
         let tiered = Rc::new(TieredShard { state, reader });
         shard.attach(&(Rc::clone(&tiered) as Rc<dyn Feature>));
-        if shared.is_on() {
+        if shared.has_bucket() {
             tiered.serve_reads();
         }
         tiered
@@ -80,7 +80,7 @@ impl TieredShard {
             return Ok(());
         }
         // After a truncation, a slave may lack its catalog until the master sends it.
-        if shard.engine.metadata_wanted().await {
+        if shard.engine.lacks_metadata() {
             return Ok(());
         }
         let check = async {
@@ -122,7 +122,7 @@ impl TieredShard {
         } = &*self.state;
         let head = catalog.borrow().head().cloned();
         let head = head
-            .or_else(|| shared.is_on().then(Default::default))
+            .or_else(|| (shared.is_on() || self.state.lacks_catalog()).then(Default::default))
             .filter(|_| !shared.is_given_up())?;
         let (scanned, uploaded_ms) = status.borrow().scanned.unwrap_or((head.uploaded, head.uploaded_ms));
         let (log_start, end) = shard.engine.log_bounds();

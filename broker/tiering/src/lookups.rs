@@ -43,6 +43,7 @@ pub(crate) async fn by_key(
     (begin_ms, end_ms): (i64, i64),
     max: usize,
 ) -> Result<Found, Error> {
+    fetcher.state.check_catalog()?;
     let log_start = fetcher.state.shard.engine.log_bounds().0;
     let mut objects = {
         let catalog = fetcher.state.catalog.borrow();

@@ -169,7 +169,11 @@ impl Reader {
     }
 
     /// Repeats a read once if the catalog has changed meanwhile, because maintenance may have replaced its objects.
-    async fn retried<T, E>(&self, read: impl AsyncFn() -> Result<T, E>) -> Result<T, E> {
+    async fn retried<T, E: From<Error>>(&self, read: impl AsyncFn() -> Result<T, E>) -> Result<T, E> {
+        let read = async || {
+            self.state.check_catalog()?;
+            read().await
+        };
         let manifest = || self.state.catalog.borrow().head().map(|head| head.manifest);
         let before = manifest();
         match read().await {
@@ -199,6 +203,11 @@ pub(crate) fn unavailable(error: &Error) -> ReadError {
 
 impl Archive for Reader {
     fn offsets(&self, queue: QueueSlot) -> Option<Range<i64>> {
+        if self.state.lacks_catalog() {
+            // Any earlier offset may be in the bucket. Its read fails, so the consumer retries instead of skipping it.
+            let (local_start, _end) = self.state.shard.engine.committed_bounds(queue);
+            return (local_start.0 > 0).then_some(0..local_start.0);
+        }
         self.queue(queue)
             .map(|(_name, queue)| queue.min.queue_offset..queue.end())
     }

@@ -64,6 +64,11 @@ impl Shared {
         self.location().is_ok()
     }
 
+    /// Whether a bucket is configured, even if it is paused.
+    pub(crate) fn has_bucket(&self) -> bool {
+        self.location.is_some()
+    }
+
     /// Whether the operator has given up the tiered messages. Only then may consumers skip them.
     pub(crate) fn is_given_up(&self) -> bool {
         self.location.is_none() && self.level == TieredLevel::Disable

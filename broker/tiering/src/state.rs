@@ -69,6 +69,35 @@ impl State {
         Some(uploaded.max(self.shard.engine.log_bounds().0))
     }
 
+    /// Whether the bucket may have messages that the catalog does not list, so that it cannot show that a message has
+    /// expired. A slave receives the catalog from its master, and a master loads it when it takes the bucket over.
+    pub(crate) fn lacks_catalog(&self) -> bool {
+        let engine = &self.shard.engine;
+        engine.lacks_metadata()
+            && self.shared.has_bucket()
+            && engine.log_bounds().0 > 0
+            && self.status.borrow().scanned.is_none()
+    }
+
+    /// Call this before a lookup in the catalog whose result a client receives.
+    pub(crate) fn check_catalog(&self) -> Result<(), tiered::Error> {
+        if !self.lacks_catalog() {
+            return Ok(());
+        }
+        let source = if self.shard.context.is_slave() {
+            "its master"
+        } else {
+            "the bucket"
+        };
+        let error = tiered::Error::Request {
+            action: "read",
+            name: "the catalog".to_owned(),
+            cause: runtime::objects::Error::Unavailable(format!("this broker has not loaded it from {source} yet")),
+        };
+        self.status.borrow_mut().read_error = Some((Instant::now(), error.clone()));
+        Err(error)
+    }
+
     /// The tiered part of a queue, unless the queue has been deleted since.
     pub(crate) fn live_queue(&self, name: &QueueName) -> Option<Arc<Queue>> {
         let queue = self.catalog.borrow().queues().get(name).cloned();

@@ -103,11 +103,19 @@ impl Shard {
         cut::is_metadata_wanted(&self.0.log.layout().shard_dir(self.id())).await
     }
 
+    /// Whether the metadata may be incomplete: either [`Shard::metadata_wanted`], or this start found no checkpoint with
+    /// the metadata of the deleted segments. Needs no I/O.
+    #[must_use]
+    pub fn lacks_metadata(&self) -> bool {
+        self.0.lacks_metadata.get()
+    }
+
     /// Records that all metadata must be fetched from the master again.
     ///
     /// # Errors
     /// On an I/O error.
     pub async fn want_metadata(&self) -> Result<(), Error> {
+        self.0.lacks_metadata.set(true);
         cut::want_metadata(&self.0.log.layout().shard_dir(self.id())).await
     }
 
@@ -133,7 +141,9 @@ impl Shard {
         // The last checkpoint is out of date, even if nothing was committed since the start.
         self.0.checkpointer.require_snapshot();
         self.checkpoint().await?;
-        cut::clear_metadata_wanted(&self.0.log.layout().shard_dir(self.id())).await
+        cut::clear_metadata_wanted(&self.0.log.layout().shard_dir(self.id())).await?;
+        self.0.lacks_metadata.set(false);
+        Ok(())
     }
 
     /// Makes an empty log start at `begin`, because the master has deleted its older segments.
