@@ -128,7 +128,10 @@ impl Cleaner<'_> {
         let used = space.used_ratio();
         let forced = rules.force_ratio.is_some_and(|force| used >= force);
         // With nothing but live records on the disk, a new message could only be accepted to be deleted at once.
-        let full = used >= rules.stop_ratio || (forced && retention.watermarks.is_relocating_futile());
+        let shared_disk = retention.log.layout().shared_disk();
+        let has_only_live_records = retention.watermarks.is_relocating_futile()
+            && shared_disk.oldest_other(retention.log.id(), device).is_none();
+        let full = used >= rules.stop_ratio || (forced && has_only_live_records);
         if full {
             retention.writer.set_refusal(retention.log.disk_full(Some(space)));
         } else {
@@ -141,7 +144,8 @@ impl Cleaner<'_> {
 
     async fn publish(&self, device: u64) {
         let retention = self.retention;
-        let gave_up = self.blocked_since.is_some_and(|since| since.elapsed() >= BLOCKED_GRACE);
+        let gave_up = self.blocked_since.is_some_and(|since| since.elapsed() >= BLOCKED_GRACE)
+            || retention.watermarks.is_relocating_futile();
         let oldest_ms = match retention.segment_ends().first() {
             // An unreadable timestamp only costs this shard its place in the order; cleaning reports the error.
             Some(end) if !gave_up => retention.completed_at(*end).await.ok().flatten(),
@@ -340,7 +344,7 @@ impl LogRetention {
             self.checkpointer.take_checkpoint().await?;
             count = self.delete_below(end, recycle).await?;
         }
-        if count > 0 && self.signal.note_deletion(before..self.log.min()) {
+        if count > 0 && self.signal.note_deletion(before..self.log.min(), self.log.written()) {
             self.watermarks.pause_relocating();
             tracing::warn!(
                 shard = self.log.id().get(),

@@ -129,16 +129,19 @@ impl RetentionSignal {
         self.pass.set(pass);
     }
 
-    /// Records that a range of the log was deleted. Returns whether it completes a pass that freed almost nothing.
-    pub(crate) fn note_deletion(&self, deleted: Range<u64>) -> bool {
+    /// Records that a range of the log was deleted. Returns whether it completes a pass that freed almost nothing, and
+    /// after which the log, which ends at `log_end`, contains almost only relocated records.
+    pub(crate) fn note_deletion(&self, deleted: Range<u64>, log_end: u64) -> bool {
         let mut pass = self.pass.take();
         pass.deleted_bytes += deleted.end - deleted.start;
         if deleted.end < pass.end {
             self.pass.set(pass);
             return false;
         }
+        // A pass that began while the log was short has not seen most of it.
+        let compared_bytes = pass.deleted_bytes.max(log_end - deleted.end);
         // Seals and the unused ends of segments are not counted as relocated.
-        pass.relocated_bytes > pass.deleted_bytes / 5 * 4
+        pass.relocated_bytes > compared_bytes / 5 * 4
     }
 
     /// Requests a retention round, because free space has shrunk or the rules have changed.

@@ -1,6 +1,7 @@
 //! Retention in simulated time: watermarks, the order across shards, ages and preallocated space.
 
 use super::*;
+use std::collections::VecDeque;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -57,35 +58,88 @@ fn forced_cleaning_stops_at_the_watermark_and_relocating_works_on_a_full_disk() 
     });
 }
 
+/// Stores 12 live records, which fill four segments, and returns their positions.
+async fn send_live(shard: &Shard) -> VecDeque<u64> {
+    let mut live = VecDeque::new();
+    for _ in 0..12 {
+        live.push_back(shard.position(send(shard, "t", 0, &[7; 20_000]).await.physical_offset));
+    }
+    live
+}
+
+/// Forces cleaning, and acts as the holder of the live records for half a minute.
+async fn relocate_under_pressure(shard: &Shard, mut live: VecDeque<u64>, retention: Retention) {
+    shard.set_retention(retention);
+    let relocate = async {
+        loop {
+            let below = shard.relocation_request("timers").await;
+            while live[0] < below {
+                let Ok((batch, copies)) = shard.append_relocated(&[message(shard, "t", 0, &[7; 20_000])], &[]) else {
+                    break;
+                };
+                shard.committed(batch).await.unwrap();
+                live.pop_front();
+                live.push_back(shard.position(copies[0].physical_offset));
+            }
+            shard.publish_low_watermark("timers", live[0]);
+        }
+    };
+    runtime::sync::race(relocate, runtime::sleep(MINUTE / 2)).await;
+}
+
+/// Forced cleaning that deletes one segment in each round.
+fn forced_slowly() -> Retention {
+    Retention {
+        batch_max: 1,
+        ..forced()
+    }
+}
+
 #[test]
 fn live_records_that_fill_the_disk_refuse_sends_and_are_not_relocated_in_circles() {
     Machine::new().run(async |_| {
         let shard = open_with_holder(&store()).await;
-        let mut live = std::collections::VecDeque::new();
-        for _ in 0..12 {
-            live.push_back(shard.position(send(&shard, "t", 0, &[7; 20_000]).await.physical_offset));
-        }
-        shard.set_retention(forced());
-        let relocate = async {
-            loop {
-                let below = shard.relocation_request("timers").await;
-                while live[0] < below {
-                    let Ok((batch, copies)) = shard.append_relocated(&[message(&shard, "t", 0, &[7; 20_000])], &[])
-                    else {
-                        break;
-                    };
-                    shard.committed(batch).await.unwrap();
-                    live.pop_front();
-                    live.push_back(shard.position(copies[0].physical_offset));
-                }
-                shard.publish_low_watermark("timers", live[0]);
-            }
-        };
-        runtime::sync::race(relocate, runtime::sleep(MINUTE / 2)).await;
+        relocate_under_pressure(&shard, send_live(&shard).await, forced()).await;
         assert!(shard.stats().puts <= 4 * 12, "{} appends", shard.stats().puts);
         assert!(read_all(&shard, "t", 0).await.len() >= 12);
         let refused = shard.append(&message(&shard, "t", 0, b"x"));
         assert!(matches!(refused, Err(AppendError::DiskFull { .. })), "{refused:?}");
+    });
+}
+
+#[test]
+fn live_records_at_the_start_of_a_long_log_do_not_refuse_sends() {
+    Machine::new().run(async |_| {
+        let shard = open_with_holder(&store()).await;
+        // This begins a pass while the log is still short.
+        shard
+            .append_relocated(&[message(&shard, "early", 0, b"x")], &[])
+            .unwrap();
+        let live = send_live(&shard).await;
+        send_large(&shard, "other", 600).await;
+        relocate_under_pressure(&shard, live, forced_slowly()).await;
+        assert!(shard.log_bounds().0 > 8 * (64 << 10), "{:?}", shard.log_bounds());
+        shard.append(&message(&shard, "t", 0, b"x")).unwrap();
+    });
+}
+
+#[test]
+fn a_shard_with_only_live_records_accepts_sends_while_another_can_free_space() {
+    Machine::new().run(async |_| {
+        let layout = prepare_store(&StoreOptions { shards: 2, ..store() }).await.unwrap();
+        let shard = Shard::open_with_holders(&layout, ShardId::ZERO, Hooks::default(), &["timers"]);
+        let (shard, _) = shard.await.unwrap();
+        let live = send_live(&shard).await;
+        // This completes their last segment, so that all of them are older than the other shard's data.
+        send_large(&shard, "other", 1).await;
+        runtime::sleep(MINUTE).await;
+        let other = Shard::open(&layout, ShardId::new(1).unwrap(), Hooks::default());
+        let (other, _) = other.await.unwrap();
+        send_large(&other, "other", 600).await;
+        other.set_retention(forced_slowly());
+        relocate_under_pressure(&shard, live, forced()).await;
+        assert!(shard.log_bounds().0 > 0 && other.log_bounds().0 > 0);
+        shard.append(&message(&shard, "t", 0, b"x")).unwrap();
     });
 }
 

@@ -65,7 +65,8 @@ impl Writer {
                 .saturating_add(record.payload.len());
         }
         self.make_room_as(size, admission)?;
-        if admission == Admission::Relocated {
+        // Metadata alone uses this admission to be accepted on a full disk, and copies nothing.
+        if admission == Admission::Relocated && !messages.is_empty() {
             self.retention_signal
                 .note_relocated(size as u64, self.log.base_of(self.end()));
         }
