@@ -12,6 +12,7 @@ use object_store::client::{
 };
 use object_store::{ClientOptions, RetryConfig};
 use runtime::objects::Error;
+use rustls::RootCertStore;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,13 +50,51 @@ pub(crate) fn open(server: &Server) -> Result<AmazonS3, Error> {
         // Alibaba's OSS lacks it.
         .with_disable_bulk_delete(true)
         .with_retry(retry)
-        .with_http_connector(Connections::new()?)
+        .with_http_connector(Connections::new(trusted_roots(server)?)?)
         .build()
         .map_err(|error| Error::Refused(format!("{error}; fix: check the objectStore keys")))
 }
 
+/// The certificate authorities of the system, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+fn trusted_roots(server: &Server) -> Result<RootCertStore, Error> {
+    let (mut roots, loaded) = (RootCertStore::empty(), rustls_native_certs::load_native_certs());
+    roots.add_parsable_certificates(loaded.certs);
+    let uses_tls = server.endpoint.as_ref().is_none_or(|url| url.scheme() == "https");
+    let cause = loaded
+        .errors
+        .first()
+        .map_or_else(|| "it contains no certificate".to_owned(), ToString::to_string);
+    match std::env::var_os("SSL_CERT_FILE") {
+        Some(file) if uses_tls && (roots.is_empty() || std::fs::File::open(&file).is_err()) => {
+            Err(Error::Refused(format!(
+                "failed to load SSL_CERT_FILE {}: {cause}; fix: name a readable PEM file with the certificate authority",
+                file.display()
+            )))
+        }
+        _ => Ok(roots),
+    }
+}
+
+fn certificate_refusal(error: &str) -> Option<Error> {
+    let (_, cause) = error.rsplit_once("invalid peer certificate: ")?;
+    let fix = if cause.contains("CaUsedAsEndEntity") {
+        "sign the server's certificate with a separate certificate authority"
+    } else if cause.contains("UnknownIssuer") || cause.contains("BadSignature") {
+        "name its certificate authority in SSL_CERT_FILE, and restart"
+    } else {
+        "give the server a valid certificate for the host name in the URL"
+    };
+    Some(Error::Refused(format!(
+        "the server's certificate is not trusted ({cause}); fix: {fix}"
+    )))
+}
+
 /// Recognizes the responses that only an operator can resolve. The library reports some of them only as text.
 pub(crate) fn refusal(error: &str) -> Option<Error> {
+    certificate_refusal(error).or_else(|| response_refusal(error))
+}
+
+fn response_refusal(error: &str) -> Option<Error> {
     let code = error
         .split_once("<Code>")
         .and_then(|(_, rest)| rest.split_once("</Code>"));
@@ -87,10 +126,7 @@ struct Connections(Client<HttpsConnector<connect::HttpConnector>, HttpRequestBod
 
 impl Connections {
     #[expect(deprecated, reason = "like the servers, it does without post-quantum algorithms")]
-    fn new() -> Result<Connections, Error> {
-        // Without roots, plain HTTP works and TLS fails with an unknown issuer.
-        let mut roots = rustls::RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    fn new(roots: RootCertStore) -> Result<Connections, Error> {
         let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| Error::Unavailable(format!("failed to set up TLS: {error}")))?

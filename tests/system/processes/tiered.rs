@@ -18,7 +18,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
 use tests::harness::{
-    FlushMode, JavaLoad, Process, Separate, Setup, assert_nothing_lost, binary, setting, workspace, write,
+    FlushMode, JavaLoad, PortBlock, Process, Separate, Setup, assert_nothing_lost, binary, setting, workspace, write,
 };
 use tests::load::{Load, Options, count, read_back, run_on_loop};
 
@@ -275,6 +275,43 @@ fn mistakes_and_corruption_are_reported() {
     report_mistakes_and_corruption(&bucket, &[(&missing, "create or mount it")]);
     let created = std::fs::metadata(format!("{}/DefaultCluster", bucket.url())).unwrap();
     assert_eq!(created.permissions().mode() & 0o007, 0);
+}
+
+/// A name server stands in for the object store, because it accepts TLS with a self-signed certificate.
+#[test]
+fn an_untrusted_certificate_and_a_wrong_authority_file_prevent_the_first_start() {
+    let servers = Separate::with(&Setup::new(FlushMode::Async).line("bindAddress=127.0.0.1"));
+    let (home, address) = (tempfile::tempdir().unwrap(), servers.ports.namesrv_address());
+    let lines = format!(
+        "{SMALL}tieredStoreUrl=https://{address}/history\nobjectStoreAccessKey=key\nobjectStoreSecretKey=secret\n\
+         bindAddress=127.0.0.1\nlistenPort={}\nstorePathRootDir={}/store\n",
+        PortBlock::free().broker,
+        home.path().display()
+    );
+    let file = write(home.path(), "broker.conf", &lines);
+    let other = rcgen::generate_simple_self_signed(["other".to_owned()]).unwrap();
+    let cases = [
+        (
+            write(home.path(), "other.pem", &other.cert.pem()),
+            "certificate is not trusted",
+        ),
+        (
+            write(home.path(), "text.pem", "text"),
+            "text.pem: it contains no certificate",
+        ),
+        (home.path().join("absent.pem"), "failed to load SSL_CERT_FILE"),
+    ];
+    for (authority, words) in cases {
+        let mut command = Command::new(binary("mqbroker"));
+        command.env_remove("NAMESRV_ADDR").env_remove("SSL_CERT_DIR");
+        command.env("SSL_CERT_FILE", authority).arg("-c").arg(&file);
+        let (status, output) = Process::start("mqbroker", &mut command).finish(LIMIT);
+        let error = output.last().unwrap();
+        assert!(
+            !status.success() && error.contains(words) && error.contains("fix:"),
+            "{output:?}"
+        );
+    }
 }
 
 #[test]
