@@ -491,8 +491,7 @@ impl QueuePoll<'_> {
         }
         if !taken.gone.is_empty() {
             // This comes first because it can move the head of an orderly queue.
-            let queue_offsets = taken.gone.clone();
-            self.log_and_apply(vec![PopEvent::Acked { queue_offsets }])?;
+            self.forget(taken.gone.clone())?;
         }
         let mut events = Vec::new();
         {

@@ -218,7 +218,8 @@ impl GroupQueue<'_> {
             copies.push((queue_offset, next));
             next += 1;
         }
-        let expired = dropped.iter().filter(|&&offset| self.has_expired(offset)).count();
+        let is_expired = |&&offset: &&i64| self.has_expired(offset) || self.has_left_the_queue(offset);
+        let expired = dropped.iter().filter(is_expired).count();
         let relocated = (!copies.is_empty()).then_some(PopEvent::Relocated { copies });
         let done = (!dropped.is_empty()).then_some(PopEvent::Acked { queue_offsets: dropped });
         let changes: Vec<PopChange> = relocated
@@ -235,17 +236,30 @@ impl GroupQueue<'_> {
             apply_appended(shard, change, appended);
         }
         runtime::mark!("in-flight messages relocated");
-        if expired > 0 {
-            shard.lost.note_expired_pops(expired);
+        self.report_expired(expired);
+        shard.await_commit(appended).await
+    }
+
+    /// Whether a message is in flight without a copy, although the retention of tiered storage has deleted it.
+    pub(super) fn has_left_the_queue(&self, queue_offset: i64) -> bool {
+        let (engine, ledger) = (&self.shard.engine, self.shard.pop_ledger.borrow());
+        let slot = engine.find_queue(self.topic, self.queue_id.get());
+        let queue = ledger.queue(self.topic, self.group, self.queue_id);
+        slot.is_some_and(|slot| queue_offset < engine.bounds(slot).0.0)
+            && queue.is_some_and(|queue| queue.is_in_flight(queue_offset) && queue.copy_of(queue_offset).is_none())
+    }
+
+    pub(super) fn report_expired(&self, messages: usize) {
+        if messages > 0 {
+            self.shard.lost.note_expired_pops(messages);
             tracing::warn!(
                 topic = self.topic,
                 group = self.group,
                 queue_id = self.queue_id.get(),
-                messages = expired,
-                "unacknowledged pop messages expired: the group did not fetch them again within fileReservedTime"
+                messages,
+                "unacknowledged pop messages expired: their retention ended before the group fetched them again"
             );
         }
-        shard.await_commit(appended).await
     }
 
     fn change(&self, event: PopEvent) -> PopChange {

@@ -1,10 +1,11 @@
 //! What leaves the bucket, and when.
 
-use super::{count_objects, evict, expected, fill_segments, lines, objects_with, query, read_all, send, world};
+use super::{count_objects, evict, expected, fill_segments, lines, metric, objects_with, query, read_all, send, world};
 use crate::admin::{create_group, create_topic, delete_topic, min_offset, ok};
 use crate::live_records::SMALL_SEGMENTS;
 use crate::pop::{bodies, pop};
 use crate::world::World;
+use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use tiered::catalog::Class;
 
@@ -76,6 +77,33 @@ fn an_unacknowledged_pop_outlives_local_retention() {
         world.restart_with(&lines("fileReservedTime=1\n"));
         evict(&world);
         assert_eq!(bodies(&pop(&world, &[]).1), expected(0..2), "{meanwhile}");
+    }
+}
+
+#[test]
+fn an_in_flight_pop_that_expires_in_the_bucket_is_counted() {
+    // Either the next pop finds out, or the relocation of a later message does.
+    for is_relocating in [false, true] {
+        let world = world("");
+        send(&world, "T", 0..3, false);
+        evict(&world);
+        assert_eq!(bodies(&pop(&world, &[("invisibleTime", "200000")]).1), expected(0..3));
+        ok(world.request(
+            RequestCode::UPDATE_BROKER_CONFIG,
+            &[],
+            b"tieredStoreFileReservedTime=0\n",
+        ));
+        world.run_for(70);
+        assert_eq!(min_offset(&world, "T", 0), 3);
+        if is_relocating {
+            send(&world, "T", 3..4, false);
+            assert_eq!(bodies(&pop(&world, &[("invisibleTime", "900000")]).1), ["m3"]);
+            evict(&world);
+            assert_eq!(metric(&world, "ringmq_pop_messages_expired_total"), 3);
+        }
+        world.run_for(200);
+        assert!(pop(&world, &[]).1.is_empty());
+        assert_eq!(metric(&world, "ringmq_pop_messages_expired_total"), 3);
     }
 }
 

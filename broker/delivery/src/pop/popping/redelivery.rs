@@ -7,6 +7,7 @@ use crate::pop::popping::{Plan, QueuePoll, Taken};
 use crate::pop::relocation::GroupQueue;
 use bytes::{Bytes, BytesMut};
 use metadata::error::Error;
+use metadata::meta::pop::PopEvent;
 use protocol::message::properties::names;
 use protocol::message::record::{RecordView, Records, set_reconsume_times};
 
@@ -18,12 +19,7 @@ impl QueuePoll<'_> {
         bytes_max: usize,
         taken: &mut Taken,
     ) -> Result<(), Error> {
-        let source = GroupQueue {
-            shard: self.shard,
-            topic: self.topic,
-            group: &self.poll.consumer_group,
-            queue_id: self.queue_id,
-        };
+        let source = self.group_queue();
         let sources: Vec<(i64, Option<i64>)> = plan.redelivered.iter().map(|&at| (at, self.copy_of(at))).collect();
         for run in sources.chunk_by(|before, after| (before.0 + 1, before.1, after.1) == (after.0, None, None)) {
             match *run {
@@ -38,6 +34,24 @@ impl QueuePoll<'_> {
         // A message that was relocated during the read may have been missed at its old position, but still exists.
         let is_unmoved = |&at: &i64| sources.contains(&(at, self.copy_of(at)));
         taken.gone.retain(is_unmoved);
+        Ok(())
+    }
+
+    fn group_queue(&self) -> GroupQueue<'_> {
+        GroupQueue {
+            shard: self.shard,
+            topic: self.topic,
+            group: &self.poll.consumer_group,
+            queue_id: self.queue_id,
+        }
+    }
+
+    /// Removes messages that no longer exist or match from the ledger, and reports those that have expired.
+    pub(super) fn forget(&self, queue_offsets: Vec<i64>) -> Result<(), Error> {
+        let queue = self.group_queue();
+        let expired = queue_offsets.iter().filter(|&&at| queue.has_left_the_queue(at)).count();
+        self.log_and_apply(vec![PopEvent::Acked { queue_offsets }])?;
+        queue.report_expired(expired);
         Ok(())
     }
 
