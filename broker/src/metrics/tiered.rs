@@ -82,7 +82,7 @@ fn write_state(page: &mut Page<'_>, report: &Report) {
     page.gauge("ringmq_tiered_objects", "Objects in the bucket", report.objects);
     let help = "Objects that were found to be corrupt or missing";
     page.gauge("ringmq_tiered_damaged_objects", help, report.damaged.len());
-    let help = "1 while uploads or the cleanup of the bucket fail";
+    let help = "1 while uploads or the cleanup fail, or a slave has not reached the bucket";
     page.gauge(
         "ringmq_tiered_upload_failing",
         help,

@@ -6,12 +6,12 @@ use crate::reader::Reader;
 use crate::report::Report;
 use crate::shared::Shared;
 use crate::state::State;
-use crate::task;
+use crate::{slave_check, task};
 use auth::Permit;
 use engine::archive::Archive;
 use metadata::meta::Meta;
 use objects::Priority;
-use runtime::TimeSlice;
+use runtime::{Instant, TimeSlice};
 use shard::core_shard::CoreShard;
 use shard::feature::{BoxFuture, Deleted, Feature, LiveRecords, Source, Watermark};
 use shard::queue_scan;
@@ -50,6 +50,7 @@ impl TieredShard {
             watermark: Watermark::new(HOLDER),
             status: Default::default(),
             is_flush_wanted: Default::default(),
+            is_check_started: Default::default(),
             wake: Default::default(),
             committed: Default::default(),
         });
@@ -159,10 +160,13 @@ impl TieredShard {
     fn add_status(&self, report: &mut Report, with_topics: bool) {
         let (catalog, status) = (self.state.catalog.borrow(), self.state.status.borrow());
         let unused = self.state.shared.location().err().map(|error| error.to_string());
-        let read_error = status
-            .read_error
+        let is_recent = |(at, _error): &&(Instant, tiered::Error)| at.elapsed() < READ_ERROR_PERIOD;
+        let read_error = status.read_error.as_ref().filter(is_recent);
+        let missing = status
+            .missing
             .as_ref()
-            .filter(|(at, _)| at.elapsed() < READ_ERROR_PERIOD);
+            .filter(|(key, _)| catalog.objects().contains_key(key));
+        let missing = missing.map(|(_key, failure)| failure).filter(is_recent);
         let damaged = status
             .damaged
             .iter()
@@ -171,8 +175,9 @@ impl TieredShard {
         report.dropped_bytes += status.dropped_bytes;
         report.upload_error = unused
             .or(status.upload_error.clone())
-            .or(status.maintenance_error.clone());
-        report.read_error = read_error.map(|(_at, error)| error.to_string());
+            .or(status.maintenance_error.clone())
+            .or(status.check_error.clone());
+        report.read_error = read_error.or(missing).map(|(_at, error)| error.to_string());
         report.damaged = damaged.map(|(_key, (_at, error))| error.clone()).collect();
         (report.cache_entries, report.cache_bytes) = self.reader.fetcher.usage();
         if with_topics {
@@ -241,6 +246,7 @@ impl Feature for TieredShard {
         if !self.state.shared.is_given_up() {
             self.serve_reads();
         }
+        slave_check::start(&self.state);
     }
 
     fn snapshot(&self, records: &mut Vec<Meta>) {

@@ -18,6 +18,7 @@ pub mod report;
 mod scan;
 mod search;
 mod shared;
+mod slave_check;
 mod state;
 mod task;
 mod upload;

@@ -32,6 +32,8 @@ pub(crate) struct State {
     pub(crate) status: RefCell<Status>,
     /// Retention needs the rest of the log uploaded now.
     pub(crate) is_flush_wanted: Cell<bool>,
+    /// See [`crate::slave_check`].
+    pub(crate) is_check_started: Cell<bool>,
     /// Wakes the master's task.
     pub(crate) wake: Notify,
     pub(crate) committed: Notify,
@@ -43,6 +45,10 @@ pub(crate) struct Status {
     pub(crate) scanned: Option<(u64, i64)>,
     pub(crate) upload_error: Option<String>,
     pub(crate) maintenance_error: Option<String>,
+    /// On a slave: why it cannot reach the bucket.
+    pub(crate) check_error: Option<String>,
+    /// The last object that a read did not find, if another broker may have replaced it.
+    pub(crate) missing: Option<(ObjectKey, (Instant, tiered::Error))>,
     /// The last read, if it failed because the bucket was unavailable.
     pub(crate) read_error: Option<(Instant, tiered::Error)>,
     /// Each damaged object, with the position of the part that failed.
@@ -176,6 +182,9 @@ impl State {
         let (shard, mut status) = (self.shard.id.get(), self.status.borrow_mut());
         // Only a master that has taken over the bucket knows that no other has replaced the object.
         let may_be_replaced = error.is_missing() && status.scanned.is_none();
+        if may_be_replaced {
+            status.missing = Some((object.key(), (Instant::now(), error.clone())));
+        }
         let damaged = &mut status.damaged;
         damaged.retain(|key, _| self.catalog.borrow().objects().contains_key(key));
         if self.has(object) && !may_be_replaced && damaged.len() < DAMAGED_MAX && !damaged.contains_key(&object.key()) {

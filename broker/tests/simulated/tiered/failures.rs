@@ -5,6 +5,7 @@ use crate::admin::{delete_topic, min_offset, ok, runtime_info};
 use crate::live_records::SMALL_SEGMENTS;
 use crate::pop::pop;
 use crate::world::World;
+use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::objects::Operation;
 use runtime::sim::{MILLION, ObjectFaults};
@@ -134,7 +135,7 @@ fn a_corrupt_object_is_reported_and_costs_only_its_own_messages() {
         3
     );
     let update = b"tieredStoreDeleteFileEnable=true\ntieredStoreFileReservedTime=0\n";
-    ok(world.request(protocol::request_code::RequestCode::UPDATE_BROKER_CONFIG, &[], update));
+    ok(world.request(RequestCode::UPDATE_BROKER_CONFIG, &[], update));
     world.run_for(70);
     assert_eq!(
         (
@@ -321,4 +322,39 @@ fn queues_that_are_read_together_share_requests_but_not_corruption() {
     assert_eq!(std::collections::BTreeSet::from_iter(read).len(), 59);
     // Each object has one index page and two blocks.
     assert!(downloads() - before < 3 * 30, "{}", downloads() - before);
+}
+
+#[test]
+fn a_slave_with_another_url_reports_it_before_any_read() {
+    let world = World::with_slave(&lines(""), &ON.replace("/bucket", "/mistyped"));
+    send(&world, "T", 0..1, true);
+    world.use_slave();
+    let error = runtime_info(&world, "tieredStoreUploadError");
+    assert!(
+        error.contains("/mistyped") && error.contains("check that tieredStoreUrl"),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_slave_reports_an_outage_at_its_start_and_a_missing_object() {
+    let world = World::with_slave(&lines(""), ON);
+    let has = |key: &str| {
+        let statistics = ok(world.request(RequestCode::GET_BROKER_RUNTIME_INFO, &[], b""));
+        String::from_utf8_lossy(statistics.0.body()).contains(key)
+    };
+    send(&world, "T", 0..1, true);
+    evict(&world);
+    set_outage(&world, true);
+    world.simulation.kill(world.slave.unwrap());
+    world.simulation.restart(world.slave.unwrap());
+    world.use_slave();
+    world.await_that("the outage is reported", |_world| has("tieredStoreUploadError"));
+    set_outage(&world, false);
+    world.await_that("the report ends", |_world| !has("tieredStoreUploadError"));
+    let object = objects_with(&world, "k0 all").remove(0);
+    world.simulation.set_object(&object, None);
+    assert!(!has("tieredStoreReadError"));
+    assert_eq!(world.pull("g", "T", 0, 0).code(), ResponseCode::SYSTEM_ERROR);
+    assert!(runtime_info(&world, "tieredStoreReadError").contains(&object));
 }
