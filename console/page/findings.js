@@ -58,6 +58,7 @@ const CHINESE = {
   tiered_data_dropped: ["已删除 {bytes} 尚未上传的日志", "这些消息已丢失；请增加磁盘空间，或设置 tieredStoreDropWhenDiskFull=false"],
   tiered_objects_damaged: ["分级存储中有 {count} 个对象损坏或缺失，例如 {error}", "用 mqstore tiered verify 列出它们，并从存储桶的历史版本或副本恢复"],
   tiered_read_failing: ["读取分级存储消息的消费者正在等待：{error}", "检查存储桶及其凭证；消费者会重试，不会跳过消息"],
+  tiered_settings_differ: ["它的 {key}={value}，而主节点为 {master}，故障切换后保留策略会改变", "{command}"],
   tiered_slave_unprepared: ["其主节点使用分级存储而它没有，故障切换后消费者会跳过历史消息", "如有必要请先升级，再复制主节点的 tieredStore 和 objectStore 配置项并重启"],
   tiered_upload_failing: ["无法写入分级存储，积压 {backlog}，落后 {seconds} 秒：{error}", "检查存储桶及其凭证；Broker 会重试，并保留日志直到磁盘写满"],
   topic_missing_on_masters: ["在 {masters} 上没有队列，负载未被分担", "如非有意设置，请对每个缺少它的主节点运行 `{command}`，并带上该主题的属性；新的副本组请改用 `mqadmin broker copy-metadata`；增加队列会使顺序消息的键改变队列"],

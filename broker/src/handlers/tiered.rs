@@ -6,6 +6,14 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use tiering::report::Report;
 
+/// The settings that doctor needs.
+const HEALTH_INPUTS: [&str; 4] = [
+    "tieredStoreDeleteFileEnable",
+    "tieredStoreDropWhenDiskFull",
+    "tieredStoreFileReservedTime",
+    "tieredStoreGroupCommitTimeout",
+];
+
 /// The sum of all shards; `None` if the broker does not use tiered storage.
 pub(crate) async fn report(core: &Rc<Core>, with_topics: bool) -> Option<Report> {
     let of_cores = core.call_all(move |core| async move {
@@ -22,7 +30,12 @@ pub(crate) async fn put_runtime_info(core: &Rc<Core>, table: &mut BTreeMap<Strin
     let Some(report) = report(core, false).await else {
         return;
     };
-    let timeout_ms = core.settings().config.tiered_store_group_commit_timeout_ms;
+    for key in HEALTH_INPUTS {
+        table.insert(
+            format!("config.{key}"),
+            core.settings().config.settings.text(key).to_owned(),
+        );
+    }
     let entries = [
         ("tieredStoreBacklogBytes", Some(report.backlog_bytes.to_string())),
         ("tieredStoreBacklogMillis", Some(report.backlog_ms.to_string())),
@@ -37,7 +50,6 @@ pub(crate) async fn put_runtime_info(core: &Rc<Core>, table: &mut BTreeMap<Strin
         ("tieredStoreDamage", report.damaged.into_iter().next()),
         ("tieredStoreUploadError", report.upload_error),
         ("tieredStoreReadError", report.read_error),
-        ("config.tieredStoreGroupCommitTimeout", Some(timeout_ms.to_string())),
     ];
     table.extend(
         entries

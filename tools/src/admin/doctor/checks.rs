@@ -288,7 +288,11 @@ fn disk(about: &str, broker: &BrokerState, limits: &ServerLimits) -> Option<Find
             .is_some_and(|(used, threshold)| used >= threshold);
     if is_full {
         let used = percent.map_or(String::new(), |percent| format!(" ({percent:.0}% used)"));
-        let fix = "free space or inodes, or enlarge the disk; writes resume without a restart";
+        let fix = if tiered::holds_the_log(&broker.statistics) {
+            "resolve tiered_upload_failing, which prevents deletion, or enlarge the disk; writes resume without a restart"
+        } else {
+            "free space or inodes, or enlarge the disk; writes resume without a restart"
+        };
         return Some(error(
             "disk_full",
             about,
@@ -370,6 +374,8 @@ fn broker_groups(snapshot: &Snapshot, limits: &ServerLimits) -> Vec<Finding> {
                 &of_master.statistics,
                 &of_slave.statistics,
             ));
+            let names = (&*name_of(slave), &*slave.address);
+            findings.extend(tiered::differing_settings(names, &of_master.config, &of_slave.config));
             let behind = bytes_behind(&of_master.statistics, &of_slave.statistics);
             if behind > limits.slave_lag {
                 let fix = "check the slave's log for a replication error; otherwise its disk or network is too slow";

@@ -140,6 +140,20 @@ fn a_full_disk_is_an_error_even_below_the_warning_limit() {
 }
 
 #[test]
+fn a_disk_that_is_full_of_an_upload_backlog_names_that_cause() {
+    let fix = |backlog| {
+        let statistics = [
+            ("shard0DiskFull", "true"),
+            ("tieredStoreUploadError", "timeout"),
+            ("tieredStoreBacklogBytes", backlog),
+        ];
+        let finding = disk("a", response(&mut broker("a", 0, &statistics)), &LIMITS.servers);
+        finding.unwrap().fix
+    };
+    assert!(fix("1000").contains("tiered_upload_failing") && fix("0").starts_with("free space"));
+}
+
+#[test]
 fn each_broker_problem_is_found() {
     only(
         vec![broker("a", 0, &[("commitLogDiskRatio", "0.81")])],

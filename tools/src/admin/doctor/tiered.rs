@@ -6,6 +6,11 @@ use std::collections::BTreeMap;
 
 /// How long the bucket may be behind, in addition to twice the time for which the broker collects messages.
 const BACKLOG_MS: u64 = 120_000;
+const RETENTION_KEYS: [&str; 3] = [
+    "tieredStoreFileReservedTime",
+    "tieredStoreDeleteFileEnable",
+    "tieredStoreDropWhenDiskFull",
+];
 
 pub(super) fn findings(about: &str, statistics: &BTreeMap<String, String>) -> Vec<Finding> {
     let number = |key: &str| {
@@ -22,8 +27,11 @@ pub(super) fn findings(about: &str, statistics: &BTreeMap<String, String>) -> Ve
     let (seconds, mut findings) = (backlog_ms / 1000, Vec::new());
     if let Some(reason) = statistics.get("tieredStoreUploadError") {
         let (problem, fix) = split_fix(reason);
-        let cause =
-            format!("it fails to write to tiered storage, with a backlog of {backlog} and {seconds} s: {problem}");
+        // A slave has no backlog.
+        let cause = match backlog.0 {
+            0 => format!("it cannot use tiered storage: {problem}"),
+            _ => format!("it fails to write to tiered storage, with a backlog of {backlog} and {seconds} s: {problem}"),
+        };
         let retry = "check the bucket; the broker retries, and keeps its log until the disk is full";
         let finding = warning("tiered_upload_failing", about, cause, fix.unwrap_or(retry));
         let finding = finding.error_if(is_late || fix.is_some());
@@ -87,6 +95,43 @@ pub(super) fn unprepared_slave(
     })
 }
 
+/// Reports the settings with which a slave would delete other messages than its master does.
+pub(super) fn differing_settings(
+    (about, address): (&str, &str),
+    master: &BTreeMap<String, String>,
+    slave: &BTreeMap<String, String>,
+) -> Vec<Finding> {
+    let finding = |key: &'static str| {
+        let (now, after) = master
+            .get(key)
+            .zip(slave.get(key))
+            .filter(|(now, after)| now != after)?;
+        let deletes_more = match (now.parse::<u64>(), after.parse::<u64>()) {
+            (Ok(now_hours), Ok(after_hours)) => after_hours < now_hours,
+            _ => after == "true",
+        };
+        let cause = format!("it has {key}={after} and its master has {now}, so a failover would change the retention");
+        let fix = format!("mqadmin updateBrokerConfig -b {address} -k {key} -v {now}");
+        let finding = warning("tiered_settings_differ", about, cause, &fix).error_if(deletes_more);
+        Some(
+            finding
+                .with("command", fix)
+                .with("key", key)
+                .with("value", after)
+                .with("master", now),
+        )
+    };
+    RETENTION_KEYS.into_iter().filter_map(finding).collect()
+}
+
+/// Whether a full disk cannot be cleaned because its segments are not uploaded.
+pub(super) fn holds_the_log(statistics: &BTreeMap<String, String>) -> bool {
+    let has_backlog = statistics
+        .get("tieredStoreBacklogBytes")
+        .is_some_and(|bytes| bytes != "0");
+    has_backlog && statistics.contains_key("tieredStoreUploadError")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -118,6 +163,21 @@ mod tests {
         let pairs = [(&on, &off), (&on, &on), (&off, &on), (&off, &off)];
         let found = pairs.map(|(master, slave)| unprepared_slave(String::new(), master, slave).is_some());
         assert_eq!(found, [true, false, false, false]);
+    }
+
+    #[test]
+    fn a_different_retention_is_an_error_if_the_slave_would_delete_more() {
+        let severities = |key: &str, now: &str, after: &str| {
+            let [master, slave] = [now, after].map(|value| [(key.to_owned(), value.to_owned())].into());
+            let findings = differing_settings(("slave", "10.0.0.2:10911"), &master, &slave);
+            Vec::from_iter(findings.iter().map(|finding| finding.severity))
+        };
+        let [hours, deletes, drops] = RETENTION_KEYS;
+        assert_eq!(severities(hours, "72", "72"), []);
+        assert_eq!(severities(hours, "2160", "72"), [Severity::Error]);
+        assert_eq!(severities(hours, "72", "2160"), [Severity::Warning]);
+        assert_eq!(severities(deletes, "false", "true"), [Severity::Error]);
+        assert_eq!(severities(drops, "true", "false"), [Severity::Warning]);
     }
 
     #[test]
