@@ -109,6 +109,8 @@ pub struct ControllerSession {
     duplicate: Cell<bool>,
     /// The reason why the group has no master, as last logged.
     obstacle: RefCell<Option<String>>,
+    /// The last heartbeat reported a full or stalled disk.
+    is_disk_unfit: Cell<bool>,
     /// Serializes handovers.
     handover_lock: Semaphore,
     /// A shutdown has begun, so this broker must not be elected. It may still serve for a while.
@@ -149,6 +151,7 @@ pub async fn start(
         outdated: Cell::new(None),
         duplicate: Cell::new(false),
         obstacle: RefCell::default(),
+        is_disk_unfit: Cell::new(false),
         handover_lock: Semaphore::new(1),
         leaving: Cell::new(false),
         stopping: Cell::new(false),
@@ -254,7 +257,13 @@ impl ControllerSession {
         // Only a master can upload or relocate what fills the disk, so a group without one would never recover.
         let must_free_disk = self.obstacle.borrow().is_some() && health.iter().any(|logs| logs.retention_blocked);
         let is_full = !must_free_disk && health.iter().any(|logs| logs.disk_full);
-        self.stopping.get() || is_full || health.iter().any(|logs| logs.stalled)
+        let is_stalled = health.iter().any(|logs| logs.stalled);
+        let was_unfit = self.is_disk_unfit.replace(is_full || is_stalled);
+        if self.is_disk_unfit.get() && !was_unfit {
+            let cause = if is_stalled { "is stalled" } else { "is full" };
+            tracing::warn!("requesting that another replica be master: the disk {cause}");
+        }
+        self.stopping.get() || is_full || is_stalled
     }
 
     /// Sends a heartbeat. Returns the group state, and whether the group's master is an earlier incarnation of this
