@@ -41,6 +41,8 @@ const SEGMENTS_PER_SHARD: u64 = 16;
 /// Like `SEGMENTS_PER_SHARD`, but for an explicitly configured segment size, where only the shard count can be
 /// adjusted.
 const EXPLICIT_SEGMENTS_PER_SHARD: u64 = 4;
+/// The disk space of a shard's reserve file and first consume queue file.
+const SHARD_DISK_BYTES: u64 = 44 * MIB;
 /// Preallocation uses at most 1/`PREALLOCATED_FRACTION` of the volume.
 const PREALLOCATED_FRACTION: u64 = 20;
 /// The engine's smallest preallocation step.
@@ -230,8 +232,31 @@ impl ResourcePlan {
     /// warning otherwise.
     #[must_use]
     pub fn findings(&self, config: &BrokerConfig) -> Vec<Finding> {
-        let findings = [self.memory_finding(config), self.descriptor_finding(config)];
+        let findings = [
+            self.memory_finding(config),
+            self.descriptor_finding(config),
+            self.disk_finding(),
+        ];
         findings.into_iter().flatten().collect()
+    }
+
+    /// This is only a warning, because the broker works until its shards have grown.
+    fn disk_finding(&self) -> Option<Finding> {
+        let (shards, volume) = (self.shards(), self.host.volume?.total);
+        let needed = shards * (SHARD_DISK_BYTES + self.store.segment_size);
+        let fix = if self.is_fixed {
+            "enlarge the volume"
+        } else {
+            "enlarge the volume, or lower shards or mappedFileSizeCommitLog"
+        };
+        (volume < needed).then(|| {
+            let text = format_args!(
+                "under full load {shards} shards need {} MiB that retention cannot delete, but the volume has {} MiB; fix: {fix}",
+                mib(needed),
+                mib(volume)
+            );
+            Finding::new(Severity::Warning, text)
+        })
     }
 
     fn memory_finding(&self, config: &BrokerConfig) -> Option<Finding> {

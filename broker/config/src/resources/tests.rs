@@ -86,7 +86,23 @@ fn an_existing_store_keeps_its_shape_and_only_warns() {
     let (plan, findings) = planned("shards=64", host(64, GIB / 2, 20 * GIB, 1024), Some(shape));
     assert_eq!((plan.store.shards, plan.store.segment_size), (64, GIB));
     let severities: Vec<Severity> = findings.iter().map(|finding| finding.severity).collect();
-    assert_eq!(severities, [Severity::Warning; 2], "{findings:?}");
+    assert_eq!(severities, [Severity::Warning; 3], "{findings:?}");
+}
+
+#[test]
+fn a_volume_that_the_shards_fill_by_themselves_gets_a_warning() {
+    let findings = |volume| {
+        let text = "shards=3\nmappedFileSizeCommitLog=1048576\nmaxMessageSize=65536";
+        planned(text, host(2, 4 * GIB, volume, 655_350), None).1
+    };
+    let [finding] = &findings(96 * MIB)[..] else {
+        panic!("one finding")
+    };
+    assert!(
+        finding.severity == Severity::Warning && finding.text.contains("need 135 MiB"),
+        "{finding}"
+    );
+    assert_eq!(findings(160 * MIB), []);
 }
 
 #[test]
