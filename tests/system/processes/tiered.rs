@@ -349,6 +349,12 @@ fn a_bucket_of_the_first_format_is_restored() {
     assert_eq!(count(&read_back(&name_server, "Museum").unwrap()), 24);
     assert!(admin("queryMsgByKey -t Museum -k key-7 -o json").contains("body 7"));
     assert!(admin(&format!("listUser -b {broker}")).contains("curator"));
+    // Other findings depend on the machine.
+    let (_code, findings) = run("mqadmin", &format!("doctor -o json -n {name_server}"));
+    assert!(
+        !findings.contains("disk_full") && !findings.contains("tiered_"),
+        "{findings}"
+    );
     let offset = run_on_loop(async {
         let consumer = PullConsumer::new(&Client::new(&name_server).unwrap(), "Visitors");
         consumer

@@ -282,7 +282,10 @@ fn disk(about: &str, broker: &BrokerState, limits: &ServerLimits) -> Option<Find
     let percent = number(broker.statistics.get("commitLogDiskRatio")).map(|ratio| ratio * 100.0);
     // Apache's broker and earlier releases do not report the state, so compare with their threshold too.
     let threshold = number(broker.config.get("diskSpaceWarningLevelRatio"));
-    let is_full = broker.statistics.keys().any(|name| name.ends_with("DiskFull"))
+    let is_full = broker
+        .statistics
+        .keys()
+        .any(|name| name.starts_with("shard") && name.ends_with("DiskFull"))
         || percent
             .zip(threshold)
             .is_some_and(|(used, threshold)| used >= threshold);

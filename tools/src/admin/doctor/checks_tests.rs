@@ -64,6 +64,7 @@ fn a_healthy_cluster_has_no_findings() {
         ("brokerActive", "true"),
         ("commitLogDiskRatio", "0.42"),
         ("commitLogMaxOffset", "5000"),
+        ("config.tieredStoreDropWhenDiskFull", "false"),
     ];
     let mut master = broker("a", 0, &statistics);
     response(&mut master)
