@@ -129,8 +129,8 @@ impl Cleaner<'_> {
         let forced = rules.force_ratio.is_some_and(|force| used >= force);
         // With nothing but live records on the disk, a new message could only be accepted to be deleted at once.
         let shared_disk = retention.log.layout().shared_disk();
-        let has_only_live_records = retention.watermarks.is_relocating_futile()
-            && shared_disk.oldest_other(retention.log.id(), device).is_none();
+        let has_only_live_records =
+            retention.watermarks.is_relocating_futile() && !shared_disk.can_any_free_space(device);
         let full = used >= rules.stop_ratio || (forced && has_only_live_records);
         if full {
             retention.writer.set_refusal(retention.log.disk_full(Some(space)));
@@ -160,6 +160,7 @@ impl Cleaner<'_> {
         let usage = Usage {
             device,
             oldest_ms: oldest_ms.unwrap_or(i64::MAX),
+            frees_space: oldest_ms.is_some() && !retention.signal.is_mostly_relocating(),
             unused_bytes: retention.log.segments().unused_bytes(retention.log.written()) + index_bytes,
             log_bytes: retention.log.written().saturating_sub(retention.log.min()),
         };

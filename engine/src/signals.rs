@@ -110,6 +110,13 @@ struct Pass {
     relocated_bytes: u64,
 }
 
+impl Pass {
+    fn is_mostly_live(self) -> bool {
+        // Seals and the unused ends of segments are not counted as relocated.
+        self.relocated_bytes > self.deleted_bytes / 5 * 4
+    }
+}
+
 impl RetentionSignal {
     pub(crate) fn is_blocking(&self) -> bool {
         self.blocking.get()
@@ -130,7 +137,7 @@ impl RetentionSignal {
     }
 
     /// Records that a range of the log was deleted. Returns whether it completes a pass that freed almost nothing, and
-    /// after which the log, which ends at `log_end`, contains almost only relocated records.
+    /// that has seen enough of the log, which now ends at `log_end`.
     pub(crate) fn note_deletion(&self, deleted: Range<u64>, log_end: u64) -> bool {
         let mut pass = self.pass.take();
         pass.deleted_bytes += deleted.end - deleted.start;
@@ -138,10 +145,13 @@ impl RetentionSignal {
             self.pass.set(pass);
             return false;
         }
-        // A pass that began while the log was short has not seen most of it.
-        let compared_bytes = pass.deleted_bytes.max(log_end - deleted.end);
-        // Seals and the unused ends of segments are not counted as relocated.
-        pass.relocated_bytes > compared_bytes / 5 * 4
+        // A pass that began while the log was short has not seen most of it. Sends during a pass lengthen it too.
+        pass.is_mostly_live() && pass.deleted_bytes >= (log_end - deleted.end) / 2
+    }
+
+    /// Whether the current pass has relocated almost as much as it has deleted so far.
+    pub(crate) fn is_mostly_relocating(&self) -> bool {
+        self.pass.get().is_mostly_live()
     }
 
     /// Requests a retention round, because free space has shrunk or the rules have changed.

@@ -14,6 +14,8 @@ pub(crate) struct Usage {
     /// When the shard's oldest deletable segment was completed, in milliseconds since 1970. `i64::MAX` if other shards
     /// need not wait for this shard.
     pub(crate) oldest_ms: i64,
+    /// Whether deleting its segments frees space, because it has some and does not relocate most of their records.
+    pub(crate) frees_space: bool,
     /// The shard's allocated but unused bytes.
     pub(crate) unused_bytes: u64,
     /// The size of the shard's retained commitlog.
@@ -98,6 +100,14 @@ impl SharedDisk {
         open.filter(|(index, usage)| *index != shard.index() && usage.device == device && usage.oldest_ms < i64::MAX)
             .map(|(index, usage)| (index, usage.oldest_ms))
             .min_by_key(|(_, oldest_ms)| *oldest_ms)
+    }
+
+    pub(crate) fn can_any_free_space(&self, device: u64) -> bool {
+        let usage = self.usage();
+        usage
+            .iter()
+            .flatten()
+            .any(|usage| usage.device == device && usage.frees_space)
     }
 
     /// Makes a shard run a retention round now.

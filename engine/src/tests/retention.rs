@@ -124,6 +124,37 @@ fn live_records_at_the_start_of_a_long_log_do_not_refuse_sends() {
 }
 
 #[test]
+fn live_records_that_arrive_during_a_pass_do_not_delay_the_refusal() {
+    let signal = crate::signals::RetentionSignal::default();
+    signal.note_relocated(580, 600);
+    assert!(!signal.note_deletion(0..300, 1200) && signal.is_mostly_relocating());
+    assert!(signal.note_deletion(300..600, 1500));
+}
+
+#[test]
+fn a_shard_with_only_live_records_refuses_sends_while_the_other_only_relocates() {
+    Machine::new().run(async |_| {
+        let layout = prepare_store(&StoreOptions { shards: 2, ..store() }).await.unwrap();
+        let open = async |id| {
+            let opened = Shard::open_with_holders(&layout, ShardId::new(id).unwrap(), Hooks::default(), &["timers"]);
+            opened.await.unwrap().0
+        };
+        let (shard, other) = (open(0).await, open(1).await);
+        let live = send_live(&shard).await;
+        send_large(&shard, "other", 1).await;
+        runtime::sleep(MINUTE).await;
+        send_live(&other).await;
+        other
+            .append_relocated(&[message(&other, "t", 0, &[7; 20_000])], &[])
+            .unwrap();
+        other.set_retention(forced());
+        relocate_under_pressure(&shard, live, forced()).await;
+        let refused = shard.append(&message(&shard, "t", 0, b"x"));
+        assert!(matches!(refused, Err(AppendError::DiskFull { .. })), "{refused:?}");
+    });
+}
+
+#[test]
 fn a_shard_with_only_live_records_accepts_sends_while_another_can_free_space() {
     Machine::new().run(async |_| {
         let layout = prepare_store(&StoreOptions { shards: 2, ..store() }).await.unwrap();
