@@ -60,6 +60,19 @@ impl Findings<'_> {
             Ok(bucket) => bucket.is_some(),
             Err(error) => return self.found.push(Finding::new(Severity::Stop, error)),
         };
+        // Secrets are not expanded, so the placeholder itself would become a guessable key.
+        for name in [
+            "tieredStoreEncryptionKey",
+            "objectStoreAccessKey",
+            "objectStoreSecretKey",
+        ] {
+            let value = config.settings.text(name);
+            if is_on && value.starts_with("${") && value.ends_with('}') {
+                let text =
+                    format!("{name} is a placeholder, but secrets are not expanded; fix: write the literal value");
+                return self.found.push(Finding::new(Severity::Stop, text));
+            }
+        }
         let key = config.tiered_store_encryption_key.as_ref();
         if key.is_some_and(|key| key.chars().count() < ENCRYPTION_KEY_LENGTH_MIN) {
             // The value is secret, so the finding must not quote it.

@@ -410,6 +410,10 @@ fn invalid_settings_of_tiered_storage_prevent_startup_without_leaking_secrets() 
         &["objectStoreAccessKey is not set", "fix:"],
     );
     stops_once("tieredStoreEncryptionKey=hunter2", &["shorter than 16"]);
+    for key in ["tieredStoreEncryptionKey", "objectStoreSecretKey"] {
+        let text = format!("tieredStoreUrl=/bucket\n{key}=${{A_SECRET_IN_THE_ENVIRONMENT}}");
+        stops_once(&text, &[key, "secrets are not expanded"]);
+    }
     assert!(!stops("tieredStoreEncryptionKey=hunter2")[0].contains("hunter2"));
 }
 
