@@ -14,6 +14,7 @@ use crate::indexes::Indexes;
 use crate::key_index::KeyIndex;
 use crate::log::CommitLog;
 use crate::message::Hooks;
+use crate::metadata_markers::Completeness;
 use crate::reader::Reader;
 use crate::retention::LogRetention;
 use crate::signals::{CheckpointSignal, RetentionSignal};
@@ -30,8 +31,8 @@ pub(crate) struct Components {
     pub(crate) tasks: RefCell<Vec<JoinHandle<()>>>,
     /// The archive owns a handle of the shard, so the reference is weak.
     pub(crate) archive: RefCell<Option<Weak<dyn Archive>>>,
-    /// See [`crate::Shard::lacks_metadata`].
-    pub(crate) lacks_metadata: Cell<bool>,
+    /// What the marker files say.
+    pub(crate) metadata: Cell<Completeness>,
     pub(crate) retention: Rc<LogRetention>,
     pub(crate) transitions: Transitions,
     pub(crate) checkpointer: Rc<Checkpointer>,
@@ -82,7 +83,7 @@ impl Components {
         Components {
             tasks: RefCell::default(),
             archive: RefCell::default(),
-            lacks_metadata: Cell::new(false),
+            metadata: Cell::default(),
             retention,
             transitions,
             checkpointer,

@@ -23,6 +23,7 @@ pub mod key_index;
 mod limits;
 mod log;
 mod message;
+mod metadata_markers;
 mod open_files;
 mod options;
 mod page_cache;

@@ -27,13 +27,13 @@ use crate::imported;
 use crate::key_index::{KeyIndex, KeyIndexOptions};
 use crate::log::batches::LogPosition;
 use crate::log::control_record::Seal;
-use crate::log::cut::{is_metadata_wanted, want_metadata};
 use crate::log::log_walk::{LogWalk, Unsound, VerifiedBatch};
 use crate::log::log_writer::LogWriter;
 use crate::log::recheck::recheck;
 use crate::log::segmented_log::SegmentedLog;
 use crate::log::{BOUNDARY_DISTANCE, CommitLog, crash_memory};
 use crate::message::{Hooks, MetaRecord};
+use crate::metadata_markers;
 use crate::queue_floors::QueueFloors;
 use crate::reserve::Reserve;
 use crate::role::Epochs;
@@ -146,9 +146,13 @@ pub(crate) async fn open_shard(
         .as_ref()
         .is_some_and(|last| last.copies && last.lacks_later_metadata)
     {
-        want_metadata(&directory).await?;
+        metadata_markers::mark_wanted(&directory).await?;
     }
-    let lacks_metadata = (checkpoint.is_none() && found.min > 0) || is_metadata_wanted(&directory).await;
+    // Only a checkpoint has the metadata of deleted segments.
+    if checkpoint.is_none() && found.min > 0 {
+        metadata_markers::mark_lost(&directory).await?;
+    }
+    let completeness = metadata_markers::read(&directory).await;
     found.shown = checkpoint
         .as_ref()
         .map_or(end.end, |last| last.shown.unwrap_or(last.end).min(end.end));
@@ -218,7 +222,7 @@ pub(crate) async fn open_shard(
         floors_dirty: !floors_are_current,
     };
     let components = Components::new(log, (indexes.queues, indexes.keys), hooks, writer, checkpointer);
-    components.lacks_metadata.set(lacks_metadata);
+    components.metadata.set(completeness);
     Ok((components, found))
 }
 

@@ -263,7 +263,7 @@ impl ControllerSession {
             let cause = if is_stalled { "is stalled" } else { "is full" };
             tracing::warn!("requesting that another replica be master: the disk {cause}");
         }
-        self.stopping.get() || is_full || is_stalled
+        self.stopping.get() || is_full || is_stalled || health.iter().any(|logs| logs.lost_metadata)
     }
 
     /// Sends a heartbeat. Returns the group state, and whether the group's master is an earlier incarnation of this
@@ -613,6 +613,8 @@ struct Health {
     stalled: bool,
     disk_full: bool,
     retention_blocked: bool,
+    /// A shard has lost its checkpoints, and has not received the master's metadata since.
+    lost_metadata: bool,
     /// The sum of the logs' known acknowledged positions.
     acknowledged: u64,
     /// See [`is_current`].
@@ -640,6 +642,7 @@ fn health(replica: &Replica) -> Health {
         let waits_long = waits.is_some_and(|since| Instant::now() - since > STALL_TIMEOUT);
         let not_writable = !replica.is_slave() && shard.engine.follows() && replica.gate.is_open();
         health.stalled |= not_writable || shard.engine.is_stopping() || waits_long;
+        health.lost_metadata |= shard.engine.lost_metadata_marker().is_some();
         health.disk_full |= shard.engine.is_disk_full();
         health.retention_blocked |= shard.engine.is_retention_blocked();
     }

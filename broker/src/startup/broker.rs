@@ -456,6 +456,13 @@ impl Broker {
         for report in &recovered.reports {
             tracing::warn!(shard = id.get(), "recovery: {report}");
         }
+        if let Some(marker) = shard.lost_metadata_marker() {
+            let error = StartError::MetadataLost { shard: id, marker };
+            if self.origin == Origin::Clients {
+                return Err(error);
+            }
+            tracing::error!("{error}");
+        }
         Ok((shard, recovered))
     }
 

@@ -30,6 +30,13 @@ pub enum StartError {
     Store(#[from] engine::Error),
     #[error("failed to read the metadata of shard {shard}: {cause}")]
     Metadata { shard: ShardId, cause: RecoverError },
+    #[error(
+        "shard {shard} has no valid checkpoint, and only that had the topics, users and consumer offsets of its deleted \
+         segments, so this broker cannot be master; fix: run it as the slave of an intact replica, or restore a backup \
+         or the bucket; to continue without that metadata, delete {} and restart",
+        marker.display()
+    )]
+    MetadataLost { shard: ShardId, marker: PathBuf },
     #[error(transparent)]
     Replication(#[from] replication::Error),
     #[error(

@@ -1,10 +1,12 @@
-//! Checkpoints and exports of large tables: what they write, and changes between the slices of a snapshot.
+//! Checkpoints and exports of large tables: what they write, changes between the slices of a snapshot, and their loss.
 
 use crate::admin::{create_topic, delete_topic, lists, ok};
+use crate::live_records::{SMALL_SEGMENTS, fill};
 use crate::pop::{acknowledge, pop};
-use crate::world::World;
+use crate::world::{STORE, World};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
+use runtime::sim::{NodeId, Simulation};
 use std::path::Path;
 use std::time::Duration;
 
@@ -106,4 +108,46 @@ fn a_list_that_spans_slices_is_validated_before_any_change() {
         ok(update_with("valid"));
         assert!(exists("many-0") && exists("valid"));
     }
+}
+
+fn delete_from_shard(simulation: &Simulation, node: NodeId, shard: u8, name: &str) {
+    simulation.kill(node);
+    let mut disk = simulation.backup(node);
+    disk.remove(format!("{STORE}/shard-{shard:02}/{name}").as_ref())
+        .unwrap();
+    simulation.set_disk(node, disk);
+}
+
+pub(crate) fn delete_checkpoints(simulation: &Simulation, node: NodeId, shard: u8) {
+    for name in ["checkpoint", "checkpoint.previous"] {
+        delete_from_shard(simulation, node, shard, name);
+    }
+}
+
+pub(crate) fn accept_metadata_loss(simulation: &Simulation, node: NodeId, shard: u8) {
+    delete_from_shard(simulation, node, shard, "metadata-lost");
+}
+
+#[test]
+fn a_master_without_checkpoints_starts_only_with_its_whole_log_or_with_consent() {
+    let world = World::new(&format!("{SMALL_SEGMENTS}fileReservedTime=1\n"), &[]);
+    let has_topic = || lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "early");
+    create_topic(&world, "early", 1, "");
+    fill(&world);
+    world.stop();
+    delete_checkpoints(&world.simulation, world.broker, 0);
+    world.restart();
+    assert!(has_topic());
+    fill(&world);
+    world.run_for(2 * 3600);
+    delete_checkpoints(&world.simulation, world.broker, 0);
+    for _start in 0..2 {
+        world.restart();
+        let error = world.await_end().unwrap_err();
+        assert!(error.contains("delete /store/shard-00/metadata-lost"), "{error}");
+        world.simulation.kill(world.broker);
+    }
+    accept_metadata_loss(&world.simulation, world.broker, 0);
+    world.restart();
+    assert!(!has_topic());
 }

@@ -591,6 +591,34 @@ fn a_restored_sole_replica_waits_for_the_operator() {
 }
 
 #[test]
+fn a_master_that_lost_its_checkpoints_is_elected_only_after_it_has_replicated_the_metadata() {
+    let lines = format!(
+        "{}diskSpaceCleanForciblyRatio=30\ncleanResourceInterval=500\n",
+        crate::live_records::SMALL_SEGMENTS
+    );
+    let (group, master, slave) = Group::pair(&lines);
+    for _message in 0..12 {
+        assert_eq!(group.send_with(master, "", &[7; 400_000]), Some(ResponseCode::SUCCESS));
+    }
+    group.simulation.set_disk_capacity(master.node, 4 << 30);
+    group.simulation.fill_disk(master.node, 1 << 30);
+    group.run_for(10);
+    group.simulation.kill(slave.node);
+    crate::checkpoints::delete_checkpoints(&group.simulation, master.node, 0);
+    group.simulation.restart(master.node);
+    group.run_for(20);
+    assert_ne!(group.send(master), Some(ResponseCode::SUCCESS));
+    group.simulation.restart(slave.node);
+    group.await_master(slave);
+    let marker = Path::new("/store/shard-00/metadata-lost");
+    group.await_that("the old master is in sync", || {
+        group.simulation.file(master.node, marker).is_none() && group.state().in_sync == 2
+    });
+    group.simulation.kill(slave.node);
+    group.await_master(master);
+}
+
+#[test]
 fn a_start_outlasts_system_errors_and_keeps_its_identity() {
     let (group, master, slave) = Group::pair("");
     group.send_ok(master, 1);

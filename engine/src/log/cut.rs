@@ -17,7 +17,8 @@ use crate::error::{Error, ReadError};
 use crate::log::batches::LogPosition;
 use crate::log::crash_memory::{self, Owner};
 use crate::log::log_walk::{LogWalk, Unsound};
-use crate::log::segmented_log::{SegmentedLog, remove_if_exists};
+use crate::log::segmented_log::SegmentedLog;
+use crate::metadata_markers;
 use crate::recovery::{Recovered, boot_id};
 use crate::store::StoreLayout;
 use bytes::Bytes;
@@ -27,8 +28,6 @@ use std::path::{Path, PathBuf};
 
 /// The chunk size for saving truncated data.
 const COPY_SIZE: usize = 4 << 20;
-/// The marker file which records that the metadata must be fetched from the master again.
-const METADATA_WANTED: &str = "metadata-wanted";
 
 /// The result of [`cut_log`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,25 +36,6 @@ pub struct CutLog {
     pub bytes: u64,
     /// The file in which the truncated bytes are saved.
     pub kept_in: PathBuf,
-}
-
-/// Records that all metadata must be fetched from the master again.
-pub(crate) async fn want_metadata(directory: &Path) -> Result<(), Error> {
-    let path = directory.join(METADATA_WANTED);
-    file::replace(&path, Vec::new())
-        .await
-        .map_err(Error::io("write", &path))
-}
-
-/// Whether all metadata must be fetched from the master again. Also true if that cannot be determined.
-pub(crate) async fn is_metadata_wanted(directory: &Path) -> bool {
-    file::try_exists(&directory.join(METADATA_WANTED)).await.unwrap_or(true)
-}
-
-/// Removes the marker that [`want_metadata`] wrote.
-pub(crate) async fn clear_metadata_wanted(directory: &Path) -> Result<(), Error> {
-    let path = directory.join(METADATA_WANTED);
-    remove_if_exists(&path).await.map_err(Error::io("delete", &path))
 }
 
 /// Truncates a shard's log at `at`, which must be the start of a batch. The shard must not be open.
@@ -77,7 +57,7 @@ pub async fn cut_log(layout: &StoreLayout, id: ShardId, at: LogPosition) -> Resu
     let end = valid_end(&log, layout, id, at).await?;
     let kept_in = directory.join(format!("cut-{:020}-{}", at.position, runtime::wall_clock_ms()));
     let bytes = keep(&log, at.position, end, &kept_in).await?;
-    want_metadata(&directory).await?;
+    metadata_markers::mark_wanted(&directory).await?;
     let mut reports = Vec::new();
     let checkpoint = Checkpoint::read(&directory, layout.store_id(), id.get(), &mut reports).await?;
     if let Some(mut checkpoint) = checkpoint {

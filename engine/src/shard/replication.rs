@@ -3,11 +3,12 @@
 use super::Shard;
 use crate::error::{Error, ReadError};
 use crate::log::batches::{LogPosition, LogSpan};
-use crate::log::cut;
 use crate::message::MetaRecord;
+use crate::metadata_markers::{self, Completeness};
 use crate::queue_floors::InvalidFloors;
 use crate::writer::copied_log::CopyError;
 use bytes::Bytes;
+use std::path::PathBuf;
 use std::rc::Rc;
 
 impl Shard {
@@ -100,14 +101,24 @@ impl Shard {
     /// Whether all metadata must be fetched from the master again, because the log was truncated or does not start at
     /// the beginning. Also true if that cannot be determined.
     pub async fn metadata_wanted(&self) -> bool {
-        cut::is_metadata_wanted(&self.0.log.layout().shard_dir(self.id())).await
+        metadata_markers::read(&self.directory()).await != Completeness::Complete
     }
 
-    /// Whether the metadata may be incomplete: either [`Shard::metadata_wanted`], or this start found no checkpoint with
-    /// the metadata of the deleted segments. Needs no I/O.
+    /// Like [`Shard::metadata_wanted`], but needs no I/O.
     #[must_use]
     pub fn lacks_metadata(&self) -> bool {
-        self.0.lacks_metadata.get()
+        self.0.metadata.get() != Completeness::Complete
+    }
+
+    /// If the metadata of the deleted segments was lost with both checkpoints, the file that records this.
+    /// [`Shard::metadata_came`] deletes it, and so does an operator who accepts the loss.
+    #[must_use]
+    pub fn lost_metadata_marker(&self) -> Option<PathBuf> {
+        (self.0.metadata.get() == Completeness::Lost).then(|| metadata_markers::lost_path(&self.directory()))
+    }
+
+    fn directory(&self) -> PathBuf {
+        self.0.log.layout().shard_dir(self.id())
     }
 
     /// Records that all metadata must be fetched from the master again.
@@ -115,8 +126,8 @@ impl Shard {
     /// # Errors
     /// On an I/O error.
     pub async fn want_metadata(&self) -> Result<(), Error> {
-        self.0.lacks_metadata.set(true);
-        cut::want_metadata(&self.0.log.layout().shard_dir(self.id())).await
+        self.0.metadata.update(|known| known.max(Completeness::Wanted));
+        metadata_markers::mark_wanted(&self.directory()).await
     }
 
     /// Makes checkpoints call `snapshot` instead of [`crate::Hooks::snapshot`], so that a large snapshot can yield to
@@ -141,8 +152,8 @@ impl Shard {
         // The last checkpoint is out of date, even if nothing was committed since the start.
         self.0.checkpointer.require_snapshot();
         self.checkpoint().await?;
-        cut::clear_metadata_wanted(&self.0.log.layout().shard_dir(self.id())).await?;
-        self.0.lacks_metadata.set(false);
+        metadata_markers::clear(&self.directory()).await?;
+        self.0.metadata.set(Completeness::Complete);
         Ok(())
     }
 

@@ -74,7 +74,8 @@ impl Part {
                 "no messages are lost: stop the broker and remove this index's directory; the next start rebuilds it from the log"
             }
             Part::Checkpoint => {
-                "no messages are lost: the next start uses the previous checkpoint, or replays the whole log"
+                "no messages are lost: the next start uses the previous checkpoint, or replays the whole log; if neither \
+                 is valid and segments were deleted, run the broker as a slave or restore it"
             }
             Part::HomeShard => {
                 "consumers cannot read these messages: save them with mqstore extract --shard N -t TOPIC -q QUEUE, then send them with mqstore resend"

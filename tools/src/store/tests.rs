@@ -342,6 +342,13 @@ fn a_missing_middle_segment_is_corruption_but_a_missing_first_one_is_retention()
     fs::remove_file(store.path(&format!("commitlog/{:020}", 0))).unwrap();
     let (counts, findings) = store.verify();
     assert_eq!((findings, counts.min), (Vec::new(), SEGMENT_SIZE));
+
+    // Only the checkpoints still have that segment's metadata.
+    for name in ["checkpoint", "checkpoint.previous"] {
+        fs::remove_file(store.path(name)).unwrap();
+    }
+    let parts = Vec::from_iter(store.verify().1.iter().map(|finding| finding.part));
+    assert_eq!(parts, [Part::Checkpoint]);
 }
 
 #[test]

@@ -120,6 +120,10 @@ pub fn verify_shard(files: &StoreFiles, shard: ShardId, watcher: &mut dyn Watche
     let manifest = verify.manifest()?;
     verify.rebuilt_from = manifest.as_ref().map_or(0, |manifest| manifest.rebuilt_from);
     let mut walk = LogWalk::new(files.log(shard)?, shard, &files.description, checkpoint.as_ref());
+    if checkpoint.is_none() && walk.position() > 0 {
+        let reason = "no checkpoint is valid, and the topics, users and consumer offsets of deleted segments are lost";
+        verify.found_in_file(Part::Checkpoint, &files.shard_dir(shard), reason)?;
+    }
     verify.covered = verify.covered_keys(checkpoint.as_ref())?;
     verify.key_sums = KeySums::new(&verify.covered, walk.position());
     verify.log(&mut walk, checkpoint.as_ref())?;

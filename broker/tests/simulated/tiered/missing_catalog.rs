@@ -2,6 +2,7 @@
 
 use super::{ON, bodies, evict, expected, lines, query, read_all, send, set_outage};
 use crate::admin::{min_offset, runtime_info};
+use crate::checkpoints::{accept_metadata_loss, delete_checkpoints};
 use crate::replication::await_slave;
 use crate::world::{LIMIT, STORE, World};
 use engine::{Hooks, Shard, StoreOptions};
@@ -9,7 +10,6 @@ use protocol::message::record::RecordView;
 use protocol::model::{QueueId, ShardCount, ShardId, home_shard};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use runtime::sim::NodeId;
 
 const APACHE_KEYS: &str = "messageStorePlugIn=org.apache.rocketmq.tieredstore.TieredMessageStore\n\
                            tieredStoreFilePath=/bucket\ncleanResourceInterval=1000\n";
@@ -58,15 +58,6 @@ fn truncate_slave(world: &World) {
     simulation.block_on(node, truncate, LIMIT).unwrap();
     simulation.kill(node);
     simulation.set_disk(slave, simulation.backup(node));
-}
-
-fn delete_checkpoints(world: &World, node: NodeId) {
-    let mut disk = world.simulation.backup(node);
-    for name in ["checkpoint", "checkpoint.previous"] {
-        disk.remove(format!("{STORE}/shard-{SHARD:02}/{name}").as_ref())
-            .unwrap();
-    }
-    world.simulation.set_disk(node, disk);
 }
 
 impl History {
@@ -124,7 +115,7 @@ fn a_truncated_slave_lets_no_consumer_skip_the_history_until_its_master_sends_th
 fn a_slave_without_checkpoints_fetches_the_catalog_from_its_master() {
     let history = history(ON);
     let (world, slave) = (&history.world, history.world.slave.unwrap());
-    delete_checkpoints(world, slave);
+    delete_checkpoints(&world.simulation, slave, SHARD);
     world.simulation.restart(slave);
     world.use_slave();
     history.assert_unavailable();
@@ -139,7 +130,13 @@ fn a_master_lets_no_consumer_skip_the_history_until_it_has_loaded_the_catalog() 
         let disk = world.simulation.backup(world.slave.unwrap());
         world.simulation.set_disk(world.broker, disk);
     };
-    let losses: [fn(&World); 2] = [promote_truncated_slave, |world| delete_checkpoints(world, world.broker)];
+    let lose_checkpoints = |world: &World| {
+        delete_checkpoints(&world.simulation, world.broker, SHARD);
+        world.restart();
+        world.await_end().unwrap_err();
+        accept_metadata_loss(&world.simulation, world.broker, SHARD);
+    };
+    let losses: [fn(&World); 2] = [promote_truncated_slave, lose_checkpoints];
     for lose_catalog in losses {
         let history = history(ON);
         lose_catalog(&history.world);
