@@ -263,7 +263,7 @@ impl ControllerSession {
             let cause = if is_stalled { "is stalled" } else { "is full" };
             tracing::warn!("requesting that another replica be master: the disk {cause}");
         }
-        self.stopping.get() || is_full || is_stalled || health.iter().any(|logs| logs.lost_metadata)
+        self.stopping.get() || is_full || is_stalled
     }
 
     /// Sends a heartbeat. Returns the group state, and whether the group's master is an earlier incarnation of this
@@ -297,15 +297,16 @@ impl ControllerSession {
         let log_epoch = cores.iter().map(|logs| logs.epoch).max().unwrap_or(0);
         let verified = cores.iter().all(|logs| logs.current);
         let learner = self.settings.is_learner();
+        let is_unfit = learner || cores.iter().any(|logs| logs.lost_metadata);
         let acknowledged: u64 = cores.iter().map(|logs| logs.acknowledged).sum();
         let conflicts = cores.iter().any(|logs| logs.conflicts);
         Heartbeat {
             epoch: log_epoch.max(persisted.master_epoch),
             end: cores.iter().map(|logs| logs.end).sum(),
             more: ControllerHeartbeat {
-                may_be_first: self.identity.first_with_messages && !learner,
+                may_be_first: self.identity.first_with_messages && !is_unfit,
                 // Controllers of earlier releases do not know learners, but never elect a broker that hands over.
-                hands_over: learner || self.hands_over(cores),
+                hands_over: is_unfit || self.hands_over(cores),
                 lost_messages: self.replica_state.has_lost_tail(),
                 last_in_sync: ids.join(";"),
                 last_master_epoch: persisted.master_epoch,
@@ -328,7 +329,7 @@ impl ControllerSession {
                 lost_tail: self.replica_state.has_recorded_lost_tail(),
                 restored: !verified && (self.replica_state.is_restored() || self.outdated.get() == Some(true)),
                 duplicate: !verified && self.duplicate.get(),
-                ineligible: learner || self.stopping.get() || self.leaving.get(),
+                ineligible: is_unfit || self.stopping.get() || self.leaving.get(),
                 can_hand_over: true,
                 ..heartbeat::report(&self.settings, &self.identity)
             },

@@ -590,24 +590,42 @@ fn a_restored_sole_replica_waits_for_the_operator() {
     group.send_ok(sole, 1);
 }
 
-#[test]
-fn a_master_that_lost_its_checkpoints_is_elected_only_after_it_has_replicated_the_metadata() {
-    let lines = format!(
-        "{}diskSpaceCleanForciblyRatio=30\ncleanResourceInterval=500\n",
-        crate::live_records::SMALL_SEGMENTS
-    );
-    let (group, master, slave) = Group::pair(&lines);
+fn forced_cleaning() -> String {
+    let segments = crate::live_records::SMALL_SEGMENTS;
+    format!("{segments}diskSpaceCleanForciblyRatio=30\ncleanResourceInterval=500\n")
+}
+
+/// Makes the master delete segments, kills the group, and starts the master without checkpoints. It is not elected.
+fn lose_checkpoints(group: &Group, master: Member, slave: Option<Member>) {
     for _message in 0..12 {
         assert_eq!(group.send_with(master, "", &[7; 400_000]), Some(ResponseCode::SUCCESS));
     }
     group.simulation.set_disk_capacity(master.node, 4 << 30);
     group.simulation.fill_disk(master.node, 1 << 30);
     group.run_for(10);
-    group.simulation.kill(slave.node);
+    slave.inspect(|slave| group.simulation.kill(slave.node));
     crate::checkpoints::delete_checkpoints(&group.simulation, master.node, 0);
     group.simulation.restart(master.node);
     group.run_for(20);
     assert_ne!(group.send(master), Some(ResponseCode::SUCCESS));
+}
+
+#[test]
+fn a_sole_replica_that_lost_its_checkpoints_is_elected_only_with_consent() {
+    let group = Group::new();
+    let sole = group.add(1, &forced_cleaning(), None);
+    group.await_master(sole);
+    lose_checkpoints(&group, sole, None);
+    crate::checkpoints::accept_metadata_loss(&group.simulation, sole.node, 0);
+    group.simulation.restart(sole.node);
+    group.await_master(sole);
+    group.send_ok(sole, 1);
+}
+
+#[test]
+fn a_master_that_lost_its_checkpoints_is_elected_only_after_it_has_replicated_the_metadata() {
+    let (group, master, slave) = Group::pair(&forced_cleaning());
+    lose_checkpoints(&group, master, Some(slave));
     group.simulation.restart(slave.node);
     group.await_master(slave);
     let marker = Path::new("/store/shard-00/metadata-lost");
