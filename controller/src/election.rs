@@ -350,7 +350,7 @@ fn confirm_first(
 }
 
 /// Returns the newest SyncStateSet persisted by any live broker.
-fn last_in_sync(name: &str, liveness: &Liveness, now: Instant) -> BTreeSet<i64> {
+pub(crate) fn last_in_sync(name: &str, liveness: &Liveness, now: Instant) -> BTreeSet<i64> {
     let knows = |(_id, heartbeat): &(i64, &Heartbeat)| !heartbeat.last_in_sync.is_empty();
     let newest = liveness
         .all_alive(name, now)

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A requested ID must be less than the highest assigned ID plus this value.
-const IDS_AHEAD: i64 = 1000;
+pub(crate) const IDS_AHEAD: i64 = 1000;
 
 /// All groups, by brokerName.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,10 +1,10 @@
 //! Handlers for requests from brokers and mqadmin (codes 904, 1001 to 1006, 1009 to 1013) and for Raft messages.
 
-use crate::groups::{Command, Group, Refused, unknown};
+use crate::groups::{Command, Group, IDS_AHEAD, Refused, unknown};
 use crate::incarnation::FROM_MASTER;
 use crate::raft::{self, Rpc};
 use crate::server::{Controller, Options};
-use crate::{access, reconfigure};
+use crate::{access, election, reconfigure};
 use bytes::{Bytes, BytesMut};
 use protocol::body::controller::{
     BrokerReplicasInfo, ElectMasterResponseBody, MemberGroup, ReplicaIdentity, ReplicasInfo, SyncStateSet,
@@ -235,6 +235,11 @@ fn next_id(controller: &Controller, request: &Frame) -> Result<Response, Refused
         .groups
         .get(&header.broker_name)
         .map_or(0, |group| group.last_id);
+    // After the controllers have lost their data, an empty broker must not take the place of a member that is still down.
+    let remembered = election::last_in_sync(&header.broker_name, &controller.liveness.borrow(), Instant::now());
+    let last = remembered
+        .range(..last + IDS_AHEAD - 1)
+        .fold(last, |last, id| last.max(*id));
     Ok(Response::header(NextBrokerIdResponse {
         cluster_name: Some(header.cluster_name),
         broker_name: Some(header.broker_name),

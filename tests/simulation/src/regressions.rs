@@ -1,7 +1,11 @@
 //! Seeds that once failed, with the bugs that they found. `cargo xtask test --all` runs them.
 
 /// Seeds of `--operator`.
-pub const OPERATOR_SEEDS: [(u64, &str); 10] = [
+pub const OPERATOR_SEEDS: [(u64, &str); 11] = [
+    (
+        1117,
+        "after the controllers were wiped, an empty broker received the id of a member that was down",
+    ),
     (
         2064,
         "a slave silently ignored the master that wiped controllers had elected in a lower epoch",
