@@ -1,6 +1,7 @@
 //! The object store of a test: a directory, or SeaweedFS on the loopback interface of a network namespace.
 
 use super::{LIMIT, await_that};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
@@ -22,6 +23,7 @@ impl Bucket {
     pub(super) fn directory() -> Bucket {
         let home = tempfile::tempdir().unwrap();
         std::fs::create_dir(home.path().join("bucket")).unwrap();
+        std::fs::write(home.path().join("unmounted"), "").unwrap();
         Bucket { server: None, home }
     }
 
@@ -76,12 +78,15 @@ impl Bucket {
     }
 
     pub(super) fn set_available(&self, is_available: bool) {
-        let away = self.home.path().join("unmounted");
         match (&self.server, is_available) {
             (Some((server, _)), true) => server.resume(),
             (Some((server, _)), false) => server.pause(),
-            (None, true) => std::fs::rename(away, self.path()).unwrap(),
-            (None, false) => std::fs::rename(self.path(), away).unwrap(),
+            // A file takes the directory's place, because an upload in flight would create a missing one again.
+            (None, _) => {
+                assert_ne!(self.path().is_dir(), is_available);
+                let other = self.home.path().join("unmounted");
+                renameat_with(CWD, self.path(), CWD, other, RenameFlags::EXCHANGE).unwrap();
+            }
         }
     }
 
