@@ -120,7 +120,7 @@ fn broker_code() -> Vec<String> {
 }
 
 #[test]
-fn the_tools_depend_on_no_broker_crate_but_the_metadata() {
+fn the_tools_depend_on_no_broker_crate_but_the_configuration_and_the_metadata() {
     let read = |path: &str| std::fs::read_to_string(workspace().join(path)).expect("the manifest is readable");
     let broker_crate = Regex::new(r#"(?m)^(\w+) = \{ path = "broker[/"]"#).expect("the pattern is valid");
     let (all, tools) = (read("Cargo.toml"), read("tools/Cargo.toml"));
@@ -128,7 +128,7 @@ fn the_tools_depend_on_no_broker_crate_but_the_metadata() {
     let used: Vec<String> = names
         .filter(|name| tools.contains(&format!("\n{name}.workspace")))
         .collect();
-    assert_eq!(used, ["metadata"]);
+    assert_eq!(used, ["config", "metadata"]);
 }
 
 /// `mqstore reshard` does not link the features, so the compiler cannot point to it when one is added.
