@@ -3,8 +3,8 @@
 use super::*;
 use std::fs;
 
-/// Returns `None` and prints a notice if the file system does not support direct I/O.
-async fn direct_store(root: &Path, flush: FlushMode) -> Option<StoreOptions> {
+/// Skips the test if the file system does not support direct I/O.
+async fn direct_store(root: &Path, flush: FlushMode) -> StoreOptions {
     let mut options = StoreOptions {
         flush,
         write_path: WritePath::Direct,
@@ -13,13 +13,10 @@ async fn direct_store(root: &Path, flush: FlushMode) -> Option<StoreOptions> {
     };
     options.retention.reserved = Duration::ZERO;
     options.retention.delete_hours = Vec::new();
-    match runtime::direct_refusal(root).await.unwrap() {
-        None => Some(options),
-        Some(refusal) => {
-            println!("SKIPPED: {refusal}");
-            None
-        }
+    if let Some(refusal) = runtime::direct_refusal(root).await.unwrap() {
+        skip::because(&refusal.to_string());
     }
+    options
 }
 
 fn files(root: &Path, suffix: &str) -> Vec<String> {
@@ -47,9 +44,7 @@ fn messages_of_any_size_survive_changes_of_the_write_path() {
     .enumerate()
     {
         run(async {
-            let Some(direct) = direct_store(directory.path(), FlushMode::Async).await else {
-                return;
-            };
+            let direct = direct_store(directory.path(), FlushMode::Async).await;
             let options = StoreOptions { write_path, ..direct };
             let (shard, recovered) = open(&options).await;
             assert!(
@@ -80,9 +75,7 @@ fn appends_during_a_direct_write_form_the_next_batch_and_nothing_commits_early()
     for flush in [FlushMode::Async, FlushMode::Sync] {
         let directory = tempfile::tempdir().unwrap();
         run(async {
-            let Some(options) = direct_store(directory.path(), flush).await else {
-                return;
-            };
+            let options = direct_store(directory.path(), flush).await;
             let commits = Commits::default();
             let (shard, _) = open_with(&options, commits.hooks()).await;
             faults::SYNCS_HANG.set(true);
@@ -107,9 +100,7 @@ fn a_failed_direct_write_fences_the_shard_in_both_modes_and_is_not_acknowledged(
     for flush in [FlushMode::Async, FlushMode::Sync] {
         let directory = tempfile::tempdir().unwrap();
         run(async {
-            let Some(options) = direct_store(directory.path(), flush).await else {
-                return;
-            };
+            let options = direct_store(directory.path(), flush).await;
             let commits = Commits::default();
             let (shard, _) = open_with(&options, commits.hooks()).await;
             send(&shard, "t", 0, b"body 0").await;
@@ -147,9 +138,7 @@ fn expired_segments_are_recycled_and_their_contents_never_reappear() {
     let mut number = 0_i64;
     for round in 0..6 {
         run(async {
-            let Some(options) = direct_store(root, FlushMode::Async).await else {
-                return;
-            };
+            let options = direct_store(root, FlushMode::Async).await;
             let (shard, recovered) = open(&options).await;
             assert!(
                 recovered.damage.is_empty() && recovered.torn_bytes == 0,
@@ -212,15 +201,11 @@ fn a_truncated_spare_is_not_used() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
     run(async {
-        let Some(options) = direct_store(root, FlushMode::Async).await else {
-            return;
-        };
+        let options = direct_store(root, FlushMode::Async).await;
         drop(open(&options).await);
     });
     run(async {
-        let Some(options) = direct_store(root, FlushMode::Async).await else {
-            return;
-        };
+        let options = direct_store(root, FlushMode::Async).await;
         let logs = root.join("shard-00/commitlog");
         for spare in files(root, ".spare") {
             fs::remove_file(logs.join(spare)).unwrap();
@@ -256,8 +241,7 @@ fn the_log_is_buffered_where_direct_io_is_unsupported() {
     });
     let memory = Path::new("/dev/shm");
     if !memory.is_dir() {
-        println!("SKIPPED for tmpfs: there is no /dev/shm");
-        return;
+        skip::because("there is no /dev/shm");
     }
     let directory = tempfile::tempdir_in(memory).unwrap();
     run(async {
@@ -282,9 +266,7 @@ fn a_torn_rewrite_of_a_block_keeps_acknowledged_messages() {
     let log = |root: &Path| root.join("shard-00/commitlog").join(format!("{:020}", 0));
     let mut images = Vec::new();
     run(async {
-        let Some(options) = direct_store(original.path(), FlushMode::Sync).await else {
-            return;
-        };
+        let options = direct_store(original.path(), FlushMode::Sync).await;
         let (shard, _) = open(&options).await;
         for number in 0..12 {
             send(&shard, "t", 0, format!("body {number}").as_bytes()).await;
@@ -294,7 +276,7 @@ fn a_torn_rewrite_of_a_block_keeps_acknowledged_messages() {
         send(&shard, "t", 0, &[7; 6_000]).await;
         images.push(fs::read(log(original.path())).unwrap());
     });
-    let [before, after] = &images[..] else { return };
+    let (before, after) = (&images[0], &images[1]);
     let changed: Vec<usize> = (0..before.len())
         .step_by(SECTOR)
         .filter(|at| before[*at..at + SECTOR] != after[*at..at + SECTOR])
@@ -318,7 +300,7 @@ fn a_torn_rewrite_of_a_block_keeps_acknowledged_messages() {
             let is_whole = torn == *after;
             fs::write(log(directory.path()), torn).unwrap();
             run(async {
-                let options = direct_store(directory.path(), FlushMode::Sync).await.unwrap();
+                let options = direct_store(directory.path(), FlushMode::Sync).await;
                 let (shard, recovered) = open(&options).await;
                 assert!(recovered.damage.is_empty(), "torn at {edge}: {recovered:?}");
                 let found = read_all(&shard, "t", 0).await;
@@ -340,23 +322,18 @@ fn stale_batches_in_a_recycled_segment_are_ignored() {
     let root = directory.path();
     let segment = |base: u64| root.join("shard-00/commitlog").join(format!("{base:020}"));
     run(async {
-        let Some(options) = direct_store(root, FlushMode::Sync).await else {
-            return;
-        };
+        let options = direct_store(root, FlushMode::Sync).await;
         let (shard, _) = open(&options).await;
         for number in 0..10_u8 {
             send(&shard, "t", 0, &[number; 20_000]).await;
         }
         assert_eq!(shard.stats().end >> 16, 3, "three messages per segment");
     });
-    if !segment(0).exists() {
-        return;
-    }
     // Simulate a power failure before the first write to the recycled first segment.
     fs::copy(segment(0), segment(3 << 16)).unwrap();
     for kept in [9, 10] {
         run(async {
-            let (shard, recovered) = open(&direct_store(root, FlushMode::Sync).await.unwrap()).await;
+            let (shard, recovered) = open(&direct_store(root, FlushMode::Sync).await).await;
             assert!(
                 recovered.damage.is_empty() && recovered.torn_bytes == 0,
                 "{recovered:?}"
@@ -389,9 +366,7 @@ fn zero_filling_stays_ahead_of_the_log_and_never_overwrites_it() {
     let root = directory.path();
     for (round, flush) in (0..).zip([FlushMode::Sync, FlushMode::Async]) {
         run(async {
-            let Some(options) = direct_store(root, flush).await else {
-                return;
-            };
+            let options = direct_store(root, flush).await;
             let options = StoreOptions {
                 segment_size: 1 << 20,
                 ..options
@@ -429,9 +404,7 @@ fn the_tail_cache_of_a_direct_log_grows_into_free_memory() {
     const MESSAGES: i64 = 60;
     let directory = tempfile::tempdir().unwrap();
     run(async {
-        let Some(direct) = direct_store(directory.path(), FlushMode::Sync).await else {
-            return;
-        };
+        let direct = direct_store(directory.path(), FlushMode::Sync).await;
         for tail_cache_grows in [false, true] {
             let options = StoreOptions {
                 root: directory.path().join(tail_cache_grows.to_string()),

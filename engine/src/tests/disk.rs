@@ -344,7 +344,7 @@ fn a_store_works_on_a_file_system_without_fallocate() {
         done.is_ok_and(|output| output.status.success())
     };
     if !command("mount", &["-t", "ramfs", "none"]) {
-        return;
+        skip::because("mounting a ramfs needs root");
     }
     let sent = std::panic::catch_unwind(|| {
         run(async {

@@ -106,11 +106,12 @@ fn stores_of_every_released_format_open_intact_and_accept_messages() {
     }
 }
 
-/// Creates the contents of a new directory in `tests/stores`, for a new format.
+/// Creates the contents of a new directory in `tests/stores`, for a new format. The store is kept if
+/// `RINGMQ_NEW_STORE` names a new directory, and `--nocapture` shows its messages.
 #[test]
-#[ignore = "RINGMQ_NEW_STORE names a new directory for the store; its messages are printed"]
 fn a_store_to_keep() {
-    let root = PathBuf::from(std::env::var_os("RINGMQ_NEW_STORE").expect("RINGMQ_NEW_STORE names a directory"));
+    let scratch = tempfile::tempdir().unwrap();
+    let root = std::env::var_os("RINGMQ_NEW_STORE").map_or_else(|| scratch.path().to_owned(), PathBuf::from);
     run(async {
         let made = StoreOptions {
             shards: 3,
@@ -140,6 +141,8 @@ fn a_store_to_keep() {
             lines.push((queue_id, appended.queue_offset.0, id.to_string()));
         }
         lines.sort();
+        let expected = (0..6).flat_map(|queue_id| (0..4).map(move |queue_offset| (queue_id, queue_offset)));
+        assert!(lines.iter().map(|line| (line.0, line.1)).eq(expected), "{lines:?}");
         for (queue_id, queue_offset, id) in lines {
             println!("{queue_id} {queue_offset} {id}");
         }
