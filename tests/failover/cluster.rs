@@ -21,6 +21,8 @@ const OTHER: &str = "broker-b";
 const LIMIT: Duration = Duration::from_secs(90);
 /// Timeout of one status request, so that a partitioned server does not block polling.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
+/// A master that has not rejected a handover within this time is taken to be executing it.
+const HANDOVER_WAIT: Duration = Duration::from_millis(200);
 const DISK_SIZE: u64 = 1 << 30;
 
 /// A process of the cluster, identified by its host.
@@ -173,6 +175,19 @@ impl Cluster {
         new.await_line("vote", LIMIT, |line| line.contains("and votes"));
     }
 
+    /// Starts a handover by the master on `host` that cannot complete, because its slave is paused. Returns the slave.
+    pub(crate) fn stall_handover(&self, host: u8) -> Service {
+        let slave = Service::Broker(WATCHED, partner(host));
+        let master = format!("{}:{}", address(host), initial_role(WATCHED, host).1);
+        self.process(slave).pause();
+        self.poll_until("handover in progress", async |admin, _controller_address| {
+            runtime::timeout(HANDOVER_WAIT, admin.hand_over_master(&master, None))
+                .await
+                .err()
+        });
+        slave
+    }
+
     fn peers(&self) -> String {
         SERVERS
             .map(|host| format!("n{host}-{}", self.controllers[&host]))
@@ -211,10 +226,7 @@ impl Cluster {
     /// Segments are small, so that a full disk takes effect quickly. Forced cleaning is disabled, so a message that is
     /// missing at the end was lost.
     fn broker_file(&self, name: &'static str, host: u8) -> String {
-        let (role, port) = match MASTERS.contains(&Service::Broker(name, host)) {
-            true => ("ASYNC_MASTER", 10_911),
-            false => ("SLAVE", 10_931),
-        };
+        let (role, port) = initial_role(name, host);
         let mut text = samples::broker("2m-2s-async", name, role).text;
         text += &format!(
             "listenPort={port}\nhaListenPort={}\nstorePathRootDir={}\nnamesrvAddr={}\nmappedFileSizeCommitLog=8388608\n\
@@ -298,6 +310,19 @@ impl Cluster {
     fn logs(&self) -> String {
         let log = |(service, process): (&Service, &Process)| format!("\n{service:?}:\n{}", process.last_lines(12));
         self.running.iter().map(log).collect()
+    }
+}
+
+/// The host of the other broker of a group.
+pub(crate) fn partner(host: u8) -> u8 {
+    MASTERS[0].host() + SLAVES[0].host() - host
+}
+
+/// The role and the port in a broker's configuration file.
+fn initial_role(name: &'static str, host: u8) -> (&'static str, u16) {
+    match MASTERS.contains(&Service::Broker(name, host)) {
+        true => ("ASYNC_MASTER", 10_911),
+        false => ("SLAVE", 10_931),
     }
 }
 

@@ -4,7 +4,7 @@
 //! caches routes for the default 30 s, so it keeps sending to a former master. If that broker acknowledged a message,
 //! the message would be missing at the end or share a queue offset with another one.
 
-use crate::cluster::{CLIENTS, Cluster, MASTERS, SERVERS, SLAVES, Service};
+use crate::cluster::{CLIENTS, Cluster, SERVERS, Service, partner};
 use crate::faults::{Fault, Repair};
 use checker::Report;
 use std::time::{Duration, Instant};
@@ -82,7 +82,7 @@ impl Drill {
         // Starts at a random point between two route refreshes.
         std::thread::sleep(self.waits.wait(POLL));
         let ((master, epoch), leader) = (self.cluster.await_in_sync(), self.cluster.await_leader());
-        let slave = MASTERS[0].host() + SLAVES[0].host() - master;
+        let slave = partner(master);
         // The worst choice if the master's whole host fails.
         self.quick.choose_name_server(&name_servers(&[master]));
         let begin = Instant::now();

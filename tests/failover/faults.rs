@@ -17,6 +17,10 @@ pub(crate) enum Fault {
     Paused,
     /// Killed, then restarted with an empty store.
     Replaced,
+    /// The master is killed while it hands over.
+    KilledInHandover,
+    /// The slave is killed while this master hands over to it.
+    SuccessorKilledInHandover,
     ControllerKilled,
     ControllerPaused,
     /// The host goes silent without closing its connections.
@@ -47,6 +51,15 @@ impl Fault {
             Fault::Replaced => {
                 cluster.kill(broker);
                 std::fs::remove_dir_all(cluster.store(WATCHED, host)).expect("a store can be removed");
+            }
+            Fault::KilledInHandover => {
+                let successor = cluster.stall_handover(host);
+                cluster.kill(broker);
+                cluster.process(successor).resume();
+            }
+            Fault::SuccessorKilledInHandover => {
+                let successor = cluster.stall_handover(host);
+                cluster.kill(successor);
             }
             Fault::Paused => return pause(cluster, broker),
             Fault::ControllerPaused => return pause(cluster, controller),

@@ -2,7 +2,8 @@
 //! partitioned and lose their disks, and the cluster is upgraded. The tests verify which broker takes over and that no
 //! acknowledged message is lost. To see the failover times, pass `-- --nocapture --test-threads 1`.
 //!
-//! Set `RINGMQ_TEST_KILLS=30` for a long run. `-- --ignored` runs the same kills against Apache's controller mode.
+//! Set `RINGMQ_TEST_KILLS=30` for a long run. `-- --ignored apache_fails` runs the same kills against Apache's
+//! controller mode.
 #![expect(clippy::print_stdout, reason = "the test reports its measurements")]
 
 mod cluster;
@@ -54,6 +55,15 @@ fn a_slave_takes_over_when_the_master_exits() {
         &[(Slave, Fault::Killed), (Master, Fault::Killed)],
         NothingIsAcknowledged,
     );
+    drill.verify();
+}
+
+#[test]
+#[ignore = "ci: a cluster under load"]
+fn a_broker_that_is_killed_during_a_handover_loses_no_message() {
+    let mut drill = drill(Programs::Current, &[], |_cluster| {});
+    drill.inject(&[(Master, Fault::KilledInHandover)], SlaveTakesOver);
+    drill.inject(&[(Master, Fault::SuccessorKilledInHandover)], SendsContinue);
     drill.verify();
 }
 
@@ -148,7 +158,7 @@ fn wall_clock_jumps_do_not_affect_failover() {
 }
 
 #[test]
-#[ignore = "long: three rolling restarts; the target `released` upgrades this release too"]
+#[ignore = "ci: runs earlier releases"]
 fn a_cluster_of_the_first_release_is_upgraded_given_controllers_and_restarted_under_load() {
     let mut drill = drill(Programs::Released(Release::FIRST), &[], |cluster| {
         cluster.elects = false
@@ -166,8 +176,19 @@ fn a_cluster_of_the_first_release_is_upgraded_given_controllers_and_restarted_un
 }
 
 #[test]
-fn a_cluster_with_controllers_is_upgraded_then_a_slave_is_replaced_and_a_master_killed() {
-    let mut drill = drill(Programs::Released(Release::SECOND), &[], |_cluster| {});
+#[ignore = "ci: runs earlier releases"]
+fn the_second_release_is_upgraded_then_a_slave_is_replaced_and_a_master_killed() {
+    upgrade_with_controllers(Release::SECOND);
+}
+
+#[test]
+#[ignore = "ci: runs earlier releases"]
+fn the_third_release_is_upgraded_then_a_slave_is_replaced_and_a_master_killed() {
+    upgrade_with_controllers(Release::THIRD);
+}
+
+fn upgrade_with_controllers(release: Release) {
+    let mut drill = drill(Programs::Released(release), &[], |_cluster| {});
     drill.cluster.programs = Programs::Current;
     // This order mixes the versions among the controllers, within both broker groups, and between brokers and
     // controllers.

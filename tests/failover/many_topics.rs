@@ -354,7 +354,7 @@ fn register_at(program: impl Fn(&Path) -> Command) {
 }
 
 #[test]
-#[ignore = "long: the simulated tests cover these rules with a model"]
+#[ignore = "ci: runs earlier releases"]
 fn the_name_servers_of_all_releases_accept_split_registration() {
     register_at(|_home| Command::new(binary("mqnamesrv")));
     for release in Release::ALL {

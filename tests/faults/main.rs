@@ -1,8 +1,7 @@
 //! Fault injection with real processes on a real kernel: kills, power cuts, failing, full and stalled disks, and clock
 //! jumps.
 //!
-//! `cargo xtask faults` does the long runs, and `cargo test --package tests --test faults` the short ones. A fault that
-//! the machine cannot inject is reported as skipped. The last line of output has the format of Rust's test runner.
+//! The runs are short unless `RINGMQ_TEST_MINUTES` is set, as `cargo xtask faults` does.
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
@@ -19,30 +18,15 @@ mod stall;
 mod start;
 mod sync_error;
 
-use clap::Parser;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 use tests::disks::{self, Requirement};
+use tests::harness::minutes;
 
-#[derive(Debug, Parser)]
-#[command(about = "Injects disk, clock and process faults into real servers, and counts lost messages")]
+/// The length of a run.
+#[derive(Debug)]
 pub(crate) struct Plan {
-    /// Run only these faults (comma-separated).
-    #[arg(long, value_delimiter = ',')]
-    only: Vec<String>,
-    /// Run each fault for about this many minutes (default: a short run).
-    #[arg(long)]
+    /// The approximate length of a long run.
     minutes: Option<u64>,
-    /// List all faults and exit.
-    #[arg(long)]
-    list: bool,
-    /// Ignored; accepted because callers pass it to every test program.
-    #[arg(long, short, hide = true)]
-    quiet: bool,
-    /// This suite has no ignored tests.
-    #[arg(long, hide = true)]
-    ignored: bool,
 }
 
 impl Plan {
@@ -63,143 +47,82 @@ pub(crate) fn against_apache() -> bool {
     std::env::var_os("RINGMQ_TEST_APACHE_LIB").is_some()
 }
 
-struct Fault {
-    name: &'static str,
-    what: &'static str,
-    requirements: &'static [Requirement],
-    run: fn(&Plan),
+fn inject(requirements: &[Requirement], fault: fn(&Plan)) {
+    if let Some(missing) = disks::missing(requirements) {
+        skip::because(&missing);
+    }
+    fault(&Plan { minutes: minutes() });
 }
 
-const FAULTS: [Fault; 12] = [
-    Fault {
-        name: "kill-async",
-        what: "kill -9 under load, async flush",
-        requirements: &[],
-        run: kill::in_async_flush,
-    },
-    Fault {
-        name: "kill-sync",
-        what: "kill -9 under load, sync flush",
-        requirements: &[],
-        run: kill::in_sync_flush,
-    },
-    Fault {
-        name: "power-cut",
-        what: "ext4 is cut off from its device under load",
-        requirements: &[Requirement::LoopExt4],
-        run: power_cut::run,
-    },
-    Fault {
-        name: "sync-error-fuse",
-        what: "the device of a sync flush broker fails every write",
-        requirements: &[Requirement::LoopExt4, Requirement::Fuse],
-        run: sync_error::on_fuse,
-    },
-    Fault {
-        name: "sync-error-zram",
-        what: "the device of a sync flush broker fails: zram at its limit",
-        requirements: &[Requirement::LoopExt4, Requirement::Zram],
-        run: sync_error::on_zram,
-    },
-    Fault {
-        name: "disk-full",
-        what: "the disk fills and is emptied again",
-        requirements: &[Requirement::LoopExt4],
-        run: disk_full::run,
-    },
-    Fault {
-        name: "stall",
-        what: "the file system is frozen for a while",
-        requirements: &[Requirement::LoopExt4, Requirement::Freeze],
-        run: stall::run,
-    },
-    Fault {
-        name: "replay",
-        what: "power cuts at random points of a recording of the disk's writes",
-        requirements: &[Requirement::LoopExt4, Requirement::Fuse],
-        run: replay::run,
-    },
-    Fault {
-        name: "clock",
-        what: "the broker's wall clock jumps by hours",
-        requirements: &[Requirement::FakeTime],
-        run: clock::run,
-    },
-    Fault {
-        name: "cold-start",
-        what: "no fault: time to the first message, memory when idle and under load",
-        requirements: &[],
-        run: start::cold,
-    },
-    Fault {
-        name: "large-log",
-        what: "kill -9 on a large log, time to the next message",
-        requirements: &[],
-        run: start::large_log,
-    },
-    Fault {
-        name: "pause",
-        what: "the broker is paused (SIGSTOP) for a while",
-        requirements: &[],
-        run: pause::run,
-    },
-];
+/// kill -9 under load, async flush.
+#[test]
+fn kill_async() {
+    inject(&[], kill::in_async_flush);
+}
 
-fn main() -> ExitCode {
-    let plan = Plan::parse();
-    if plan.ignored {
-        return ExitCode::SUCCESS;
-    }
-    if plan.list {
-        for fault in &FAULTS {
-            println!("{:18} {}", fault.name, fault.what);
-        }
-        return ExitCode::SUCCESS;
-    }
-    if let Some(unknown) = plan.only.iter().find(|name| FAULTS.iter().all(|f| f.name != **name)) {
-        let names: Vec<&str> = FAULTS.iter().map(|fault| fault.name).collect();
-        println!("unknown fault {unknown}; expected one of: {}", names.join(", "));
-        return ExitCode::FAILURE;
-    }
-    let (mut passed, mut failed, mut skipped) = (0, 0, 0);
-    let start = Instant::now();
-    // Many hosts forbid new zram devices, and the FUSE disk injects the same error, so the short form leaves zram out.
-    let by_default = |fault: &Fault| plan.minutes.is_some() || !fault.requirements.contains(&Requirement::Zram);
-    let wanted = |fault: &&Fault| match plan.only.as_slice() {
-        [] => by_default(fault),
-        names => names.iter().any(|name| name == fault.name),
-    };
-    for fault in FAULTS.iter().filter(wanted) {
-        let begin = Instant::now();
-        if let Some(lack) = disks::missing(fault.requirements) {
-            println!("fault {} ... skipped: {lack}", fault.name);
-            skipped += 1;
-            continue;
-        }
-        // Drop guards undo each fault, so the next one starts from a clean state.
-        match catch_unwind(AssertUnwindSafe(|| (fault.run)(&plan))) {
-            Ok(()) => {
-                println!("fault {} ... ok ({:.1} s)", fault.name, begin.elapsed().as_secs_f64());
-                passed += 1;
-            }
-            Err(_) => {
-                println!(
-                    "fault {} ... FAILED ({:.1} s)",
-                    fault.name,
-                    begin.elapsed().as_secs_f64()
-                );
-                failed += 1;
-            }
-        }
-    }
-    println!(
-        "test result: {}. {passed} passed; {failed} failed; {skipped} ignored; finished in {:.1}s",
-        if failed == 0 { "ok" } else { "FAILED" },
-        start.elapsed().as_secs_f64()
-    );
-    if failed == 0 {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    }
+/// kill -9 under load, sync flush.
+#[test]
+fn kill_sync() {
+    inject(&[], kill::in_sync_flush);
+}
+
+/// ext4 is cut off from its device under load.
+#[test]
+fn power_cut() {
+    inject(&[Requirement::LoopExt4], power_cut::run);
+}
+
+/// The device of a sync flush broker fails every write.
+#[test]
+fn sync_error_fuse() {
+    inject(&[Requirement::LoopExt4, Requirement::Fuse], sync_error::on_fuse);
+}
+
+/// The device of a sync flush broker fails: zram at its limit.
+#[test]
+#[ignore = "long: many hosts forbid new zram devices, and the FUSE disk injects the same error"]
+fn sync_error_zram() {
+    inject(&[Requirement::LoopExt4, Requirement::Zram], sync_error::on_zram);
+}
+
+/// The disk fills and is emptied again.
+#[test]
+fn disk_full() {
+    inject(&[Requirement::LoopExt4], disk_full::run);
+}
+
+/// The file system is frozen for a while.
+#[test]
+fn stall() {
+    inject(&[Requirement::LoopExt4, Requirement::Freeze], stall::run);
+}
+
+/// Power cuts at random points of a recording of the disk's writes.
+#[test]
+fn replay() {
+    inject(&[Requirement::LoopExt4, Requirement::Fuse], replay::run);
+}
+
+/// The broker's wall clock jumps by hours.
+#[test]
+fn clock() {
+    inject(&[Requirement::FakeTime], clock::run);
+}
+
+/// No fault: time to the first message, memory when idle and under load.
+#[test]
+fn cold_start() {
+    inject(&[], start::cold);
+}
+
+/// kill -9 on a large log, time to the next message.
+#[test]
+fn large_log() {
+    inject(&[], start::large_log);
+}
+
+/// The broker is paused (SIGSTOP) for a while.
+#[test]
+fn pause() {
+    inject(&[], pause::run);
 }

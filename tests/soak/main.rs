@@ -2,7 +2,7 @@
 //! slave.
 //!
 //! Every round removes all that it created, so tables, metric series, files, descriptors and memory must level off on
-//! both brokers. The test runs a few rounds; `RINGMQ_SOAK_MINUTES` (`cargo xtask soak`) makes it run for that long.
+//! both brokers. The test runs a few rounds; `RINGMQ_TEST_MINUTES` (`cargo xtask soak`) makes it run for that long.
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
 mod churn;
@@ -12,7 +12,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tests::disks::Tmpfs;
-use tests::harness::{PortBlock, Process, binary, boot, setting, write};
+use tests::harness::{PortBlock, Process, binary, boot, minutes, write};
 use tests::load::run_on_loop;
 use usage::Usage;
 
@@ -55,7 +55,7 @@ impl Broker {
 
 #[test]
 fn resource_use_levels_off_under_churn() {
-    let length = Duration::from_secs(60 * setting("RINGMQ_SOAK_MINUTES", 0));
+    let length = Duration::from_secs(60 * minutes().unwrap_or(0));
     let dir = tempfile::tempdir().unwrap();
     let ports = PortBlock::free();
     let conf = format!("listenPort={}\nbindAddress=127.0.0.1\n", ports.namesrv);

@@ -11,7 +11,7 @@
 //!   history.
 //! - `RINGMQ_TEST_ECHO=1`: prints the output of child processes as it arrives.
 //! - `RINGMQ_TEST_KILLS=n`: the number of kills in each kill loop (default: 5).
-//! - `RINGMQ_TEST_PORTS=n`: the first of the 700 ports that this run uses (default: 22200).
+//! - `RINGMQ_TEST_MINUTES=n`: the length of the fault, chaos and soak tests (default: a short run).
 //! - `RINGMQ_TEST_SEED=n`: the seed for the timing of kill loops; each run prints its seed.
 
 #![expect(clippy::print_stderr, reason = "a test reports failed cleanup")]

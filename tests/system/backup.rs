@@ -119,7 +119,7 @@ fn assert_offsets(namesrv: &str, offset: i64) {
 }
 
 #[test]
-#[ignore = "long: backs up a broker under load, and waits for restored timers"]
+#[ignore = "ci: backs up a broker under load, and waits for restored timers"]
 fn backups_under_load_restore_everything_that_was_acknowledged_before_them() {
     let (dir, ports) = (tempfile::tempdir().expect("a temporary directory"), PortBlock::free());
     let conf = format!("listenPort={}\nbindAddress=127.0.0.1\n", ports.namesrv);

@@ -4,19 +4,17 @@
 #[path = "clients/matrix.rs"]
 mod matrix;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use tests::harness::{Client, Cluster, Report};
+use std::fs::File;
+use tests::harness::{Client, Cluster, Report, lock};
 
-/// Clients run one at a time: scenarios measure times, and mqadmin briefly revokes the broker's write permission.
-static EXCLUSIVE: Mutex<()> = Mutex::new(());
-
-fn exclusive() -> MutexGuard<'static, ()> {
-    EXCLUSIVE.lock().unwrap_or_else(PoisonError::into_inner)
+/// On a shared cluster, clients run one at a time, because mqadmin briefly revokes the broker's write permission.
+fn exclusive(cluster: &Cluster) -> Option<File> {
+    matches!(cluster, Cluster::Existing { .. }).then(|| lock("existing-cluster"))
 }
 
 fn run(client: &Client) -> Report {
-    let _guard = exclusive();
     let cluster = Cluster::on_two_cores();
+    let _guard = exclusive(&cluster);
     let report = client.run(&cluster.namesrv());
     println!("passed (ms): {}", report.passed.join(", "));
     report
@@ -31,10 +29,9 @@ fn java_clients_with_json_headers() {
 
 #[test]
 fn java_clients_with_binary_headers() {
-    let (scenarios, least) = skip::sample_or_full(("send_* pull* pop*", 21), ("all", 98));
-    let report = run(&Client::java_scenarios(scenarios, "ROCKETMQ"));
+    let report = run(&Client::java("ROCKETMQ"));
     println!("{} Java scenarios passed with binary headers", report.passed.len());
-    report.assert_all_passed(least);
+    report.assert_all_passed(98);
 }
 
 #[test]
@@ -45,19 +42,18 @@ fn go_clients() {
 }
 
 #[test]
-#[ignore = "long: compiles the client and its dependencies"]
+#[ignore = "ci: compiles the client and its dependencies"]
 fn rust_client() {
     let report = run(&Client::rust());
     println!("{} Rust scenarios passed", report.passed.len());
     report.assert_all_passed(4);
 }
 
-/// These scenarios mostly wait and have no upper time bounds, so they need the lock only on a shared cluster.
 #[test]
-#[ignore = "long: installs the client and runs its scenarios"]
+#[ignore = "ci: installs the client and runs its scenarios"]
 fn cpp_client() {
     let cluster = Cluster::on_two_cores();
-    let _guard = matches!(cluster, Cluster::Existing { .. }).then(exclusive);
+    let _guard = exclusive(&cluster);
     let namesrv = &cluster.namesrv();
     std::thread::scope(|scope| {
         for (client, scenarios) in [(Client::cpp(), 6), (Client::later_cpp(), 1)] {

@@ -58,13 +58,13 @@ fn administration_forms_change_only_what_was_edited() {
 }
 
 #[test]
-#[ignore = "takes minutes where there is no graphics card"]
+#[ignore = "long: takes minutes where there is no graphics card"]
 fn every_page_in_both_languages_on_a_phone_and_a_large_screen() {
     browse_without_authentication(&[], 4);
 }
 
 #[test]
-#[ignore = "takes minutes where there is no graphics card"]
+#[ignore = "long: takes minutes where there is no graphics card"]
 fn a_signed_in_user_sees_a_secured_cluster() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let (ports, port) = (PortBlock::free(), PortBlock::free().broker);

@@ -43,7 +43,7 @@ fn grpc_client_for_java() {
 }
 
 #[test]
-#[ignore = "long: installs both clients and runs their scenarios"]
+#[ignore = "ci: installs both clients and runs their scenarios"]
 fn grpc_clients_for_python_and_node() {
     let (_servers, proxy) = served(&["grpc_python", "grpc_node"]);
     let arguments = ["--endpoints", proxy.endpoints.as_str(), "--prefix", "grpc"];
@@ -155,7 +155,7 @@ fn java_remoting_clients_work_through_the_proxy() {
         ("push*", 14),
         ("orderly*", 4),
     ];
-    for (scenarios, least) in all.into_iter().take(skip::sample_or_full(3, all.len())) {
+    for (scenarios, least) in all {
         let client = Client::java_scenarios(scenarios, "JSON").property("ringmq.proxy", &proxy.remoting);
         let mut report = client.run(&servers.ports.namesrv_address());
         // These scenarios use the VIP port, which only brokers have.

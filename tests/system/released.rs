@@ -99,7 +99,20 @@ fn await_user(broker: &str, namesrv: &str) {
     }
 }
 
+/// Runs before the other tests, because it builds the releases if there are no archives.
 #[test]
+#[ignore = "ci: runs earlier releases"]
+fn every_release_is_installed() {
+    for release in Release::ALL {
+        for name in ["mqbroker", "mqnamesrv"] {
+            let (status, lines) = Process::start(name, Command::new(release.program(name)).arg("-h")).finish(LIMIT);
+            assert!(status.success(), "{release:?}: {}", lines.join("\n"));
+        }
+    }
+}
+
+#[test]
+#[ignore = "ci: runs earlier releases"]
 fn a_released_slave_replicates_a_new_store_restarts_and_is_upgraded_and_promoted() {
     Release::ALL.into_iter().for_each(upgrade_and_promote_slave);
 }
@@ -162,6 +175,7 @@ fn upgrade_and_promote_slave(release: Release) {
 }
 
 #[test]
+#[ignore = "ci: runs earlier releases"]
 fn a_released_slave_replicates_a_current_master() {
     for release in Release::ALL {
         slave_replicates_master(&binary("mqbroker"), &release.program("mqbroker"));
@@ -169,6 +183,7 @@ fn a_released_slave_replicates_a_current_master() {
 }
 
 #[test]
+#[ignore = "ci: runs earlier releases"]
 fn a_current_slave_replicates_a_released_master() {
     for release in Release::ALL {
         slave_replicates_master(&release.program("mqbroker"), &binary("mqbroker"));

@@ -101,7 +101,7 @@ fn a_store_of_each_format_is_resharded_and_exported() {
 }
 
 #[test]
-#[ignore = "long: starts brokers of every release"]
+#[ignore = "ci: starts brokers of every release"]
 fn the_store_of_a_killed_broker_is_refused_until_it_has_been_started_and_stopped() {
     let programs = Release::ALL.map(|release| release.program("mqbroker"));
     for program in programs.into_iter().chain([binary("mqbroker")]) {
@@ -133,7 +133,7 @@ fn the_store_of_a_killed_broker_is_refused_until_it_has_been_started_and_stopped
 }
 
 #[test]
-#[ignore = "long: writes a store and kills the command about 30 times"]
+#[ignore = "ci: writes a store and kills the command about 30 times"]
 fn a_killed_reshard_resumes_and_no_broker_starts_on_its_result_before() {
     let (dir, ports) = (tempfile::tempdir().expect("a temporary directory"), PortBlock::free());
     let (_namesrv, namesrv) = (name_server(dir.path(), ports), ports.namesrv_address());
@@ -177,7 +177,7 @@ fn a_killed_reshard_resumes_and_no_broker_starts_on_its_result_before() {
 }
 
 #[test]
-#[ignore = "long: starts five brokers"]
+#[ignore = "ci: starts five brokers"]
 fn a_slave_with_the_old_layout_is_rejected_unchanged_and_an_empty_one_replicates_everything() {
     let (dir, ports) = (tempfile::tempdir().expect("a temporary directory"), PortBlock::free());
     let (_namesrv, namesrv) = (name_server(dir.path(), ports), ports.namesrv_address());

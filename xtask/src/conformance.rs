@@ -1,7 +1,12 @@
 //! The differential tests against Apache RocketMQ, which are in `tests/conformance`.
 
+use crate::nextest::Nextest;
 use crate::run;
+use crate::tally::Tally;
 use clap::Args;
+
+/// A low estimate, for the time limit.
+const OPERATIONS_PER_MINUTE: u32 = 1000;
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -19,30 +24,20 @@ pub(crate) struct Options {
     update_manual: bool,
 }
 
-pub(crate) fn run(options: &Options) -> Result<(), String> {
-    let test = |name, variables: &[(&str, &str)]| {
-        let arguments = [
-            "test",
-            "--workspace",
-            "--test",
-            "conformance",
-            name,
-            "--",
-            "--nocapture",
-        ];
-        run::check_with("cargo", &arguments, variables)
-    };
+pub(crate) fn run(options: &Options) -> Result<Tally, String> {
+    let minutes = options.operations / OPERATIONS_PER_MINUTE;
+    let test = |name| Nextest::long_run("conformance", minutes.into(), &[name]);
     if options.update_manual {
-        return test("the_manual", &[("RINGMQ_CONFORMANCE_UPDATE_MANUAL", "1")]);
+        return test("the_manual")?
+            .variable("RINGMQ_CONFORMANCE_UPDATE_MANUAL", Some("1"))
+            .run();
     }
     // Unlike `cargo build`, this builds the programs with the features of the tests, so nothing is compiled twice.
     run::check("cargo", &["test", "--workspace", "--no-run", "--test", "mqbroker"])?;
-    let (seed, operations) = (options.seed.to_string(), options.operations.to_string());
     let episode = options.episode.map(|number| number.to_string());
-    let mut variables = vec![
-        ("RINGMQ_CONFORMANCE_SEED", seed.as_str()),
-        ("RINGMQ_CONFORMANCE_OPERATIONS", operations.as_str()),
-    ];
-    variables.extend(episode.as_deref().map(|number| ("RINGMQ_CONFORMANCE_EPISODE", number)));
-    test("every_difference", &variables)
+    test("every_difference")?
+        .variable("RINGMQ_CONFORMANCE_SEED", Some(options.seed.to_string()))
+        .variable("RINGMQ_CONFORMANCE_OPERATIONS", Some(options.operations.to_string()))
+        .variable("RINGMQ_CONFORMANCE_EPISODE", episode)
+        .run()
 }

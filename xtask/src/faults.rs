@@ -1,13 +1,15 @@
 //! Builds the release programs and runs the long fault, chaos and soak tests against real servers.
 
-use crate::run;
+use crate::nextest::Nextest;
+use crate::programs;
+use crate::tally::Tally;
 use clap::{Args, ValueEnum};
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// Run only these faults, separated by commas.
-    #[arg(long)]
-    only: Option<String>,
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<String>,
     /// Run the same faults against another broker. Its results are printed, but not checked.
     #[arg(long, value_enum, requires = "apache_lib")]
     against: Option<Peer>,
@@ -24,29 +26,22 @@ enum Peer {
     Apache,
 }
 
-pub(crate) fn run(options: &Options) -> Result<(), String> {
-    run::check("cargo", &["build", "--release", "--workspace", "--bins"])?;
-    let minutes = options.minutes.to_string();
-    let library = match (options.against, &options.apache_lib) {
-        (Some(Peer::Apache), Some(library)) => format!("RINGMQ_TEST_APACHE_LIB={library}"),
-        // The variable may be set for other commands. Without --against, RingMQ must be tested.
-        _ => "--unset=RINGMQ_TEST_APACHE_LIB".to_owned(),
-    };
-    let mut arguments = vec![
-        library.as_str(),
-        "cargo",
-        "test",
-        "--release",
-        "--package",
-        "tests",
-        "--test",
-        "faults",
-    ];
-    arguments.extend(["--", "--minutes", &minutes]);
-    if let Some(only) = &options.only {
-        arguments.extend(["--only", only]);
+pub(crate) fn run(options: &Options) -> Result<Tally, String> {
+    let filter = |name: &String| format!("--filterset=test(={})", name.replace('-', "_"));
+    let filters: Vec<String> = options.only.iter().map(filter).collect();
+    let filters: Vec<&str> = filters.iter().map(String::as_str).collect();
+    // The variable may be set for other commands. Without --against, RingMQ must be tested.
+    let library = options.against.and(options.apache_lib.as_ref());
+    let nextest = long_run("faults", options.minutes, &filters)?;
+    let mut tally = nextest.variable("RINGMQ_TEST_APACHE_LIB", library).run()?;
+    if tally.passed + tally.failed.len() + tally.skipped.len() < filters.len() {
+        let option = format!("--only {}", options.only.join(","));
+        tally.add(Tally::one_failed(
+            &option,
+            "a name is unknown or repeated; see tests/faults/main.rs",
+        ));
     }
-    run::check("env", &arguments)
+    Ok(tally)
 }
 
 #[derive(Debug, Args)]
@@ -59,16 +54,10 @@ pub(crate) struct ChaosOptions {
     seed: Option<u64>,
 }
 
-pub(crate) fn chaos(options: &ChaosOptions) -> Result<(), String> {
-    run::check("cargo", &["build", "--release", "--workspace", "--bins"])?;
-    let numbers = [("--minutes", options.minutes), ("--seed", options.seed)];
-    let given = numbers
-        .iter()
-        .filter_map(|(name, number)| Some([(*name).to_owned(), number.as_ref()?.to_string()]));
-    let given: Vec<String> = given.flatten().collect();
-    let mut arguments = vec!["test", "--release", "--package", "tests", "--test", "chaos", "--"];
-    arguments.extend(given.iter().map(String::as_str));
-    run::check("cargo", &arguments)
+pub(crate) fn chaos(options: &ChaosOptions) -> Result<Tally, String> {
+    let seed = options.seed.map(|seed| seed.to_string());
+    let nextest = long_run("chaos", options.minutes.unwrap_or(0), &[])?;
+    nextest.variable("RINGMQ_TEST_SEED", seed).run()
 }
 
 #[derive(Debug, Args)]
@@ -78,21 +67,12 @@ pub(crate) struct SoakOptions {
     minutes: u64,
 }
 
-pub(crate) fn soak(options: &SoakOptions) -> Result<(), String> {
-    run::check("cargo", &["build", "--release", "--workspace", "--bins"])?;
-    let arguments = [
-        "test",
-        "--release",
-        "--package",
-        "tests",
-        "--test",
-        "soak",
-        "--",
-        "--nocapture",
-    ];
-    run::check_with(
-        "cargo",
-        &arguments,
-        &[("RINGMQ_SOAK_MINUTES", &options.minutes.to_string())],
-    )
+pub(crate) fn soak(options: &SoakOptions) -> Result<Tally, String> {
+    long_run("soak", options.minutes, &[])?.run()
+}
+
+fn long_run(target: &str, minutes: u64, arguments: &[&str]) -> Result<Nextest, String> {
+    Ok(Nextest::long_run(target, minutes, arguments)?
+        .variable("RINGMQ_BIN_DIR", Some(programs::optimized()?))
+        .variable("RINGMQ_TEST_MINUTES", Some(minutes.to_string())))
 }

@@ -12,6 +12,8 @@ mod faults;
 mod fuzz;
 mod lint;
 mod mutations;
+mod nextest;
+mod programs;
 mod requirements;
 mod run;
 mod scale;
@@ -22,6 +24,7 @@ mod tests;
 
 use clap::{Args, Parser, Subcommand};
 use std::process::ExitCode;
+use tally::Tally;
 
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask", about = "Development tasks of the RingMQ workspace")]
@@ -34,16 +37,9 @@ struct Arguments {
 enum Task {
     /// Install missing tools and run the tests; the last line has the totals.
     #[command(
-        after_help = "Examples:\n  cargo xtask test            all short tests, with real Java, Go, Rust and C++ clients\n  cargo xtask test --quick    only the tests that need only Rust\n  cargo xtask test --all      also every long suite; takes hours"
+        after_help = "Examples:\n  cargo xtask test                      the default tests, with real Java and Go clients\n  cargo xtask test --all                everything, in about 2 hours\n  cargo xtask test --all --longer 10    ten times as many fresh seeds"
     )]
-    Test {
-        /// Skip the tests that need Java, Go or Python.
-        #[arg(long)]
-        quick: bool,
-        /// Also run the ignored tests and the long form of every suite.
-        #[arg(long, conflicts_with = "quick")]
-        all: bool,
-    },
+    Test(tests::Options),
     /// Recover a store from the disk states that a kill or a power failure can leave.
     #[command(
         after_help = "Examples:\n  cargo xtask crash-states --states 50000\n  cargo xtask crash-states --replay 7:1:345   one state from a failure report"
@@ -118,26 +114,29 @@ enum Task {
     Lint,
 }
 
+impl Task {
+    fn run(self) -> Result<(), String> {
+        match self {
+            Task::Test(options) => tests::run(&options),
+            Task::CrashStates { arguments } => storage::check("crash-states", &arguments),
+            Task::BitFlips { arguments } => storage::check("bit-flips", &arguments),
+            Task::Mutations(options) => mutations::run(&options),
+            Task::Sim { arguments } => simulation::run(&arguments),
+            Task::Faults(options) => faults::run(&options).and_then(Tally::report),
+            Task::Chaos(options) => faults::chaos(&options).and_then(Tally::report),
+            Task::Soak(options) => faults::soak(&options).and_then(Tally::report),
+            Task::Conformance(options) => conformance::run(&options).and_then(Tally::report),
+            Task::Fuzz(options) => fuzz::run(&options),
+            Task::Dist(options) => dist::run(&options),
+            Task::Bench(options) => bench::run(&options),
+            Task::Scale { arguments } => scale::run(arguments),
+            Task::Lint => lint::run(),
+        }
+    }
+}
+
 fn main() -> ExitCode {
-    let outcome = match Arguments::parse().task {
-        Task::Test { quick: true, .. } => tests::run(tests::Scope::Quick),
-        Task::Test { all: true, .. } => tests::run(tests::Scope::All),
-        Task::Test { .. } => tests::run(tests::Scope::Default),
-        Task::CrashStates { arguments } => storage::check("crash-states", &arguments),
-        Task::BitFlips { arguments } => storage::check("bit-flips", &arguments),
-        Task::Mutations(options) => mutations::run(&options),
-        Task::Sim { arguments } => simulation::run(&arguments),
-        Task::Faults(options) => faults::run(&options),
-        Task::Chaos(options) => faults::chaos(&options),
-        Task::Soak(options) => faults::soak(&options),
-        Task::Conformance(options) => conformance::run(&options),
-        Task::Fuzz(options) => fuzz::run(&options),
-        Task::Dist(options) => dist::run(&options),
-        Task::Bench(options) => bench::run(&options),
-        Task::Scale { arguments } => scale::run(arguments),
-        Task::Lint => lint::run(),
-    };
-    match outcome {
+    match Arguments::parse().task.run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
             eprintln!("xtask: {problem}");

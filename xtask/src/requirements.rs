@@ -3,6 +3,9 @@
 use crate::run;
 use std::os::unix::fs::MetadataExt as _;
 
+/// Exactly this version is used, because `.config/nextest.toml` needs an experimental feature.
+const NEXTEST_VERSION: &str = "0.9.132";
+
 struct Requirement {
     /// A command that succeeds if the tool is installed.
     program: &'static str,
@@ -138,61 +141,56 @@ fn install(tools: impl Iterator<Item = &'static Requirement>) -> Result<(), Stri
     run::check_with("apt-get", &arguments, &[("RUNLEVEL", "1")]).map_err(|error| format!("{error}; {advice}"))
 }
 
-/// Installs the servers and tools of the long suites that Debian lacks. Without them, their tests are skipped.
-pub(crate) fn long_suites() {
-    let kubernetes = "kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd";
-    from_conda_forge("kubernetes", "kube-apiserver", kubernetes);
+/// Installs SeaweedFS, which Debian lacks. Without it, the S3 tests are skipped.
+pub(crate) fn s3_server() {
     from_conda_forge("seaweedfs", "weed", "seaweedfs=4");
 }
 
-/// Installs `packages` into a directory of the target directory, unless `program` is there.
-fn from_conda_forge(directory: &str, program: &str, packages: &str) {
+/// Installs the Kubernetes programs, which Debian lacks. Without them, the tests of the chart are skipped.
+pub(crate) fn kubernetes() {
+    let packages = "kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd";
+    from_conda_forge("kubernetes", "kube-apiserver", packages);
+}
+
+/// Installs `packages` into a directory of the target directory, unless `program` is there. Returns whether it is
+/// there afterwards.
+fn from_conda_forge(directory: &str, program: &str, packages: &str) -> bool {
     let prefix = run::target().join(directory);
     if prefix.join("bin").join(program).is_file() {
-        return;
+        return true;
     }
     let prefix = prefix.to_string_lossy();
     let mut arguments = vec!["create", "-q", "-y", "--channel", "conda-forge", "--prefix", &prefix];
     arguments.extend(packages.split(' '));
-    if !run::succeeds("micromamba", &arguments) {
-        println!("failed to run micromamba; the tests need the programs of {packages} on PATH");
-    }
+    let installed = run::output("micromamba", &arguments);
+    installed
+        .inspect_err(|cause| println!("{program} is not available from conda-forge: {cause}"))
+        .is_ok()
 }
 
-/// Installs cargo-deny if it is missing, and returns its path. Compiling it takes minutes, so conda-forge's build is
-/// preferred.
+/// Installs cargo-deny if it is missing, and returns its path.
 pub(crate) fn cargo_deny() -> Result<String, String> {
-    let prefix = run::target().join("cargo-deny").to_string_lossy().into_owned();
-    let installed = format!("{prefix}/bin/cargo-deny");
-    if let Some(program) = ["cargo-deny", &installed]
-        .into_iter()
-        .find(|program| run::succeeds(program, &["--version"]))
-    {
-        return Ok(program.to_owned());
+    cargo_tool("cargo-deny", None)
+}
+
+/// Installs cargo-nextest if it is missing, and returns its path.
+pub(crate) fn cargo_nextest() -> Result<String, String> {
+    cargo_tool("cargo-nextest", Some(NEXTEST_VERSION))
+}
+
+/// Compiling a tool takes minutes, so one on the `PATH` and conda-forge's build are preferred.
+fn cargo_tool(name: &str, version: Option<&str>) -> Result<String, String> {
+    let with_version = |separator| version.map_or(name.to_owned(), |version| format!("{name}{separator}{version}"));
+    if run::output(name, &["--version"]).is_ok_and(|text| text.starts_with(&with_version(' '))) {
+        return Ok(name.to_owned());
     }
-    let from_conda = [
-        "create",
-        "--quiet",
-        "--yes",
-        "--channel",
-        "conda-forge",
-        "--prefix",
-        &prefix,
-        "cargo-deny",
-    ];
-    if !run::succeeds("micromamba", &from_conda) {
-        run::check(
-            "cargo",
-            &[
-                "install",
-                "--quiet",
-                "--debug",
-                "--locked",
-                "--root",
-                &prefix,
-                "cargo-deny",
-            ],
-        )?;
+    let directory = with_version('-');
+    let prefix = run::target().join(&directory).to_string_lossy().into_owned();
+    if !from_conda_forge(&directory, name, &with_version('=')) {
+        let arguments = ["install", "--debug", "--locked", "--root", &prefix, &with_version('@')];
+        // `.ci/run` makes clippy the compiler, whose findings in a tool are not ours.
+        let variables = [("RUSTC_WORKSPACE_WRAPPER", ""), ("CARGO_PROFILE_DEV_DEBUG", "0")];
+        run::check_with("cargo", &arguments, &variables)?;
     }
-    Ok(installed)
+    Ok(format!("{prefix}/bin/{name}"))
 }

@@ -24,6 +24,24 @@ pub(crate) fn check_with(program: &str, arguments: &[&str], variables: &[(&str, 
     }
 }
 
+/// Runs a program and returns its standard output. An error includes all its output.
+pub(crate) fn output(program: &str, arguments: &[&str]) -> Result<String, String> {
+    let output = Command::new(program).args(arguments).current_dir(workspace()).output();
+    let output = output.map_err(|error| format!("cannot run {program}: {error}"))?;
+    let [text, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    if output.status.success() {
+        Ok(text.into_owned())
+    } else {
+        let (arguments, status) = (arguments.join(" "), output.status);
+        Err(format!("{program} {arguments} failed with {status}:\n{errors}{text}"))
+    }
+}
+
+/// Describes the error of an operation on a file.
+pub(crate) fn failed_to(verb: &str, path: &Path) -> impl FnOnce(std::io::Error) -> String {
+    move |error| format!("failed to {verb} {}: {error}", path.display())
+}
+
 /// Runs a program silently, and returns whether it exists and exits successfully.
 pub(crate) fn succeeds(program: &str, arguments: &[&str]) -> bool {
     Command::new(program)
@@ -42,5 +60,5 @@ pub(crate) fn workspace() -> &'static Path {
 
 /// Returns Cargo's target directory.
 pub(crate) fn target() -> PathBuf {
-    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace().join("target"), PathBuf::from)
+    workspace().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }

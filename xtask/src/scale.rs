@@ -15,7 +15,7 @@ pub(crate) fn run(mut arguments: Vec<String>) -> Result<(), String> {
     {
         cargo(Command::new("cargo").args(["build", "--release", "--package", "ringmq", "--bins"]))?;
     }
-    let directory = given.unwrap_or_else(|| run::workspace().join(run::target()).join("release"));
+    let directory = given.unwrap_or_else(|| run::target().join("release"));
     let directory = std::path::absolute(&directory).map_err(|error| format!("{PROGRAMS} {directory:?}: {error}"))?;
     let mut measure = Command::new("cargo");
     measure.args(["run", "--package", "tests", "--bin", "scale", "--"]);

@@ -4,7 +4,11 @@ use crate::run;
 
 /// Builds `simulate` with optimizations and runs it.
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
-    let mut line = vec!["run", "--quiet", "--release", "--package", "simulation", "--"];
-    line.extend(arguments.iter().map(String::as_str));
-    run::check("cargo", &line)
+    // With `--workspace`, it shares its compiled crates with the programs of the other long suites.
+    run::check(
+        "cargo",
+        &["build", "--quiet", "--release", "--workspace", "--bin", "simulate"],
+    )?;
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    run::check(&run::target().join("release/simulate").to_string_lossy(), &arguments)
 }

@@ -488,7 +488,7 @@ fn clients_observe_the_same_on_another_number_of_shards() {
 }
 
 #[test]
-#[ignore = "long: simulates five hours for each of three stores"]
+#[ignore = "ci: simulates five hours for each of three stores"]
 fn clients_observe_the_same_after_relocations_a_recovery_and_several_reshards() {
     compare_after(&[4], History::Old);
     compare_after(&[1], History::Recovered);

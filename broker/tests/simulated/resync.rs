@@ -78,7 +78,7 @@ fn a_resynchronization_survives_power_cuts_and_keeps_the_old_log() {
 }
 
 #[test]
-#[ignore = "long: an hour of simulated retention"]
+#[ignore = "ci: an hour of simulated retention"]
 fn a_slave_keeps_its_log_if_the_master_is_gone() {
     let world = requested();
     world.simulation.kill(world.broker);

@@ -723,7 +723,7 @@ fn retention_deletes_page_files_and_keeps_max_offsets() {
 }
 
 #[test]
-#[ignore = "prints timings; run with --release -- --ignored --nocapture"]
+#[ignore = "long: prints timings; run with --release -- --ignored --nocapture"]
 fn print_timings() {
     let directory = tempfile::tempdir().unwrap();
     block_on(async {

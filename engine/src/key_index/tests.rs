@@ -439,7 +439,7 @@ fn the_bloom_filter_has_few_false_positives() {
 }
 
 #[test]
-#[ignore = "prints timings; run with --release -- --ignored --nocapture"]
+#[ignore = "long: prints timings; run with --release -- --ignored --nocapture"]
 fn print_timings() {
     let directory = tempfile::tempdir().unwrap();
     block_on(async {

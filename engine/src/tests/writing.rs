@@ -237,6 +237,44 @@ fn a_failed_write_fails_its_batches_and_all_later_ones_in_order() {
 }
 
 #[test]
+fn a_write_that_fails_in_its_second_segment_loses_no_acknowledged_message_in_a_power_cut() {
+    let store = || StoreOptions {
+        flush: FlushMode::Async,
+        write_path: WritePath::Direct,
+        ..options(Path::new("/store"))
+    };
+    let machine = Machine::new();
+    let acknowledged = machine.run(async move |_| {
+        let (shard, _) = open(&store()).await;
+        send(&shard, "t", 0, b"first").await;
+        let mut acknowledged = vec![(0, b"first".to_vec())];
+        // With the next segment allocated, all appends form one write.
+        runtime::sleep(Duration::from_secs(1)).await;
+        faults::WRITES_LEFT.set(Some(1));
+        let append = |body: Vec<u8>| (shard.append(&message(&shard, "t", 0, &body)).unwrap(), body);
+        for (appended, body) in [1, 2, 3, 4, 5].map(|byte| append(vec![byte; 20_000])) {
+            if shard.committed(appended.batch).await.is_ok() {
+                acknowledged.push((appended.queue_offset.0, body));
+            }
+        }
+        faults::WRITES_LEFT.set(None);
+        runtime::sleep(Duration::from_secs(60)).await;
+        let stats = shard.stats();
+        assert!(stats.fenced.is_some() && stats.written == 64 << 10, "{stats:?}");
+        acknowledged
+    });
+    machine.world.crash(machine.node);
+    machine.world.restart(machine.node);
+    let found = machine.run(async move |_| read_all(&open(&store()).await.0, "t", 0).await);
+    assert!(
+        found.starts_with(&acknowledged),
+        "{} messages found, {} acknowledged",
+        found.len(),
+        acknowledged.len()
+    );
+}
+
+#[test]
 fn a_throttled_write_continues_when_the_disk_catches_up_before_the_throttle_runs() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
@@ -452,7 +490,7 @@ fn closing_commits_pending_appends_and_refuses_later_ones() {
 /// Prints the cost of an append, a commit and a read:
 /// `cargo test --release -p engine -- --ignored --nocapture print_timings`.
 #[test]
-#[ignore = "prints timings; run with --release -- --ignored --nocapture"]
+#[ignore = "long: prints timings; run with --release -- --ignored --nocapture"]
 fn print_timings() {
     let directory = tempfile::tempdir().unwrap();
     for (batch_size, flush) in [

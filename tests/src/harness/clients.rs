@@ -3,7 +3,7 @@
 //!
 //! Each prints `PASS name (ms)` or `FAIL name: reason` for each scenario and ends with `TOTAL passed=N failed=M ms=T`.
 
-use super::{Process, clients_dir, workspace};
+use super::{Process, clients_dir, lock, workspace};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -281,9 +281,10 @@ impl Client {
         let target = clients_dir().join(name);
         let program = target.join("debug").join(name);
         build_once(what, &sources, &program, || {
-            let mut cargo = Command::new("cargo");
+            // At normal priority, the compiler would make other tests miss their deadlines.
+            let mut cargo = Command::new("nice");
             cargo
-                .args(["build", "--quiet", "--locked", "--manifest-path"])
+                .args(["cargo", "build", "--quiet", "--locked", "--manifest-path"])
                 .arg(sources.join("Cargo.toml"))
                 .env("CARGO_TARGET_DIR", &target);
             vec![cargo]
@@ -510,10 +511,8 @@ fn build_once(what: &'static str, sources: &Path, made: &Path, commands: impl Fn
     let commands = commands();
     // One lock per package manager, shared by all test processes. Maven writes its jar before it has copied the
     // dependencies, so the check needs the lock too.
-    let manager = Path::new(commands.first().expect("a build has a command").get_program());
-    let lock = fs::File::create(clients_dir().join(manager.with_extension("lock")));
-    let lock = lock.expect("the directory of the clients is writable");
-    lock.lock().expect("file locks are supported");
+    let manager = commands.first().expect("a build has a command").get_program();
+    let _one_at_a_time = lock(&manager.to_string_lossy());
     if modified(made).is_some_and(|made| newest(sources) <= made) {
         return;
     }

@@ -1,6 +1,7 @@
 //! Paths of the workspace, the built programs and the build directory for clients in other languages.
 
 use std::env;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 /// The root directory of the workspace.
@@ -34,6 +35,14 @@ pub fn clients_dir() -> PathBuf {
         .join("clients");
     std::fs::create_dir_all(&dir).unwrap_or_else(|e| panic!("cannot create {}: {e}", dir.display()));
     dir
+}
+
+/// Waits for a lock that all test processes share. Dropping the file releases it.
+pub fn lock(name: &str) -> File {
+    let file = File::create(clients_dir().join(format!("{name}.lock")));
+    let file = file.expect("the directory of the clients is writable");
+    file.lock().expect("file locks are supported");
+    file
 }
 
 /// The path of a RingMQ program. Panics if it is not built, so that the test is not silently skipped.

@@ -1,15 +1,25 @@
 //! Allocates free ports in blocks, because a broker also listens two below its port (VIP) and one above it (HA).
 
-use super::setting;
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// `RINGMQ_TEST_PORTS` overrides the first port, for concurrent runs.
-const FIRST: u16 = 22_200;
+const FIRST: u16 = 12_000;
+/// The tests of the package `ringmq` have fixed ports above this one.
+const END: u16 = 20_000;
 const BLOCK: u16 = 10;
-const BLOCKS: u16 = 70;
+const BLOCKS: u16 = 50;
 
 static NEXT: AtomicU16 = AtomicU16::new(0);
+/// The first port of this process's blocks. A stopped server's port looks free, so a process reserves its whole range,
+/// by holding the UDP port of that number until it exits.
+static RANGE: LazyLock<(u16, UdpSocket)> = LazyLock::new(reserve_range);
+
+fn reserve_range() -> (u16, UdpSocket) {
+    let mut firsts = (FIRST..END).step_by(usize::from(BLOCK * BLOCKS));
+    let reserved = firsts.find_map(|first| Some((first, UdpSocket::bind(("127.0.0.1", first)).ok()?)));
+    reserved.unwrap_or_else(|| panic!("other tests have reserved all ports from {FIRST} to {END}"))
+}
 
 /// Ports for one name server, one broker and its proxy, on 127.0.0.1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,13 +31,11 @@ pub struct PortBlock {
 }
 
 impl PortBlock {
-    /// The next block in which every port can be bound. Processes start at different blocks, so they rarely collide.
+    /// The next block in which every port can be bound.
     pub fn free() -> PortBlock {
-        let first = setting("RINGMQ_TEST_PORTS", u64::from(FIRST));
-        let first = u16::try_from(first).expect("RINGMQ_TEST_PORTS is a port");
-        let start = u16::try_from(std::process::id() % u32::from(BLOCKS)).expect("less than 70");
+        let first = RANGE.0;
         for _ in 0..BLOCKS {
-            let block = start.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % BLOCKS;
+            let block = NEXT.fetch_add(1, Ordering::Relaxed) % BLOCKS;
             let base = first + block * BLOCK;
             if (base..base + BLOCK).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
                 return PortBlock {
@@ -55,7 +63,13 @@ impl PortBlock {
 
 #[cfg(test)]
 mod unit {
-    use super::PortBlock;
+    use super::{BLOCK, BLOCKS, PortBlock, reserve_range};
+
+    #[test]
+    fn a_reserved_range_is_not_reserved_again() {
+        let (one, two) = (reserve_range(), reserve_range());
+        assert!(one.0.abs_diff(two.0) >= BLOCK * BLOCKS, "{one:?} {two:?}");
+    }
 
     #[test]
     fn two_blocks_share_no_port() {

@@ -3,16 +3,15 @@
 //! They are unpacked from `$RINGMQ_RELEASED/COMMIT/bin.tar.xz` if that variable is set, and otherwise built from git
 //! history.
 
-use super::{Process, clients_dir, workspace};
+use super::{Process, clients_dir, lock, workspace};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 const BUILD_LIMIT: Duration = Duration::from_secs(1800);
-
-static INSTALLING: Mutex<()> = Mutex::new(());
+/// The programs that tests run from earlier releases.
+const PROGRAMS: [&str; 2] = ["mqbroker", "mqnamesrv"];
 
 /// A release, named by its commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,17 +22,19 @@ impl Release {
     pub const FIRST: Release = Release("6702b96");
     /// Store format 2.
     pub const SECOND: Release = Release("3ae1e7b");
-    pub const ALL: [Release; 2] = [Release::FIRST, Release::SECOND];
+    /// Bucket format 1 and backup format 1.
+    pub const THIRD: Release = Release("75dc918");
+    pub const ALL: [Release; 3] = [Release::FIRST, Release::SECOND, Release::THIRD];
 
     /// The path of one of its programs.
     pub fn program(self, name: &str) -> PathBuf {
-        let home = clients_dir().join(format!("ringmq-{}", self.0));
-        let _one_at_a_time = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
+        let home = clients_dir().join(format!("release-{}", self.0));
+        let _one_at_a_time = lock("releases");
         if !home.exists() {
             self.install(&home);
         }
         let path = home.join(name);
-        assert!(path.is_file(), "release {} has no {name}", self.0);
+        assert!(path.is_file(), "{name} is not one of {PROGRAMS:?}");
         path
     }
 
@@ -50,11 +51,9 @@ impl Release {
         };
         let staged = work.path().join("programs");
         fs::create_dir(&staged).expect("the temporary directory is writable");
-        for entry in fs::read_dir(programs).expect("the programs were unpacked or built") {
-            let entry = entry.expect("the directory can be listed");
-            if entry.path().is_file() {
-                fs::rename(entry.path(), staged.join(entry.file_name())).expect("a program can be moved");
-            }
+        for name in PROGRAMS {
+            let moved = fs::rename(programs.join(name), staged.join(name));
+            moved.unwrap_or_else(|error| panic!("release {} has no {name}: {error}", self.0));
         }
         fs::rename(staged, home).expect("the programs can be installed");
     }
@@ -75,7 +74,10 @@ impl Release {
         let target = work.join("target");
         run(Command::new("cargo")
             .current_dir(work)
-            .args(["build", "--quiet", "--locked", "--bins"])
+            // In the first two releases, most programs are outside the default member.
+            .args(["build", "--quiet", "--locked", "--workspace"])
+            .args(PROGRAMS.iter().flat_map(|program| ["--bin", program]))
+            .env("CARGO_INCREMENTAL", "0")
             // CI compiles with clippy, whose findings in an earlier release are not test failures.
             .env_remove("RUSTC_WORKSPACE_WRAPPER")
             .env("CARGO_TARGET_DIR", &target)

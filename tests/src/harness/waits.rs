@@ -31,6 +31,11 @@ pub fn seed() -> u64 {
     setting("RINGMQ_TEST_SEED", now.map_or(1, |d| u64::from(d.subsec_nanos())))
 }
 
+/// The length of a long run of the fault, chaos and soak tests; `None` selects their short form.
+pub fn minutes() -> Option<u64> {
+    Some(setting("RINGMQ_TEST_MINUTES", 0)).filter(|minutes| *minutes > 0)
+}
+
 /// Reads a number from an environment variable.
 pub fn setting(name: &str, otherwise: u64) -> u64 {
     match std::env::var(name) {

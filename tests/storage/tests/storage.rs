@@ -16,10 +16,10 @@ fn assert_passes(arguments: &[&str]) {
 
 #[test]
 fn acknowledged_messages_survive_every_crash_state() {
-    assert_passes(&["crash-states", "--states", "150"]);
+    assert_passes(&["crash-states", "--states", "300"]);
 }
 
 #[test]
 fn flipped_bits_are_detected_and_never_served() {
-    assert_passes(&["bit-flips", "--flips", "50"]);
+    assert_passes(&["bit-flips", "--flips", "100"]);
 }

@@ -123,7 +123,18 @@ impl Cluster {
 }
 
 #[test]
-fn a_secured_cluster_is_upgraded_and_its_passwords_are_rotated_one_process_at_a_time() {
+#[ignore = "ci: runs earlier releases"]
+fn a_secured_cluster_of_the_second_release_is_upgraded_and_its_passwords_are_rotated() {
+    upgrade_and_rotate_passwords(Release::SECOND);
+}
+
+#[test]
+#[ignore = "ci: runs earlier releases"]
+fn a_secured_cluster_of_the_third_release_is_upgraded_and_its_passwords_are_rotated() {
+    upgrade_and_rotate_passwords(Release::THIRD);
+}
+
+fn upgrade_and_rotate_passwords(release: Release) {
     let mut cluster = Cluster {
         directory: tempfile::tempdir().expect("a temporary directory"),
         ports: [(); NAME_SERVERS].map(|()| PortBlock::free()),
@@ -132,7 +143,7 @@ fn a_secured_cluster_is_upgraded_and_its_passwords_are_rotated_one_process_at_a_
     };
     let first = r#""secretKey":"first""#;
     for number in 0..cluster.processes.len() {
-        cluster.start(number, &|name| Release::SECOND.program(name), first, "");
+        cluster.start(number, &|name| release.program(name), first, "");
     }
     cluster.await_in_sync();
     for command in [

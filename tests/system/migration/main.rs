@@ -29,7 +29,7 @@ fn an_imported_classic_broker_and_its_export_serve_the_same_messages_as_apache()
 }
 
 #[test]
-#[ignore = "long: runs Apache's servers"]
+#[ignore = "ci: runs Apache's servers"]
 fn a_replicated_classic_broker_and_its_export_serve_the_same_messages_as_apache() {
     Twins::new(Source::Classic, LONG_HORIZON).replicate().export();
 }

@@ -1,4 +1,4 @@
-//! Tiered storage with real processes. CI runs each scenario on a directory, and `--ignored` on SeaweedFS.
+//! Tiered storage with real processes. Each scenario runs on a directory, and as an ignored test on SeaweedFS.
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 #![expect(clippy::print_stdout, reason = "the tests report their measurements")]
 
@@ -315,7 +315,7 @@ fn an_untrusted_certificate_and_a_wrong_authority_file_prevent_the_first_start()
 }
 
 #[test]
-#[ignore = "long: runs SeaweedFS"]
+#[ignore = "ci: runs SeaweedFS"]
 fn mistakes_and_corruption_are_reported_on_s3() {
     let missing = format!("tieredStoreUrl={S3_URL}-missing");
     let wrong = [

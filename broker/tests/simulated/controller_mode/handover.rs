@@ -260,7 +260,7 @@ fn a_master_resumes_without_failing_a_send_if_no_election_takes_place() {
 }
 
 #[test]
-#[ignore = "long: four groups with a restart each"]
+#[ignore = "ci: four groups with a restart each"]
 fn killing_either_broker_during_a_handover_loses_no_message() {
     for (kills_master, millis) in [(true, 4), (true, 20), (false, 4), (false, 20)] {
         let (group, master, slave) = Group::pair("");

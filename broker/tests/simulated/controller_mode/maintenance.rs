@@ -142,7 +142,7 @@ fn a_group_is_replaced_by_a_new_one() {
 }
 
 #[test]
-#[ignore = "long: two replica groups and a handover"]
+#[ignore = "ci: two replica groups and a handover"]
 fn commands_name_what_blocks_a_drain_and_a_new_master_lifts_it() {
     let (group, master, slave) = Group::pair(LINES);
     group.send_ok(master, 1);
@@ -189,7 +189,7 @@ fn commands_name_what_blocks_a_drain_and_a_new_master_lifts_it() {
 }
 
 #[test]
-#[ignore = "long: two failovers and a restart of the controller"]
+#[ignore = "ci: two failovers and a restart of the controller"]
 fn broker_permission_and_a_wipe_hold_through_failovers_and_restarts() {
     let (group, master, slave) = Group::pair(LINES);
     group.send_ok(master, 1);
@@ -232,7 +232,7 @@ fn broker_permission_and_a_wipe_hold_through_failovers_and_restarts() {
 }
 
 #[test]
-#[ignore = "long: an hour of controller heartbeats"]
+#[ignore = "ci: an hour of controller heartbeats"]
 fn a_slave_behind_retention_rejoins_the_sync_state_set_and_deletes_its_old_log() {
     let (group, master, slave) = Group::pair(&format!("{SMALL_SEGMENTS}fileReservedTime=1\n"));
     group.send_ok(master, 1);

@@ -19,7 +19,7 @@ fn restored_and_newer() -> (Group, Member, Member) {
 }
 
 #[test]
-#[ignore = "long: simulates an election and copies a store through real files"]
+#[ignore = "ci: simulates an election and copies a store through real files"]
 fn the_controllers_wait_for_the_newer_replica_instead_of_electing_a_restored_backup() {
     let (group, restored, newer) = restored_and_newer();
     group.simulation.restart(restored.node);
@@ -31,7 +31,7 @@ fn the_controllers_wait_for_the_newer_replica_instead_of_electing_a_restored_bac
 }
 
 #[test]
-#[ignore = "long: simulates an election and copies a store through real files"]
+#[ignore = "ci: simulates an election and copies a store through real files"]
 fn a_restored_backup_that_is_elected_by_controllers_without_state_does_not_change_the_newer_replica() {
     for loses_disk in [false, true] {
         let (group, restored, newer) = restored_and_newer();

@@ -21,7 +21,7 @@ fn compare_restored(history: History) {
 }
 
 #[test]
-#[ignore = "long: simulates five hours for each of two stores"]
+#[ignore = "ci: simulates five hours for each of two stores"]
 fn clients_observe_the_same_on_a_restored_backup() {
     compare_restored(History::Young);
     compare_restored(History::Old);

@@ -184,7 +184,7 @@ fn a_topic_and_its_lite_topics_are_found_without_a_scan() {
 
 /// An unoptimized build uses 2,000 queues.
 #[test]
-#[ignore = "writes 3 GB; run with --release -- --ignored --nocapture"]
+#[ignore = "long: writes 3 GB; run with --release -- --ignored --nocapture"]
 fn the_memory_of_80_000_quiet_queues_levels_off_through_1_000_checkpoints() {
     let count = if cfg!(debug_assertions) { 2_000 } else { 80_000 };
     let directory = tempfile::tempdir().unwrap();
