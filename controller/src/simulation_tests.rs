@@ -15,7 +15,7 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::config_table::{ConfigTable, Key, Kind};
 use remoting::{Connections, Limits, NoRequests, PersistedSettings, RpcClient};
-use runtime::sim::{FaultKind, Faults, NodeId, Simulation};
+use runtime::sim::{FaultKind, Faults, MILLION, NodeId, Simulation};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -256,4 +256,23 @@ fn an_epoch_has_one_master_whatever_fails_and_afterwards_there_is_one() {
         assert_ne!(cluster.master().unwrap().1, master, "seed {seed}");
     }
     assert!(elections > 25, "faults must trigger elections: {elections}");
+}
+
+#[test]
+fn a_controller_with_a_stalled_disk_stops_leading() {
+    let cluster = Cluster::new(1, Faults::none());
+    let (_epoch, master) = cluster.settle();
+    let leaders = || -> Vec<usize> { (0..3).filter(|number| cluster.leads[*number].get()).collect() };
+    let stalled = leaders()[0];
+    let stalls = Faults::none().with(FaultKind::DiskStall, MILLION);
+    cluster.simulation.set_faults(cluster.controllers[stalled], stalls);
+    // The election of the other broker makes the leader write to its disk.
+    cluster.simulation.kill(cluster.node_of(master));
+    let is_replaced = || leaders().iter().any(|leader| *leader != stalled);
+    cluster
+        .simulation
+        .run_until(is_replaced, Duration::from_secs(10))
+        .unwrap();
+    cluster.simulation.run_for(Duration::from_secs(1));
+    assert!(!leaders().contains(&stalled), "two controllers lead");
 }

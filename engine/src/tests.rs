@@ -30,6 +30,7 @@ mod released;
 mod retention;
 mod several_paths;
 mod simulated;
+mod slave_tail;
 mod snapshots;
 mod together;
 mod unavailable;

@@ -1,5 +1,6 @@
 //! A replica group in controller mode, and operator actions on it: reconfigure, clone, move and restore.
 
+mod confirm_offset;
 mod handover;
 mod maintenance;
 mod pops;
@@ -7,6 +8,7 @@ mod quotas;
 mod restores;
 mod stale_logs;
 mod tiered;
+mod wiped_controllers;
 
 use crate::world::{LIMIT, Response};
 use broker::config::plan;
@@ -23,7 +25,7 @@ use protocol::response_code::ResponseCode;
 use remoting::{Connections, Limits, NoRequests, RpcClient};
 use runtime::file;
 use runtime::sim::{DiskImage, MILLION, NodeId, Options, Simulation, Transient};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -31,6 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const CONTROLLER: &str = "10.0.1.1:9878";
+const SYNC_STATE_FILE: &str = "/store/controllerGroup.json";
 const NAME_SERVER: &str = "kvConfigPath=/data/kv.json\nconfigStorePath=/data/n.properties\nenableControllerInNamesrv=true\n\
                            controllerDLegerGroup=g\ncontrollerDLegerPeers=n0-10.0.1.1:9878\ncontrollerDLegerSelfId=n0\n\
                            controllerStorePath=/data/controller\n";
@@ -63,9 +66,11 @@ struct Group {
     restarts: Rc<RefCell<Vec<NodeId>>>,
     /// The errors of brokers that failed to start.
     failures: Rc<RefCell<Vec<String>>>,
+    /// Replaces this store option, which has no configuration key, in brokers that start from now on.
+    checkpoint_bytes: Rc<Cell<Option<u64>>>,
 }
 
-async fn run_broker(conf: String) -> Result<bool, String> {
+async fn run_broker(conf: String, checkpoint_bytes: Option<u64>) -> Result<bool, String> {
     let machine = Machine {
         cpus: 1,
         host_name: "host".to_owned(),
@@ -85,6 +90,7 @@ async fn run_broker(conf: String) -> Result<bool, String> {
     };
     let (config, _findings) = BrokerConfig::load(&sources).unwrap();
     let mut store = plan::store_options(&config, 1);
+    store.checkpoint_bytes = checkpoint_bytes.unwrap_or(store.checkpoint_bytes);
     let mut settings = Settings::new(config).map_err(|error| error.to_string())?;
     broker::replication::register_identity(&mut settings)
         .await
@@ -117,6 +123,7 @@ impl Group {
             client,
             restarts: Rc::default(),
             failures: Rc::default(),
+            checkpoint_bytes: Rc::default(),
         }
     }
 
@@ -142,10 +149,12 @@ impl Group {
              flushDiskType=SYNC_FLUSH\nenableControllerMode=true\ncontrollerAddr={CONTROLLER}\nbrokerId=-1\nbrokerRole=SLAVE\n{lines}"
         );
         let (restarts, failures) = (Rc::clone(&self.restarts), Rc::clone(&self.failures));
+        let checkpoint_bytes = Rc::clone(&self.checkpoint_bytes);
         self.simulation.start(node, move || {
+            let checkpoint_bytes = checkpoint_bytes.get();
             let (conf, restarts, failures) = (conf.clone(), Rc::clone(&restarts), Rc::clone(&failures));
             async move {
-                match run_broker(conf).await {
+                match run_broker(conf, checkpoint_bytes).await {
                     Ok(true) => restarts.borrow_mut().push(node),
                     Ok(false) => {}
                     Err(failure) => failures.borrow_mut().push(failure),
@@ -535,22 +544,29 @@ fn a_slave_keeps_acknowledged_messages_that_its_master_lacks_and_the_printed_com
 
 #[test]
 fn a_slave_that_lost_power_is_compared_with_a_restored_master_and_not_dropped_for_it() {
-    let (group, master, slave) = Group::pair("flushDiskType=ASYNC_FLUSH");
-    group.send_ok(master, 5);
-    group.run_for(2);
-    let backup = group.simulation.backup(master.node);
-    group.send_ok(master, 5);
-    group.run_for(2);
-    group.simulation.kill(group.controller);
-    group.simulation.kill(master.node);
-    group.simulation.crash(slave.node);
-    group.simulation.set_disk(master.node, backup);
-    group.simulation.restart(group.controller);
-    group.simulation.restart(master.node);
-    group.run_for(2);
-    group.simulation.restart(slave.node);
-    group.await_master(slave);
-    assert_eq!(group.messages(slave), 10);
+    // Only with async flush does the restored master report that it may have lost its tail too.
+    for master_lines in ["flushDiskType=ASYNC_FLUSH", "flushDiskType=SYNC_FLUSH"] {
+        let group = Group::new();
+        let master = group.add(1, master_lines, None);
+        group.await_master(master);
+        let slave = group.add(2, "flushDiskType=ASYNC_FLUSH", None);
+        group.await_that("the slave is in sync", || group.state().in_sync == 2);
+        group.send_ok(master, 5);
+        group.run_for(2);
+        let backup = group.simulation.backup(master.node);
+        group.send_ok(master, 5);
+        group.run_for(2);
+        group.simulation.kill(group.controller);
+        group.simulation.kill(master.node);
+        group.simulation.crash(slave.node);
+        group.simulation.set_disk(master.node, backup);
+        group.simulation.restart(group.controller);
+        group.simulation.restart(master.node);
+        group.run_for(2);
+        group.simulation.restart(slave.node);
+        group.await_master(slave);
+        assert_eq!(group.messages(slave), 10);
+    }
 }
 
 #[test]

@@ -236,6 +236,15 @@ fn a_restarted_broker_does_not_win_because_the_disk_of_a_longer_log_is_full() {
 }
 
 #[test]
+fn an_operator_cannot_elect_a_restarted_broker_beside_a_live_member_with_a_longer_log() {
+    let mut pair = Watched::new(&[1, 2]);
+    pair.receive(1, 500, &started(7)).unwrap();
+    pair.receive(2, 900, &started(8)).unwrap();
+    assert_eq!(pair.objection(1), Some(Objection::Longer(2)));
+    assert_eq!(pair.objection(2), None);
+}
+
+#[test]
 fn an_operator_cannot_elect_an_empty_broker_over_one_that_the_controllers_have_forgotten() {
     let mut forgotten = Watched::new(&[]);
     forgotten.receive(2, 900, &started(8)).unwrap();

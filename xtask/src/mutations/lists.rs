@@ -131,11 +131,18 @@ mod tests {
 
     #[test]
     fn every_mutation_applies_to_the_current_sources() {
-        for (path, suite) in LISTS {
+        for ((path, suite), count_min) in LISTS.into_iter().zip([16, 11, 22]) {
             let text = read_source(path).unwrap();
-            assert_eq!(parse(&text, suite).unwrap().len(), text.matches("\n## ").count());
             let mutations = read(suite).unwrap();
+            assert!(mutations.len() >= count_min, "{suite:?} has lost mutations");
             let files = mutated_files(&mutations).unwrap();
+            for test in text.lines().filter_map(|line| line.strip_prefix("? ")) {
+                let (file, function) = test.split_once("::").unwrap();
+                assert!(
+                    read_source(file).unwrap().contains(&format!("fn {function}()")),
+                    "{test} does not exist"
+                );
+            }
             for Mutation { name, .. } in &mutations {
                 assert!(
                     files.values().any(|text| text.contains(&format!("name == {name:?}"))),

@@ -1,11 +1,13 @@
 //! Pops across a failover. A delivery is not replicated before its response, so the new master may not know it.
 
-use super::{Group, Member};
-use crate::world::Response;
+use super::{Group, Member, SYNC_STATE_FILE};
+use crate::world::{LIMIT, Response};
 use protocol::message::receipt::{PopTopic, ReceiptHandle};
 use protocol::message::record::Records;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
+use runtime::file;
+use std::path::Path;
 
 const INVISIBLE_SECONDS: u64 = 60;
 
@@ -87,4 +89,43 @@ fn deliveries_and_receipts_survive_handovers() {
     assert_eq!(offsets(&pop(&group, first)), [2]);
     super::handover::hand_over(&group, second, first);
     assert_eq!(offsets(&pop(&group, first)), [0_i64; 0]);
+}
+
+#[test]
+fn a_pop_does_not_rewind_its_group_to_the_confirm_offset_of_a_restarted_master() {
+    let (group, master, slave) = Group::pair("");
+    group.send_ok(master, 3);
+    let popped = pop(&group, master);
+    for queue_offset in 0..3 {
+        assert_eq!(
+            acknowledge(&group, master, &popped, queue_offset),
+            ResponseCode::SUCCESS
+        );
+    }
+    // No checkpoint has recorded the confirm offset yet.
+    for node in [group.controller, master.node, slave.node] {
+        group.simulation.kill(node);
+    }
+    group.simulation.restart(group.controller);
+    group.await_that("the controller leads", || group.state().epoch > 0);
+    group.simulation.restart(master.node);
+    group.run_for(2);
+    // The master waits for the slave until it has persisted a SyncStateSet without it, which a directory prevents.
+    let block_writes = async {
+        file::remove(Path::new(SYNC_STATE_FILE)).await.unwrap();
+        file::create_directory(Path::new(SYNC_STATE_FILE)).await.unwrap();
+    };
+    group.simulation.block_on(master.node, block_writes, LIMIT).unwrap();
+    group.await_master(master);
+    assert_eq!(
+        group.messages(master),
+        0,
+        "the confirm offset is below the group's offset"
+    );
+    assert_eq!(offsets(&pop(&group, master)), [0_i64; 0]);
+
+    group.simulation.restart(slave.node);
+    group.await_that("the confirm offset advances", || group.messages(master) == 3);
+    group.send_ok(master, 1);
+    assert_eq!(offsets(&pop(&group, master)), [3]);
 }
