@@ -2,7 +2,6 @@
 //! to RingMQ, and compares the responses. This file starts both clusters and the driver.
 
 use std::env;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -32,15 +31,7 @@ fn every_difference_from_apache_is_explained() {
         .args(["--seed", &setting("RINGMQ_CONFORMANCE_SEED", 1).to_string()])
         .args(["--operations", &operations.to_string()])
         .args(episode.iter().flat_map(|number| ["--episode", number]));
-    let mut run = || Process::start("the conformance driver", &mut driver).finish(RUN_LIMIT);
-    let (mut status, mut lines) = run();
-    // Apache's responses depend on its background threads, so the short run fails only if a difference recurs.
-    if !status.success() && operations == 0 && episode.is_none() {
-        // The test runner would hide `eprintln!` if the second run passes.
-        let printed = writeln!(std::io::stderr(), "repeating a failed run:\n{}", lines.join("\n"));
-        printed.expect("standard error is open");
-        (status, lines) = run();
-    }
+    let (status, lines) = Process::start("the conformance driver", &mut driver).finish(RUN_LIMIT);
     assert!(
         status.success(),
         "the driver exited with {status}:\n{}",

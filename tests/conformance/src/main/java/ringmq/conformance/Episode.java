@@ -28,12 +28,12 @@ public final class Episode implements AutoCloseable {
         private static final long serialVersionUID = 1;
     }
 
-    /** A proxy timed out, so the operation's outcome is unknown. The episode is run again. */
+    /** Apache's proxy timed out, so there is no response to compare with. The episode is run again. */
     static final class Stalled extends RuntimeException {
         private static final long serialVersionUID = 1;
 
         Stalled(String operation, Pair<Observation> responses) {
-            super("a proxy timed out in " + operation + ": " + responses);
+            super("Apache's proxy timed out in " + operation + ": " + responses);
         }
     }
 
@@ -130,7 +130,7 @@ public final class Episode implements AutoCloseable {
         step++;
         Observation apache = responses.apache().observation();
         Observation ringmq = responses.ringmq().observation();
-        if (responses.apache().timedOut() || responses.ringmq().timedOut()) {
+        if (responses.apache().timedOut()) {
             throw new Stalled(operation, new Pair<>(apache, ringmq));
         }
         Object request = responses.apache().request();
