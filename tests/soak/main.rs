@@ -2,7 +2,7 @@
 //! slave.
 //!
 //! Every round removes all that it created, so tables, metric series, files, descriptors and memory must level off on
-//! both brokers. The test runs a few rounds; `RINGMQ_TEST_MINUTES` (`cargo xtask soak`) makes it run for that long.
+//! both brokers. The test runs for a minute; `RINGMQ_TEST_MINUTES` (`cargo xtask soak`) makes it run for that long.
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
 mod churn;
@@ -26,6 +26,11 @@ const DISK_SIZE: usize = 384 << 20;
 const RETENTION: &str = "cleanResourceInterval=500\ndiskMaxUsedSpaceRatio=60\ndiskSpaceCleanForciblyRatio=70\n";
 /// Enough to fill the disks, so that a long run samples the steady state however fast the machine is.
 const WARM_UP_ROUNDS: u64 = 400;
+/// Enough to fill the caches, for a short run.
+const SHORT_WARM_UP_ROUNDS: u64 = 30;
+/// With more than 100 sessions between the samples that are compared, even a short run finds one leaked file or
+/// descriptor per session, or a leak of its messages.
+const ROUNDS_PER_SAMPLE: u64 = 3;
 const MIB: u64 = 1 << 20;
 
 struct Broker {
@@ -71,13 +76,20 @@ fn resource_use_levels_off_under_churn() {
     let samples = run_on_loop(async {
         cluster.await_slave().await;
         let mut rounds = 0;
-        while !length.is_zero() && rounds < WARM_UP_ROUNDS {
+        let warm_up = if length.is_zero() {
+            SHORT_WARM_UP_ROUNDS
+        } else {
+            WARM_UP_ROUNDS
+        };
+        while rounds < warm_up {
             cluster.round(rounds * SESSIONS..(rounds + 1) * SESSIONS).await;
             rounds += 1;
         }
         let (begin, mut samples) = (Instant::now(), Vec::new());
         for sample in 1..=SAMPLES {
-            while rounds < u64::from(sample) || begin.elapsed() < length * sample / SAMPLES {
+            while rounds < warm_up + u64::from(sample) * ROUNDS_PER_SAMPLE
+                || begin.elapsed() < length * sample / SAMPLES
+            {
                 cluster.round(rounds * SESSIONS..(rounds + 1) * SESSIONS).await;
                 rounds += 1;
             }
@@ -105,11 +117,17 @@ fn assert_levels_off(samples: &[[Usage; 2]], long: bool) {
         check("topics", |usage| usage.topics, |before| before);
         check("groups", |usage| usage.groups, |before| before);
         check("metric series", |usage| usage.series, |before| before + before / 20);
-        // Only a long run fills the disks and caches.
+        check("memory", |usage| usage.memory, |before| before + before / 10 + 4 * MIB);
+        check(
+            "other descriptors",
+            |usage| usage.other_descriptors,
+            |before| before + 16,
+        );
+        check("other files", |usage| usage.other_files, |before| before + 16);
+        // Only a long run fills the disks.
         if long {
             check("descriptors", |usage| usage.descriptors, |before| before + 16);
             check("files", |usage| usage.files, |before| before + before / 4);
-            check("memory", |usage| usage.memory, |before| before + before / 10 + 4 * MIB);
         }
     }
     if long {
