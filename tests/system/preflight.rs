@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use tests::harness::{FlushMode, PortBlock, Process, Separate, apache_jars, binary};
+use tests::hosts::Hosts;
 use tests::preflight::{Case, Staged, corpus};
 
 /// Skips the test if this machine cannot be prepared as the case requires.
@@ -154,6 +155,9 @@ fn outcome(staged: &Staged, command: &mut Command) -> (Apache, String) {
 #[ignore = "long: starts Apache's broker once per case"]
 fn apache_is_run_with_the_same_configurations() {
     let jars = apache_jars().display().to_string();
+    // Apache starts with most of these files, and then connects to the addresses in them.
+    let hosts = Hosts::new(1).unwrap_or_else(|why| skip::because(&why));
+    hosts.enter(1);
     let data = tempfile::tempdir().expect("a temporary directory");
     // Apache's brokers also use RingMQ's name server.
     let up = tests::harness::Up::start(data.path(), PortBlock::free());
@@ -169,5 +173,9 @@ fn apache_is_run_with_the_same_configurations() {
     }
     for (what, names) in &counts {
         println!("{what:?}: {}", names.len());
+    }
+    // An Apache that cannot start at all would otherwise look like one that refuses every file.
+    for outcome in [Apache::AcceptedSilently, Apache::RefusedByName] {
+        assert!(counts.contains_key(&outcome), "{counts:?}");
     }
 }
