@@ -157,7 +157,12 @@ fn upgrade_and_rotate_passwords(release: Release) {
     let (operators, peers) = (RequestCode::CONTROLLER_ELECT_MASTER, RequestCode::BROKER_HEARTBEAT);
 
     cluster.roll(first, "");
-    assert_eq!((cluster.denials(operators), cluster.denials(peers)), (NAME_SERVERS, 0));
+    // Only a store of the second release, whose brokers do not sign, makes a controller accept unsigned peers.
+    let strict = if release == Release::SECOND { 0 } else { NAME_SERVERS };
+    assert_eq!(
+        (cluster.denials(operators), cluster.denials(peers)),
+        (NAME_SERVERS, strict)
+    );
     for name in ["0.conf", "3.conf", "3"] {
         let metadata = std::fs::metadata(cluster.directory.path().join(name)).expect("it exists");
         assert_eq!(metadata.permissions().mode() & 0o007, 0, "{name}");
