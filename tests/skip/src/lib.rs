@@ -1,7 +1,7 @@
 //! Skips a test that cannot run on this machine, and selects the size of a sampled test.
 //!
 //! No Rust test runner can skip a test at run time, and a test that returns early counts as passed. A skipped test
-//! therefore records its reason and fails. `cargo xtask test` counts that failure as a skip, except in CI.
+//! therefore records its reason and fails. `cargo xtask test` counts that failure as a skip.
 
 use std::env;
 use std::ffi::OsStr;

@@ -281,10 +281,9 @@ impl Client {
         let target = clients_dir().join(name);
         let program = target.join("debug").join(name);
         build_once(what, &sources, &program, || {
-            // At normal priority, the compiler would make other tests miss their deadlines.
-            let mut cargo = Command::new("nice");
+            let mut cargo = Command::new("cargo");
             cargo
-                .args(["cargo", "build", "--quiet", "--locked", "--manifest-path"])
+                .args(["build", "--quiet", "--locked", "--manifest-path"])
                 .arg(sources.join("Cargo.toml"))
                 .env("CARGO_TARGET_DIR", &target);
             vec![cargo]
