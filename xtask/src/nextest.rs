@@ -27,9 +27,8 @@ impl Nextest {
     /// Most callers pass `--workspace`: cargo unifies features per selection of packages, so another selection rebuilds
     /// nearly everything.
     pub(crate) fn new(profile: &str, arguments: &[&str]) -> Result<Nextest, String> {
-        let mut command = Command::new(requirements::cargo_nextest()?);
+        let mut command = run::command(&requirements::cargo_nextest()?);
         command.args(["nextest", "run", "--profile", profile]).args(arguments);
-        command.current_dir(run::workspace());
         // nextest does not use CARGO_TARGET_DIR for its reports.
         let directory = run::workspace().join("target/nextest").join(profile);
         std::fs::create_dir_all(&directory).map_err(run::failed_to("create", &directory))?;

@@ -3,6 +3,19 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+/// A command in the workspace, without the variables with which `cargo run` describes xtask. The build script of `ring`
+/// watches them, so every change between `cargo` and `cargo xtask` would rebuild most crates.
+pub(crate) fn command(program: &str) -> Command {
+    let mut command = Command::new(program);
+    for name in std::env::vars_os().filter_map(|(name, _value)| name.into_string().ok()) {
+        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(name);
+        }
+    }
+    command.current_dir(workspace());
+    command
+}
+
 /// Runs a program with inherited standard streams. An error includes the command and its exit status.
 pub(crate) fn check(program: &str, arguments: &[&str]) -> Result<(), String> {
     check_with(program, arguments, &[])
@@ -11,10 +24,9 @@ pub(crate) fn check(program: &str, arguments: &[&str]) -> Result<(), String> {
 /// Like [`check`], with additional environment variables.
 pub(crate) fn check_with(program: &str, arguments: &[&str], variables: &[(&str, &str)]) -> Result<(), String> {
     println!("+ {program} {}", arguments.join(" "));
-    let status = Command::new(program)
+    let status = command(program)
         .args(arguments)
         .envs(variables.iter().copied())
-        .current_dir(workspace())
         .status()
         .map_err(|error| format!("cannot run {program}: {error}"))?;
     if status.success() {
@@ -26,7 +38,7 @@ pub(crate) fn check_with(program: &str, arguments: &[&str], variables: &[(&str, 
 
 /// Runs a program and returns its standard output. An error includes all its output.
 pub(crate) fn output(program: &str, arguments: &[&str]) -> Result<String, String> {
-    let output = Command::new(program).args(arguments).current_dir(workspace()).output();
+    let output = command(program).args(arguments).output();
     let output = output.map_err(|error| format!("cannot run {program}: {error}"))?;
     let [text, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     if output.status.success() {
@@ -44,7 +56,7 @@ pub(crate) fn failed_to(verb: &str, path: &Path) -> impl FnOnce(std::io::Error) 
 
 /// Runs a program silently, and returns whether it exists and exits successfully.
 pub(crate) fn succeeds(program: &str, arguments: &[&str]) -> bool {
-    Command::new(program)
+    command(program)
         .args(arguments)
         .stdin(Stdio::null())
         .stdout(Stdio::null())

@@ -13,11 +13,11 @@ pub(crate) fn run(mut arguments: Vec<String>) -> Result<(), String> {
             .iter()
             .any(|argument| argument == "--help" || argument == "-h")
     {
-        cargo(Command::new("cargo").args(["build", "--release", "--package", "ringmq", "--bins"]))?;
+        cargo(run::command("cargo").args(["build", "--release", "--package", "ringmq", "--bins"]))?;
     }
     let directory = given.unwrap_or_else(|| run::target().join("release"));
     let directory = std::path::absolute(&directory).map_err(|error| format!("{PROGRAMS} {directory:?}: {error}"))?;
-    let mut measure = Command::new("cargo");
+    let mut measure = run::command("cargo");
     measure.args(["run", "--package", "tests", "--bin", "scale", "--"]);
     cargo(measure.args(arguments).env("RINGMQ_BIN_DIR", directory))
 }
@@ -37,7 +37,7 @@ fn take_programs(arguments: &mut Vec<String>) -> Result<Option<PathBuf>, String>
 
 /// Unlike [`run::check`], this prints nothing to standard output, which has only the tables.
 fn cargo(command: &mut Command) -> Result<(), String> {
-    let status = command.current_dir(run::workspace()).status();
+    let status = command.status();
     match status.map_err(|error| format!("cannot run cargo: {error}"))? {
         status if status.success() => Ok(()),
         status => Err(format!("cargo failed with {status}")),

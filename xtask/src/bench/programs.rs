@@ -35,7 +35,7 @@ pub(super) fn target() -> PathBuf {
 }
 
 fn build() -> Result<PathBuf, String> {
-    let mut cargo = Command::new("cargo");
+    let mut cargo = run::command("cargo");
     cargo.args(["build", "--release", "--package", "ringmq"]);
     cargo.args(PROGRAMS.iter().flat_map(|name| ["--bin", name]));
     execute(&mut cargo)?;
