@@ -200,6 +200,23 @@ fn a_broker_is_found_until_it_unregisters() {
 }
 
 #[test]
+fn a_restarted_broker_stays_registered_after_a_late_request_of_its_old_process() {
+    run("late", "", |world| async move {
+        let old = world.other_client();
+        // The removal of this broker shows that the name server has seen the old connection close.
+        world.register(&old, "marker", "0", "127.0.0.1:10921").await;
+        for client in [&world.client, &old] {
+            world.register(client, "b", "0", "127.0.0.1:10911").await;
+        }
+        drop(old);
+        while world.route("marker").await.is_some() {
+            runtime::sleep(Duration::from_millis(5)).await;
+        }
+        assert!(world.route("b").await.is_some());
+    });
+}
+
+#[test]
 fn a_broker_is_removed_on_disconnect_or_heartbeat_timeout() {
     run("dies", "scanNotActiveBrokerInterval=20\n", |world| async move {
         let dying = world.other_client();

@@ -2,6 +2,7 @@
 
 use crate::pending_messages::bodies;
 use crate::world::{Response, World};
+use broker::replication::table_files::DelayOffsetsFile;
 use protocol::body::from_slice;
 use protocol::body::stats::KvTable;
 use protocol::request_code::RequestCode;
@@ -66,6 +67,13 @@ pub(crate) fn max_offset(world: &World, topic: &str, queue_id: i32) -> i64 {
     world
         .request(RequestCode::GET_MAX_OFFSET, &fields, b"")
         .number("offset")
+}
+
+/// The next queue offset that a delay level delivers.
+pub(crate) fn delay_progress(world: &World, level: i32) -> Option<i64> {
+    let response = ok(world.request(RequestCode::GET_ALL_DELAY_OFFSET, &[], b""));
+    let offsets = from_slice::<DelayOffsetsFile>(response.0.body()).unwrap();
+    offsets.offset_table.get(&level).copied()
 }
 
 /// A mock name server that returns the master's address to every broker that registers.

@@ -1,9 +1,10 @@
-//! Edits the store of a stopped broker, to add records that only an import or an earlier release would write.
+//! Edits the store of a stopped broker: truncates it, or adds records that only an import or an earlier release would
+//! write.
 
 use crate::world::{LIMIT, STORE, World};
 use broker::metadata::meta::Meta;
 use engine::{Hooks, NewMessage, Shard, StoreOptions};
-use protocol::model::{PhysicalOffset, QueueId, ShardCount, home_shard};
+use protocol::model::{PhysicalOffset, QueueId, ShardCount, ShardId, home_shard};
 
 /// A record to append to the home shard of a queue.
 pub(crate) enum Record {
@@ -68,4 +69,24 @@ pub(crate) fn append(world: &World, topic: &'static str, queue_id: u32, records:
     world.simulation.kill(editor);
     world.simulation.set_disk(world.broker, world.simulation.backup(editor));
     offsets
+}
+
+/// Truncates a shard of the slave at the end of its log, which discards only the metadata in its checkpoints.
+pub(crate) fn truncate_slave(world: &World, shard: u8) {
+    let (simulation, slave) = (&world.simulation, world.slave.unwrap());
+    let shard = ShardId::new(shard).unwrap();
+    let node = simulation.node("truncation", [10, 0, 9, 1].into());
+    simulation.set_disk(node, simulation.backup(slave));
+    simulation.start(node, runtime::signal::terminated);
+    let truncate = async move {
+        let layout = engine::prepare_store(&StoreOptions::new(STORE, 2)).await.unwrap();
+        let (opened, _recovered) = Shard::open(&layout, shard, Hooks::default()).await.unwrap();
+        let end = opened.log_end();
+        opened.close().await.unwrap();
+        drop(opened);
+        engine::cut_log(&layout, shard, end).await.unwrap();
+    };
+    simulation.block_on(node, truncate, LIMIT).unwrap();
+    simulation.kill(node);
+    simulation.set_disk(slave, simulation.backup(node));
 }

@@ -4,6 +4,7 @@ mod failures;
 mod missing_catalog;
 mod restore;
 mod retention;
+mod uploads;
 
 use crate::admin::{create_topic, max_offset, min_offset, ok, runtime_info};
 use crate::live_records::SMALL_SEGMENTS;
@@ -57,6 +58,10 @@ fn fill_segments(world: &World) {
 /// Makes the local logs drop as much as they may of what was sent so far.
 fn evict(world: &World) {
     fill_segments(world);
+    force_cleaning(world);
+}
+
+fn force_cleaning(world: &World) {
     for available in [DISK_SIZE / 100 * 12, u64::MAX] {
         for node in world.slave.into_iter().chain([world.broker]) {
             world.simulation.set_disk_capacity(node, DISK_SIZE);

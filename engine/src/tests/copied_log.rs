@@ -401,3 +401,18 @@ fn a_slave_of_another_format_has_the_same_chain_and_renumbering_is_reversible() 
         assert_eq!(there.apply(&Bytes::from(damaged.clone())), damaged);
     });
 }
+
+#[test]
+fn a_former_master_reports_the_queue_ends_of_the_batches_that_it_replicates() {
+    run(async {
+        let pair = Pair::new(|_| ()).await;
+        let (former, next) = (&pair.master, &pair.slave);
+        send(former, "t", 0, b"body 0").await;
+        former.follow().await.unwrap();
+        copy(former, next, 1).await;
+        next.lead(2).await.unwrap();
+        send(next, "t", 0, b"body 1").await;
+        copy(next, former, 1).await;
+        assert_eq!(former.next_queue_offset(former.queue("t", 0).unwrap()).0, 2);
+    });
+}

@@ -257,10 +257,10 @@ fn a_write_that_fails_in_its_second_segment_loses_no_acknowledged_message_in_a_p
                 acknowledged.push((appended.queue_offset.0, body));
             }
         }
+        until(|| shard.stats().fenced.is_some()).await;
         faults::WRITES_LEFT.set(None);
         runtime::sleep(Duration::from_secs(60)).await;
-        let stats = shard.stats();
-        assert!(stats.fenced.is_some() && stats.written == 64 << 10, "{stats:?}");
+        assert_eq!(shard.stats().written, 64 << 10, "the first segment is written");
         acknowledged
     });
     machine.world.crash(machine.node);

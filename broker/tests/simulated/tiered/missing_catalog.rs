@@ -4,10 +4,10 @@ use super::{ON, bodies, evict, expected, lines, query, read_all, send, set_outag
 use crate::admin::{min_offset, runtime_info};
 use crate::checkpoints::{accept_metadata_loss, delete_checkpoints};
 use crate::replication::await_slave;
-use crate::world::{LIMIT, STORE, World};
-use engine::{Hooks, Shard, StoreOptions};
+use crate::store_editor::truncate_slave;
+use crate::world::World;
 use protocol::message::record::RecordView;
-use protocol::model::{QueueId, ShardCount, ShardId, home_shard};
+use protocol::model::{QueueId, ShardCount, home_shard};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 
@@ -39,25 +39,6 @@ fn history(slave_lines: &str) -> History {
     world.simulation.kill(world.slave.unwrap());
     world.simulation.kill(world.broker);
     History { world, topic, first_id }
-}
-
-fn truncate_slave(world: &World) {
-    let (simulation, slave) = (&world.simulation, world.slave.unwrap());
-    let shard = ShardId::new(SHARD).unwrap();
-    let node = simulation.node("truncation", [10, 0, 9, 1].into());
-    simulation.set_disk(node, simulation.backup(slave));
-    simulation.start(node, runtime::signal::terminated);
-    let truncate = async move {
-        let layout = engine::prepare_store(&StoreOptions::new(STORE, 2)).await.unwrap();
-        let (opened, _recovered) = Shard::open(&layout, shard, Hooks::default()).await.unwrap();
-        let end = opened.log_end();
-        opened.close().await.unwrap();
-        drop(opened);
-        engine::cut_log(&layout, shard, end).await.unwrap();
-    };
-    simulation.block_on(node, truncate, LIMIT).unwrap();
-    simulation.kill(node);
-    simulation.set_disk(slave, simulation.backup(node));
 }
 
 impl History {
@@ -96,7 +77,7 @@ fn a_truncated_slave_lets_no_consumer_skip_the_history_until_its_master_sends_th
     for slave_lines in [ON, APACHE_KEYS, &paused] {
         let history = history(slave_lines);
         let world = &history.world;
-        truncate_slave(world);
+        truncate_slave(world, SHARD);
         set_outage(world, true);
         world.simulation.restart(world.slave.unwrap());
         world.use_slave();
@@ -126,7 +107,7 @@ fn a_slave_without_checkpoints_fetches_the_catalog_from_its_master() {
 #[test]
 fn a_master_lets_no_consumer_skip_the_history_until_it_has_loaded_the_catalog() {
     let promote_truncated_slave = |world: &World| {
-        truncate_slave(world);
+        truncate_slave(world, SHARD);
         let disk = world.simulation.backup(world.slave.unwrap());
         world.simulation.set_disk(world.broker, disk);
     };

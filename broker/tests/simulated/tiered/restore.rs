@@ -1,6 +1,6 @@
 //! Brokers that are restored from their bucket.
 
-use super::{evict, expected, objects_with, prefix, read_all, send, world};
+use super::{evict, expected, fill_segments, force_cleaning, objects_with, prefix, read_all, send, world};
 use crate::admin::{create_group, create_topic, delete_topic, lists, max_offset, ok, runtime_info};
 use crate::pending_messages::half;
 use crate::pop::pop;
@@ -166,4 +166,53 @@ fn a_broker_of_the_old_store_cannot_change_a_restored_bucket() {
     world.run_for(70);
     assert!(runtime_info(&world, "tieredStoreUploadError").contains("belongs to store"));
     assert!(world.simulation.objects() == objects);
+}
+
+/// Sends to the compacted topic C, whose messages a restore copies into the log. Then deletes and recreates it.
+fn recreate_compacted_topic(world: &World) {
+    create_topic(world, "C", 1, "+cleanup.policy=COMPACTION");
+    send(world, "C", 0..2, true);
+    delete_topic(world, "C");
+    create_topic(world, "C", 1, "+cleanup.policy=COMPACTION");
+}
+
+/// Starts the stopped broker, which uploads a new snapshot, and restores it. No earlier change is replayed.
+fn restore_from_new_snapshot(world: &World) {
+    world.restart();
+    world.run_for(15);
+    restore(world, None).unwrap();
+}
+
+#[test]
+fn a_recreated_topic_that_is_still_empty_is_restored_empty() {
+    let world = world("");
+    recreate_compacted_topic(&world);
+    world.run_for(5);
+    world.stop();
+    restore_from_new_snapshot(&world);
+    assert_eq!(read_all(&world, "C"), [""; 0]);
+}
+
+#[test]
+fn a_restore_skips_deleted_messages_whose_deletion_has_left_the_log() {
+    let world = world("");
+    recreate_compacted_topic(&world);
+    fill_segments(&world);
+    fill_segments(&world);
+    send(&world, "C", 10..30, true);
+    // The cleanup merges the deleted messages into one object with those that stay in the log.
+    world.run_for(70);
+    force_cleaning(&world);
+    assert_ne!(runtime_info(&world, "commitLogMinOffset"), "0");
+    world.stop();
+    // Consume queues that are rebuilt from the remaining log have no record of the deletion.
+    let mut disk = world.simulation.backup(world.broker);
+    for (path, _length) in disk.files() {
+        if path.to_string_lossy().contains("/consumequeue/") {
+            disk.remove(&path).unwrap();
+        }
+    }
+    world.simulation.set_disk(world.broker, disk);
+    restore_from_new_snapshot(&world);
+    assert_eq!(read_all(&world, "C"), expected(10..30));
 }
