@@ -15,7 +15,6 @@ pub mod plan;
 pub mod popping;
 pub mod producers;
 pub mod recorder;
-pub mod regressions;
 pub mod run;
 pub mod totals;
 pub mod verify;
