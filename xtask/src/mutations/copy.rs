@@ -35,7 +35,7 @@ impl MutatedCopy {
         changed.extend(workspace_files(&format!("{VERSION}-mutated-{name}"))?);
         copy_sources(&root, &changed)?;
         println!("+ cargo {} (in {})", arguments.join(" "), root.display());
-        let output = cargo()
+        let output = run::command("cargo")
             .args(arguments)
             .args(["--locked", "--message-format=json-render-diagnostics"])
             .current_dir(&root)
@@ -75,18 +75,6 @@ impl MutatedCopy {
             .find_map(|message| message["executable"].as_str().map(Path::new))
             .ok_or_else(|| format!("cargo built no executable {target} in {}", package.display()))
     }
-}
-
-/// Removes the variables with which `cargo run` describes xtask. The build script of `ring` watches them, so they would
-/// cause a rebuild of every crate that depends on it.
-fn cargo() -> Command {
-    let mut command = Command::new("cargo");
-    for name in std::env::vars_os().filter_map(|(name, _value)| name.into_string().ok()) {
-        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
-            command.env_remove(name);
-        }
-    }
-    command
 }
 
 /// Returns the root manifest and the lock file with another workspace version, and without lints.
