@@ -126,7 +126,7 @@ fn keep_working(arguments: &Arguments, place: u64, jobs: u64, start: Instant) ->
         all.totals.count("failed", 1);
         all.failures.push((
             died_at,
-            "the worker process died; see the panic above, on standard error".to_owned(),
+            "the worker process died; see the cause above, on standard error".to_owned(),
         ));
         if arguments.first {
             break;

@@ -3,6 +3,7 @@
 use crate::arguments::Arguments;
 use simulation::totals::Totals;
 use simulation::{Outcome, run};
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -13,6 +14,8 @@ pub(crate) const BEGIN: &str = "SEED";
 pub(crate) const FAILED: &str = "FAILED";
 /// The last line of a failure.
 pub(crate) const END: &str = "END";
+/// A seed takes seconds of real time.
+const SEED_LIMIT: Duration = Duration::from_secs(600);
 
 /// Runs the seeds `from`, `from + stride` and so on, below `from + seeds`.
 ///
@@ -33,6 +36,7 @@ pub(crate) fn work(arguments: &Arguments, stride: u64) -> Result<(), String> {
     let mut seed = arguments.from;
     while seed < end && limit.is_none_or(|limit| start.elapsed() < limit) {
         println!("{BEGIN} {seed}");
+        let _watchdog = watch(seed);
         let mut outcome = run(seed, &options);
         if arguments.twice {
             compare(&mut outcome, run(seed, &options).trace_hash);
@@ -52,6 +56,18 @@ pub(crate) fn work(arguments: &Arguments, stride: u64) -> Result<(), String> {
     } else {
         Err(format!("{} seeds failed", totals.get("failed")))
     }
+}
+
+/// Exits unless the result is dropped in time, so that the parent reports a seed that hangs.
+fn watch(seed: u64) -> Sender<()> {
+    let (running, ended) = mpsc::channel();
+    std::thread::spawn(move || {
+        if ended.recv_timeout(SEED_LIMIT) == Err(RecvTimeoutError::Timeout) {
+            eprintln!("seed {seed} did not finish within {SEED_LIMIT:?}");
+            std::process::exit(1);
+        }
+    });
+    running
 }
 
 /// Formats log timestamps as seconds of virtual time.
