@@ -95,13 +95,22 @@ final class Consuming {
         List<ConcurrentLinkedQueue<MessageExt>> got = List.of(World.concurrentList(), World.concurrentList());
         for (ConcurrentLinkedQueue<MessageExt> into : got) {
             DefaultMQPushConsumer consumer = w.pushConsumer(group, into);
-            consumer.setMessageModel(MessageModel.BROADCASTING);
-            consumer.subscribe(topic, "*");
-            consumer.start();
+            startBroadcasting(consumer, topic);
         }
         sendNumbered(w.producer(), topic, "m", 100);
         awaitExactly(got.get(0), numbered("m", 100), "consumer 1");
         awaitExactly(got.get(1), numbered("m", 100), "consumer 2");
+    }
+
+    /**
+     * The client skips its first rebalance if a periodic heartbeat is in progress, and no broker notifies a
+     * broadcasting consumer. Without this request, it would then hold no queue for 20 s.
+     */
+    private static void startBroadcasting(DefaultMQPushConsumer consumer, String topic) throws Exception {
+        consumer.setMessageModel(MessageModel.BROADCASTING);
+        consumer.subscribe(topic, "*");
+        consumer.start();
+        consumer.getDefaultMQPushConsumerImpl().getmQClientFactory().rebalanceImmediately();
     }
 
     private static Set<MessageQueue> held(DefaultMQPushConsumer consumer, String topic) {
@@ -212,13 +221,11 @@ final class Consuming {
     private static void fromWhere(World w, String topic, ConsumeFromWhere where, String timestamp, ConcurrentLinkedQueue<MessageExt> got)
         throws Exception {
         DefaultMQPushConsumer consumer = w.pushConsumer(w.name("g"), got);
-        consumer.setMessageModel(MessageModel.BROADCASTING);
         consumer.setConsumeFromWhere(where);
         if (timestamp != null) {
             consumer.setConsumeTimestamp(timestamp);
         }
-        consumer.subscribe(topic, "*");
-        consumer.start();
+        startBroadcasting(consumer, topic);
         int queues = w.cluster.reader.fetchSubscribeMessageQueues(topic).size();
         Check.eventually(5_000, () -> "all queues are held", () -> held(consumer, topic).size() == queues);
         // A queue is assigned shortly before its first pull determines the offset.
