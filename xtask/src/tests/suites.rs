@@ -97,16 +97,13 @@ impl Selection {
             Selection::Engine => {
                 let target = ["--package=engine", "--lib", "--cargo-profile=checks"];
                 Nextest::new(
-                    "long",
+                    "ci",
                     &[&target[..], &[IGNORED, "--ignore-default-filter", "--no-capture"]].concat(),
                 )?
             }
             Selection::Long => {
                 let others = "not default() and not package(engine)";
-                Nextest::new(
-                    "long",
-                    &["--workspace", IGNORED, "--ignore-default-filter", "-E", others],
-                )?
+                Nextest::new("ci", &["--workspace", IGNORED, "--ignore-default-filter", "-E", others])?
             }
         };
         let programs = matches!(self, Selection::Long).then(programs::optimized).transpose()?;
