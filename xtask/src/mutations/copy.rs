@@ -10,7 +10,7 @@ use crate::run;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -29,8 +29,7 @@ impl MutatedCopy {
         arguments: &[&str],
     ) -> Result<Self, String> {
         let name = format!("{suite:?}").to_lowercase();
-        let shared =
-            std::path::absolute(run::target()).map_err(|error| format!("invalid target directory: {error}"))?;
+        let shared = run::target();
         let root = shared.join("mutated").join(&name);
         changed.extend(workspace_files(&format!("{VERSION}-mutated-{name}"))?);
         copy_sources(&root, &changed)?;
@@ -103,17 +102,8 @@ fn workspace_files(version: &str) -> Result<[(String, String); 2], String> {
 
 /// Writes only files that differ, so that the next build is incremental.
 fn copy_sources(copy: &Path, mutated: &BTreeMap<String, String>) -> Result<(), String> {
-    let mut git = Command::new("git");
-    git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"])
-        .current_dir(run::workspace());
-    let listed = git.output().map_err(|error| format!("failed to run git: {error}"))?;
-    if !listed.status.success() {
-        return Err(format!(
-            "git ls-files failed: {}",
-            String::from_utf8_lossy(&listed.stderr)
-        ));
-    }
-    for path in String::from_utf8_lossy(&listed.stdout).split_terminator('\0') {
+    let listed = run::output("git", &["ls-files", "-z", "--cached", "--others", "--exclude-standard"])?;
+    for path in listed.split_terminator('\0') {
         let (from, to) = (run::workspace().join(path), copy.join(path));
         let write = || {
             let contents = match mutated.get(path) {
