@@ -6,7 +6,7 @@ use crate::{conformance, faults, options, programs, run};
 use std::fmt;
 
 /// The modes of the simulator, each with its number of fresh seeds.
-const SIMULATIONS: [(&str, u64); 9] = [
+const SIMULATIONS: [(&str, u64); 8] = [
     // With fewer seeds, the simulator does not verify that it has reached every fault and mark.
     ("sim", 2000),
     ("sim --operator", 300),
@@ -16,7 +16,6 @@ const SIMULATIONS: [(&str, u64); 9] = [
     ("sim --replicated --waiting", 100),
     ("sim --elected --waiting", 100),
     ("sim --twice", 20),
-    ("sim --canary", 40),
 ];
 
 #[derive(Debug)]
@@ -48,6 +47,8 @@ pub(super) fn all(seed: u32, longer: u64) -> Vec<Suite> {
     let tests = [Selection::Default, Selection::Ci, Selection::Long, Selection::Engine].map(Suite::Tests);
     let simulations = SIMULATIONS.map(|(mode, seeds)| format!("{mode} --from {seed} --seeds {}", seeds * longer));
     let others = [
+        // Half of its seeds must detect a loss, which fresh seeds would sometimes miss by chance.
+        "sim --canary --seeds 40".to_owned(),
         format!("crash-states --from {seed} --states {}", 50_000 * longer),
         format!("bit-flips --from {seed} --flips {}", 20_000 * longer),
         "mutations".to_owned(),
