@@ -276,8 +276,8 @@ mod tests {
 
     #[test]
     fn a_port_with_a_listener_is_found_in_use() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
+        let address = loopback::private_address();
+        let listener = std::net::TcpListener::bind(address).unwrap();
         assert_eq!(check_port(address).unwrap_err().kind(), io::ErrorKind::AddrInUse);
         drop(listener);
         check_port(address).unwrap();

@@ -417,6 +417,7 @@ impl Simulation {
     pub fn backup(&self, node: NodeId) -> DiskImage {
         let mut image = self.disk(node);
         image.0.process_ended();
+        image.0.abandon_direct_writes();
         image.0.fill(u64::MAX);
         image
     }

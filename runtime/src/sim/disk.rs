@@ -72,6 +72,8 @@ struct Inode {
     pending: Vec<Pending>,
     /// Sectors that a failed sync did not write to disk, but that the page cache treats as clean.
     lost: BTreeSet<u64>,
+    /// The sequence numbers of the direct writes that have begun and not completed.
+    unfinished: BTreeSet<u64>,
     /// Length of the preallocated prefix, in bytes.
     reserved: u64,
     /// Number of cached pages after the preallocated prefix. Maintained incrementally, because recounting on every
@@ -759,6 +761,7 @@ impl Inode {
         self.durable.truncate(length);
         self.cached = self.durable.clone();
         self.lost.clear();
+        self.unfinished.clear();
         self.reserved = self.reserved.min(length);
         self.count_pages();
     }

@@ -110,6 +110,8 @@ impl World {
         disks[id.0].process_ended();
         if end == End::PowerCut {
             disks[id.0].power_cut(self, id);
+        } else {
+            disks[id.0].abandon_direct_writes();
         }
     }
 

@@ -421,6 +421,32 @@ fn an_in_flight_direct_write_can_be_torn_and_partly_visible() {
     );
 }
 
+/// Direct reads bypass the page cache, so no sector can be on the disk and hidden from them.
+#[test]
+fn a_power_cut_reveals_no_sector_of_a_direct_write_that_a_restarted_process_could_not_read() {
+    for seed in 0..100 {
+        let (simulation, node) = one_node(seed, Faults::power_cuts_only());
+        run(&simulation, node, async { drop(make_long_log().await) });
+        let kinds = [None, Some(FaultKind::SyncError), Some(FaultKind::DiskFull)];
+        if let Some(kind) = kinds[usize::try_from(seed % 3).unwrap()] {
+            simulation.set_all_faults(&Faults::power_cuts_only().with(kind, MILLION));
+            run(&simulation, node, overwrite()).unwrap_err();
+            simulation.set_all_faults(&Faults::power_cuts_only());
+        } else {
+            simulation.on(node, || drop(runtime::spawn(overwrite())));
+            while simulation.crash_point(node).unsynced().is_empty() {
+                simulation.run_for(std::time::Duration::from_micros(10));
+            }
+        }
+        simulation.kill(node);
+        simulation.restart(node);
+        let visible = simulation.file(node, Path::new(LOG)).unwrap();
+        crash_and_restart(&simulation, node);
+        let durable = simulation.file(node, Path::new(LOG)).unwrap();
+        assert!(visible.iter().zip(&durable).all(|pair| pair != (&1, &2)), "seed {seed}");
+    }
+}
+
 #[test]
 fn a_failed_direct_write_may_persist_any_of_its_sectors() {
     for (kind, expected) in [

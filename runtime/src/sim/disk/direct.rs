@@ -2,9 +2,10 @@
 //!
 //! While a write is in flight, only some of its sectors are visible, and a power cut keeps any subset. On success, all
 //! its sectors are durable, together with earlier pending changes to them and the file length. Other bytes of the file
-//! do not become durable.
+//! do not become durable. Direct reads bypass the page cache, so once a write has failed or its process has exited, no
+//! sector of it becomes durable without being visible.
 
-use super::{Disk, Pending, PendingKind, SECTOR, disk_error};
+use super::{Disk, Pending, PendingKind, SECTOR, SECTOR_SIZE, disk_error};
 use crate::sim::NodeId;
 use crate::sim::fault::FaultKind;
 use crate::sim::world::World;
@@ -38,6 +39,7 @@ impl Disk {
             change,
             kind: PendingKind::Write(position, Bytes::copy_from_slice(bytes)),
         });
+        file.unfinished.insert(change);
         Ok(change)
     }
 
@@ -50,10 +52,18 @@ impl Disk {
         position: u64,
         bytes: &[u8],
     ) -> io::Result<()> {
+        self.inode(inode)?.unfinished.remove(&change);
         if world.roll(node, FaultKind::WriteError) || world.roll(node, FaultKind::SyncError) {
             // Any subset of the sectors may have been written, and the rest never will be.
             let file = self.inode(inode)?;
             file.durable.write_torn(world, position, bytes);
+            for (at, sector) in (position..).step_by(SECTOR_SIZE).zip(bytes.chunks(SECTOR_SIZE)) {
+                let mut durable = [0; SECTOR_SIZE];
+                file.durable.read(at, &mut durable);
+                if durable == sector {
+                    file.cached.write(at, sector);
+                }
+            }
             file.pending
                 .retain(|pending| pending.change != change || matches!(pending.kind, PendingKind::Length(_)));
             return Err(disk_error());
@@ -64,6 +74,23 @@ impl Disk {
             return Ok(());
         }
         self.write_back(inode, position, bytes.len(), change)
+    }
+
+    /// Reduces the unfinished writes to their visible sectors. The kernel ends a thread only after its system call, so
+    /// the other sectors cannot arrive once the process has exited.
+    pub(crate) fn abandon_direct_writes(&mut self) {
+        for file in self.inodes.values_mut() {
+            let unfinished = std::mem::take(&mut file.unfinished);
+            for pending in &mut file.pending {
+                if let PendingKind::Write(position, bytes) = &mut pending.kind
+                    && unfinished.contains(&pending.change)
+                {
+                    let mut visible = vec![0; bytes.len()];
+                    file.cached.read(*position, &mut visible);
+                    *bytes = Bytes::from(visible);
+                }
+            }
+        }
     }
 
     /// Persists the pending changes up to sequence number `up_to` that affect the given sectors or the file length.

@@ -104,6 +104,7 @@ impl CrashPoint {
     pub fn killed(&self) -> DiskImage {
         let mut disk = self.disk.clone();
         disk.process_ended();
+        disk.abandon_direct_writes();
         DiskImage(disk)
     }
 
