@@ -199,7 +199,8 @@ impl Opening {
             },
             has_directory: from_directory.is_some(),
             created: true,
-            dirty: false,
+            // A killed truncation may have emptied pages without syncing them, and a power failure would restore them.
+            dirty: from_directory.is_none(),
         });
         let pages = self.queues.log.path(first_page);
         let exists = file::try_exists(&pages)
@@ -349,6 +350,7 @@ impl Opening {
         self.apply_floors()?;
         let queues = self.queues;
         queues.log.rebuilt_from.set(self.rebuilt_from);
+        queues.log.sync().await?;
         queues.raise_mins(self.log_min).await?;
         if self.changed || queues.wants_write() {
             queues.commit(self.rebuilt_from).await?;

@@ -63,7 +63,7 @@ pub(super) struct PageLog {
     pub(super) open_files: Rc<OpenFiles<File>>,
     /// Files that the manifest no longer lists, identified by first page number.
     pub(super) garbage: RefCell<Vec<u32>>,
-    /// A file was created, and the directory has not been synced since.
+    /// The directory may have unsynced changes: a new file, or those of a killed process, such as a new manifest.
     names_dirty: Cell<bool>,
     fenced: RefCell<Option<String>>,
 }
@@ -92,7 +92,7 @@ impl PageLog {
             cache_bytes_max: options.cache_bytes,
             open_files,
             garbage: RefCell::default(),
-            names_dirty: Cell::new(false),
+            names_dirty: Cell::new(true),
             fenced: RefCell::default(),
         }
     }

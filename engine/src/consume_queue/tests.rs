@@ -1,6 +1,7 @@
 //! Tests the consume queues against a model: the list of records in a log.
 
 mod growth;
+mod interrupted;
 
 use super::*;
 use proptest::prelude::*;

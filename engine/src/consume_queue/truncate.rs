@@ -4,6 +4,9 @@
 //! The order is: write and sync the new pages, replace the manifest, delete the directories of the affected files,
 //! empty the pages, sync. After a crash in between, the manifest still lists the old pages and `end_position` is still
 //! beyond the end of the log, so the truncation is repeated.
+//!
+//! A queue ends at the offset of its first truncated entry. The repeated truncation must find the same entry, so its
+//! page is emptied only after the pages with the queue's other truncated entries.
 
 use super::page::{self, Content};
 use super::{ConsumeQueues, Packer, QueueSlot, State, StoredEntry};
@@ -36,6 +39,27 @@ impl Emptied {
             Ok(_) => {}
             Err(reason) => self.unusable = Some(reason),
         }
+    }
+
+    /// Splits the page numbers into steps, each of which must be durable before the next one begins.
+    fn steps(&self) -> Vec<Vec<u32>> {
+        let mut steps: Vec<Vec<u32>> = Vec::new();
+        // Per queue: the index in `steps` of the page with its first truncated entry.
+        let mut firsts: BTreeMap<(&str, u32), usize> = BTreeMap::new();
+        for (number, page) in &self.pages {
+            let truncated = page::runs(page).filter(|run| is_beyond(&run.content, self.log_end));
+            let queues: Vec<(&str, u32)> = truncated.map(|run| (run.topic, run.queue_id)).collect();
+            let began_in_last_step = |queue| firsts.get(queue).is_some_and(|step| step + 1 == steps.len());
+            match (queues.iter().any(began_in_last_step), steps.last_mut()) {
+                (false, Some(step)) => step.push(*number),
+                _ => steps.push(vec![*number]),
+            }
+            for queue in queues {
+                firsts.entry(queue).or_insert(steps.len() - 1);
+            }
+        }
+        steps.reverse();
+        steps
     }
 }
 
@@ -90,8 +114,9 @@ impl ConsumeQueues {
         file::sync_directory(&self.log.directory)
             .await
             .map_err(IndexError::io("sync", &self.log.directory))?;
-        let pages: Vec<u32> = emptied.pages.iter().map(|(number, _)| *number).collect();
-        self.log.empty(&pages).await?;
+        for pages in emptied.steps() {
+            self.log.empty(&pages).await?;
+        }
         for file in self.log.files.borrow_mut().iter_mut() {
             file.has_directory &= !files.contains(&file.first_page);
         }
@@ -135,11 +160,15 @@ fn is_deletion_beyond(content: &Content<'_>, log_end: u64) -> bool {
 }
 
 fn reaches_beyond(page: &[u8], log_end: u64) -> bool {
-    page::runs(page).any(|run| match run.content {
+    page::runs(page).any(|run| is_beyond(&run.content, log_end))
+}
+
+fn is_beyond(content: &Content<'_>, log_end: u64) -> bool {
+    match *content {
         Content::Entries(entries) => entries.last().is_some_and(|last| last.position >= log_end),
         Content::Floor { position } => position > log_end,
         Content::Deleted { position, .. } => position >= log_end,
-    })
+    }
 }
 
 impl State {
