@@ -23,6 +23,8 @@ pub(crate) struct Contents {
     pub(crate) end: u64,
     pub(crate) messages: BTreeMap<u32, Message>,
     pub(crate) metadata: BTreeSet<u32>,
+    /// The messages do not show the next offset of an empty queue.
+    pub(crate) next_offsets: BTreeMap<QueueName, i64>,
 }
 
 impl Contents {
@@ -41,13 +43,16 @@ impl Contents {
             .copied()
             .collect();
         format!(
-            "min {} and {}, end {} and {}, messages missing {missing:?}, new {new:?}, metadata {} and {}",
+            "min {} and {}, end {} and {}, messages missing {missing:?}, new {new:?}, metadata {} and {}, next offsets \
+             {:?} and {:?}",
             self.min,
             other.min,
             self.end,
             other.end,
             self.metadata.len(),
-            other.metadata.len()
+            other.metadata.len(),
+            self.next_offsets.values(),
+            other.next_offsets.values()
         )
     }
 }
@@ -168,6 +173,7 @@ async fn read_everything(shard: &Shard, recovered: &Recovered) -> Result<Content
     for queue in all_queues() {
         let slot = request(shard, queue, 0)?.queue;
         let (min, max) = shard.bounds(slot);
+        contents.next_offsets.insert(queue, max.0);
         let mut next = min.0;
         while next < max.0 {
             let result = shard.read(&request(shard, queue, next)?).await;
