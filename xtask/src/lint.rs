@@ -36,12 +36,10 @@ fn dependencies() -> Result<(), String> {
 /// ESLint is installed in the target directory, with its configuration, which must be able to import from there.
 fn javascript() -> Result<(), String> {
     let directory = run::target().join("eslint");
-    let copy = |name: &str| {
-        std::fs::create_dir_all(&directory)?;
-        std::fs::copy(run::workspace().join(".ci/eslint").join(name), directory.join(name))
-    };
+    std::fs::create_dir_all(&directory).map_err(run::failed_to("create", &directory))?;
     for name in ["package.json", "eslint.config.mjs"] {
-        copy(name).map_err(|error| format!("failed to copy {name} to {}: {error}", directory.display()))?;
+        let from = run::workspace().join(".ci/eslint").join(name);
+        std::fs::copy(&from, directory.join(name)).map_err(run::failed_to("copy", &from))?;
     }
     let directory = directory.to_string_lossy();
     run::check(

@@ -117,7 +117,7 @@ fn copy_sources(copy: &Path, mutated: &BTreeMap<String, String>) -> Result<(), S
             std::fs::write(&to, contents)
         };
         if from.is_file() {
-            write().map_err(|error| format!("failed to copy {path}: {error}"))?;
+            write().map_err(run::failed_to("copy", &from))?;
         }
     }
     Ok(())
