@@ -22,7 +22,7 @@ mod storage;
 mod tally;
 mod tests;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use std::process::ExitCode;
 use tally::Tally;
 
@@ -37,7 +37,7 @@ struct Arguments {
 enum Task {
     /// Install missing tools and run the tests; the last line has the totals.
     #[command(
-        after_help = "Examples:\n  cargo xtask test                      the default tests, with real Java and Go clients\n  cargo xtask test --all                everything; takes hours\n  cargo xtask test --all --longer 10    ten times as many fresh seeds"
+        after_help = "Examples:\n  cargo xtask test                      the default tests, with real Java and Go clients\n  cargo xtask test --all                everything; takes about 2 hours\n  cargo xtask test --all --longer 10    ten times as many fresh seeds"
     )]
     Test(tests::Options),
     /// Recover a store from the disk states that a kill or a power failure can leave.
@@ -115,38 +115,35 @@ enum Task {
 }
 
 impl Task {
-    fn run(self) -> Result<(), String> {
+    /// Returns a tally if the task is a selection of named tests.
+    fn run(self) -> Result<Option<Tally>, String> {
         match self {
-            Task::Test(options) => tests::run(&options),
-            Task::CrashStates { arguments } => storage::check("crash-states", &arguments),
-            Task::BitFlips { arguments } => storage::check("bit-flips", &arguments),
-            Task::Mutations(options) => mutations::run(&options),
-            Task::Sim { arguments } => simulation::run(&arguments),
-            Task::Faults(options) => faults::run(&options).and_then(Tally::report),
-            Task::Chaos(options) => faults::chaos(&options).and_then(Tally::report),
-            Task::Soak(options) => faults::soak(&options).and_then(Tally::report),
-            Task::Conformance(options) => conformance::run(&options).and_then(Tally::report),
-            Task::Fuzz(options) => fuzz::run(&options),
-            Task::Dist(options) => dist::run(&options),
-            Task::Bench(options) => bench::run(&options),
-            Task::Scale { arguments } => scale::run(arguments),
-            Task::Lint => lint::run(),
+            Task::Test(options) => return tests::run(&options).map(Some),
+            Task::Faults(options) => return faults::run(&options).map(Some),
+            Task::Chaos(options) => return faults::chaos(&options).map(Some),
+            Task::Soak(options) => return faults::soak(&options).map(Some),
+            Task::Conformance(options) => return conformance::run(&options).map(Some),
+            Task::CrashStates { arguments } => storage::check("crash-states", &arguments)?,
+            Task::BitFlips { arguments } => storage::check("bit-flips", &arguments)?,
+            Task::Mutations(options) => mutations::run(&options)?,
+            Task::Sim { arguments } => simulation::run(&arguments)?,
+            Task::Fuzz(options) => fuzz::run(&options)?,
+            Task::Dist(options) => dist::run(&options)?,
+            Task::Bench(options) => bench::run(&options)?,
+            Task::Scale { arguments } => scale::run(arguments)?,
+            Task::Lint => lint::run()?,
         }
+        Ok(None)
     }
 }
 
 fn main() -> ExitCode {
-    match Arguments::parse().task.run() {
+    let outcome = Arguments::parse().task.run();
+    match outcome.and_then(|tally| tally.map_or(Ok(()), Tally::report)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
             eprintln!("xtask: {problem}");
             ExitCode::FAILURE
         }
     }
-}
-
-/// Parses the options of a task from a command line.
-fn options<T: Args>(line: &str) -> T {
-    let command = T::augment_args(clap::Command::new("xtask").no_binary_name(true));
-    T::from_arg_matches(&command.get_matches_from(line.split_whitespace())).unwrap_or_else(|error| error.exit())
 }

@@ -108,9 +108,29 @@ const CLIENTS: &[Requirement] = &[
     },
 ];
 
+const EMULATOR: &[Requirement] = &[
+    Requirement {
+        program: "qemu-system-x86_64",
+        arguments: &["--version"],
+        package: "qemu-system-x86",
+        needed_for: "the test on another kernel",
+    },
+    Requirement {
+        program: "cpio",
+        arguments: &["--version"],
+        package: "cpio",
+        needed_for: "the test on another kernel",
+    },
+];
+
 /// Installs the missing tools when running as root. For other users the tests that need them are skipped.
 pub(crate) fn clients() -> Result<(), String> {
     install(CLIENTS.iter())
+}
+
+/// Installs the tools that boot another kernel, when running as root.
+pub(crate) fn emulator() -> Result<(), String> {
+    install(EMULATOR.iter())
 }
 
 /// Installs the tools that run the JavaScript and Python linters, when running as root.

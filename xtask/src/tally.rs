@@ -37,9 +37,13 @@ impl Tally {
     /// Prints the skipped and failed tests, and the totals as the last line.
     pub(crate) fn report(self) -> Result<(), String> {
         self.skipped.iter().for_each(|test| println!("skipped {test}"));
-        self.failed.iter().for_each(|test| println!("FAILED {test}"));
+        self.print_failures();
         println!("{self}");
         self.verdict(std::env::var_os("RINGMQ_TEST_NO_SKIPS").is_some())
+    }
+
+    pub(crate) fn print_failures(&self) {
+        self.failed.iter().for_each(|test| println!("FAILED {test}"));
     }
 
     fn verdict(&self, forbids_skips: bool) -> Result<(), String> {

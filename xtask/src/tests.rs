@@ -1,12 +1,11 @@
-//! `cargo xtask test`: runs the suites of one tier, and reports what passed, failed and was skipped.
+//! `cargo xtask test`: runs the suites of one tier.
 
+mod all;
 mod progress;
 mod suites;
 
+use crate::requirements;
 use crate::tally::Tally;
-use crate::{requirements, run};
-use progress::Progress;
-use std::time::Instant;
 use suites::{Selection, Suite};
 
 #[derive(Debug, clap::Args)]
@@ -29,8 +28,7 @@ pub(crate) struct Options {
     seed: Option<u32>,
 }
 
-/// Runs the tests; the last line of output has the totals.
-pub(crate) fn run(options: &Options) -> Result<(), String> {
+pub(crate) fn run(options: &Options) -> Result<Tally, String> {
     if !options.quick {
         requirements::clients()?;
     }
@@ -38,8 +36,9 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
         requirements::s3_server();
     }
     if options.all {
+        requirements::emulator()?;
         requirements::kubernetes();
-        return run_all(options);
+        return all::run(options.seed, options.longer);
     }
     let suites = match (options.quick, options.ci) {
         (true, _) => vec![Suite::Tests(Selection::Quick), Suite::DocTests],
@@ -51,36 +50,5 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
         total.add(suite.run(false)?);
     }
     println!("`cargo xtask test --all` also runs the tests of the other tiers; see docs/internals/testing.md");
-    total.report()
-}
-
-fn run_all(options: &Options) -> Result<(), String> {
-    let file = run::target().join("test-all.json");
-    let mut progress = Progress::open(&file, progress::sources()?, options.seed)?;
-    let (mut total, mut rows) = (Tally::default(), Vec::new());
-    for suite in suites::all(progress.seed(), options.longer) {
-        let name = suite.to_string();
-        let (tally, seconds) = match progress.finished(&name) {
-            Some(result) => {
-                println!("==== {name}: passed earlier; delete {} to repeat it", file.display());
-                result
-            }
-            None => {
-                println!("==== {name}");
-                let started = Instant::now();
-                let tally = suite.run(true).unwrap_or_else(|cause| Tally::one_failed(&name, &cause));
-                let result = (tally, started.elapsed().as_secs());
-                progress.record(&file, &name, &result)?;
-                result
-            }
-        };
-        rows.push(format!("{seconds:6} s  {name}: {tally}"));
-        total.add(tally);
-    }
-    println!("{}", rows.join("\n"));
-    // The next run starts from the beginning, with other seeds.
-    if total.failed.is_empty() {
-        std::fs::remove_file(&file).map_err(run::failed_to("remove", &file))?;
-    }
-    total.report()
+    Ok(total)
 }

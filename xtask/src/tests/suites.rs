@@ -2,7 +2,8 @@
 
 use crate::nextest::Nextest;
 use crate::tally::Tally;
-use crate::{conformance, faults, options, programs, run};
+use crate::{Arguments, programs, run};
+use clap::Parser as _;
 use std::fmt;
 
 /// The modes of the simulator, each with its number of fresh seeds.
@@ -25,6 +26,23 @@ pub(super) enum Suite {
     DocTests,
     /// The arguments of `cargo xtask`.
     Task(String),
+    /// Like `Task`, but in a child process of the program `xtask`, at the lowest priority. Its output is printed when
+    /// it ends.
+    Background {
+        xtask: String,
+        line: String,
+    },
+}
+
+/// The suites of `--all`.
+#[derive(Debug)]
+pub(super) struct Plan {
+    /// These run first. Each keeps the CPUs busy by itself.
+    pub(super) alone: Vec<Suite>,
+    /// These mostly wait.
+    pub(super) real_time: Vec<Suite>,
+    /// These cannot fail for lack of CPU, so they run beside `real_time` and use the CPU that it leaves.
+    pub(super) simulated: Vec<Suite>,
 }
 
 /// Every test is in exactly one of the selections after `Quick`.
@@ -42,26 +60,47 @@ pub(super) enum Selection {
     Long,
 }
 
-/// The suites of `--all`. `longer` multiplies the fresh seeds, which start at `seed`, and the soaks.
-pub(super) fn all(seed: u32, longer: u64) -> Vec<Suite> {
-    let tests = [Selection::Default, Selection::Ci, Selection::Long, Selection::Engine].map(Suite::Tests);
-    let simulations = SIMULATIONS.map(|(mode, seeds)| format!("{mode} --from {seed} --seeds {}", seeds * longer));
-    let others = [
-        // Half of its seeds must detect a loss, which fresh seeds would sometimes miss by chance.
-        "sim --canary --seeds 40".to_owned(),
+/// `longer` multiplies the fresh seeds, which start at `seed`, and the soaks.
+pub(super) fn all(seed: u32, longer: u64) -> Result<Plan, String> {
+    // Once a build has replaced this program, the kernel no longer reports its path.
+    let xtask = std::env::current_exe().map_err(|error| format!("failed to find the path of xtask: {error}"))?;
+    let background = |line| Suite::Background {
+        xtask: xtask.to_string_lossy().into_owned(),
+        line,
+    };
+    let checks = [
         format!("crash-states --from {seed} --states {}", 50_000 * longer),
         format!("bit-flips --from {seed} --flips {}", 20_000 * longer),
         "mutations".to_owned(),
         "mutations --scripted".to_owned(),
         "mutations --clusters".to_owned(),
-        format!("conformance --seed {seed} --operations {}", 10_000 * longer),
-        format!("fuzz --seconds {}", 60 * longer),
-        format!("faults --minutes {longer}"),
-        format!("chaos --seed {seed} --minutes {}", 2 * longer),
-        format!("soak --minutes {}", 3 * longer),
+        // Half of its seeds must detect a loss, which fresh seeds would sometimes miss by chance.
+        "sim --canary --seeds 40".to_owned(),
     ];
-    let tasks = simulations.into_iter().chain(others).map(Suite::Task);
-    tests.into_iter().chain([Suite::DocTests]).chain(tasks).collect()
+    let simulations = SIMULATIONS.map(|(mode, seeds)| format!("{mode} --from {seed} --seeds {}", seeds * longer));
+    Ok(Plan {
+        alone: vec![
+            Suite::Tests(Selection::Default),
+            Suite::DocTests,
+            Suite::Tests(Selection::Ci),
+            Suite::Tests(Selection::Engine),
+            Suite::Task(format!("fuzz --seconds {}", 60 * longer)),
+        ],
+        real_time: vec![
+            Suite::Tests(Selection::Long),
+            // With fewer operations, unused entries of the list of accepted differences are not reported.
+            Suite::Task(format!("conformance --seed {seed} --operations {}", 20_000 * longer)),
+            Suite::Task(format!("faults --minutes {longer}")),
+            Suite::Task(format!("chaos --seed {seed} --minutes {}", 2 * longer)),
+            Suite::Task(format!("soak --minutes {}", 3 * longer)),
+        ],
+        simulated: checks.into_iter().chain(simulations).map(background).collect(),
+    })
+}
+
+fn parse(line: &str) -> Arguments {
+    let words = ["xtask"].into_iter().chain(line.split(' '));
+    Arguments::try_parse_from(words).expect("the plan has valid arguments")
 }
 
 impl Suite {
@@ -74,16 +113,12 @@ impl Suite {
                 Ok(_output) => Tally::one_passed(),
                 Err(cause) => Tally::one_failed("doc tests", &cause),
             }),
-            Suite::Task(line) => match line.split_once(' ') {
-                Some(("conformance", rest)) => conformance::run(&options(rest)),
-                Some(("faults", rest)) => faults::run(&options(rest)),
-                Some(("chaos", rest)) => faults::chaos(&options(rest)),
-                Some(("soak", rest)) => faults::soak(&options(rest)),
-                _ => options::<crate::Arguments>(line)
-                    .task
-                    .run()
-                    .map(|()| Tally::one_passed()),
-            },
+            Suite::Task(line) => Ok(parse(line).task.run()?.unwrap_or_else(Tally::one_passed)),
+            Suite::Background { xtask, line } => {
+                let arguments: Vec<&str> = ["-n", "19", xtask].into_iter().chain(line.split(' ')).collect();
+                print!("{}", run::output("nice", &arguments)?);
+                Ok(Tally::one_passed())
+            }
         }
     }
 }
@@ -117,7 +152,7 @@ impl fmt::Display for Suite {
         match self {
             Suite::Tests(selection) => write!(f, "{} tests", format!("{selection:?}").to_lowercase()),
             Suite::DocTests => write!(f, "doc tests"),
-            Suite::Task(line) => write!(f, "cargo xtask {line}"),
+            Suite::Task(line) | Suite::Background { line, .. } => write!(f, "cargo xtask {line}"),
         }
     }
 }
@@ -125,13 +160,16 @@ impl fmt::Display for Suite {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::Parser as _;
 
     #[test]
     fn every_task_of_the_longest_run_has_valid_arguments() {
-        for suite in all(u32::MAX, 1000) {
-            if let Suite::Task(line) = suite {
-                crate::Arguments::try_parse_from(["xtask"].into_iter().chain(line.split(' '))).unwrap();
+        let plan = all(u32::MAX, 1000).unwrap();
+        for suite in [plan.alone, plan.real_time, plan.simulated].iter().flatten() {
+            if let Suite::Task(line) | Suite::Background { line, .. } = suite {
+                assert!(
+                    !matches!(parse(line).task, crate::Task::Test(_)),
+                    "{line} would recurse"
+                );
             }
         }
     }
