@@ -3,6 +3,8 @@
 
 #[path = "hosts/kubernetes.rs"]
 mod kubernetes;
+#[path = "hosts/scripts.rs"]
+mod scripts;
 
 use client::{Admin, Client};
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
