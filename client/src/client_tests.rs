@@ -294,9 +294,7 @@ fn oneway_sends_arrive() {
 fn an_unreachable_name_server_is_skipped() {
     run(async {
         let (node, _serving) = Node::start();
-        let dead = TcpListener::bind("127.0.0.1:0".parse().unwrap(), false).unwrap();
-        let addresses = format!("{};{}", dead.local_address().unwrap(), node.address());
-        drop(dead);
+        let addresses = format!("{};{}", loopback::private_address(), node.address());
         let client = Client::new(&addresses).unwrap();
         for _request in 0..3 {
             client.fresh_route("T").await.unwrap();

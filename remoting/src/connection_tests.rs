@@ -717,9 +717,7 @@ fn a_client_reconnects_after_its_connection_closes() {
 #[test]
 fn a_client_backs_off_while_a_server_is_down_and_then_reconnects() {
     run(async {
-        let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap(), false).unwrap();
-        let address = listener.local_address().unwrap();
-        drop(listener);
+        let address = loopback::private_address();
         let client = rpc();
         for _attempt in 0..100 {
             let error = echo(&client, &address.to_string()).await.unwrap_err();

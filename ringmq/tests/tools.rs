@@ -342,10 +342,7 @@ fn mqstore_opens_nothing_for_writing_and_takes_no_lock() {
 
 #[test]
 fn mqadmin_names_cause_and_fix_when_the_server_is_unreachable() {
-    // Nothing listens on a port that was just released.
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    drop(listener);
+    let address = loopback::private_address().to_string();
     for line in [["clusterList", "-n"], ["CLUSTERLIST", "-namesrvAddr"]] {
         let output = run(MQADMIN, &[&line[..], &[&address]].concat());
         assert_eq!(output.status.code(), Some(1));

@@ -5,7 +5,7 @@
 //! The configuration files follow, each after `== NAME`. `{DIR}`, `{NAMESRV}`, `{PORT}`, `{TAKEN}` and `{PORT+n}` are
 //! replaced at run time.
 
-use crate::harness::workspace;
+use crate::harness::{PortBlock, workspace};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -100,14 +100,15 @@ impl Staged {
             .prefix("preflight-")
             .tempdir()
             .expect("a temporary directory");
-        let listener = TcpListener::bind("127.0.0.1:0").expect("there is a free port");
-        let taken = listener.local_addr().expect("a listener has an address").port();
+        // The broker also probes the neighbors of the taken port, so they must be reserved too.
+        let taken = (case.machine == "listener").then(|| PortBlock::free().broker);
+        let listener = taken.map(|taken| TcpListener::bind(("127.0.0.1", taken)).expect("the port is free"));
         let staged = Staged {
             case: case.clone(),
             namesrv: namesrv.to_owned(),
             port,
-            taken,
-            _listener: (case.machine == "listener").then_some(listener),
+            taken: taken.unwrap_or(port),
+            _listener: listener,
             dir,
         };
         for (name, text) in &case.files {

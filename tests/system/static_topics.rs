@@ -18,6 +18,7 @@ fn clients_continue_without_loss_while_queues_are_moved() {
         .args(["up", "2m-noslave", "--data"])
         .arg(data.path())
         .args(["--namesrv-port", "21276", "--port", "21211", "--http-port", "21291"])
+        .args(["--grpc-port", "21288"])
         .env_remove("NAMESRV_ADDR");
     let mut cluster = Process::start("ringmq up 2m-noslave", &mut command);
     cluster.await_line("line that starts with `ready`", START_LIMIT, |line| {

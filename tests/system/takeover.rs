@@ -47,6 +47,10 @@ impl Cluster {
             "21176",
             "--port",
             "21111",
+            "--http-port",
+            "21181",
+            "--grpc-port",
+            "21188",
         ]);
         let printed = (
             String::from_utf8_lossy(&output.stdout),

@@ -370,21 +370,23 @@ pub fn boot_line(config: &BrokerConfig) -> String {
 mod tests {
     use super::*;
 
-    struct Folder(PathBuf);
+    /// The directory and the listen address of a broker.
+    struct Folder(PathBuf, std::net::SocketAddr);
 
     impl Folder {
         fn new(name: &str) -> Folder {
             let path = std::env::temp_dir().join(format!("mqbroker-{name}-{}", std::process::id()));
             std::fs::create_dir_all(&path).unwrap();
-            Folder(path)
+            Folder(path, loopback::private_address())
         }
 
-        /// Writes a configuration with these lines, for a broker on the loopback address with its store in this folder.
+        /// Writes a configuration with these lines, for a broker on a loopback address with its store in this folder.
         fn file(&self, lines: &str) -> String {
             let path = self.0.join("broker.conf");
             let root = self.0.join("store");
+            let (ip, port) = (self.1.ip(), self.1.port());
             let text = format!(
-                "brokerIP1=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort=25911\nmappedFileSizeCommitLog=16777216\nstorePathRootDir={}\n{lines}\n",
+                "brokerIP1={ip}\nbindAddress={ip}\nlistenPort={port}\nmappedFileSizeCommitLog=16777216\nstorePathRootDir={}\n{lines}\n",
                 root.display()
             );
             std::fs::write(&path, text).unwrap();
@@ -500,11 +502,14 @@ mod tests {
         let folder = Folder::new("check");
         let good = ends(&["--check", "-c", &folder.file("sendMessageThreadPoolNums=16")]);
         assert_eq!(good.code, 0, "{}", good.output);
-        assert!(good.output.starts_with("a broker can start: host at 127.0.0.1:25911"));
+        assert!(
+            good.output
+                .starts_with(&format!("a broker can start: host at {}", folder.1))
+        );
         assert!(good.output.contains("\ndisk: segments of 16 MiB"), "{}", good.output);
         assert!(
             good.output.contains("notice: sendMessageThreadPoolNums")
-                && good.output.contains("warning: brokerIP1=127.0.0.1")
+                && good.output.contains(&format!("warning: brokerIP1={}", folder.1.ip()))
         );
         let bad = ends(&["--check", "-c", &folder.file("authorizationEnabled=true")]);
         assert_eq!(bad.code, BAD_CONFIGURATION);
@@ -522,11 +527,9 @@ mod tests {
     #[test]
     fn a_start_waits_for_a_port_that_is_being_released_and_a_check_does_not() {
         let folder = Folder::new("port");
-        let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = taken.local_addr().unwrap().port();
+        let taken = std::net::TcpListener::bind(folder.1).unwrap();
+        let port = folder.1.port();
         let file = folder.file("");
-        let text = std::fs::read_to_string(&file).unwrap();
-        std::fs::write(&file, text.replace("listenPort=25911", &format!("listenPort={port}"))).unwrap();
         let check = ends(&["--check", "-c", &file]);
         assert!(check.output.contains(&format!("listenPort={port}")), "{}", check.output);
         let ending = std::thread::spawn(move || {
@@ -540,19 +543,22 @@ mod tests {
     #[test]
     fn a_good_configuration_starts_and_the_boot_line_is_rocketmqs() {
         let folder = Folder::new("good");
+        let address = folder.1;
         let Task::Start(config, ..) = run(&["-c", &folder.file("brokerName=broker-a"), "-n", "127.0.0.1:9876"]) else {
             panic!("does not start");
         };
         assert_eq!(
             boot_line(&config),
-            "The broker[broker-a, 127.0.0.1:25911] boot success. serializeType=JSON and name server is 127.0.0.1:9876\n"
+            format!(
+                "The broker[broker-a, {address}] boot success. serializeType=JSON and name server is 127.0.0.1:9876\n"
+            )
         );
         let Task::Start(config, ..) = run(&["-c", &folder.file("brokerName=broker-a")]) else {
             panic!("does not start");
         };
         assert_eq!(
             boot_line(&config),
-            "The broker[broker-a, 127.0.0.1:25911] boot success. serializeType=JSON\n"
+            format!("The broker[broker-a, {address}] boot success. serializeType=JSON\n")
         );
     }
 }

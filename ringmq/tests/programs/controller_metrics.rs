@@ -17,7 +17,7 @@ fn get(port: u16, path: &str) -> std::io::Result<String> {
 fn await_series(name: &str, label: &str, is_expected: fn(u64) -> bool) {
     let limit = Instant::now() + Duration::from_secs(120);
     loop {
-        let page = get(25713, "/metrics").unwrap_or_default();
+        let page = get(21713, "/metrics").unwrap_or_default();
         let series = page
             .lines()
             .filter(|line| line.starts_with(&format!("{name}{{")) && line.contains(label));
@@ -44,16 +44,16 @@ fn controller_metrics_follow_a_broker() {
     let mut name_server = start(
         "namesrv",
         &format!(
-            "listenPort=25711\nkvConfigPath={root}/kv.json\nenableControllerInNamesrv=true\n\
-             controllerDLegerPeers=n0-127.0.0.1:25712\ncontrollerDLegerSelfId=n0\ncontrollerStorePath={root}/c\n\
-             metricsExporterType=PROM\nmetricsPromExporterPort=25713\nmetricsLabel=zone:a"
+            "listenPort=21711\nkvConfigPath={root}/kv.json\nenableControllerInNamesrv=true\n\
+             controllerDLegerPeers=n0-127.0.0.1:21712\ncontrollerDLegerSelfId=n0\ncontrollerStorePath={root}/c\n\
+             metricsExporterType=PROM\nmetricsPromExporterPort=21713\nmetricsLabel=zone:a"
         ),
     );
     let broker = start(
         "broker",
         &format!(
-            "listenPort=25717\nbrokerName=b\nbrokerIP1=127.0.0.1\nnamesrvAddr=127.0.0.1:25711\n\
-             enableControllerMode=true\ncontrollerAddr=127.0.0.1:25712\nstorePathRootDir={root}/store\n\
+            "listenPort=21717\nbrokerName=b\nbrokerIP1=127.0.0.1\nnamesrvAddr=127.0.0.1:21711\n\
+             enableControllerMode=true\ncontrollerAddr=127.0.0.1:21712\nstorePathRootDir={root}/store\n\
              mappedFileSizeCommitLog=16777216\ncores=1"
         ),
     );

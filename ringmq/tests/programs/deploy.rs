@@ -99,11 +99,11 @@ fn the_service_manager_is_notified_of_readiness_and_shutdown() {
         let length = manager.recv(&mut buffer).unwrap();
         text(&buffer[..length]).to_owned()
     };
-    std::fs::write(&conf, "listenPort=25596\nbindAddress=127.0.0.1\n").unwrap();
+    std::fs::write(&conf, "listenPort=25296\nbindAddress=127.0.0.1\n").unwrap();
     let root = path(&folder, "store");
     let broker = path(&folder, "broker.conf");
     let lines = format!(
-        "brokerIP1=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort=25581\nmappedFileSizeCommitLog=16777216\nstorePathRootDir={root}\n"
+        "brokerIP1=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort=25281\nmappedFileSizeCommitLog=16777216\nstorePathRootDir={root}\n"
     );
     std::fs::write(&broker, lines).unwrap();
     for (kind, file) in [("namesrv", &conf), ("broker", &broker)] {

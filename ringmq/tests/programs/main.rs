@@ -1,4 +1,7 @@
 //! Tests the `ringmq` process: a single broker, a cluster, and errors for invalid configuration files.
+//!
+//! Tests run concurrently, so each has its own fixed ports, including the HTTP and gRPC ports of `ringmq up`. A cluster
+//! also uses the ports that `ringmq/src/layout.rs` derives from them.
 #![expect(clippy::unwrap_used, reason = "a test should panic on any unexpected error")]
 
 use serde_json::Value;
@@ -82,7 +85,8 @@ fn text(bytes: &[u8]) -> &str {
 fn one_broker_is_ready_after_a_message_and_another_joins_it_and_both_stop_on_sigterm() {
     let folder = tempfile::tempdir().unwrap();
     let data = path(&folder, "data");
-    let arguments = ["up", "--data", &data, "--namesrv-port", "25986", "--port", "25961"];
+    let ports = "--namesrv-port 25986 --port 25961 --http-port 25987 --grpc-port 25988";
+    let arguments: Vec<&str> = ["up", "--data", &data].into_iter().chain(ports.split(' ')).collect();
     let mut up = Process::start(&arguments);
     let (line, mut rest) = up.first_line();
     assert!(line.starts_with("ready in "), "{line:?}");
@@ -173,6 +177,10 @@ fn a_cluster_starts_is_listed_loses_a_master_gets_it_back_and_stops() {
         "25776",
         "--port",
         "25711",
+        "--http-port",
+        "25781",
+        "--grpc-port",
+        "25788",
     ];
     let output = run(&up);
     let stdout = text(&output.stdout);
@@ -252,6 +260,10 @@ fn a_cluster_in_the_foreground_ends_with_all_its_services_on_a_signal() {
         "25676",
         "--port",
         "25611",
+        "--http-port",
+        "25681",
+        "--grpc-port",
+        "25688",
     ]);
     let (line, _rest) = up.first_line();
     assert!(line.starts_with("ready in "), "{line:?}");
@@ -272,7 +284,7 @@ fn configuration_errors_are_reported_before_anything_starts() {
         text(&slaves.stderr)
     );
     // Both brokers are configured with the same store directory.
-    for (name, port) in [("broker-a", 25511), ("broker-b", 25531)] {
+    for (name, port) in [("broker-a", 25311), ("broker-b", 25331)] {
         let broker = folder.path().join("data").join(name);
         std::fs::create_dir_all(&broker).unwrap();
         let conf = format!(
@@ -281,7 +293,7 @@ fn configuration_errors_are_reported_before_anything_starts() {
         );
         std::fs::write(broker.join("broker.conf"), conf).unwrap();
     }
-    let shared = run(&["up", "2m-noslave", "--data", &data, "--namesrv-port", "25576"]);
+    let shared = run(&["up", "2m-noslave", "--data", &data, "--namesrv-port", "25376"]);
     assert_eq!(shared.status.code(), Some(253));
     assert!(
         text(&shared.stderr).contains("line 4 is also the other broker's storePathRootDir; fix: "),

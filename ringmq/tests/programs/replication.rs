@@ -26,6 +26,10 @@ fn up(data: &str) {
         "25476",
         "--port",
         "25411",
+        "--http-port",
+        "25481",
+        "--grpc-port",
+        "25488",
     ]);
     assert!(
         output.status.success(),

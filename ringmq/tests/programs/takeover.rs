@@ -32,6 +32,10 @@ fn up(data: &str) {
         "25876",
         "--port",
         "25851",
+        "--http-port",
+        "25881",
+        "--grpc-port",
+        "25888",
     ]);
     let output_text = (text(&output.stdout), text(&output.stderr));
     assert!(output.status.success(), "{}{}", output_text.0, output_text.1);

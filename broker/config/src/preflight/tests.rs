@@ -372,16 +372,18 @@ fn a_host_name_is_advertised_as_is_and_resolved_for_message_ids() {
 fn a_listener_on_this_machine_is_found() {
     let folder = std::env::temp_dir().join(format!("preflight-{}", std::process::id()));
     std::fs::create_dir_all(&folder).unwrap();
+    let address = loopback::private_address();
+    let ip = address.ip();
     let text = |port: u16| {
         format!(
-            "brokerIP1=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort={port}\nstorePathRootDir={}/store",
+            "brokerIP1={ip}\nbindAddress={ip}\nlistenPort={port}\nstorePathRootDir={}/store",
             folder.display()
         )
     };
     let io = runtime::probe::IoPath::Blocking(runtime::probe::Refusal::Configured);
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let _listener = std::net::TcpListener::bind(address).unwrap();
     // The listener occupies listenPort - 2.
-    let config = config(&text(listener.local_addr().unwrap().port() + 2));
+    let config = config(&text(address.port() + 2));
     let found = runtime::core::run_here(&io, check(&config, Duration::ZERO)).unwrap();
     let stops: Vec<_> = found
         .iter()
