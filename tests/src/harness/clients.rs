@@ -98,6 +98,7 @@ impl Client {
 
     /// The published mqadmin, driven by the table in `tests/mqadmin`.
     pub fn mqadmin() -> Client {
+        share_message_body_directory();
         let table = workspace().join("tests/mqadmin/commands.txt");
         Client::java_program("ringmq.interop.Mqadmin", &[&table.display().to_string()])
     }
@@ -421,6 +422,33 @@ impl Client {
         );
         report
     }
+}
+
+/// Apache's `queryMsg*` commands write each message body to a file that is named after the message id, in a directory
+/// that no option changes. Giving it the mode of `/tmp` keeps the first user from locking out the others.
+fn share_message_body_directory() {
+    use rustix::fs::{Access, Mode, OFlags};
+    use rustix::io::Errno;
+    const BODIES: &str = "/tmp/rocketmq/msgbodys";
+    let shared = Mode::from_raw_mode(0o1777);
+    let mut parent = rustix::fs::open("/tmp", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()).expect("/tmp exists");
+    for name in ["rocketmq", "msgbodys"] {
+        match rustix::fs::mkdirat(&parent, name, shared) {
+            Ok(()) | Err(Errno::EXIST) => {}
+            Err(error) => panic!("cannot create {BODIES}: {error}; fix: remove /tmp/rocketmq as its owner"),
+        }
+        // Root must not change the mode of a directory that another user's symbolic link points to.
+        let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        parent = rustix::fs::openat(&parent, name, flags, Mode::empty())
+            .unwrap_or_else(|error| panic!("cannot open {BODIES}: {error}; fix: remove /tmp/rocketmq as its owner"));
+        // The umask applies to mkdir. Only the owner and root may change the mode.
+        match rustix::fs::fchmod(&parent, shared) {
+            Ok(()) | Err(Errno::PERM) => {}
+            Err(error) => panic!("cannot change the mode of {BODIES}: {error}"),
+        }
+    }
+    rustix::fs::access(BODIES, Access::WRITE_OK)
+        .unwrap_or_else(|error| panic!("cannot write to {BODIES}: {error}; fix: remove /tmp/rocketmq as its owner"));
 }
 
 /// Creates a Python virtual environment with a package from PyPI.
