@@ -278,6 +278,7 @@ async fn settle_end(log: &SegmentedLog, end: &mut LogEnd) -> Result<(), Error> {
     if is_torn || was_direct {
         log.cut(end.end).await?;
     }
+    log.remove_incomplete_from(end.end).await?;
     let unsynced = std::mem::take(&mut end.unsynced);
     unsynced.make_durable(log, end.end).await?;
     log.unpin_below(end.end);

@@ -23,6 +23,7 @@ const TOPIC: &str = "it_disk_full";
 const GROUP: &str = "it_disk_full";
 const BODY_SIZE: usize = 64 << 10;
 const DISK_SIZE: usize = 128 << 20;
+const SEGMENT_SIZE: u64 = 8 << 20;
 /// Far more than the disk holds.
 const MESSAGES_MAX: usize = 4 * DISK_SIZE / BODY_SIZE;
 const RESUME_LIMIT: Duration = Duration::from_secs(60);
@@ -40,6 +41,12 @@ impl SmallDisk {
 
     fn ballast(&self) -> PathBuf {
         self.0.path().join("ballast")
+    }
+
+    /// The lengths of the files of shard 0, if this disk is one of several commitlog paths.
+    fn segment_lengths(&self) -> impl Iterator<Item = u64> + use<> {
+        let files = std::fs::read_dir(self.store().join("shard-00")).unwrap();
+        files.map(|file| file.unwrap().metadata().unwrap().len())
     }
 
     fn fill_to_leave(&self, bytes: u64) {
@@ -172,7 +179,7 @@ fn start(disk: &SmallDisk, lines: &str) -> (Separate, Load) {
     let setup = Setup::new(FlushMode::Async).store(&store_path(disk)).line("shards=1");
     let setup = setup
         .line("cores=1")
-        .line("mappedFileSizeCommitLog=8388608")
+        .line(&format!("mappedFileSizeCommitLog={SEGMENT_SIZE}"))
         .line(lines);
     let servers = Separate::with(&setup);
     let load = Load::new(&servers);
@@ -281,10 +288,16 @@ fn segments_fill_every_disk_and_avoid_a_full_one() {
     let (mut servers, load) = start(&root, &lines);
     let (acknowledged, refusal) = run(load.send_until_refused(0));
     assert_disk_full_error(&refusal);
-    let segments = |disk: &SmallDisk| std::fs::read_dir(disk.store().join("shard-00")).unwrap().count();
-    assert!(matches!(disks.each_ref().map(segments), [7 | 8, 0, 7 | 8]));
     assert!(acknowledged.len() * BODY_SIZE > DISK_SIZE / 2, "{}", acknowledged.len());
     servers.kill_broker();
+    // The broker keeps trying to create the next segment, so a kill can leave its incomplete file on any disk.
+    let segments = |disk: &SmallDisk| disk.segment_lengths().filter(|length| *length == SEGMENT_SIZE).count();
+    assert!(matches!(disks.each_ref().map(segments), [7 | 8, 0, 7 | 8]));
+    let allocated: usize = disks.iter().map(segments).sum();
+    if disks.iter().flat_map(SmallDisk::segment_lengths).count() == allocated {
+        let next = format!("shard-00/{:020}", allocated as u64 * SEGMENT_SIZE);
+        std::fs::write(disks[0].store().join(next), []).unwrap();
+    }
     servers.start_broker();
     assert_all_there(&load, &acknowledged, "after kill -9");
 

@@ -477,6 +477,22 @@ impl SegmentedLog {
         self.sync_names().await
     }
 
+    /// Deletes the last segment if it begins at or after `end`, the end of the log, and a crash has interrupted its
+    /// creation. Its disk may be full, and another one may have space for it.
+    pub(crate) async fn remove_incomplete_from(&self, end: u64) -> Result<(), Error> {
+        let last = self.segments.borrow().values().next_back().cloned();
+        // The first segment records where the log starts.
+        let is_unused = |last: &Rc<Segment>| last.base >= end && Some(last.base) != self.min();
+        let Some(last) = last.filter(|last| self.directories.are_several() && is_unused(last)) else {
+            return Ok(());
+        };
+        let length = async { last.file().await?.len().await }.await;
+        if length.map_err(Error::io("inspect", &last.path))? < self.segment_size {
+            self.remove(last.base).await?;
+        }
+        Ok(())
+    }
+
     /// Makes the creation and deletion of segments durable.
     pub(crate) async fn sync_names(&self) -> Result<(), Error> {
         for directory in self.directories.all() {

@@ -108,6 +108,32 @@ fn a_segment_in_two_paths_stops_the_start() {
 }
 
 #[test]
+fn a_segment_whose_creation_was_interrupted_is_not_bound_to_its_disk() {
+    for length in [0, 4096] {
+        let machine = Machine::new();
+        machine.run(async move |_| {
+            let (layout, _log) = open_on(&[path("/a"), path("/b")]).await.unwrap();
+            let (shard, _) = Shard::open(&layout, ShardId::ZERO, Hooks::default()).await.unwrap();
+            send(&shard, "t", 0, b"body").await;
+            shard.close().await.unwrap();
+        });
+        machine.run(async move |_| {
+            // A read-only path stands for a full disk: no new segment belongs there.
+            let (layout, log) = open_on(&[path("/a"), read_only(path("/b"))]).await.unwrap();
+            let next = log.end_of(*log.bases().last().unwrap());
+            let interrupted = PathBuf::from(format!("/b/shard-00/{next:020}"));
+            file::replace(&interrupted, vec![0; length]).await.unwrap();
+            let (shard, recovered) = Shard::open(&layout, ShardId::ZERO, Hooks::default()).await.unwrap();
+            assert!(recovered.damage.is_empty(), "{recovered:?}");
+            while shard.log_end().position <= next {
+                send(&shard, "t", 0, &[7; 20_000]).await;
+            }
+            assert!(!file::try_exists(&interrupted).await.unwrap());
+        });
+    }
+}
+
+#[test]
 fn a_path_is_not_forgotten_while_its_segments_are_missing() {
     Machine::new().run(async |_| {
         let both = [path("/a"), path("/b")];
