@@ -342,6 +342,7 @@ async fn find_end(
         .filter(|checkpoint| checkpoint.start == end.end)
         .map(|found| found.start_crc);
     let mut previous = start_crc;
+    end.start_crc = start_crc.unwrap_or(0);
     let clean_end = checkpoint
         .filter(|checkpoint| checkpoint.clean)
         .map(|checkpoint| checkpoint.end);
@@ -359,6 +360,10 @@ async fn find_end(
         }
         let reason = match walk.batch(end.end, previous).await {
             Ok(batch) => {
+                if end.end == end.start {
+                    // Without a checkpoint, only this batch knows its predecessor.
+                    end.start_crc = batch.seal.previous;
+                }
                 end.boundaries.push_back((end.end, batch.seal.previous));
                 end.epochs.note(batch.seal.epoch, end.end);
                 if !end.copied {
@@ -476,7 +481,7 @@ fn begin(log: &SegmentedLog, checkpoint: Option<&Checkpoint>, found: &mut Recove
         end: start,
         chain: 0,
         start,
-        start_crc: checkpoint.map_or(0, |checkpoint| checkpoint.start_crc),
+        start_crc: 0,
         synced: synced.max(start),
         copied: checkpoint.is_some_and(|checkpoint| checkpoint.copies),
         unsynced: Unsynced::default(),

@@ -391,6 +391,42 @@ fn the_previous_checkpoint_does_not_determine_the_end_of_the_log() {
 }
 
 #[test]
+fn a_log_whose_start_expired_survives_a_kill_after_the_loss_of_its_checkpoints() {
+    let machine = Machine::new();
+    let store = || options(Path::new("/store"));
+    let messages = machine.run(async move |_| {
+        let (shard, _) = open(&store()).await;
+        send_large(&shard, "t", 11).await;
+        for _ in 0..3 {
+            shard.checkpoint().await.unwrap();
+        }
+        shard.set_retention(Retention {
+            reserved: Duration::ZERO,
+            ..store().retention
+        });
+        runtime::sleep(Duration::from_millis(10)).await;
+        shard.clean_expired().await.unwrap();
+        assert!(shard.stats().min > 0);
+        read_all(&shard, "t", 0).await
+    });
+    machine.run(async |_| {
+        for name in ["checkpoint", "checkpoint.previous"] {
+            runtime::file::remove(&Path::new("/store/shard-00").join(name))
+                .await
+                .unwrap();
+        }
+    });
+    for start in 0..2 {
+        let (damage, found) = machine.run(async move |_| {
+            let (shard, recovered) = open(&store()).await;
+            (recovered.damage, read_all(&shard, "t", 0).await)
+        });
+        assert!(damage.is_empty(), "start {start}: {damage:?}");
+        assert!(!found.is_empty() && found == messages, "start {start}");
+    }
+}
+
+#[test]
 fn a_restart_reads_what_came_after_the_checkpoint_not_the_whole_log() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
