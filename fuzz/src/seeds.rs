@@ -103,11 +103,11 @@ const CONTROLLER: &[(i32, &str)] = &[
     (1013, ""),
     (
         19_201,
-        r#"{"vote":{"leader_id":{"term":0,"node_id":0},"committed":true},"prev_log_id":null,"entries":[],"leader_commit":null}"#,
+        r#"{"vote":{"leader_id":{"term":0,"node_id":1},"committed":true},"prev_log_id":null,"entries":[],"leader_commit":null}"#,
     ),
     (
         19_202,
-        r#"{"vote":{"leader_id":{"term":9,"node_id":0},"committed":false},"last_log_id":null}"#,
+        r#"{"vote":{"leader_id":{"term":9,"node_id":1},"committed":false},"last_log_id":null}"#,
     ),
     (19_206, "n0-10.0.0.1:9878"),
 ];

@@ -185,7 +185,8 @@ impl RaftNetwork<Types> for PeerClient {
 /// Handles a request from another controller.
 ///
 /// # Errors
-/// The request is malformed or comes from another cluster, or this controller has not caught up enough to take part.
+/// The request is malformed or comes from another cluster or from this controller, or this controller has not caught up
+/// enough to take part.
 pub(crate) async fn handle_request(controller: &Controller, request: &Frame) -> io::Result<Vec<u8>> {
     let (raft, newcomer, body) = (&controller.raft, &controller.newcomer, request.body());
     if let Some(founders) = request.ext().get(FOUNDERS)
@@ -202,6 +203,13 @@ pub(crate) async fn handle_request(controller: &Controller, request: &Frame) -> 
             "this controller has not caught up with the cluster yet",
         ))
     };
+    // If a peer's address leads to this controller, its own responses would count as that peer's.
+    let check_sender = |vote: &Vote<u64>| match vote.leader_id.node_id == controller.identity.borrow().id {
+        true => Err(io::Error::other(
+            "the request comes from this controller itself; fix: give each controller its own address and id",
+        )),
+        false => Ok(()),
+    };
     let response = match request.request_code() {
         Rpc::HAS_BEGUN => {
             let begun = controller.status().await.map_err(io::Error::other)?.has_log();
@@ -210,15 +218,21 @@ pub(crate) async fn handle_request(controller: &Controller, request: &Frame) -> 
         Rpc::STATUS => serde_json::to_vec(&controller.status().await.map_err(io::Error::other)?),
         Rpc::APPEND => {
             let request: AppendEntriesRequest<Types> = serde_json::from_slice(body)?;
+            check_sender(&request.vote)?;
             if !newcomer.accepts(&request.vote) {
                 return not_caught_up();
             }
             serde_json::to_vec(&raft.append_entries(request).await)
         }
         Rpc::VOTE if newcomer.stage() != Stage::Voting => return not_caught_up(),
-        Rpc::VOTE => serde_json::to_vec(&raft.vote(serde_json::from_slice(body)?).await),
+        Rpc::VOTE => {
+            let request: VoteRequest<u64> = serde_json::from_slice(body)?;
+            check_sender(&request.vote)?;
+            serde_json::to_vec(&raft.vote(request).await)
+        }
         _ => {
             let whole: WholeSnapshot = serde_json::from_slice(body)?;
+            check_sender(&whole.vote)?;
             if !newcomer.accepts(&whole.vote) {
                 return not_caught_up();
             }
