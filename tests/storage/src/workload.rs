@@ -7,7 +7,7 @@ use engine::{AppendError, FlushMode, Hooks, Retention, Shard, StoreOptions, prep
 use protocol::message::record::Records;
 use protocol::model::ShardId;
 use runtime::rng::random_below;
-use runtime::sim::{CrashPoint, DiskImage, Faults, Simulation};
+use runtime::sim::{CrashPoint, DiskImage, FaultKind, Faults, Simulation};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -15,6 +15,9 @@ use std::time::Duration;
 
 /// Operations per incarnation.
 const STEPS: u64 = 60;
+/// Syncs fail this many times more often in an open store. Opening needs a low rate to succeed, and the
+/// workload needs a high one, because it syncs the log only about 15 times.
+const SYNC_ERROR_FACTOR: u32 = 5;
 /// Maximum virtual time of an incarnation.
 const INCARNATION_TIME_MAX: Duration = Duration::from_secs(3_600);
 
@@ -83,11 +86,18 @@ pub(crate) fn run_incarnation(
         seen.borrow_mut().push(Point { at, events });
     });
     simulation.start(node, std::future::pending::<()>);
-    let work = Rc::clone(&worker);
-    let ended = simulation.block_on(node, async move { work.run().await }, INCARNATION_TIME_MAX);
+    let opened = simulation.block_on(node, Rc::clone(&worker).open(), INCARNATION_TIME_MAX);
+    if let Some(shard) = opened.map_err(|error| error.to_string())?? {
+        let sync_errors = faults.get(FaultKind::SyncError) * SYNC_ERROR_FACTOR;
+        simulation.set_faults(node, faults.clone().with(FaultKind::SyncError, sync_errors));
+        let worker = Rc::clone(&worker);
+        let work = async move { worker.work(&shard).await };
+        let ended = simulation.block_on(node, work, INCARNATION_TIME_MAX);
+        // A disk failure ends the workload. The crash states reveal whether it lost data.
+        let _refused = ended.map_err(|error| error.to_string())?;
+    }
     let at = simulation.crash_point(node);
     drop(simulation);
-    ended.map_err(|error| error.to_string())??;
     let history = worker.history.take();
     let mut points = points.take();
     points.push(Point {
@@ -130,10 +140,10 @@ impl Worker {
         self.number.replace(self.number.get() + 1)
     }
 
-    /// Opens the store and runs the workload. An error is a violation; a disk failure only ends the incarnation early.
-    async fn run(self: Rc<Self>) -> Result<(), String> {
+    /// Opens the store and records its contents. An error is a violation; after a disk failure, it returns `None`.
+    async fn open(self: Rc<Self>) -> Result<Option<Shard>, String> {
         let Ok(layout) = prepare_store(&self.options).await else {
-            return Ok(());
+            return Ok(None);
         };
         let known = Rc::clone(&self.metadata);
         let hooks = Hooks {
@@ -141,7 +151,7 @@ impl Worker {
             ..Hooks::default()
         };
         let Ok((shard, recovered)) = Shard::open(&layout, ShardId::ZERO, hooks).await else {
-            return Ok(());
+            return Ok(None);
         };
         let mut found = Opened {
             min: recovered.min,
@@ -167,9 +177,7 @@ impl Worker {
             }
         }
         self.note(Event::Opened(found));
-        // A disk failure ends the workload. The crash states reveal whether it lost data.
-        let _ended = self.work(&shard).await;
-        Ok(())
+        Ok(Some(shard))
     }
 
     async fn work(self: &Rc<Self>, shard: &Shard) -> Result<(), AppendError> {
