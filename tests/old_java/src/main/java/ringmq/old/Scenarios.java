@@ -22,6 +22,7 @@ import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerOrderly;
 import org.apache.rocketmq.client.consumer.rebalance.AllocateMessageQueueAveragely;
 import org.apache.rocketmq.client.exception.MQBrokerException;
+import org.apache.rocketmq.client.exception.MQClientException;
 import org.apache.rocketmq.client.producer.LocalTransactionState;
 import org.apache.rocketmq.client.producer.SendCallback;
 import org.apache.rocketmq.client.producer.SendResult;
@@ -87,6 +88,7 @@ abstract class Scenarios {
         listen(producer);
         producer.start();
         try {
+            await("route", () -> hasRoute(producer));
             Map<String, Callable<Boolean>> scenarios = new LinkedHashMap<>();
             scenarios.put("plain", plain(producer));
             scenarios.put("ordered", ordered(producer));
@@ -111,6 +113,19 @@ abstract class Scenarios {
         }
         System.out.printf("TOTAL passed=%d failed=%d ms=%d%n", passed, failed, (System.nanoTime() - start) / 1_000_000);
         System.exit(failed);
+    }
+
+    /**
+     * The first lookup of a cold JVM can exceed the client's fixed 3 s. A send then uses the route of the default topic,
+     * whose queues this topic lacks.
+     */
+    private static boolean hasRoute(TransactionMQProducer producer) {
+        try {
+            return !producer.fetchPublishMessageQueues(TOPIC).isEmpty();
+        } catch (MQClientException error) {
+            System.out.println("no route yet: " + error.getCause());
+            return false;
+        }
     }
 
     // Each scenario starts its work, and returns a condition that must become true or throw.
