@@ -39,7 +39,7 @@ final class OrderedPops extends PopScenario {
         if (inFlight.isEmpty()) {
             return;
         }
-        switch (dice.below(11)) {
+        switch (dice.below(12)) {
             case 0, 1, 2 -> ack("ordered-ack", inFlight.remove(0));
             case 3, 4 -> ack("ordered-ack: out of order", dice.take(inFlight));
             case 5 -> {
@@ -49,7 +49,18 @@ final class OrderedPops extends PopScenario {
             case 6 -> changeInvisibleTime("ordered-change-invisible-time", dice.pick(inFlight), Requests.NEVER_MS);
             case 7 -> read(named("query-offset: ordered pop", filter), Requests.queryOffset(group, topic, queue));
             case 8 -> popInOrder("ordered-pop: same attempt", lastPop);
+            case 9 -> repeatRedeliveryWithNewMessages();
             default -> expire();
+        }
+    }
+
+    /** Random steps rarely form this sequence, which an entry of the allow-list needs. */
+    private void repeatRedeliveryWithNewMessages() {
+        expire();
+        ack("ordered-ack", inFlight.remove(0));
+        fill(topic, queue, 2);
+        if (!inFlight.isEmpty()) {
+            popInOrder("ordered-pop: same attempt", lastPop);
         }
     }
 
