@@ -14,7 +14,7 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Compare at least this many operations.
-    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(..=10_000_000))]
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(..=20_000_000))]
     operations: u32,
     /// Run only this episode of the seed, and print each step with both responses.
     #[arg(long, conflicts_with = "operations")]
