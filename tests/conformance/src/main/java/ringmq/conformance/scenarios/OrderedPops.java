@@ -50,13 +50,13 @@ final class OrderedPops extends PopScenario {
             case 7 -> read(named("query-offset: ordered pop", filter), Requests.queryOffset(group, topic, queue));
             case 8 -> popInOrder("ordered-pop: same attempt", lastPop);
             case 9 -> repeatRedeliveryWithNewMessages();
-            default -> expire();
+            default -> expire(newPop());
         }
     }
 
     /** Random steps rarely form this sequence, which an entry of the allow-list needs. */
     private void repeatRedeliveryWithNewMessages() {
-        expire();
+        expire(newPop().with("maxMsgNums", 32));
         ack("ordered-ack", inFlight.remove(0));
         fill(topic, queue, 2);
         if (!inFlight.isEmpty()) {
@@ -64,9 +64,8 @@ final class OrderedPops extends PopScenario {
         }
     }
 
-    private void expire() {
+    private void expire(Request request) {
         inFlight.forEach(message -> changeInvisibleTime("ordered-change-invisible-time", message, 5));
-        Request request = newPop();
         compare("ordered-pop: after expiry", request,
             episode.onBoth(side -> Episode.await(() -> request.toBroker(side), Reply::isSuccess)));
         // The new batch starts with the same message. Neither broker lets the old handle acknowledge it.
