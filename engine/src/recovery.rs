@@ -26,7 +26,7 @@ use crate::error::{Error, ReadError};
 use crate::imported;
 use crate::key_index::{KeyIndex, KeyIndexOptions};
 use crate::log::batches::LogPosition;
-use crate::log::control_record::Seal;
+use crate::log::control_record::{CLOSING_SIZE, Seal};
 use crate::log::log_walk::{LogWalk, Unsound, VerifiedBatch};
 use crate::log::log_writer::LogWriter;
 use crate::log::recheck::recheck;
@@ -389,11 +389,16 @@ async fn find_end(
         if place.verdict() == Verdict::ScanLaterSeals {
             scan_later_seals(walk, log, &mut end, &mut place, reach).await?;
         }
-        if place.verdict() != Verdict::Corrupt {
+        let (gap, to);
+        if place.verdict() == Verdict::Corrupt {
+            gap = walk.skip_corrupt_range(end.end).await?;
+            to = place.resume_position(gap.as_ref().map(|gap| gap.to));
+        } else if log.end_of(end.end) - end.end < CLOSING_SIZE as u64 {
+            // Only a wrong seal leads to a position at which the writer could not end the segment.
+            (gap, to) = (None, log.end_of(end.end));
+        } else {
             break;
         }
-        let gap = walk.skip_corrupt_range(end.end).await?;
-        let to = place.resume_position(gap.as_ref().map(|gap| gap.to));
         previous = gap.and_then(|gap| gap.previous);
         runtime::mark!("damage found in the log");
         tracing::error!(from = end.end, to, %reason, "the log is damaged; marking the range as corrupt");

@@ -65,9 +65,10 @@ pub(crate) const MAGIC_SEAL: i32 = i32::from_be_bytes(*b"RQsl");
 pub(crate) const MAGIC_META: i32 = i32::from_be_bytes(*b"RQmd");
 pub(crate) const SEAL_SIZE: usize = size_of::<SealLayout>();
 pub(crate) const META_HEADER_SIZE: usize = size_of::<MetadataLayout>();
-/// The bytes that must remain free in a segment after any record. They hold the seal of the record's batch, the seal of
-/// an empty batch that ends the segment, and a minimum-size blank record.
-pub(crate) const RESERVED_SIZE: usize = 2 * SEAL_SIZE + record::BLANK_SIZE_MIN;
+/// The bytes that end a segment: the seal of an empty batch, and a minimum-size blank record.
+pub(crate) const CLOSING_SIZE: usize = SEAL_SIZE + record::BLANK_SIZE_MIN;
+/// The bytes that must remain free in a segment after any record, to seal its batch and to end the segment.
+pub(crate) const RESERVED_SIZE: usize = SEAL_SIZE + CLOSING_SIZE;
 
 /// Engine metadata: deletes the queues of a topic as of this record. Payload: the topic.
 pub(crate) const KIND_DELETE_TOPIC: u16 = 0xff01;
