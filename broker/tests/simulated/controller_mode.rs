@@ -341,6 +341,19 @@ fn a_master_that_receives_nothing_does_not_remove_its_successor() {
 }
 
 #[test]
+fn an_isolated_master_does_not_stop_waiting_for_its_slave() {
+    let (group, master, slave) = Group::pair("");
+    group.send_ok(master, 1);
+    for other in [group.controller, slave.node] {
+        group.simulation.partition(other, master.node);
+    }
+    group.await_master(slave);
+    for _send in 0..5 {
+        assert_eq!(group.send(master), Some(ResponseCode::FLUSH_SLAVE_TIMEOUT));
+    }
+}
+
+#[test]
 fn min_in_sync_replicas_holds_for_waiting_and_later_sends() {
     for lines in [
         "minInSyncReplicas=2\nslaveTimeout=6000",
