@@ -1,5 +1,5 @@
-//! Repeated kill -9. A short run uses the `client` crate. A long run has 150 kills and two million acknowledged
-//! messages with the Java client, and as many kills with the `client` crate.
+//! Repeated kill -9. A short run uses the `client` crate. A long run also uses the Java client. At its default length
+//! of 10 minutes, each client has 150 kills and two million acknowledged messages.
 
 use crate::{Plan, against_apache};
 use checker::Report;
@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use tests::harness::{FlushMode, JavaLoad, Separate, Waits, assert_nothing_lost, seed, setting};
 use tests::load::{Load, Options, check, read_back};
 
-const KILLS: u64 = 150;
-const ACKNOWLEDGED: u64 = 2_000_000;
+const KILLS_PER_MINUTE: u64 = 15;
+const ACKNOWLEDGED_PER_MINUTE: u64 = 200_000;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 const WAIT_MAX: Duration = Duration::from_millis(200);
 
@@ -21,8 +21,9 @@ pub(crate) fn in_sync_flush(plan: &Plan) {
 }
 
 fn run(plan: &Plan, flush: FlushMode) {
-    let kills = setting("RINGMQ_TEST_KILLS", plan.choose(5, KILLS));
-    let between = plan.choose(500, ACKNOWLEDGED / KILLS + 1);
+    let kills = plan.minutes.map_or(5, |minutes| minutes * KILLS_PER_MINUTE);
+    let kills = setting("RINGMQ_TEST_KILLS", kills);
+    let between = plan.choose(500, ACKNOWLEDGED_PER_MINUTE / KILLS_PER_MINUTE + 1);
     own_client(flush, kills, between);
     if plan.minutes.is_some() {
         java_client(flush, kills, between);

@@ -16,7 +16,7 @@ pub(crate) struct Options {
     /// The directory with Apache RocketMQ's jars.
     #[arg(long, env = "RINGMQ_TEST_APACHE_LIB")]
     apache_lib: Option<String>,
-    /// Approximate length of the pauses, power cuts and replays. The other faults have a fixed number of rounds.
+    /// Approximate length of each loop of kills, pauses, power cuts and replays. The other faults have a fixed length.
     #[arg(long, default_value_t = 10)]
     minutes: u64,
 }

@@ -35,13 +35,13 @@ impl Nextest {
         Ok(Nextest { command, directory })
     }
 
-    /// Runs the tests of one target in turn and shows their output. Each may take 30 minutes more than twice `minutes`.
+    /// Runs the tests of one target in turn and shows their output. Each may take 30 minutes plus 5 × `minutes`.
     pub(crate) fn long_run(target: &str, minutes: u64, arguments: &[&str]) -> Result<Nextest, String> {
         let selection = ["--workspace", "--test", target, "--run-ignored", "all", "--no-capture"];
         let mut nextest = Nextest::new(target, &[&selection, arguments].concat())?;
         let (file, limit) = (
             nextest.directory.join("limit.toml"),
-            minutes.saturating_add(15).saturating_mul(2),
+            minutes.saturating_mul(5).saturating_add(30),
         );
         let text = format!("[profile.{target}]\nslow-timeout = {{ period = \"{limit}m\", terminate-after = 1 }}\n");
         std::fs::write(&file, text).map_err(run::failed_to("write", &file))?;
