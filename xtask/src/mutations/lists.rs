@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn every_mutation_applies_to_the_current_sources() {
-        for ((path, suite), count_min) in LISTS.into_iter().zip([16, 11, 22]) {
+        for ((path, suite), count_min) in LISTS.into_iter().zip([16, 10, 23]) {
             let text = read_source(path).unwrap();
             let mutations = read(suite).unwrap();
             assert!(mutations.len() >= count_min, "{suite:?} has lost mutations");
