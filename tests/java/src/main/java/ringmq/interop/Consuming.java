@@ -32,7 +32,7 @@ final class Consuming {
             Scenario.of("push_clustering", Consuming::clustering),
             Scenario.of("push_batches", Consuming::batches),
             Scenario.of("push_broadcast", Consuming::broadcast),
-            Scenario.of("push_rebalance", Consuming::rebalance),
+            Scenario.alone("push_rebalance", Consuming::rebalance),
             Scenario.of("push_tag_filter", Consuming::tagFilter),
             Scenario.of("push_tag_hash_collision", Consuming::tagHashCollision),
             Scenario.of("push_two_topics", Consuming::twoTopics),

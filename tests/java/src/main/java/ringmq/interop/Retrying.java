@@ -32,9 +32,9 @@ final class Retrying {
             Scenario.of("retry_straight_to_dead_letter", Retrying::straightToDeadLetter),
             Scenario.of("retry_two_groups_apart", Retrying::twoGroups),
             Scenario.of("retry_topic_send", Retrying::sendToRetryTopic),
-            Scenario.of("delay_level_1", w -> delayed(w, 1, 1_000)),
-            Scenario.of("delay_level_2", w -> delayed(w, 2, 5_000)),
-            Scenario.of("delay_record_fields", Retrying::delayedRecordFields));
+            Scenario.alone("delay_level_1", w -> delayed(w, 1, 1_000)),
+            Scenario.alone("delay_level_2", w -> delayed(w, 2, 5_000)),
+            Scenario.alone("delay_record_fields", Retrying::delayedRecordFields));
     }
 
     /** A consumer that fails each message {@code failures} times, and requests each retry with {@code delayLevel}. */

@@ -30,9 +30,9 @@ final class Waiting {
         return List.of(
             Scenario.of("transaction_ends", Waiting::ends),
             Scenario.of("transaction_is_asked_about", Waiting::askedAbout),
-            Scenario.of("timer_delay_seconds", w -> timer(w, 2_000, message -> message.setDelayTimeSec(2))),
-            Scenario.of("timer_delay_ms", w -> timer(w, 1_234, message -> message.setDelayTimeMs(1_234))),
-            Scenario.of("timer_deliver_ms", w -> timer(w, 1_500, message -> message.setDeliverTimeMs(System.currentTimeMillis() + 1_500))),
+            Scenario.alone("timer_delay_seconds", w -> timer(w, 2_000, message -> message.setDelayTimeSec(2))),
+            Scenario.alone("timer_delay_ms", w -> timer(w, 1_234, message -> message.setDelayTimeMs(1_234))),
+            Scenario.alone("timer_deliver_ms", w -> timer(w, 1_500, message -> message.setDeliverTimeMs(System.currentTimeMillis() + 1_500))),
             Scenario.of("timer_is_called_back", Waiting::calledBack),
             Scenario.of("timer_beyond_the_bound", Waiting::beyondTheBound));
     }
