@@ -37,7 +37,7 @@ struct Arguments {
 enum Task {
     /// Install missing tools and run the tests; the last line has the totals.
     #[command(
-        after_help = "Examples:\n  cargo xtask test                      the default tests, with real Java and Go clients\n  cargo xtask test --all                everything; takes about 2 hours\n  cargo xtask test --all --longer 10    ten times as many fresh seeds"
+        after_help = "Examples:\n  cargo xtask test                      the default tests, with real Java and Go clients\n  cargo xtask test --all                everything; takes several hours\n  cargo xtask test --all --longer 10    ten times as many fresh seeds"
     )]
     Test(tests::Options),
     /// Recover a store from the disk states that a kill or a power failure can leave.
