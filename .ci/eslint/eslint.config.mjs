@@ -3,7 +3,7 @@ import globals from "globals";
 
 export default [
   js.configs.recommended,
-  { files: ["console/page/*.js"], languageOptions: { globals: globals.browser } },
+  { files: ["broker/console/page/*.js"], languageOptions: { globals: globals.browser } },
   { files: ["tests/**/*.cjs"], languageOptions: { globals: globals.node } },
   // The browser test passes functions to the page, where they run.
   { files: ["tests/console/*.cjs"], languageOptions: { globals: globals.browser } },

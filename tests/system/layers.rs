@@ -3,11 +3,21 @@
 
 use regex::Regex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tests::harness::workspace;
 use tests::markdown::source_files;
 
 type Imports = BTreeMap<String, BTreeSet<String>>;
+
+/// The crates in `broker/` that are independent of the broker's internals.
+const INDEPENDENT: [&str; 4] = ["console", "filter", "migration", "proxy"];
+
+fn broker_files() -> Vec<PathBuf> {
+    let broker = workspace().join("broker");
+    let mut files = source_files(&broker, &["rs"]);
+    files.retain(|path| !INDEPENDENT.iter().any(|name| path.starts_with(broker.join(name))));
+    files
+}
 
 /// Returns the code of a file without its comments and tests.
 fn production_code(path: &Path) -> String {
@@ -78,7 +88,7 @@ fn cycles(mut imports: Imports) -> Imports {
 
 #[test]
 fn the_modules_of_each_broker_crate_have_no_import_cycle() {
-    let roots = source_files(&workspace().join("broker"), &["rs"]);
+    let roots = broker_files();
     let roots: Vec<_> = roots.iter().filter(|path| path.ends_with("src/lib.rs")).collect();
     assert!(roots.len() >= 7, "found only {roots:?}");
     for root in roots {
@@ -107,7 +117,7 @@ fn an_indirect_cycle_is_found() {
 
 /// The production code of all broker crates.
 fn broker_code() -> Vec<String> {
-    let files = source_files(&workspace().join("broker"), &["rs"]);
+    let files = broker_files();
     let is_test = |path: &Path| {
         path.strip_prefix(workspace())
             .is_ok_and(|path| path.to_string_lossy().contains("tests"))
@@ -126,7 +136,7 @@ fn the_tools_depend_on_no_broker_crate_but_the_configuration_and_the_metadata() 
     let (all, tools) = (read("Cargo.toml"), read("tools/Cargo.toml"));
     let names = broker_crate.captures_iter(&all).map(|found| found[1].to_owned());
     let used: Vec<String> = names
-        .filter(|name| tools.contains(&format!("\n{name}.workspace")))
+        .filter(|name| !INDEPENDENT.contains(&name.as_str()) && tools.contains(&format!("\n{name}.workspace")))
         .collect();
     assert_eq!(used, ["config", "metadata"]);
 }

@@ -294,7 +294,7 @@ fn a_definition_does_not_match_a_longer_name() {
 
 #[test]
 fn the_troubleshooting_page_quotes_messages_that_exist() {
-    let is_production = |path: &String| !path.contains("tests") && !path.starts_with("xtask");
+    let is_production = |path: &String| !path.contains("tests") && !path.starts_with("tools/xtask");
     let mut sources = source_files(&workspace(), &["rs"]);
     sources.retain(|path| is_production(&short(path)));
     let code: String = sources.iter().map(|path| read(path)).collect();

@@ -192,10 +192,7 @@ fn source_text(folder: &Path, text: &mut String) {
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         if path.is_dir() {
             source_text(&path, text);
-        } else if name.ends_with(".rs")
-            && !matches!(name.as_str(), "used_keys.rs" | "tests.rs")
-            && !path.to_string_lossy().contains("/tests/simulated/")
-        {
+        } else if name.ends_with(".rs") && !matches!(name.as_str(), "used_keys.rs" | "tests.rs") {
             text.push_str(&std::fs::read_to_string(path).unwrap());
         }
     }
@@ -204,7 +201,19 @@ fn source_text(folder: &Path, text: &mut String) {
 #[test]
 fn every_used_key_is_read_by_some_code() {
     let mut text = String::new();
-    source_text(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut text);
+    // The proxy is not searched, because its own configuration has fields with the same names.
+    for folder in [
+        "config",
+        "delivery",
+        "metadata",
+        "replication",
+        "shard",
+        "src",
+        "stats",
+        "tiering",
+    ] {
+        source_text(&Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(folder), &mut text);
+    }
     // The HTTP port is opened in the crate that assembles the console.
     text.push_str(include_str!("../../../ringmq/src/http.rs"));
     let is_read = |field: &str| {
@@ -218,7 +227,9 @@ fn every_used_key_is_read_by_some_code() {
         .iter()
         .filter(|(key, _field)| *key != "configBlackList")
         // mqstore reads the keys of the bucket too, so they are read by name.
-        .filter(|(key, _field)| !include_str!("../../../objects/src/location.rs").contains(&format!("\"{key}\"")))
+        .filter(|(key, _field)| {
+            !include_str!("../../../engine/objects/src/location.rs").contains(&format!("\"{key}\""))
+        })
     {
         assert!(
             is_read(field),

@@ -131,7 +131,7 @@ seeds! {
 
     /// A restarted master acknowledged alone, and then the slave that it had proposed earlier joined the SyncStateSet.
     #[ignore = "ci: a regression seed"]
-    elected_27865: Mutation("RestartDropsProposal"), Test("controller/src/groups.rs::resubmitting_the_same_set_cancels_a_change_in_flight");
+    elected_27865: Mutation("RestartDropsProposal"), Test("namesrv/controller/src/groups.rs::resubmitting_the_same_set_cancels_a_change_in_flight");
 
     /// A late ack for a message lost in a power cut was applied to the message that had reused its offset.
     #[ignore = "ci: a regression seed"]

@@ -183,7 +183,7 @@ fn every_code_is_translated_and_documented() {
         .flatten()
         .filter_map(|rest| rest.trim_start().strip_prefix('"')?.split('"').next())
         .collect();
-    let translations = include_str!("../../../../console/page/findings.js");
+    let translations = include_str!("../../../../broker/console/page/findings.js");
     let manual = include_str!("../../../../docs/operating/monitoring.md");
     for code in &codes {
         assert!(

@@ -33,7 +33,7 @@ pub(crate) struct Options {
     /// Print the targets.
     #[arg(long)]
     list: bool,
-    /// Merge inputs that add coverage into the checked-in corpus (`fuzz/corpus`), and remove redundant ones from it.
+    /// Merge inputs that add coverage into the checked-in corpus (`tests/fuzz/corpus`), and remove redundant ones from it.
     #[arg(long)]
     merge: bool,
 }
@@ -263,7 +263,7 @@ impl Fuzzer {
 
 /// Returns the directory of the target's checked-in corpus.
 fn corpus(target: &Target) -> PathBuf {
-    run::workspace().join("fuzz/corpus").join(&target.name)
+    run::workspace().join("tests/fuzz/corpus").join(&target.name)
 }
 
 fn statistic(log: &str, name: &str) -> u64 {

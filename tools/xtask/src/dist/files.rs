@@ -127,7 +127,7 @@ mod tests {
         }
         let path = format!("{}:/usr/bin:/bin", folder.display());
         let started = |role: &str, words: &str| {
-            let entrypoint = run::workspace().join("xtask/src/dist/files/container/entrypoint");
+            let entrypoint = run::workspace().join("tools/xtask/src/dist/files/container/entrypoint");
             let mut command = Command::new("sh");
             command.arg(entrypoint).args(words.split_whitespace());
             let output = command.env("PATH", &path).env("NODE_ROLE", role).output().unwrap();

@@ -15,7 +15,7 @@
 )]
 
 #[expect(dead_code, reason = "only the golden tests use the rest")]
-#[path = "../../protocol/tests/common/golden_data.rs"]
+#[path = "../../../protocol/tests/common/golden_data.rs"]
 mod golden_data;
 mod mutate;
 mod ports;

@@ -49,7 +49,7 @@ fn javascript() -> Result<(), String> {
     let config = format!("{directory}/eslint.config.mjs");
     run::check(
         &format!("{directory}/node_modules/.bin/eslint"),
-        &["--config", &config, "console/page", "tests"],
+        &["--config", &config, "broker/console/page", "tests"],
     )
 }
 

@@ -67,7 +67,8 @@ pub(crate) fn succeeds(program: &str, arguments: &[&str]) -> bool {
 
 /// Returns the root directory of the workspace.
 pub(crate) fn workspace() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."))
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
+    root.expect("this package is in tools/xtask")
 }
 
 /// Returns Cargo's target directory.

@@ -22,7 +22,7 @@ const REJECTED_HERE: &[&str] = &[
 #[test]
 fn expressions_evaluate_as_in_apache() {
     let (mut messages, mut count, mut wrong) = (Vec::new(), 0, Vec::new());
-    for line in include_str!("../../tests/golden/data/filters.txt").lines() {
+    for line in include_str!("../../../tests/golden/data/filters.txt").lines() {
         let (results, json) = line.split_once(' ').unwrap();
         let map: BTreeMap<String, String> = serde_json::from_str(json).unwrap();
         if results == "message" {

@@ -42,7 +42,7 @@ fn printed() -> BTreeMap<String, Access> {
 /// The permission that each broker request needs, by code. Excludes requests that name resources in the body.
 fn requests() -> BTreeMap<i32, Access> {
     let printed = printed();
-    let page = include_str!("../../docs/reference/broker-requests.md").lines();
+    let page = include_str!("../../../docs/reference/broker-requests.md").lines();
     let rows = page.filter_map(|line| {
         let mut cells = line.split('|').map(str::trim).skip(1);
         let code = cells.next()?.parse().ok()?;
@@ -88,7 +88,7 @@ fn authorization_matches_apache() {
         ..Guard::default()
     };
     let (requests, signer) = (requests(), Credentials::new("user", "secret1"));
-    let mut lines = include_str!("../../tests/golden/data/access.txt").lines();
+    let mut lines = include_str!("../../../tests/golden/data/access.txt").lines();
     let codes: Vec<i32> = serde_json::from_str(lines.next().unwrap().strip_prefix("codes ").unwrap()).unwrap();
     let (mut count, mut differ) = (0, BTreeMap::<String, (usize, String)>::new());
     for line in lines {
