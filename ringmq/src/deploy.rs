@@ -40,7 +40,11 @@ pub(crate) fn systemd(layout: Layout, placement: &Placement, directory: &Path) -
 /// Same as [`systemd`].
 pub(crate) fn compose(layout: Layout, placement: &Placement, directory: &Path) -> Result<(), Failure> {
     let services = cluster::prepare(layout, placement)?;
-    write(directory, "seccomp.json", include_str!("deploy/seccomp.json"))?;
+    write(
+        directory,
+        "seccomp.json",
+        include_str!("../../deploy/container/seccomp.json"),
+    )?;
     let directory = directory.canonicalize().unwrap_or_else(|_error| directory.to_owned());
     let host = HostSettings {
         program: program()?,

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 WORKSPACE = Path(__file__).resolve().parents[2]
-CHART = str(WORKSPACE / "charts/ringmq")
+CHART = str(WORKSPACE / "deploy/charts/ringmq")
 LIMIT_S = 240
 
 Json = dict[str, Any]

@@ -142,7 +142,7 @@ fn every_dashboard_panel_has_data_and_the_alert_rules_fire() {
         ]),
     );
 
-    let shipped = workspace().join("tools/xtask/src/dist/files/monitoring");
+    let shipped = workspace().join("deploy/monitoring");
     let file = |name: &str| fs::read_to_string(shipped.join(name)).expect("the package has it");
     write(folder.path(), "alerts.yml", &file("alerts.yml"));
     let scrape_config = file("prometheus.yml")

@@ -616,8 +616,8 @@ mod tests {
         .concat();
         let mut queried = 0;
         for text in [
-            include_str!("../../../tools/xtask/src/dist/files/monitoring/grafana.json"),
-            include_str!("../../../tools/xtask/src/dist/files/monitoring/alerts.yml"),
+            include_str!("../../../deploy/monitoring/grafana.json"),
+            include_str!("../../../deploy/monitoring/alerts.yml"),
             include_str!("../../../docs/reference/metrics.md")
                 .split("are not there")
                 .next()

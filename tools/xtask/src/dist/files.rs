@@ -9,68 +9,77 @@ use std::path::Path;
 
 /// Platform-independent files: the path in the archive, and the content.
 const FILES: [(&str, &str); 18] = [
-    ("conf/namesrv.conf", include_str!("files/conf/namesrv.conf")),
-    ("conf/broker.conf", include_str!("files/conf/broker.conf")),
+    (
+        "conf/namesrv.conf",
+        include_str!("../../../../deploy/conf/namesrv.conf"),
+    ),
+    ("conf/broker.conf", include_str!("../../../../deploy/conf/broker.conf")),
     (
         "conf/2m-noslave/broker-a.properties",
-        include_str!("files/conf/2m-noslave/broker-a.properties"),
+        include_str!("../../../../deploy/conf/2m-noslave/broker-a.properties"),
     ),
     (
         "conf/2m-noslave/broker-b.properties",
-        include_str!("files/conf/2m-noslave/broker-b.properties"),
+        include_str!("../../../../deploy/conf/2m-noslave/broker-b.properties"),
     ),
     (
         "conf/2m-noslave/broker-trace.properties",
-        include_str!("files/conf/2m-noslave/broker-trace.properties"),
+        include_str!("../../../../deploy/conf/2m-noslave/broker-trace.properties"),
     ),
     (
         "conf/2m-2s-async/broker-a.properties",
-        include_str!("files/conf/2m-2s-async/broker-a.properties"),
+        include_str!("../../../../deploy/conf/2m-2s-async/broker-a.properties"),
     ),
     (
         "conf/2m-2s-async/broker-a-s.properties",
-        include_str!("files/conf/2m-2s-async/broker-a-s.properties"),
+        include_str!("../../../../deploy/conf/2m-2s-async/broker-a-s.properties"),
     ),
     (
         "conf/2m-2s-async/broker-b.properties",
-        include_str!("files/conf/2m-2s-async/broker-b.properties"),
+        include_str!("../../../../deploy/conf/2m-2s-async/broker-b.properties"),
     ),
     (
         "conf/2m-2s-async/broker-b-s.properties",
-        include_str!("files/conf/2m-2s-async/broker-b-s.properties"),
+        include_str!("../../../../deploy/conf/2m-2s-async/broker-b-s.properties"),
     ),
     (
         "conf/2m-2s-sync/broker-a.properties",
-        include_str!("files/conf/2m-2s-sync/broker-a.properties"),
+        include_str!("../../../../deploy/conf/2m-2s-sync/broker-a.properties"),
     ),
     (
         "conf/2m-2s-sync/broker-a-s.properties",
-        include_str!("files/conf/2m-2s-sync/broker-a-s.properties"),
+        include_str!("../../../../deploy/conf/2m-2s-sync/broker-a-s.properties"),
     ),
     (
         "conf/2m-2s-sync/broker-b.properties",
-        include_str!("files/conf/2m-2s-sync/broker-b.properties"),
+        include_str!("../../../../deploy/conf/2m-2s-sync/broker-b.properties"),
     ),
     (
         "conf/2m-2s-sync/broker-b-s.properties",
-        include_str!("files/conf/2m-2s-sync/broker-b-s.properties"),
+        include_str!("../../../../deploy/conf/2m-2s-sync/broker-b-s.properties"),
     ),
     (
         "systemd/ringmq-namesrv.service",
-        include_str!("files/systemd/ringmq-namesrv.service"),
+        include_str!("../../../../deploy/systemd/ringmq-namesrv.service"),
     ),
     (
         "systemd/ringmq-broker.service",
-        include_str!("files/systemd/ringmq-broker.service"),
+        include_str!("../../../../deploy/systemd/ringmq-broker.service"),
     ),
     (
         "monitoring/prometheus.yml",
-        include_str!("files/monitoring/prometheus.yml"),
+        include_str!("../../../../deploy/monitoring/prometheus.yml"),
     ),
-    ("monitoring/alerts.yml", include_str!("files/monitoring/alerts.yml")),
-    ("monitoring/grafana.json", include_str!("files/monitoring/grafana.json")),
+    (
+        "monitoring/alerts.yml",
+        include_str!("../../../../deploy/monitoring/alerts.yml"),
+    ),
+    (
+        "monitoring/grafana.json",
+        include_str!("../../../../deploy/monitoring/grafana.json"),
+    ),
 ];
-const WRAPPER: &str = include_str!("files/wrapper");
+const WRAPPER: &str = include_str!("../../../../deploy/wrapper");
 
 /// Assembles the contents of the archive in `folder`.
 pub(super) fn gather(folder: &Path, built: &Path, programs: &[String]) -> Result<(), String> {
@@ -94,19 +103,19 @@ pub(super) fn gather(folder: &Path, built: &Path, programs: &[String]) -> Result
     let container = folder.join("container");
     write(
         &container.join("Dockerfile"),
-        include_str!("files/container/Dockerfile"),
+        include_str!("../../../../deploy/container/Dockerfile"),
     )?;
     write_program(
         &container.join("entrypoint"),
-        include_str!("files/container/entrypoint"),
+        include_str!("../../../../deploy/container/entrypoint"),
     )?;
-    let seccomp = run::workspace().join("ringmq/src/deploy/seccomp.json");
+    let seccomp = run::workspace().join("deploy/container/seccomp.json");
     copy(&seccomp, &container.join("seccomp.json"))?;
     for file in ["README.md", "CHANGELOG.md", "LICENSE"] {
         copy(&run::workspace().join(file), &folder.join(file))?;
     }
     copy_all(&run::workspace().join("docs"), &folder.join("docs"))?;
-    copy_all(&run::workspace().join("charts"), &folder.join("charts"))?;
+    copy_all(&run::workspace().join("deploy/charts"), &folder.join("charts"))?;
     let ringmq = folder.join("bin/ringmq");
     if ringmq.exists() {
         run::check(text(&ringmq), &["pages", text(&folder.join("share"))])?;
@@ -127,7 +136,7 @@ mod tests {
         }
         let path = format!("{}:/usr/bin:/bin", folder.display());
         let started = |role: &str, words: &str| {
-            let entrypoint = run::workspace().join("tools/xtask/src/dist/files/container/entrypoint");
+            let entrypoint = run::workspace().join("deploy/container/entrypoint");
             let mut command = Command::new("sh");
             command.arg(entrypoint).args(words.split_whitespace());
             let output = command.env("PATH", &path).env("NODE_ROLE", role).output().unwrap();

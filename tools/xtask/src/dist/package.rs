@@ -58,9 +58,9 @@ pub(super) fn deb(top: &Path, folder: &Path) -> Result<Option<String>, String> {
         "/etc/ringmq/broker.conf\n/etc/ringmq/namesrv.conf\n",
     )?;
     for (name, script) in [
-        ("postinst", include_str!("files/deb/postinst")),
-        ("prerm", include_str!("files/deb/prerm")),
-        ("postrm", include_str!("files/deb/postrm")),
+        ("postinst", include_str!("../../../../deploy/deb/postinst")),
+        ("prerm", include_str!("../../../../deploy/deb/prerm")),
+        ("postrm", include_str!("../../../../deploy/deb/postrm")),
     ] {
         write_program(&control.join(name), script)?;
     }
