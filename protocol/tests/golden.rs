@@ -1,4 +1,4 @@
-//! Decodes and re-encodes data written by Apache's classes. `tests/golden/README.md` explains how the files are
+//! Decodes and re-encodes data written by Apache's classes. `tests/fixtures/golden/README.md` explains how the files are
 //! generated.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test reports failure by panicking")]
@@ -77,7 +77,7 @@ fn json_ext_fields_read_as_serde_json_reads_them_and_binary_ones_alike() {
 fn exactly_the_fields_that_java_marks_not_null_must_be_there() {
     // Peers before 5.3.4 do not support paging, and Java skips validation of a request without any fields.
     const PAGES: [&str; 4] = ["groupSeq", "topicSeq", "totalGroupNum", "totalTopicNum"];
-    let needs = include_str!("../../tests/golden/data/header_fields.txt");
+    let needs = include_str!("../../tests/fixtures/golden/data/header_fields.txt");
     let frames: BTreeMap<_, _> = header_frames().map(|(class, _, bytes)| (class, bytes)).collect();
     let mut mismatches = Vec::<String>::new();
     for line in needs.lines() {
@@ -118,7 +118,7 @@ fn remarks_escapes_and_empty_values_read_back_as_java_meant_them() {
     ]
     .into();
     let mut count = 0;
-    for line in include_str!("../../tests/golden/data/frames.txt").lines() {
+    for line in include_str!("../../tests/fixtures/golden/data/frames.txt").lines() {
         let parts: Vec<_> = line.split(' ').collect();
         let [name, _, hex] = parts[..] else {
             panic!("three parts in {line}")
@@ -149,7 +149,7 @@ fn our_json_escapes_are_javas_byte_for_byte() {
         \\u0010\\u0011\\u0012\\u0013\\u0014\\u0015\\u0016\\u0017\\u0018\\u0019\\u001a\\u001b\\u001c\\u001d\\u001e\\u001f\
         \\\"\\\\/é\u{7f}\"";
     assert!(String::from_utf8_lossy(&out).contains(expected));
-    let java = include_str!("../../tests/golden/data/frames.txt")
+    let java = include_str!("../../tests/fixtures/golden/data/frames.txt")
         .lines()
         .find(|line| line.starts_with("response-controls JSON"));
     let java = from_hex(java.unwrap().rsplit(' ').next().unwrap());
@@ -191,10 +191,10 @@ fn every_body_of_java_is_read_and_written_byte_for_byte() {
 
 #[test]
 fn a_route_is_written_as_each_client_reads_it() {
-    let default = include_str!("../../tests/golden/data/route_default.json")
+    let default = include_str!("../../tests/fixtures/golden/data/route_default.json")
         .trim_end()
         .as_bytes();
-    let standard = include_str!("../../tests/golden/data/route_standard.json")
+    let standard = include_str!("../../tests/fixtures/golden/data/route_standard.json")
         .trim_end()
         .as_bytes();
     let route: TopicRouteData = from_slice(default).unwrap();
@@ -323,11 +323,11 @@ fn ids_of_java_are_read_and_written_alike() {
 
 #[test]
 fn hashes_topic_lines_and_properties_are_javas() {
-    for line in include_str!("../../tests/golden/data/hash_codes.txt").lines() {
+    for line in include_str!("../../tests/fixtures/golden/data/hash_codes.txt").lines() {
         let (text, hash) = line.split_once(' ').unwrap();
         assert_eq!(java_hash(text).to_string(), hash, "{text}");
     }
-    for line in include_str!("../../tests/golden/data/topic_config.txt").lines() {
+    for line in include_str!("../../tests/fixtures/golden/data/topic_config.txt").lines() {
         let config = TopicConfig::from_text(line).unwrap();
         assert_eq!(
             (config.read_queue_nums, config.write_queue_nums, config.perm),
@@ -335,7 +335,7 @@ fn hashes_topic_lines_and_properties_are_javas() {
         );
         assert_eq!(config.to_text(), line);
     }
-    for line in include_str!("../../tests/golden/data/properties.txt").lines() {
+    for line in include_str!("../../tests/fixtures/golden/data/properties.txt").lines() {
         let (hex, map) = line.split_once(' ').unwrap();
         let text = String::from_utf8(from_hex(hex)).unwrap();
         let expected: BTreeMap<String, String> = serde_json::from_str(map).unwrap();
@@ -352,7 +352,7 @@ fn hashes_topic_lines_and_properties_are_javas() {
 #[test]
 fn subscriptions_are_built_from_expressions_as_in_java() {
     let mut count = 0;
-    for line in include_str!("../../tests/golden/data/subscriptions.txt").lines() {
+    for line in include_str!("../../tests/fixtures/golden/data/subscriptions.txt").lines() {
         let (expression, json) = line.strip_prefix('[').unwrap().rsplit_once("] {").unwrap();
         let expected: SubscriptionData = from_slice(format!("{{{json}").as_bytes()).unwrap();
         let found = SubscriptionData {
@@ -367,7 +367,7 @@ fn subscriptions_are_built_from_expressions_as_in_java() {
 
 #[test]
 fn a_compressed_registration_of_java_is_read_and_ours_holds_the_same() {
-    let mut lines = include_str!("../../tests/golden/data/register_compressed.txt").lines();
+    let mut lines = include_str!("../../tests/fixtures/golden/data/register_compressed.txt").lines();
     let json: RegisterBrokerBody = from_slice(lines.next().unwrap().as_bytes()).unwrap();
     let compressed = from_hex(lines.next().unwrap());
     let read = RegisterBrokerBody::decode(&compressed, true, Version::V5_5_0).unwrap();
@@ -401,7 +401,7 @@ fn a_compressed_registration_of_java_is_read_and_ours_holds_the_same() {
 
 #[test]
 fn the_home_shard_mapping_is_stable() {
-    let golden = include_str!("../../tests/golden/data/home_shard.txt");
+    let golden = include_str!("../../tests/fixtures/golden/data/home_shard.txt");
     assert!(golden.lines().count() >= 64);
     for line in golden.lines() {
         let parts: Vec<_> = line.split(' ').collect();

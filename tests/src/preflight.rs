@@ -1,4 +1,4 @@
-//! The corpus of invalid configurations in `tests/preflight`, with the finding that a broker must report for each.
+//! The corpus of invalid configurations in `tests/fixtures/preflight`, with the finding that a broker must report for each.
 //!
 //! A case is a file with these fields: `issue` (the original report), `machine` (the host condition to prepare),
 //! `expect` (stop, warning or notice), `where` (file and line, or `-`), and `says` and `fix` (parts of the finding).
@@ -27,7 +27,7 @@ pub struct Case {
 
 /// All cases, sorted by name.
 pub fn corpus() -> Vec<Case> {
-    let folder = workspace().join("tests/preflight");
+    let folder = workspace().join("tests/fixtures/preflight");
     let entries = std::fs::read_dir(&folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
     let mut cases: Vec<Case> = entries
         .map(|entry| entry.expect("a directory can be listed").path())

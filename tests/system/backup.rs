@@ -41,7 +41,10 @@ fn a_store_of_each_format_is_backed_up_verified_pruned_and_restored() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let [old, backups, new] = ["old", "backups", "new"].map(|name| dir.path().join(name));
         std::fs::create_dir(&old).expect("a directory can be created");
-        let archive = workspace().join("tests/stores").join(commit).join("store.tar.gz");
+        let archive = workspace()
+            .join("tests/fixtures/stores")
+            .join(commit)
+            .join("store.tar.gz");
         expect(0, Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(&old));
         expect(0, &mut command("create", &[&old, &backups], &[]));
         let mut files = data_files(&backups);

@@ -1,4 +1,4 @@
-//! Apache's classes decode the bytes that RingMQ encodes; see `tests/golden/README.md`.
+//! Apache's classes decode the bytes that RingMQ encodes; see `tests/fixtures/golden/README.md`.
 
 use serde_json::Value;
 use std::process::Command;
@@ -36,12 +36,12 @@ fn apaches_classes_decode_our_encodings() {
         lines.join("\n")
     );
 
-    let built = build_maven("golden data", "tests/golden/java", "golden", "golden.jar");
+    let built = build_maven("golden data", "tests/fixtures/golden/java", "golden", "golden.jar");
     let mut java = Command::new("java");
     java.arg("-cp")
         .arg(format!("{0}/golden.jar:{0}/lib/*", built.display()))
         .args(["golden.Golden", "check"])
-        .arg(workspace().join("tests/golden/data"))
+        .arg(workspace().join("tests/fixtures/golden/data"))
         .arg(ours.path());
     let (status, lines) = Process::start("golden check", &mut java).finish(LIMIT);
     assert!(status.success(), "{status}:\n{}", lines.join("\n"));

@@ -201,7 +201,7 @@ fn with_clients(namesrv: &str, work: impl FnOnce(Values)) {
 
 /// Returns a message record that Apache's encoder wrote.
 fn apache_record() -> Vec<u8> {
-    let path = workspace().join("tests/golden/data/records.txt");
+    let path = workspace().join("tests/fixtures/golden/data/records.txt");
     let records = std::fs::read_to_string(path).expect("the golden records can be read");
     let hex = records.lines().next().and_then(|line| line.rsplit(' ').next());
     let hex = hex.expect("the first line ends with a record");
@@ -226,7 +226,7 @@ fn our_mqadmin_passes_the_rows_of_the_published_one_and_its_own() {
     let (record, zeros) = (apache_record(), vec![0; 100]);
     write("compaction.log", &[&record[..], &record, &zeros].concat());
     write("corrupt.log", &[&record[..], &zeros, &record].concat());
-    let table = workspace().join("tests/mqadmin/commands.txt");
+    let table = workspace().join("tests/clients/mqadmin/commands.txt");
     let rows = admin_rows(&std::fs::read_to_string(&table).expect("the table can be read"));
     with_clients(&cluster.namesrv(), |mut values| {
         let mqadmin = binary("mqadmin");

@@ -51,7 +51,7 @@ fn slave_replicates_master(master: &Path, slave: &Path) {
     std::fs::create_dir(dir.path().join("master")).expect("a directory can be created");
     let mut tar = Command::new("tar");
     tar.arg("xzf")
-        .arg(workspace().join("tests/stores/6702b96/store.tar.gz"));
+        .arg(workspace().join("tests/fixtures/stores/6702b96/store.tar.gz"));
     assert!(
         tar.arg("-C")
             .arg(dir.path().join("master"))

@@ -91,7 +91,10 @@ fn a_store_of_each_format_is_resharded_and_exported() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (old, new) = (dir.path().join("old"), dir.path().join("new"));
         std::fs::create_dir(&old).expect("a directory can be created");
-        let archive = workspace().join("tests/stores").join(commit).join("store.tar.gz");
+        let archive = workspace()
+            .join("tests/fixtures/stores")
+            .join(commit)
+            .join("store.tar.gz");
         succeed(Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(&old));
         succeed(&mut mqstore("reshard", &[&old, &new], &["--shards", "2"]));
         assert_same_messages(&old, &new, 24);

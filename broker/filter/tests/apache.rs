@@ -1,4 +1,4 @@
-//! Checks that expressions evaluate as they do in Apache RocketMQ: tests/golden/data/filters.txt.
+//! Checks that expressions evaluate as they do in Apache RocketMQ: tests/fixtures/golden/data/filters.txt.
 
 use filter::{Incomparable, Sql};
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ const REJECTED_HERE: &[&str] = &[
 #[test]
 fn expressions_evaluate_as_in_apache() {
     let (mut messages, mut count, mut wrong) = (Vec::new(), 0, Vec::new());
-    for line in include_str!("../../../tests/golden/data/filters.txt").lines() {
+    for line in include_str!("../../../tests/fixtures/golden/data/filters.txt").lines() {
         let (results, json) = line.split_once(' ').unwrap();
         let map: BTreeMap<String, String> = serde_json::from_str(json).unwrap();
         if results == "message" {

@@ -1,4 +1,4 @@
-//! Compares authorization decisions with Apache's (tests/golden/data/access.txt), for requests that name their
+//! Compares authorization decisions with Apache's (tests/fixtures/golden/data/access.txt), for requests that name their
 //! resources in the header.
 
 use auth::{AccessRequest, Account, AclTable, Credentials, Guard, Refusal};
@@ -88,7 +88,7 @@ fn authorization_matches_apache() {
         ..Guard::default()
     };
     let (requests, signer) = (requests(), Credentials::new("user", "secret1"));
-    let mut lines = include_str!("../../../tests/golden/data/access.txt").lines();
+    let mut lines = include_str!("../../../tests/fixtures/golden/data/access.txt").lines();
     let codes: Vec<i32> = serde_json::from_str(lines.next().unwrap().strip_prefix("codes ").unwrap()).unwrap();
     let (mut count, mut differ) = (0, BTreeMap::<String, (usize, String)>::new());
     for line in lines {

@@ -1,4 +1,4 @@
-//! Stores written by earlier releases (see `tests/stores`) open without loss, accept messages, and resolve every
+//! Stores written by earlier releases (see `tests/fixtures/stores`) open without loss, accept messages, and resolve every
 //! message id.
 
 use super::*;
@@ -10,7 +10,7 @@ const TOPIC: &str = "Museum";
 
 /// The directories of the saved stores, one per commit.
 fn stores() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/stores");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/stores");
     let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     entries.filter(|path| path.is_dir()).collect()
 }
@@ -106,7 +106,7 @@ fn stores_of_every_released_format_open_intact_and_accept_messages() {
     }
 }
 
-/// Creates the contents of a new directory in `tests/stores`, for a new format. The store is kept if
+/// Creates the contents of a new directory in `tests/fixtures/stores`, for a new format. The store is kept if
 /// `RINGMQ_NEW_STORE` names a new directory, and `--nocapture` shows its messages.
 #[test]
 fn a_store_to_keep() {

@@ -10,11 +10,11 @@ use protocol::header_writer::HeaderWriter;
 use protocol::message::id::OffsetMessageId;
 use protocol::message::record::RecordView;
 
-pub(crate) const BATCH: &str = include_str!("../../../tests/golden/data/batch.txt");
-pub(crate) const BODIES: &str = include_str!("../../../tests/golden/data/bodies.txt");
-pub(crate) const HEADER_FRAMES: &str = include_str!("../../../tests/golden/data/header_frames.txt");
-pub(crate) const IDS: &str = include_str!("../../../tests/golden/data/ids.txt");
-pub(crate) const RECORDS: &str = include_str!("../../../tests/golden/data/records.txt");
+pub(crate) const BATCH: &str = include_str!("../../../tests/fixtures/golden/data/batch.txt");
+pub(crate) const BODIES: &str = include_str!("../../../tests/fixtures/golden/data/bodies.txt");
+pub(crate) const HEADER_FRAMES: &str = include_str!("../../../tests/fixtures/golden/data/header_frames.txt");
+pub(crate) const IDS: &str = include_str!("../../../tests/fixtures/golden/data/ids.txt");
+pub(crate) const RECORDS: &str = include_str!("../../../tests/fixtures/golden/data/records.txt");
 
 pub(crate) fn from_hex(text: &str) -> Vec<u8> {
     assert!(text.len().is_multiple_of(2), "hex has two digits per byte");

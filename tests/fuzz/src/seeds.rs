@@ -30,7 +30,7 @@ pub fn seeds(target: &str) -> Vec<Vec<u8>> {
         "properties" => vec![b"KEYS\x01a b\x02TAGS\x01t\x02UNIQ_KEY\x017F\x02".to_vec()],
         "tags" => vec![b"*".to_vec(), b"a || b||c".to_vec(), b"".to_vec()],
         "sql" => sql_expressions(),
-        "topic_text" => lines(include_bytes!("../../golden/data/topic_config.txt")),
+        "topic_text" => lines(include_bytes!("../../fixtures/golden/data/topic_config.txt")),
         "properties_file" => vec![
             b"# a comment\nkey = value \\\n  more\nother:\\u0041\\tb\n<!-- x\n-->\nlast=1".to_vec(),
             b"\xef\xbb\xbfa=b\r\n! c\rd e".to_vec(),
@@ -54,7 +54,7 @@ fn lines(text: &[u8]) -> Vec<Vec<u8>> {
 
 /// Returns a sample of the expressions that were evaluated by Apache's implementation.
 fn sql_expressions() -> Vec<Vec<u8>> {
-    let lines = include_str!("../../golden/data/filters.txt").lines();
+    let lines = include_str!("../../fixtures/golden/data/filters.txt").lines();
     let json = lines.filter_map(|line| line.split_once(" {\"sql\":")?.1.strip_suffix('}'));
     json.step_by(7)
         .map(|text| {
@@ -172,7 +172,7 @@ fn bodies() -> Vec<Vec<u8>> {
 }
 
 fn registrations() -> Vec<Vec<u8>> {
-    let mut golden = include_str!("../../golden/data/register_compressed.txt").lines();
+    let mut golden = include_str!("../../fixtures/golden/data/register_compressed.txt").lines();
     let (json, packed) = (golden.next().unwrap(), from_hex(golden.next().unwrap()));
     let mut inflated = Vec::new();
     std::io::Read::read_to_end(&mut flate2::read::ZlibDecoder::new(&packed[..]), &mut inflated).unwrap();

@@ -1,4 +1,4 @@
-//! Runs the table of mqadmin test cases (`tests/mqadmin/commands.txt`) with RingMQ's mqadmin. The same table tests
+//! Runs the table of mqadmin test cases (`tests/clients/mqadmin/commands.txt`) with RingMQ's mqadmin. The same table tests
 //! Apache's mqadmin.
 
 use regex::{Captures, Regex};

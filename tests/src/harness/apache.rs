@@ -10,7 +10,7 @@ pub(super) fn jars() -> Option<PathBuf> {
 
 /// The directory of jars for tests that run Apache's servers beside ours.
 pub fn apache_jars() -> PathBuf {
-    let download = || super::build_maven("Apache's jars", "tests/apache", "apache", "apache.jar").join("lib");
+    let download = || super::build_maven("Apache's jars", "tests/apache/migration", "apache", "apache.jar").join("lib");
     std::env::var_os("RINGMQ_APACHE_LIB").map_or_else(download, PathBuf::from)
 }
 

@@ -96,10 +96,10 @@ impl Client {
         Client::java_program("ringmq.interop.Main", &arguments)
     }
 
-    /// The published mqadmin, driven by the table in `tests/mqadmin`.
+    /// The published mqadmin, driven by the table in `tests/clients/mqadmin`.
     pub fn mqadmin() -> Client {
         share_message_body_directory();
-        let table = workspace().join("tests/mqadmin/commands.txt");
+        let table = workspace().join("tests/clients/mqadmin/commands.txt");
         Client::java_program("ringmq.interop.Mqadmin", &[&table.display().to_string()])
     }
 
@@ -151,7 +151,13 @@ impl Client {
         let class = if version.starts_with("4.2.") { "Main42" } else { "Main" };
         let properties = [("rocketmq.version", version), ("main.class", class)];
         let name = format!("java-{version}");
-        let out = maven("older Java client", "tests/old_java", &name, "old.jar", &properties);
+        let out = maven(
+            "older Java client",
+            "tests/clients/old_java",
+            &name,
+            "old.jar",
+            &properties,
+        );
         Client::java_class(&out, "old.jar", &format!("ringmq.old.{class}"), &[])
     }
 
@@ -174,7 +180,7 @@ impl Client {
         let name = format!("spring-{protocol}-{version}");
         let out = maven(
             "Spring Boot application",
-            "tests/spring",
+            "tests/clients/spring",
             &name,
             "spring.jar",
             &properties,
@@ -219,7 +225,7 @@ impl Client {
 
     /// The published gRPC client for Java. Each scenario needs an existing topic that is named after it.
     pub fn java_grpc() -> Client {
-        let out = build_maven("Java gRPC client", "tests/grpc", "grpc", "grpc.jar");
+        let out = build_maven("Java gRPC client", "tests/clients/grpc", "grpc", "grpc.jar");
         Client::java_class(&out, "grpc.jar", "ringmq.grpc.Main", &[])
     }
 
@@ -227,7 +233,13 @@ impl Client {
     pub fn old_java_grpc(version: &str) -> Client {
         let properties = [("rocketmq.version", version), ("main.class", "Scenarios")];
         let name = format!("grpc-{version}");
-        let out = maven("older Java gRPC client", "tests/grpc", &name, "grpc.jar", &properties);
+        let out = maven(
+            "older Java gRPC client",
+            "tests/clients/grpc",
+            &name,
+            "grpc.jar",
+            &properties,
+        );
         Client::java_class(&out, "grpc.jar", "ringmq.grpc.Scenarios", &[])
     }
 
@@ -253,7 +265,7 @@ impl Client {
     }
 
     pub fn go() -> Client {
-        let sources = workspace().join("tests/go");
+        let sources = workspace().join("tests/clients/go");
         let program = clients_dir().join("ringmq-go-clients");
         build_once("Go clients", &sources, &program, || {
             let mut go = Command::new("go");
@@ -269,12 +281,12 @@ impl Client {
     }
 
     pub fn rust() -> Client {
-        Client::rust_program("Rust client", "tests/rust_client", "rust_client")
+        Client::rust_program("Rust client", "tests/clients/rust", "rust_client")
     }
 
     /// The published gRPC client for Rust.
     pub fn rust_grpc() -> Client {
-        Client::rust_program("Rust gRPC client", "tests/grpc/rust_client", "grpc_client")
+        Client::rust_program("Rust gRPC client", "tests/clients/grpc/rust_client", "grpc_client")
     }
 
     fn rust_program(what: &'static str, module: &str, name: &'static str) -> Client {
@@ -306,7 +318,7 @@ impl Client {
     }
 
     fn cpp_of(folder: &str, wheel: &str) -> Client {
-        let script = workspace().join("tests/cpp/clients.py");
+        let script = workspace().join("tests/clients/cpp/clients.py");
         let venv = python_with("C++ client", &script, folder, wheel);
         let library = find_dir(&venv.join("lib"), "rocketmq").join(".libs");
         Client {
@@ -327,7 +339,7 @@ impl Client {
 
     /// Another script that uses the packages of the Python gRPC client.
     pub fn python_grpc_script(name: &str) -> Client {
-        let script = workspace().join("tests/grpc").join(name);
+        let script = workspace().join("tests/clients/grpc").join(name);
         let venv = python_with("Python gRPC client", &script, "venv-grpc", PYTHON_GRPC);
         Client {
             name: "python",
@@ -342,13 +354,13 @@ impl Client {
 
     /// The published gRPC client for Node.js.
     pub fn node_grpc() -> Client {
-        Client::node("node", "tests/grpc/clients.cjs", NODE_GRPC)
+        Client::node("node", "tests/clients/grpc/clients.cjs", NODE_GRPC)
     }
 
     /// Chromium, which visits every page of the console.
     pub fn browser() -> Client {
         skip::unless_installed("chromium");
-        Client::node("browser", "tests/console/pages.cjs", PLAYWRIGHT)
+        Client::node("browser", "tests/clients/browser/pages.cjs", PLAYWRIGHT)
     }
 
     /// Checks the dashboard and the alert rules against Prometheus; needs no npm package.
@@ -356,7 +368,12 @@ impl Client {
         Client {
             name: "panels",
             program: "node".into(),
-            leading: vec![workspace().join("tests/monitoring/panels.cjs").display().to_string()],
+            leading: vec![
+                workspace()
+                    .join("tests/deploy/monitoring/panels.cjs")
+                    .display()
+                    .to_string(),
+            ],
             environment: Vec::new(),
         }
     }
@@ -484,29 +501,34 @@ fn jdk_8() -> PathBuf {
     }
     let home = clients_dir().join(JDK_8.replace('=', "-"));
     let stamp = home.join("installed");
-    build_once("JDK 8", &workspace().join("tests/old_java/pom.xml"), &stamp, || {
-        let mut install = Command::new("micromamba");
-        install
-            .args([
-                "create",
-                "--quiet",
-                "--yes",
-                "--override-channels",
-                "--channel",
-                "conda-forge",
-                JDK_8,
-                "--prefix",
-            ])
-            .arg(&home);
-        let mut mark = Command::new("touch");
-        mark.arg(&stamp);
-        vec![install, mark]
-    });
+    build_once(
+        "JDK 8",
+        &workspace().join("tests/clients/old_java/pom.xml"),
+        &stamp,
+        || {
+            let mut install = Command::new("micromamba");
+            install
+                .args([
+                    "create",
+                    "--quiet",
+                    "--yes",
+                    "--override-channels",
+                    "--channel",
+                    "conda-forge",
+                    JDK_8,
+                    "--prefix",
+                ])
+                .arg(&home);
+            let mut mark = Command::new("touch");
+            mark.arg(&stamp);
+            vec![install, mark]
+        },
+    );
     home
 }
 
 fn build_java() -> PathBuf {
-    build_maven("Java clients", "tests/java", "java", "interop.jar")
+    build_maven("Java clients", "tests/clients/java", "java", "interop.jar")
 }
 
 /// Builds a Maven module. Returns the directory that contains its jar and its dependencies (`lib/`).

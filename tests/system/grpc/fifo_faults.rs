@@ -106,7 +106,7 @@ impl Cluster {
     }
 
     fn load(&self) -> Process {
-        let out = build_maven("Java gRPC client", "tests/grpc", "grpc", "grpc.jar");
+        let out = build_maven("Java gRPC client", "tests/clients/grpc", "grpc", "grpc.jar");
         let mut command = Command::new("java");
         command
             .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"])

@@ -1,4 +1,4 @@
-//! The Helm chart, and names that resolve late. The scenarios are in `tests/kubernetes`.
+//! The Helm chart, and names that resolve late. The scenarios are in `tests/deploy/kubernetes`.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -30,7 +30,7 @@ fn an_api_server_accepts_the_chart() {
     let mut command = hosts.command(1, "python3");
     command
         .arg("-B")
-        .arg(workspace().join("tests/kubernetes/api_server.py"));
+        .arg(workspace().join("tests/deploy/kubernetes/api_server.py"));
     assert_passes(Process::start("api_server.py", command.env("PATH", path)));
 }
 
@@ -44,7 +44,7 @@ fn the_rendered_chart_survives_late_names_and_new_addresses() {
     let mut arguments = vec![binary("mqbroker").parent().unwrap().display().to_string()];
     arguments.extend((2..=9).map(|host| hosts.prefix(host).join(" ")));
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let script = Client::python_grpc_script("../kubernetes/rendered.py").within(&prefix);
+    let script = Client::python_grpc_script("../../deploy/kubernetes/rendered.py").within(&prefix);
     assert_passes(script.start_with(&arguments));
 }
 

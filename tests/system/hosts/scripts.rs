@@ -1,4 +1,4 @@
-//! Runs the scripts in `tests/hosts`, which test other host sizes and another kernel.
+//! Runs the scripts in `tests/deploy/hosts`, which test other host sizes and another kernel.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,7 +6,7 @@ use tests::disks::{self, Requirement};
 use tests::harness::binary;
 
 fn script(name: &str) -> Command {
-    let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("hosts").join(name));
+    let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/hosts").join(name));
     command.env("BIN", binary("mqbroker").parent().unwrap());
     command
 }

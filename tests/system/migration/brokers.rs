@@ -16,9 +16,9 @@ pub(crate) const SEGMENT_BYTES: &str = "16777216";
 /// The super user that the driver signs as.
 pub(crate) const ADMIN: (&str, &str) = ("admin", "admin-secret");
 
-const SHARED_CONF: &str = include_str!("../../apache/src/main/resources/broker.conf");
-const APACHE_CONF: &str = include_str!("../../apache/src/main/resources/apache-broker.conf");
-const USERS_CONF: &str = include_str!("../../apache/src/main/resources/apache-users.conf");
+const SHARED_CONF: &str = include_str!("../../apache/migration/src/main/resources/broker.conf");
+const APACHE_CONF: &str = include_str!("../../apache/migration/src/main/resources/apache-broker.conf");
+const USERS_CONF: &str = include_str!("../../apache/migration/src/main/resources/apache-users.conf");
 
 /// The version and storage of Apache's broker. All but one are 5.5.0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,7 +108,12 @@ impl Site {
                     let silent = r#"<configuration><root level="OFF"/></configuration>"#;
                     write(&self.home.join("conf"), name, silent);
                 }
-                servers = build_maven("Apache 4.9's jars", "tests/apache/v4", "apache-4", "apache-4.jar");
+                servers = build_maven(
+                    "Apache 4.9's jars",
+                    "tests/apache/migration/v4",
+                    "apache-4",
+                    "apache-4.jar",
+                );
                 String::new()
             }
         };

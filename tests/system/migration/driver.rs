@@ -33,7 +33,7 @@ impl Driver {
 
 /// The directory with the driver's jar and the libraries of Apache 5.5.0.
 pub(crate) fn built() -> PathBuf {
-    build_maven("the migration driver", "tests/apache", "apache", "apache.jar")
+    build_maven("the migration driver", "tests/apache/migration", "apache", "apache.jar")
 }
 
 /// A JVM with the driver's classes and the libraries in `servers`, tuned for the least CPU time in a short run.

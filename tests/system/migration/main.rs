@@ -1,6 +1,6 @@
 //! Migration from real Apache RocketMQ brokers and back.
 //!
-//! The Java driver in `tests/apache` fills a broker with every kind of state. After the migration it consumes from the
+//! The Java driver in `tests/apache/migration` fills a broker with every kind of state. After the migration it consumes from the
 //! old broker and the new one, and compares what it receives.
 
 #![expect(

@@ -330,7 +330,8 @@ fn mistakes_and_corruption_are_reported_on_s3() {
 fn a_bucket_of_the_first_format_is_restored() {
     let (bucket, home) = (Bucket::directory(), tempfile::tempdir().unwrap());
     let mut tar = Command::new("tar");
-    tar.arg("xzf").arg(workspace().join("tests/buckets/format-1.tar.gz"));
+    tar.arg("xzf")
+        .arg(workspace().join("tests/fixtures/buckets/format-1.tar.gz"));
     assert!(tar.args(["-C", &bucket.url()]).status().unwrap().success());
     let lines = format!(
         "{}{SMALL}brokerName=broker-a\nbindAddress=127.0.0.1\ntieredStoreEncryptionKey=the key of the sample",

@@ -1,4 +1,4 @@
-//! The differential tests against Apache RocketMQ, which are in `tests/conformance`.
+//! The differential tests against Apache RocketMQ, which are in `tests/apache/conformance`.
 
 use crate::nextest::Nextest;
 use crate::run;

@@ -38,7 +38,7 @@ pub(crate) fn run(options: &Options) -> Result<Tally, String> {
         let option = format!("--only {}", options.only.join(","));
         tally.add(Tally::one_failed(
             &option,
-            "a name is unknown or repeated; see tests/faults/main.rs",
+            "a name is unknown or repeated; see tests/faults/broker/main.rs",
         ));
     }
     Ok(tally)

@@ -59,7 +59,7 @@ fn apache_jars(options: &Options) -> Result<PathBuf, String> {
 
 /// Uses the same Maven project and directory as the system tests, so the jars are downloaded only once.
 fn download() -> Result<PathBuf, String> {
-    let project = run::workspace().join("tests/apache/pom.xml");
+    let project = run::workspace().join("tests/apache/migration/pom.xml");
     let output = target().join("clients/apache");
     let modified = |path: &Path| path.metadata().and_then(|metadata| metadata.modified()).ok();
     // Maven writes this jar before it copies the others, so a failed download must remove it.

@@ -2,8 +2,8 @@
 # Runs a broker with default settings on hosts of several sizes. Each row prints the resource plan, fills half of the volume with
 # messages, and checks that all of them are kept. Needs root, mkfs.ext4 and a memory cgroup (v1 or v2).
 #
-#   BIN=target/release tests/hosts/sizes.sh
-#   CORES="1 64" VOLUMES_GIB=2 MEMORY_MIB=512 tests/hosts/sizes.sh
+#   BIN=target/release tests/deploy/hosts/sizes.sh
+#   CORES="1 64" VOLUMES_GIB=2 MEMORY_MIB=512 tests/deploy/hosts/sizes.sh
 set -euo pipefail
 BIN=$(realpath "${BIN:-target/release}")
 export BIN NAMESRV_ADDR=127.0.0.1:9876

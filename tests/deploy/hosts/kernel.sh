@@ -3,7 +3,7 @@
 # Needs qemu-system-x86, cpio and mkfs.ext4, and two packages, which are unpacked and not installed:
 #
 #   apt-get download busybox-static linux-image-6.1.0-N-amd64
-#   BIN=target/release tests/hosts/kernel.sh linux-image-*.deb busybox-static_*.deb
+#   BIN=target/release tests/deploy/hosts/kernel.sh linux-image-*.deb busybox-static_*.deb
 set -euo pipefail
 [ $# = 2 ] || { echo "usage: $0 KERNEL.deb BUSYBOX-STATIC.deb" >&2; exit 2; }
 BIN=${BIN:-target/release}

@@ -1,6 +1,6 @@
 """Measures the time and the peak memory of `mqstore plan` and `mqstore import` on generated Apache stores.
 
-    python3 tests/apache/import_scale.py target/release/mqstore /scratch/directory 1 10
+    python3 tests/apache/migration/import_scale.py target/release/mqstore /scratch/directory 1 10
 
 Each size, in GB, needs about 2.3 times that much free space, and is deleted after its measurement. Most records are
 those of finished timers, transactions and pops, which the import must not keep in memory.

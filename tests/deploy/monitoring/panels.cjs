@@ -8,7 +8,7 @@
 'use strict';
 
 const fs = require('node:fs');
-const { Remoting } = require('../console/remoting.cjs');
+const { Remoting } = require('../../clients/browser/remoting.cjs');
 
 const LIMIT_MS = 60_000;
 /** The consumer group that mqbench uses. */

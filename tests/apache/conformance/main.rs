@@ -114,7 +114,7 @@ fn java(class: &str, home: &Path) -> Command {
 fn jars() -> PathBuf {
     build_maven(
         "the conformance driver",
-        "tests/conformance",
+        "tests/apache/conformance",
         "conformance",
         "conformance.jar",
     )
