@@ -8,12 +8,12 @@ use broker::metrics::MetricFilter;
 use broker::metrics::page::{Kind, Page};
 use broker::metrics::text::Text;
 use client::Client;
+use mqadmin::{ClusterHealth, ReplicaGroup, cluster_health};
 use runtime::Instant;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
-use tools::admin::{ClusterHealth, ReplicaGroup, cluster_health};
 
 /// The pause between evaluations, and the timeout of each request. A frozen host that runs a name server, a broker and
 /// a controller costs three timeouts.

@@ -193,8 +193,8 @@ impl Source for BrokerSource {
         let credentials = credentials.map(|user| user.relayed_from(peer, self.server.as_ref()));
         arguments.push(format!("--namesrvAddr={}", self.name_servers));
         Box::pin(async move {
-            let output = tools::admin::run_embedded(arguments, credentials).await;
-            output.map_err(|tools::admin::EmbeddedError { cause, fix }| CommandError { cause, fix })
+            let output = mqadmin::run_embedded(arguments, credentials).await;
+            output.map_err(|mqadmin::EmbeddedError { cause, fix }| CommandError { cause, fix })
         })
     }
 }

@@ -23,8 +23,8 @@ pub(crate) fn write(options: &Options) -> Result<(), Failure> {
         Program::NameServer.command_line(),
         Program::Controller.command_line(),
         proxy::program::command_line(),
-        tools::admin::command_line(),
-        tools::store::command_line(),
+        mqadmin::command_line(),
+        mqstore::command_line(),
         bench::program::command_line(),
         ringmq::shutdown::command_line(),
     ];

@@ -2,6 +2,8 @@
 #![expect(clippy::unwrap_used, reason = "a test should panic on any unexpected error")]
 
 use bytes::BytesMut;
+use mqstore::export::{Export, Summary as Exported};
+use mqstore::import::{Import, Summary};
 use protocol::message::record::{self, RecordFields, RecordView};
 use protocol::model::{PhysicalOffset, QueueId, QueueOffset};
 use std::collections::BTreeMap;
@@ -9,8 +11,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
-use tools::store::export::{Export, Summary as Exported};
-use tools::store::import::{Import, Summary};
 
 const FILE_SIZE: usize = 1 << 20;
 const SEGMENT_SIZE: u64 = 1 << 20;

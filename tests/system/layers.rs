@@ -133,7 +133,8 @@ fn broker_code() -> Vec<String> {
 fn the_tools_depend_on_no_broker_crate_but_the_configuration_and_the_metadata() {
     let read = |path: &str| std::fs::read_to_string(workspace().join(path)).expect("the manifest is readable");
     let broker_crate = Regex::new(r#"(?m)^(\w+) = \{ path = "broker[/"]"#).expect("the pattern is valid");
-    let (all, tools) = (read("Cargo.toml"), read("tools/Cargo.toml"));
+    let all = read("Cargo.toml");
+    let tools = read("tools/mqadmin/Cargo.toml") + &read("tools/mqstore/Cargo.toml");
     let names = broker_crate.captures_iter(&all).map(|found| found[1].to_owned());
     let used: Vec<String> = names
         .filter(|name| !INDEPENDENT.contains(&name.as_str()) && tools.contains(&format!("\n{name}.workspace")))
@@ -148,11 +149,12 @@ fn every_feature_is_listed_with_what_a_reshard_does_with_its_state() {
     let code = broker_code().join("\n");
     let features: BTreeSet<_> = feature.captures_iter(&code).map(|found| found[1].to_owned()).collect();
     let row = Regex::new(r"(?m)^//! \| `(\w+)` \|").expect("the pattern is valid");
-    let table = std::fs::read_to_string(workspace().join("tools/src/store/reshard.rs")).expect("the file is readable");
+    let table =
+        std::fs::read_to_string(workspace().join("tools/mqstore/src/reshard.rs")).expect("the file is readable");
     let listed: BTreeSet<_> = row.captures_iter(&table).map(|found| found[1].to_owned()).collect();
     assert!(features.len() >= 10, "found only {features:?}");
     assert_eq!(
         features, listed,
-        "carry the feature's state over in tools/src/store/reshard.rs, and list it there"
+        "carry the feature's state over in tools/mqstore/src/reshard.rs, and list it there"
     );
 }

@@ -3,11 +3,11 @@
 use crate::admin::{max_offset, min_offset, ok};
 use crate::replication::await_slave;
 use crate::world::{LIMIT, STORE, World};
+use mqstore::backup::{Backup, Restore};
 use runtime::file;
 use runtime::sim::{DiskImage, NodeId, Simulation};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
-use tools::store::backup::{Backup, Restore};
 
 pub(crate) fn back_up_and_restore(store: &Path, to: &Path) {
     let backup = Backup {

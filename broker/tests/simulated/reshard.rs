@@ -9,6 +9,7 @@ use crate::pending_messages::{COMMIT, end, half};
 use crate::pop::{acknowledge, change_time, pop};
 use crate::static_topics::map_to_brokers;
 use crate::world::{LIMIT, Response, STORE, World};
+use mqstore::reshard::Reshard;
 use protocol::message::record::Records;
 use protocol::model::{ShardCount, names as topics};
 use protocol::request_code::RequestCode as Code;
@@ -16,7 +17,6 @@ use runtime::file;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tools::store::reshard::Reshard;
 
 const SETTINGS: &str = "shards=3\nmappedFileSizeCommitLog=1048576\nmaxMessageSize=500000\nmessageDelayLevel=1s 10m 2h\n\
                         enableLmq=true\nenableMultiDispatch=true\nrecallMessageEnable=true\n\
@@ -424,7 +424,7 @@ fn start_on(store: &Path, now_ms: i64) -> World {
     world
 }
 
-fn reshard(from: &Path, to: &Path, shards: u8) -> tools::store::reshard::Summary {
+fn reshard(from: &Path, to: &Path, shards: u8) -> mqstore::reshard::Summary {
     let reshard = Reshard {
         from: from.to_owned(),
         from_commitlog: None,

@@ -7,5 +7,5 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     ringmq::exit_on_signal_as_process_1();
-    tools::admin::run(std::env::args_os())
+    mqadmin::run(std::env::args_os())
 }

@@ -7,5 +7,5 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     ringmq::exit_on_signal_as_process_1();
-    tools::store::run(std::env::args_os())
+    mqstore::run(std::env::args_os())
 }

@@ -19,7 +19,7 @@ impl Group {
     /// Runs mqadmin. Returns its output, or its error.
     fn admin(&self, line: &str) -> Result<String, String> {
         let line = format!("{line} -n {NAME_SERVER}");
-        let run = tools::admin::run_embedded(line.split(' ').map(str::to_owned).collect(), None);
+        let run = mqadmin::run_embedded(line.split(' ').map(str::to_owned).collect(), None);
         let result = self.simulation.block_on(self.client, run, LIMIT * 5).unwrap();
         result
             .map(|out| String::from_utf8(out).unwrap())

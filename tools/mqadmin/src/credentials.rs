@@ -1,0 +1,51 @@
+//! Loads request credentials and TLS settings from the same places as Apache's mqadmin.
+
+use super::error::Error;
+use auth::Credentials;
+use client::{Client, environment};
+use std::path::PathBuf;
+
+/// Returns the first credentials found. Checks RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY first, then `conf/tools.yml`
+/// under ROCKETMQ_HOME. If ROCKETMQ_HOME is unset, it defaults to the parent of the executable's directory.
+pub(super) async fn find() -> Result<Option<Credentials>, Error> {
+    if let Some(given) = environment::credentials() {
+        return Ok(Some(given));
+    }
+    let home = std::env::var_os("ROCKETMQ_HOME").filter(|home| !home.is_empty());
+    let home = home.map(PathBuf::from).or_else(|| {
+        let program = std::env::current_exe().ok()?;
+        Some(program.parent()?.parent()?.to_owned())
+    });
+    let Some(path) = home.map(|home| home.join("conf/tools.yml")) else {
+        return Ok(None);
+    };
+    let Ok(text) = runtime::file::read(&path).await else {
+        return Ok(None);
+    };
+    let text = remoting::text_file::decode(&text).map_or_else(
+        |_error| String::from_utf8_lossy(&text).into_owned(),
+        |(text, _encoding)| text,
+    );
+    Credentials::parse_optional_yaml(&text).map_err(|problem| {
+        Error::other(
+            format!("invalid credentials file {}: {problem}", path.display()),
+            "correct or remove the file",
+        )
+    })
+}
+
+/// Enables TLS if RINGMQ_TLS=true, with any certificates named in RocketMQ's tls.properties.
+pub(super) async fn enable_tls() -> Result<(), Error> {
+    let applied = environment::speak_tls().await;
+    applied.map_err(|problem| Error::other(problem, "correct the file, or unset RINGMQ_TLS"))
+}
+
+/// A client with the same TLS settings and credentials as mqadmin's, for mqstore.
+pub async fn signed_client(name_servers: &str) -> Result<Client, String> {
+    let client = Client::new(name_servers).map_err(|error| error.to_string())?;
+    enable_tls().await.map_err(|error| error.to_string())?;
+    if let Some(credentials) = find().await.map_err(|error| error.to_string())? {
+        client.sign_as(credentials);
+    }
+    Ok(client)
+}

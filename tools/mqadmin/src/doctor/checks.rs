@@ -1,0 +1,574 @@
+//! Derives findings from a snapshot of the cluster.
+
+use super::collect::{Broker, BrokerState, Group, NameServer, Snapshot};
+use super::{
+    Finding, Limits, ServerLimits, capacity, certificates, controllers, error, info, members, ordering, tiered, warning,
+};
+use crate::output::counted;
+use protocol::body::route::ClusterInfo;
+use protocol::body::topic::TopicConfig;
+use protocol::message::sys_flag::perm;
+use protocol::model::names::{DLQ_PREFIX, RETRY_PREFIX, is_system_topic};
+use protocol::response_code::ResponseCode;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Clients register with a new master after their next route refresh and heartbeat, each every 30 s.
+const CLIENTS_RETURN_S: u64 = 60;
+
+/// Runs all checks.
+pub(super) fn evaluate(snapshot: &Snapshot, limits: &Limits) -> Vec<Finding> {
+    let mut findings = servers(snapshot, &limits.servers);
+    findings.extend(topics(snapshot));
+    findings.extend(ordering::findings(snapshot));
+    findings.extend(consumer_groups(snapshot, limits));
+    findings
+}
+
+/// Runs the checks of name servers, brokers and controllers.
+pub(super) fn servers(snapshot: &Snapshot, limits: &ServerLimits) -> Vec<Finding> {
+    let mut findings = name_servers(snapshot);
+    for broker in &snapshot.brokers {
+        findings.extend(check_broker(broker, limits));
+    }
+    findings.extend(broker_groups(snapshot, limits));
+    findings.extend(members::findings(snapshot));
+    findings.extend(snapshot.controllers.iter().flat_map(controllers::findings));
+    findings.extend(certificates::findings(snapshot));
+    findings
+}
+
+fn name_servers(snapshot: &Snapshot) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut first: Option<(&NameServer, &ClusterInfo)> = None;
+    for server in &snapshot.name_servers {
+        let about = format!("name server {}", server.address);
+        let routes = match &server.response {
+            Ok(routes) => routes,
+            Err(failure) => {
+                let fix = "start it, or remove it from namesrvAddr on brokers and clients";
+                let finding = error("name_server_unreachable", about, first_line(failure), fix);
+                findings.push(unless_denied(finding, failure));
+                continue;
+            }
+        };
+        if routes.broker_addr_table.is_empty() {
+            let fix = "start a broker with this name server in -n or namesrvAddr";
+            findings.push(error("name_server_empty", about, "no broker is registered", fix));
+            continue;
+        }
+        if let Some(Err(failure)) = &server.topics {
+            findings.push(unchecked(&about, failure));
+        }
+        let (reference, reference_routes) = *first.get_or_insert((server, routes));
+        let brokers = |routes: &ClusterInfo| -> BTreeSet<String> {
+            let all = routes.broker_addr_table.values();
+            all.flat_map(|data| data.broker_addrs.values().cloned()).collect()
+        };
+        let (here, there, other) = (brokers(routes), brokers(reference_routes), &reference.address);
+        let fix = "list all name servers in every broker's namesrvAddr; name servers do not replicate registrations";
+        if here != there {
+            let only = format!("{:?}", Vec::from_iter(here.symmetric_difference(&there)));
+            let cause = format!("its brokers differ from those of {other}: {only} registered with only one of them");
+            findings.push(
+                error("name_server_brokers_differ", about, cause, fix)
+                    .with("other", other)
+                    .with("brokers", only),
+            );
+        } else if let (Some(Ok(here)), Some(Ok(there))) = (&server.topics, &reference.topics)
+            && here != there
+        {
+            let only = format!("{:?}", Vec::from_iter(here.symmetric_difference(there).take(5)));
+            let cause = format!("its topics differ from those of {other}, for example {only}");
+            findings.push(
+                warning("name_server_topics_differ", about, cause, fix)
+                    .with("other", other)
+                    .with("topics", only),
+            );
+        }
+    }
+    findings
+}
+
+fn unchecked(about: &str, failure: &crate::error::Error) -> Finding {
+    let reason = first_line(failure);
+    let cause = format!("it responds, but its topics and groups were not fully checked: {reason}");
+    let fix = "run doctor again, with a longer --timeout";
+    unless_denied(warning("tables_unchecked", about, cause, fix), failure)
+}
+
+pub(super) fn is_denied(failure: &crate::error::Error) -> bool {
+    failure.code() == Some(ResponseCode::NO_PERMISSION)
+}
+
+/// Returns `finding` about a failed request, unless the request was denied, which says nothing about the server.
+pub(super) fn unless_denied(finding: Finding, failure: &crate::error::Error) -> Finding {
+    let reason = first_line(failure);
+    if !is_denied(failure) {
+        return finding.with("error", reason);
+    }
+    let cause = format!("it was not checked: {reason}");
+    let fix = "authenticate as a user with Get on the cluster, and Get and List on all topics and groups";
+    warning("permission_denied", finding.about, cause, fix).with("error", reason)
+}
+
+pub(super) fn first_line(failure: &crate::error::Error) -> String {
+    failure.to_string().lines().next().unwrap_or_default().to_owned()
+}
+
+/// Lists the first few names, and counts the others.
+fn first_names<'a>(names: impl ExactSizeIterator<Item = &'a String>) -> String {
+    const LISTED_MAX: usize = 10;
+    let omitted = names.len().saturating_sub(LISTED_MAX);
+    let listed = names
+        .take(LISTED_MAX)
+        .map(String::as_str)
+        .collect::<Vec<_>>()
+        .join(", ");
+    match omitted {
+        0 => listed,
+        _ => format!("{listed} and {omitted} more"),
+    }
+}
+
+pub(super) fn name_of(broker: &Broker) -> String {
+    let role = if broker.id == 0 {
+        "master".to_owned()
+    } else {
+        format!("slave {}", broker.id)
+    };
+    format!("{} {role} {}", broker.name, broker.address)
+}
+
+fn check_broker(broker: &Broker, limits: &ServerLimits) -> Vec<Finding> {
+    let about = name_of(broker);
+    let response = match &broker.response {
+        Ok(response) => response,
+        Err(failure) => {
+            let fix =
+                "check that it is running and that its registered address (brokerIP1 and listenPort) is reachable";
+            let finding = error("broker_unreachable", about, first_line(failure), fix);
+            return vec![unless_denied(finding, failure)];
+        }
+    };
+    let mut findings = capacity::findings(&about, &response.statistics);
+    findings.extend(tiered::findings(&about, &response.statistics));
+    findings.extend(response.incomplete.iter().map(|failure| unchecked(&about, failure)));
+    let text = |name: &str| response.statistics.get(name).map_or("", String::as_str);
+    for (name, reason) in response.statistics.iter().filter(|(name, _)| name.ends_with("Fenced")) {
+        let fix = "a disk write or sync failed: check the broker's log, repair the disk and restart the broker";
+        findings.push(
+            error(
+                "shard_fenced",
+                &about,
+                format!("{name}: {reason}; it rejects writes"),
+                fix,
+            )
+            .with("shard", name)
+            .with("error", reason),
+        );
+    }
+    for (name, reason) in response
+        .statistics
+        .iter()
+        .filter(|(name, _)| name.ends_with("Unavailable"))
+    {
+        let fix = "check the broker's disk space, open file limit and memory; it retries and needs no restart";
+        findings.push(
+            error("shard_unavailable", &about, format!("{name}: {reason}"), fix)
+                .with("shard", name)
+                .with("error", reason),
+        );
+    }
+    if text("truncationRefused") == "true" {
+        let what = "it has acknowledged messages that its master lacks, and has stopped replicating";
+        let fix = "choose which log to keep: its log line `refusing to truncate the log` has the commands";
+        findings.push(error("truncation_refused", &about, what, fix));
+    }
+    if text("fenced") == "true" {
+        let fix = "stop it if it runs on a copy of another broker's store; its log names that broker";
+        findings.push(error(
+            "broker_fenced",
+            &about,
+            "another live broker has its identity",
+            fix,
+        ));
+    }
+    if text("brokerActive") == "false" {
+        findings.push(error(
+            "broker_inactive",
+            &about,
+            "it reports that it is inactive",
+            "check its log for the cause",
+        ));
+    }
+    findings.extend(disk(&about, response, limits));
+    if let Ok(lost @ 1..) = text("lostMessages").parse::<u64>() {
+        let (place, fix) = match text("tieredStoreBytes").is_empty() {
+            true => (
+                "on disk",
+                "run `mqstore verify STORE` to locate the corruption; a slave may have intact copies",
+            ),
+            false => (
+                "on disk or in tiered storage",
+                "run `mqstore tiered verify` and `mqstore verify STORE` to locate the corruption",
+            ),
+        };
+        let cause = format!(
+            "failed to read {} because of corruption {place}",
+            counted(lost, "message")
+        );
+        findings.push(error("messages_lost", &about, cause, fix).with("count", lost));
+    }
+    let permission = response
+        .config
+        .get("brokerPermission")
+        .and_then(|text| text.parse::<i32>().ok());
+    if text("drained") == "true" {
+        let fix = "no action is needed; `mqadmin broker drain --help` explains how to retire it or lift the drain";
+        findings.push(info(
+            "broker_drained",
+            &about,
+            "it is drained and accepts no new messages",
+            fix,
+        ));
+    } else if let Some(permission) = permission
+        && permission & (perm::READ | perm::WRITE) != perm::READ | perm::WRITE
+    {
+        let what = if permission & perm::WRITE == 0 {
+            "written"
+        } else {
+            "read"
+        };
+        let command = format!(
+            "mqadmin updateBrokerConfig -b {} -k brokerPermission -v 6",
+            broker.address
+        );
+        let cause = format!("brokerPermission={permission}: it cannot be {what}");
+        let finding = warning(
+            "broker_permission_limited",
+            &about,
+            cause,
+            format!("unless this is intended, run `{command}`"),
+        );
+        findings.push(finding.with("permission", permission).with("command", command));
+    }
+    if let Some(keys) = response.statistics.get("configOverrides") {
+        let cause = format!("live changes override its read-only configuration file: {keys}");
+        let fix = "write the values that getBrokerConfig shows into the configuration file";
+        findings.push(warning("broker_config_overridden", &about, cause, fix).with("keys", keys));
+    }
+    if let Some(apart) = clock_difference(&response.statistics, broker.request_ms)
+        && apart.abs() > limits.clock.max(1_000)
+    {
+        let fix = "run NTP or chrony on both machines; message timestamps, delays and retention use the broker's clock";
+        let direction = if apart > 0 { "ahead of" } else { "behind" };
+        findings.push(
+            warning(
+                "broker_clock_skew",
+                &about,
+                format!("its clock is {} ms {direction} this machine's", apart.abs()),
+                fix,
+            )
+            .with("difference", apart),
+        );
+    }
+    findings
+}
+
+/// Checks the commitlog disk. A broker may reject writes regardless of disk usage, for example when the disk has no
+/// free inodes.
+fn disk(about: &str, broker: &BrokerState, limits: &ServerLimits) -> Option<Finding> {
+    let number = |text: Option<&String>| text?.parse::<f64>().ok();
+    let percent = number(broker.statistics.get("commitLogDiskRatio")).map(|ratio| ratio * 100.0);
+    // Apache's broker and earlier releases do not report the state, so compare with their threshold too.
+    let threshold = number(broker.config.get("diskSpaceWarningLevelRatio"));
+    let is_full = broker
+        .statistics
+        .keys()
+        .any(|name| name.starts_with("shard") && name.ends_with("DiskFull"))
+        || percent
+            .zip(threshold)
+            .is_some_and(|(used, threshold)| used >= threshold);
+    if is_full {
+        let used = percent.map_or(String::new(), |percent| format!(" ({percent:.0}% used)"));
+        let fix = if tiered::holds_the_log(&broker.statistics) {
+            "resolve tiered_upload_failing, which prevents deletion, or enlarge the disk; writes resume without a restart"
+        } else {
+            "free space or inodes, or enlarge the disk; writes resume without a restart"
+        };
+        return Some(error(
+            "disk_full",
+            about,
+            format!("disk full{used}: it rejects writes"),
+            fix,
+        ));
+    }
+    let percent = percent.filter(|percent| *percent >= f64::from(limits.disk))?;
+    let fix = "enlarge the disk or free space; a lower fileReservedTime also deletes old messages that are unconsumed";
+    let cause = format!("its commitlog disk is {percent:.0}% full");
+    let finding = warning("disk_usage_high", about, cause, fix).error_if(percent >= 90.0);
+    Some(finding.with("percent", format!("{percent:.0}")))
+}
+
+/// Returns how many milliseconds a broker's clock is ahead. Derived from its uptime, so accurate to one second.
+fn clock_difference(statistics: &BTreeMap<String, String>, request_ms: i64) -> Option<i64> {
+    let boot: i64 = statistics.get("bootTimestamp")?.parse().ok()?;
+    let numbers: Vec<i64> = statistics
+        .get("runtime")?
+        .split(|letter: char| !letter.is_ascii_digit())
+        .filter_map(|text| text.parse().ok())
+        .collect();
+    let [days, hours, minutes, seconds] = numbers[..] else {
+        return None;
+    };
+    let age_ms = (((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1_000;
+    // Add half a second, because the uptime is rounded down to whole seconds.
+    Some(boot + age_ms + 500 - request_ms)
+}
+
+/// Checks the master and slaves of each replica group.
+fn broker_groups(snapshot: &Snapshot, limits: &ServerLimits) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (name, members) in members::registered(snapshot) {
+        let Some(master) = members.iter().find(|broker| broker.id == 0) else {
+            let fix = "start its master; with controllers, the log line `cannot elect a master` of its brokers \
+                       has the cause and the commands";
+            findings.push(error(
+                "master_missing",
+                format!("replica group {name}"),
+                "it has no master",
+                fix,
+            ));
+            continue;
+        };
+        let Ok(of_master) = &master.response else { continue };
+        let number = |text: Option<&String>| text?.parse::<usize>().ok();
+        if let Some(size) = number(of_master.statistics.get("syncStateSetSize"))
+            && let Some(minimum) = number(of_master.config.get("minInSyncReplicas"))
+            && size < minimum
+        {
+            let cause =
+                format!("it rejects sends: its SyncStateSet has size {size}, below minInSyncReplicas={minimum}");
+            let fix = "start the slaves that are down, or wait until they have caught up; getSyncStateSet lists them";
+            findings.push(
+                error("sync_state_set_below_minimum", name_of(master), cause, fix)
+                    .with("size", size)
+                    .with("minimum", minimum),
+            );
+        }
+        for slave in members.iter().filter(|broker| broker.id != 0) {
+            let Ok(of_slave) = &slave.response else { continue };
+            for key in ["minInSyncReplicas", "inSyncReplicas"] {
+                let elects = of_master.statistics.contains_key("electedAs");
+                if let (Some(now), Some(after)) = (of_master.config.get(key), of_slave.config.get(key))
+                    && elects
+                    && now != after
+                {
+                    let cause = format!(
+                        "it has {key}={after} and its master has {now}, so a failover would change the number of copies"
+                    );
+                    let fix = format!("mqadmin updateBrokerConfig -b {} -k {key} -v {now}", slave.address);
+                    let finding = error("replica_settings_differ", name_of(slave), cause, &fix).with("command", fix);
+                    findings.push(finding.with("key", key).with("value", after).with("master", now));
+                }
+            }
+            findings.extend(tiered::unprepared_slave(
+                name_of(slave),
+                &of_master.statistics,
+                &of_slave.statistics,
+            ));
+            let names = (&*name_of(slave), &*slave.address);
+            findings.extend(tiered::differing_settings(names, &of_master.config, &of_slave.config));
+            let behind = bytes_behind(&of_master.statistics, &of_slave.statistics);
+            if behind > limits.slave_lag {
+                let fix = "check the slave's log for a replication error; otherwise its disk or network is too slow";
+                findings.push(
+                    error(
+                        "slave_lag",
+                        name_of(slave),
+                        format!("it is {behind} bytes behind its master"),
+                        fix,
+                    )
+                    .with("bytes", behind),
+                );
+            }
+        }
+    }
+    findings
+}
+
+/// Returns a slave's lag in bytes, summed per shard if the brokers report shards.
+fn bytes_behind(master: &BTreeMap<String, String>, slave: &BTreeMap<String, String>) -> i64 {
+    let ends = |statistics: &BTreeMap<String, String>| -> BTreeMap<String, i64> {
+        let shards = statistics
+            .iter()
+            .filter(|(name, _)| name.starts_with("shard") && name.ends_with("CommitLogMaxOffset"));
+        let shards: BTreeMap<_, _> = shards
+            .filter_map(|(name, text)| Some((name.clone(), text.parse().ok()?)))
+            .collect();
+        if !shards.is_empty() {
+            return shards;
+        }
+        let whole = statistics.get("commitLogMaxOffset").and_then(|text| text.parse().ok());
+        whole.map(|end| (String::new(), end)).into_iter().collect()
+    };
+    let of_slave = ends(slave);
+    let missing = ends(master)
+        .into_iter()
+        .map(|(shard, end)| end - of_slave.get(&shard).copied().unwrap_or(0));
+    missing.map(|bytes| bytes.max(0)).fold(0, i64::saturating_add)
+}
+
+/// Finds topics that are missing on some masters of their cluster.
+fn topics(snapshot: &Snapshot) -> Vec<Finding> {
+    let is_own =
+        |topic: &str| topic.starts_with(RETRY_PREFIX) || topic.starts_with(DLQ_PREFIX) || is_system_topic(topic);
+    let mut findings = Vec::new();
+    for (cluster, masters) in snapshot.complete_masters() {
+        let mut by_topic: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for (master, state) in &masters {
+            for (topic, config) in &state.topics {
+                if config.write_queue_nums > 0 {
+                    by_topic.entry(topic).or_default().insert(&master.name);
+                }
+            }
+        }
+        let names: BTreeSet<&str> = masters.iter().map(|(master, _state)| master.name.as_str()).collect();
+        // Each broker has a topic named after itself.
+        let is_user = |topic: &str| !is_own(topic) && !names.contains(topic) && !topic.starts_with(cluster);
+        for (topic, have_it) in by_topic.iter().filter(|(topic, _)| is_user(topic)) {
+            if have_it.len() < names.len() {
+                let without: Vec<_> = names.difference(have_it).copied().collect();
+                let config = masters.iter().find_map(|(_master, state)| state.topics.get(*topic));
+                findings.extend(config.map(|config| missing_topic(topic, config, &without.join(", "))));
+            }
+        }
+    }
+    findings
+}
+
+/// The command names one broker and repeats the queue counts, since `updateTopic -c` would reset them on all masters.
+fn missing_topic(topic: &str, config: &TopicConfig, masters: &str) -> Finding {
+    let (read, write) = (config.read_queue_nums, config.write_queue_nums);
+    let command = format!(
+        "mqadmin updateTopic -b ADDRESS -t {topic} -r {read} -w {write} -p {}",
+        config.perm
+    );
+    let cause = format!("it has no queues on {masters}, so its load is not shared");
+    let fix = format!(
+        "unless this is intended, run `{command}` with the topic's attributes for each of these masters, or \
+         `mqadmin broker copy-metadata` for a new replica group, which also needs the users and consumer groups; \
+         new queues move the keys of ordered messages"
+    );
+    let finding = warning("topic_missing_on_masters", format!("topic {topic}"), cause, fix);
+    finding.with("masters", masters).with("command", command)
+}
+
+/// Reports a group that has lag on a master where its consumption is disabled.
+fn disabled_group(snapshot: &Snapshot, name: &str) -> Option<Finding> {
+    let (mut masters, mut lag) = (Vec::new(), 0_i64);
+    for broker in &snapshot.brokers {
+        if let Ok(state) = &broker.response
+            && state.disabled_groups.contains(name)
+        {
+            masters.push(broker.name.clone());
+            lag = lag.saturating_add(state.groups.get(name).map_or(0, |group| group.lag));
+        }
+    }
+    (lag > 0).then(|| {
+        let (masters, behind) = (first_names(masters.iter()), counted(lag, "message"));
+        let cause = format!("it has consumeEnable=false on {masters}, and is {behind} behind there");
+        let fix = format!(
+            "enable it with `mqadmin updateSubGroup -c CLUSTER -g {name} -s true`, and repeat its other settings \
+             from `mqadmin getConsumerConfig -g {name}`, because omitted options are reset; \
+             a broker with disableConsumeIfConsumerReadSlowly=true disables slow groups"
+        );
+        warning("consumer_group_disabled", format!("consumer group {name}"), cause, fix)
+            .with("masters", masters)
+            .with("lag", lag)
+    })
+}
+
+fn consumer_groups(snapshot: &Snapshot, limits: &Limits) -> Vec<Finding> {
+    let mut groups: BTreeMap<&str, Group> = BTreeMap::new();
+    for response in snapshot
+        .brokers
+        .iter()
+        .filter_map(|broker| broker.response.as_ref().ok())
+    {
+        let age_s = response
+            .statistics
+            .get("electedSecondsAgo")
+            .and_then(|text| text.parse::<u64>().ok());
+        let is_new_master = age_s.is_some_and(|age_s| age_s < CLIENTS_RETURN_S);
+        // The broker's own groups have no consumers.
+        let of_clients = response
+            .groups
+            .iter()
+            .filter(|(name, _part)| !name.starts_with(protocol::model::names::SYSTEM_GROUP_PREFIX));
+        for (name, part) in of_clients {
+            let group = groups.entry(name).or_default();
+            group.lag = group.lag.saturating_add(part.lag);
+            group.is_receiving |= part.is_receiving;
+            group.has_in_flight |= part.has_in_flight;
+            group.clients_unknown |= part.clients_unknown || is_new_master;
+            group.topics.extend(part.topics.iter().cloned());
+            group.subscriptions.extend(part.subscriptions.clone());
+            group.connection = group.connection.take().or_else(|| part.connection.clone());
+        }
+    }
+    let mut findings = Vec::new();
+    // Only the first findings may be listed.
+    let mut groups: Vec<_> = groups.into_iter().collect();
+    groups.sort_by_key(|(_name, group)| std::cmp::Reverse(group.lag));
+    for (name, group) in groups {
+        let about = format!("consumer group {name}");
+        let topics = first_names(group.topics.iter());
+        let is_online = group
+            .connection
+            .as_ref()
+            .is_some_and(|connection| !connection.connection_set.is_empty());
+        let lag = counted(group.lag, "message");
+        if let Some(finding) = disabled_group(snapshot, name) {
+            findings.push(finding);
+        } else if group.lag > 0 && !is_online && !group.is_receiving && !group.clients_unknown {
+            let cause = format!("it is {lag} behind ({topics}) and has no consumer");
+            let fix = if group.has_in_flight {
+                "it has unacknowledged messages; check that its consumers are running"
+            } else {
+                // Deleting the group is no advice: its consumers may only be down, and would lose their offsets.
+                "start a consumer, and check its name server address and permissions"
+            };
+            findings.push(
+                warning("consumer_group_offline", &about, cause, fix)
+                    .with("lag", group.lag)
+                    .with("topics", topics),
+            );
+        } else if group.lag > limits.lag {
+            let cause = format!("it is {lag} behind ({topics})");
+            let fix = format!(
+                "find the lagging queue and client with `mqadmin consumerProgress -g {name} -s true`; \
+                 add consumers (up to one per queue) or speed them up"
+            );
+            findings.push(
+                warning("consumer_group_lag", &about, cause, fix)
+                    .with("lag", group.lag)
+                    .with("topics", topics),
+            );
+        }
+        let different: BTreeSet<_> = group.subscriptions.values().collect();
+        if different.len() > 1 {
+            let clients = first_names(group.subscriptions.keys());
+            let cause = format!(
+                "its clients subscribe to different topics or tags, so some messages are never consumed: {clients}"
+            );
+            let fix = "use the same subscription in all clients of a group, or use separate groups";
+            findings.push(error("consumer_group_subscriptions_differ", &about, cause, fix).with("clients", clients));
+        }
+    }
+    findings
+}
+
+#[cfg(test)]
+#[path = "checks_tests.rs"]
+mod tests;

@@ -1,0 +1,397 @@
+//! Collects the state of name servers, brokers and consumers.
+
+use super::controllers::{self, Controllers};
+use crate::consumer::diff;
+use crate::context::{Context, request_all};
+use crate::error::Error;
+use crate::output::counted;
+use bytes::Bytes;
+use client::{Admin, Client};
+use protocol::body::from_slice;
+use protocol::body::group::ConsumerConnection;
+use protocol::body::members::ExpectedBrokers;
+use protocol::body::offset::ConsumeStats;
+use protocol::body::route::ClusterInfo;
+use protocol::body::stats::KvTable;
+use protocol::body::topic::TopicConfig;
+use protocol::header::name_server::GetKvListByNamespaceRequest;
+use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A name server and its response.
+pub(super) struct NameServer {
+    pub(super) address: String,
+    pub(super) response: Result<ClusterInfo, Error>,
+    /// `None` if they were not queried.
+    pub(super) topics: Option<Result<BTreeSet<String>, Error>>,
+}
+
+/// A broker and its responses.
+pub(super) struct Broker {
+    pub(super) cluster: String,
+    pub(super) name: String,
+    pub(super) id: i64,
+    pub(super) address: String,
+    pub(super) response: Result<BrokerState, Error>,
+    /// Local time at the midpoint of the request, in Unix milliseconds.
+    pub(super) request_ms: i64,
+}
+
+#[derive(Default)]
+pub(super) struct BrokerState {
+    pub(super) statistics: BTreeMap<String, String>,
+    pub(super) config: BTreeMap<String, String>,
+    /// The broker's topic configurations. Empty for a slave.
+    pub(super) topics: BTreeMap<String, TopicConfig>,
+    /// Lag and connections of each consumer group. Empty for a slave.
+    pub(super) groups: BTreeMap<String, Group>,
+    /// Whether each configured group is FIFO. Empty unless there are several masters to compare.
+    pub(super) is_fifo: BTreeMap<String, bool>,
+    /// The groups with `consumeEnable=false`. May be empty if no group has lag.
+    pub(super) disabled_groups: BTreeSet<String>,
+    /// Why some of a master's topics, groups or clients are missing.
+    pub(super) incomplete: Option<Error>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Group {
+    pub(super) lag: i64,
+    /// Whether the group received messages in the last minute. Needed because consumers behind Apache's proxy do not
+    /// register with any broker.
+    pub(super) is_receiving: bool,
+    /// Whether the group has received messages that it has not acknowledged.
+    pub(super) has_in_flight: bool,
+    pub(super) topics: BTreeSet<String>,
+    /// Whether the group's clients were not queried.
+    pub(super) clients_unknown: bool,
+    /// `None` if no client is online.
+    pub(super) connection: Option<ConsumerConnection>,
+    /// Subscriptions (topic and expression) by client ID.
+    pub(super) subscriptions: BTreeMap<String, BTreeSet<(String, String)>>,
+}
+
+/// All responses from one round of queries.
+#[derive(Default)]
+pub(super) struct Snapshot {
+    pub(super) name_servers: Vec<NameServer>,
+    pub(super) brokers: Vec<Broker>,
+    /// The expected brokers, by the address of each responding name server.
+    pub(super) expected: BTreeMap<String, Result<ExpectedBrokers, Error>>,
+    /// The replica groups whose write permission a name server has wiped.
+    pub(super) wiped: BTreeSet<String>,
+    pub(super) controllers: Vec<Controllers>,
+    /// In Unix milliseconds.
+    pub(super) now_ms: i64,
+}
+
+impl Snapshot {
+    /// The names of the registered and the expected replica groups.
+    pub(super) fn broker_names(&self) -> BTreeSet<String> {
+        let expected = self.expected.values().flatten().flat_map(|list| list.groups.keys());
+        let registered = self.brokers.iter().map(|broker| &broker.name);
+        expected.chain(registered).cloned().collect()
+    }
+
+    /// Returns the number of servers, topics and groups checked, as text.
+    pub(super) fn summary(&self) -> String {
+        let response = || self.brokers.iter().filter_map(|broker| broker.response.as_ref().ok());
+        let topics: BTreeSet<_> = response().flat_map(|response| response.topics.keys()).collect();
+        let groups: BTreeSet<_> = response().flat_map(|response| response.groups.keys()).collect();
+        let all = response().flat_map(|response| &response.groups);
+        let unknown: BTreeSet<_> = all
+            .filter(|(_name, group)| group.clients_unknown)
+            .map(|(name, _)| name)
+            .collect();
+        let skipped = match unknown.len() {
+            0 => String::new(),
+            count => format!(" (but not the clients of {count}; see --groups)"),
+        };
+        format!(
+            "{}, {}, {}, {}{skipped}",
+            counted(self.name_servers.len(), "name server"),
+            counted(self.brokers.len(), "broker"),
+            counted(topics.len(), "topic"),
+            counted(groups.len(), "consumer group")
+        )
+    }
+
+    /// The masters whose tables were read completely, by cluster.
+    pub(super) fn complete_masters(&self) -> BTreeMap<&str, Vec<(&Broker, &BrokerState)>> {
+        let mut clusters: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        for master in self.brokers.iter().filter(|broker| broker.id == 0) {
+            if let Ok(state) = &master.response
+                && state.incomplete.is_none()
+            {
+                clusters.entry(&master.cluster).or_default().push((master, state));
+            }
+        }
+        clusters
+    }
+}
+
+/// The groups for which a RingMQ name server has saved a `wipeWritePerm`.
+async fn wiped_groups(client: &Client, name_server: &str) -> Result<Vec<String>, client::Error> {
+    let request = RequestCode::GET_KVLIST_BY_NAMESPACE;
+    let header = GetKvListByNamespaceRequest {
+        namespace: "WIPED_WRITE_PERM".to_owned(),
+    };
+    let response = match client.invoke(name_server, request, &header, Bytes::new()).await {
+        Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => return Ok(Vec::new()),
+        response => response?,
+    };
+    let table: KvTable = from_slice(response.body()).map_err(|error| client::Error::BadBody {
+        request,
+        address: name_server.to_owned(),
+        error,
+    })?;
+    Ok(table.table.into_keys().collect())
+}
+
+/// Queries the name servers, brokers and controllers about themselves, but not about topics or consumer groups.
+pub(super) async fn servers(client: &Client) -> Snapshot {
+    let (admin, name_servers) = (&Admin::new(client), client.name_servers());
+    let responses = request_all(name_servers.to_vec(), |server| {
+        let (admin, client) = (admin.clone(), client.clone());
+        async move {
+            let info = admin.cluster_info_of(&server).await?;
+            let expected = async {
+                let expected = admin.expected_brokers(&server).await?;
+                Ok::<_, client::Error>((expected, wiped_groups(&client, &server).await?))
+            };
+            Ok((info, expected.await.map_err(Error::from)))
+        }
+    })
+    .await;
+    let mut snapshot = Snapshot::default();
+    for (address, response) in name_servers.iter().cloned().zip(responses) {
+        let response = response.map(|(info, expected)| {
+            let expected = expected.map(|(expected, wiped)| {
+                snapshot.wiped.extend(wiped);
+                expected
+            });
+            snapshot.expected.insert(address.clone(), expected);
+            info
+        });
+        snapshot.name_servers.push(NameServer {
+            address,
+            response,
+            topics: None,
+        });
+    }
+    snapshot.brokers = query_brokers(admin, &snapshot.name_servers).await;
+    let names = snapshot.broker_names().into_iter().collect();
+    snapshot.controllers = controllers::query(admin, &snapshot.brokers, names).await;
+    snapshot.now_ms = runtime::wall_clock_ms();
+    snapshot
+}
+
+async fn query_brokers(admin: &Admin, name_servers: &[NameServer]) -> Vec<Broker> {
+    let mut known = BTreeMap::new();
+    for info in name_servers.iter().flat_map(|server| &server.response) {
+        for data in info.broker_addr_table.values() {
+            for (id, address) in &data.broker_addrs {
+                known.insert(address.clone(), (data.cluster.clone(), data.broker_name.clone(), *id));
+            }
+        }
+    }
+    let responses = request_all(known.keys().cloned(), |address| {
+        let admin = admin.clone();
+        async move { query_broker(&admin, &address).await }
+    })
+    .await;
+    let brokers = known.into_iter().zip(responses);
+    brokers
+        .map(|((address, (cluster, name, id)), response)| Broker {
+            cluster,
+            name,
+            id,
+            address,
+            request_ms: response.as_ref().map_or(0, |(_state, request_ms)| *request_ms),
+            response: response.map(|(state, _request_ms)| state),
+        })
+        .collect()
+}
+
+async fn query_broker(admin: &Admin, address: &str) -> Result<(BrokerState, i64), Error> {
+    let begun = runtime::wall_clock_ms();
+    let statistics = admin.runtime_info(address).await?;
+    let request_ms = begun + (runtime::wall_clock_ms() - begun) / 2;
+    let setting = |(key, value): (&String, &String)| Some((key.strip_prefix("config.")?.to_owned(), value.clone()));
+    let mut config: BTreeMap<String, String> = statistics.iter().filter_map(setting).collect();
+    // Apache's broker and earlier releases do not include their settings.
+    if config.is_empty() {
+        config = admin.broker_config(address).await?;
+    }
+    let state = BrokerState {
+        statistics,
+        config,
+        ..BrokerState::default()
+    };
+    Ok((state, request_ms))
+}
+
+/// Queries all servers, their topics and groups, and the clients of at most `groups_max` groups.
+pub(super) async fn snapshot(context: &Context, groups_max: usize) -> Snapshot {
+    let mut snapshot = servers(&context.client).await;
+    add_topics(&context.admin, &mut snapshot.name_servers).await;
+    add_tables(&context.admin, &mut snapshot.brokers).await;
+    let selected = groups_to_inspect(&snapshot.brokers, groups_max);
+    for broker in &mut snapshot.brokers {
+        if let Ok(state) = &mut broker.response {
+            add_clients(&context.admin, &broker.address, &selected, state).await;
+        }
+    }
+    snapshot
+}
+
+async fn add_topics(admin: &Admin, name_servers: &mut [NameServer]) {
+    let responding: Vec<_> = name_servers
+        .iter_mut()
+        .filter(|server| server.response.is_ok())
+        .collect();
+    let topics = request_all(responding.iter().map(|server| server.address.clone()), |address| {
+        let admin = admin.clone();
+        async move { Ok(admin.topics_of_name_server(&address).await?) }
+    })
+    .await;
+    for (server, topics) in responding.into_iter().zip(topics) {
+        server.topics = Some(topics);
+    }
+}
+
+async fn add_tables(admin: &Admin, brokers: &mut [Broker]) {
+    let has_several_masters = brokers.iter().filter(|broker| broker.id == 0).count() > 1;
+    let masters = brokers
+        .iter_mut()
+        .filter(|broker| broker.id == 0 && broker.response.is_ok());
+    let masters: Vec<&mut Broker> = masters.collect();
+    let found = request_all(masters.iter().map(|master| master.address.clone()), |address| {
+        let admin = admin.clone();
+        async move {
+            let mut tables = BrokerState::default();
+            tables.incomplete = read_tables(&admin, &address, has_several_masters, &mut tables)
+                .await
+                .err();
+            Ok(tables)
+        }
+    })
+    .await;
+    for (master, tables) in masters.into_iter().zip(found) {
+        match (&mut master.response, tables) {
+            (Ok(state), Ok(tables)) => {
+                let (statistics, config) = (std::mem::take(&mut state.statistics), std::mem::take(&mut state.config));
+                *state = BrokerState {
+                    statistics,
+                    config,
+                    ..tables
+                };
+            }
+            (Ok(state), Err(error)) => state.incomplete = Some(error),
+            (Err(_), _) => {}
+        }
+    }
+}
+
+async fn read_tables(admin: &Admin, master: &str, with_fifo: bool, state: &mut BrokerState) -> Result<(), Error> {
+    state.topics = admin.all_topic_config(master).await?.topic_config_table;
+    let add = |group, topics: Vec<ConsumeStats>| drop(state.groups.insert(group, group_of(&topics)));
+    admin.visit_group_progress(master, add).await?;
+    if with_fifo || state.groups.values().any(|group| group.lag > 0) {
+        for (name, config) in admin.all_group_config(master).await?.subscription_group_table {
+            if !config.consume_enable {
+                state.disabled_groups.insert(name.clone());
+            }
+            if with_fifo {
+                state.is_fifo.insert(name, config.consume_message_orderly);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Selects the groups with the highest lag, and then those that receive messages.
+pub(super) fn groups_to_inspect(brokers: &[Broker], groups_max: usize) -> BTreeSet<String> {
+    let mut ranks: BTreeMap<&String, (i64, bool)> = BTreeMap::new();
+    for (name, group) in brokers
+        .iter()
+        .flat_map(|broker| &broker.response)
+        .flat_map(|state| &state.groups)
+    {
+        let (lag, is_receiving) = ranks.entry(name).or_default();
+        *lag = lag.saturating_add(group.lag);
+        *is_receiving |= group.is_receiving;
+    }
+    let mut ranks: Vec<_> = ranks.into_iter().collect();
+    ranks.sort_by_key(|(_name, rank)| std::cmp::Reverse(*rank));
+    ranks
+        .into_iter()
+        .take(groups_max)
+        .map(|(name, _rank)| name.clone())
+        .collect()
+}
+
+async fn add_clients(admin: &Admin, master: &str, selected: &BTreeSet<String>, state: &mut BrokerState) {
+    let groups = state.groups.iter_mut();
+    let groups: Vec<_> = groups.filter(|(name, _group)| selected.contains(*name)).collect();
+    let found = request_all(groups.iter().map(|(name, _group)| String::clone(name)), |group| {
+        let (admin, master) = (admin.clone(), master.to_owned());
+        async move { clients_of(&admin, &master, &group).await }
+    })
+    .await;
+    for ((_name, group), clients) in groups.into_iter().zip(found) {
+        group.clients_unknown = clients.is_err();
+        match clients {
+            Ok(Some((connection, subscriptions))) => {
+                (group.connection, group.subscriptions) = (Some(connection), subscriptions);
+            }
+            Ok(None) => {}
+            Err(error) => state.incomplete = Some(error),
+        }
+    }
+}
+
+fn group_of(topics: &[ConsumeStats]) -> Group {
+    let queues = || topics.iter().flat_map(|stats| &stats.offset_table);
+    let behind = queues().map(|(_queue, offset)| diff(offset));
+    Group {
+        lag: behind.fold(0, i64::saturating_add),
+        is_receiving: topics.iter().any(|stats| stats.consume_tps > 0.0),
+        has_in_flight: queues().any(|(_queue, offset)| offset.pull_offset > offset.consumer_offset),
+        topics: queues().map(|(queue, _offset)| queue.topic.clone()).collect(),
+        clients_unknown: true,
+        ..Group::default()
+    }
+}
+
+type Clients = (ConsumerConnection, BTreeMap<String, BTreeSet<(String, String)>>);
+
+/// Returns a group's clients and their subscriptions. Clients that do not respond have no subscription entry.
+async fn clients_of(admin: &Admin, address: &str, group: &str) -> Result<Option<Clients>, Error> {
+    let connection = match admin.consumer_connection(address, group).await {
+        Ok(connection) => connection,
+        Err(error) if error.code() == Some(ResponseCode::CONSUMER_NOT_ONLINE) => return Ok(None),
+        Err(error) => return Err(error.into()),
+    };
+    // With a single client, there are no subscriptions to compare.
+    if connection.connection_set.len() < 2 {
+        return Ok(Some((connection, BTreeMap::new())));
+    }
+    let ids = connection.connection_set.iter().map(|client| client.client_id.clone());
+    let infos = request_all(ids, |client_id| {
+        let (admin, address, group) = (admin.clone(), address.to_owned(), group.to_owned());
+        async move {
+            let info = admin.running_info(&address, &group, &client_id, false).await?;
+            let wanted = info
+                .subscription_set
+                .into_iter()
+                // Only remoting clients subscribe to their retry topic.
+                .filter(|data| !data.topic.starts_with(protocol::model::names::RETRY_PREFIX))
+                .map(|data| (data.topic, data.sub_string));
+            Ok((client_id, wanted.collect::<BTreeSet<_>>()))
+        }
+    })
+    .await;
+    let subscriptions = infos.into_iter().flatten().collect();
+    Ok(Some((connection, subscriptions)))
+}

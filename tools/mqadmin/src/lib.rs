@@ -1,0 +1,74 @@
+//! mqadmin: queries and changes a cluster. Accepts Apache's command names and options, and a noun-verb form.
+//!
+//! `registry` defines the commands, `cli` builds the command line from them, and `spelling` normalizes Apache's
+//! argument styles. Each other file has one family of commands. A command takes a [`context::Context`] and writes
+//! either a table with Apache's columns or a JSON or YAML document. Exit codes: 0 success, 1 failure (Apache's mqadmin
+//! exits with 0 on failure), 2 invalid command line.
+
+/// Writes a table's header line, unless `--no-headers` is set.
+macro_rules! heading {
+    ($context:expr, $out:expr, $($text:tt)*) => {
+        if $context.headers { writeln!($out, $($text)*) } else { Ok(()) }
+    };
+}
+
+mod access;
+mod apache_engines;
+mod args;
+mod broker;
+mod cli;
+mod client_list;
+mod clients;
+mod cluster;
+mod cold_reads;
+mod compaction_log;
+mod consumer;
+mod context;
+mod controller;
+mod copy_metadata;
+mod credentials;
+mod dead_letters;
+mod doctor;
+mod drain;
+mod error;
+mod export;
+mod files;
+mod format;
+mod group;
+mod group_summary;
+mod ha;
+mod json_text;
+mod lite;
+mod message;
+mod message_query;
+mod message_read;
+mod message_text;
+mod meta;
+mod missing;
+mod name_server;
+mod notices;
+mod offset;
+mod outcomes;
+pub mod output;
+mod probes;
+mod quotas;
+mod rates;
+mod registry;
+mod replica_groups;
+mod replica_state;
+mod selection;
+mod settings;
+mod spelling;
+mod static_topics;
+mod stats;
+pub mod terminal;
+mod time_text;
+mod top;
+mod topic;
+mod topic_settings;
+mod trace;
+mod version_text;
+
+pub use cli::{EmbeddedError, command_line, run, run_embedded};
+pub use credentials::signed_client;
+pub use doctor::{Certificate, ClusterHealth, Finding, ReplicaGroup, Severity, cluster_health};

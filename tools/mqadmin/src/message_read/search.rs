@@ -1,0 +1,176 @@
+//! The commands `message search` and `message export`.
+
+use super::merge::{Merge, Place, Query};
+use super::replicas::{self, Warning};
+use crate::context::Context;
+use crate::error::Error;
+use crate::message_text;
+use crate::registry::Run;
+use crate::time_text::{local_with_millis, parse};
+use clap::{ArgAction, Args};
+use client::ReceivedMessage;
+use protocol::message::id::OffsetMessageId;
+use protocol::message::properties::names;
+use serde_json::{Value, json};
+use std::io::Write;
+
+/// A page of whole messages ends early once their bodies have this many bytes.
+const PAGE_BYTES: usize = 4 << 20;
+
+#[derive(Debug, Args)]
+struct Selection {
+    /// Topic name; the dead letters of a group are in %DLQ%GROUP
+    #[arg(short, long)]
+    topic: String,
+    /// Only messages with this key or unique ID, including pending timer, delayed and half messages
+    #[arg(short, long)]
+    key: Option<String>,
+    /// Start time: Unix milliseconds or yyyy-MM-dd#HH:mm:ss:SSS
+    #[arg(short, long = "beginTimestamp", value_name = "TIME", value_parser = parse)]
+    begin: Option<i64>,
+    /// End time (exclusive)
+    #[arg(short, long = "endTimestamp", value_name = "TIME", value_parser = parse)]
+    end: Option<i64>,
+}
+
+impl Selection {
+    async fn open(&self, context: &Context, key: Option<&str>, cursor: Option<Place>) -> Result<Merge, Error> {
+        let query = Query {
+            key: key.or(self.key.as_deref()).map(|key| key.trim().to_owned()),
+            queues: None,
+            store_time_ms: self.begin.unwrap_or(0)..self.end.unwrap_or(i64::MAX),
+            cursor,
+        };
+        Merge::open(context, self.topic.trim(), query).await
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Search {
+    #[command(flatten)]
+    selection: Selection,
+    /// Only messages with this unique ID or offset message ID
+    #[arg(short = 'i', long = "msgId", value_name = "ID", conflicts_with = "key")]
+    id: Option<String>,
+    /// Messages per page
+    #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    limit: u16,
+    /// Continue after the page that returned this cursor
+    #[arg(long)]
+    cursor: Option<Place>,
+    /// Return messages as `message export` does, instead of the start of each body
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = false, action = ArgAction::Set)]
+    whole: bool,
+}
+
+impl Run for Search {
+    async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
+        let mut merge = self
+            .selection
+            .open(context, self.id.as_deref(), self.cursor.clone())
+            .await?;
+        let describe = |message: &ReceivedMessage| match self.whole {
+            true => message_text::exported(message, context.body_max),
+            false => message_text::preview(message),
+        };
+        let (mut rows, mut last, mut size) = (Vec::new(), None, 0);
+        while rows.len() < usize::from(self.limit) && size < PAGE_BYTES {
+            let Some((place, message)) = merge.next().await else {
+                break;
+            };
+            let row = describe(&message);
+            size += ["body", "storedBodyBase64"]
+                .iter()
+                .filter_map(|name| row[name].as_str())
+                .map(str::len)
+                .sum::<usize>();
+            rows.push(row);
+            last = Some(place);
+        }
+        // The two kinds of ID look alike.
+        if let Some(id) = self
+            .id
+            .as_deref()
+            .map(str::trim)
+            .filter(|_id| rows.is_empty() && self.cursor.is_none())
+            && OffsetMessageId::decode(id).is_ok()
+        {
+            let found = replicas::by_offset_id(context, self.selection.topic.trim(), id).await;
+            let prefix = format!("no message has the unique ID {id}, and as an offset message ID it was not found");
+            rows.push(describe(&found.map_err(|error| error.with_prefix(&prefix))?));
+        }
+        let cursor = last.filter(|_last| merge.has_more()).map(|place| place.to_string());
+        if context.wants_document() {
+            return context.document(
+                out,
+                &json!({"messages": rows, "cursor": cursor, "warnings": merge.warnings}),
+            );
+        }
+        print_heading(context, out)?;
+        print_rows(&rows, &merge.warnings, out)?;
+        if let Some(cursor) = cursor {
+            writeln!(out, "next page: --cursor {cursor}")?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn print_heading(context: &Context, out: &mut dyn Write) -> Result<(), Error> {
+    Ok(heading!(
+        context,
+        out,
+        "{:<23}  {:<32}  {:<12}  {:<20}  #Body",
+        "#Stored",
+        "#Offset ID",
+        "#Tag",
+        "#Keys"
+    )?)
+}
+
+pub(super) fn print_rows(rows: &[Value], warnings: &[Warning], out: &mut dyn Write) -> Result<(), Error> {
+    for row in rows {
+        let text = |name: &str| row[name].as_str().unwrap_or("-");
+        let stored = local_with_millis(row["storeTimestamp"].as_i64().unwrap_or(0));
+        let pending = row["waiting"]
+            .as_str()
+            .map(|kind| format!("(pending: {kind}) "))
+            .unwrap_or_default();
+        let (id, tag, keys, body) = (text("offsetMessageId"), text("tags"), text("keys"), &row["body"]);
+        writeln!(out, "{stored:<23}  {id:<32}  {tag:<12}  {keys:<20}  {pending}{body}")?;
+    }
+    for warning in warnings {
+        writeln!(out, "warning: {}: {}", warning.broker_name, warning.detail)?;
+    }
+    Ok(())
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Export {
+    #[command(flatten)]
+    selection: Selection,
+}
+
+impl Run for Export {
+    async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
+        let mut merge = self.selection.open(context, None, None).await?;
+        while let Some((_place, message)) = merge.next().await {
+            crate::output::json_line(out, &message_text::exported(&message, context.body_max))?;
+        }
+        let gaps: Vec<String> = merge
+            .warnings
+            .iter()
+            .map(|gap| format!("{}: {}", gap.broker_name, gap.detail))
+            .collect();
+        if gaps.is_empty() {
+            return Ok(());
+        }
+        let cause = format!("the export may be incomplete: {}", gaps.join("; "));
+        Err(Error::other(cause, "correct the cause and repeat the export"))
+    }
+}
+
+/// Whether a message has one of the tags of an expression such as `A || B`.
+pub(super) fn has_tag(message: &ReceivedMessage, expression: &str) -> bool {
+    let tag = message.property(names::TAGS);
+    matches!(expression.trim(), "" | "*") || expression.split("||").any(|wanted| Some(wanted.trim()) == tag)
+}

@@ -1,0 +1,362 @@
+//! Cluster data for `top`. Rates are computed from the difference between two polls, so they are current.
+
+use super::state::{State, View};
+use crate::consumer::{consumed, diff};
+use crate::context::{Context, request_all};
+use crate::error::Error;
+use client::{PullConsumer, PullOptions, ReceivedMessage, RouteQueue};
+use protocol::body::offset::{ConsumeStats, OffsetWrapper};
+use protocol::body::queue::WireQueue;
+use runtime::Instant;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Number of messages in the tail view.
+const TAIL: usize = 200;
+/// The number of rows in the topics and groups views. Each topic needs its own requests.
+pub(super) const ROWS_MAX: usize = 1_000;
+/// How long a list of more topics than that is reused.
+const LONG_LIST_AGE: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Broker {
+    pub(super) cluster: String,
+    pub(super) name: String,
+    pub(super) id: i64,
+    pub(super) address: String,
+    /// Runtime statistics; empty if the broker did not respond.
+    pub(super) statistics: BTreeMap<String, String>,
+    pub(super) failure: Option<String>,
+    pub(super) in_rate: f64,
+    pub(super) out_rate: f64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Topic {
+    pub(super) name: String,
+    pub(super) queues: usize,
+    pub(super) messages: i64,
+    pub(super) end: i64,
+    pub(super) in_rate: f64,
+    pub(super) updated_ms: i64,
+    /// Pending timer messages.
+    pub(super) pending: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Group {
+    pub(super) name: String,
+    pub(super) topics: usize,
+    pub(super) lag: i64,
+    pub(super) consumed: i64,
+    pub(super) rate: f64,
+    pub(super) queues: Vec<(WireQueue, OffsetWrapper)>,
+}
+
+/// The results of the latest poll, and the counters needed to compute rates.
+#[derive(Debug, Default)]
+pub(super) struct Model {
+    pub(super) brokers: Vec<Broker>,
+    pub(super) topics: Vec<Topic>,
+    /// Topics that match the filter, but are not polled.
+    pub(super) omitted_topics: usize,
+    pub(super) groups: Vec<Group>,
+    pub(super) tail: Vec<(RouteQueue, ReceivedMessage)>,
+    /// The error of the latest poll, if it failed.
+    pub(super) failure: Option<String>,
+    pub(super) polled_ms: i64,
+    /// The masters of each topic, and when they were listed.
+    topic_masters: BTreeMap<String, Vec<String>>,
+    topics_listed: Option<Instant>,
+    /// Counters by kind and name, and when they were read.
+    counters: BTreeMap<(char, String), (Instant, i64)>,
+}
+
+impl Model {
+    pub(super) fn is_empty(&self) -> bool {
+        self.polled_ms == 0
+    }
+
+    /// Returns messages per second since the previous poll, or `otherwise` on the first poll.
+    #[expect(clippy::cast_precision_loss, reason = "the rate is only displayed")]
+    fn rate(&mut self, kind: char, name: &str, count: i64, otherwise: f64) -> f64 {
+        let now = Instant::now();
+        let before = self.counters.insert((kind, name.to_owned()), (now, count));
+        match before {
+            Some((when, before)) if when.elapsed().as_secs_f64() > 0.05 => {
+                count.saturating_sub(before).max(0) as f64 / when.elapsed().as_secs_f64()
+            }
+            _ => otherwise,
+        }
+    }
+
+    /// Fetches the data that the current view needs.
+    pub(super) async fn refresh(&mut self, context: &Context, state: &State) {
+        self.failure = None;
+        if let Err(error) = self.fetch(context, state).await {
+            self.failure = error.to_string().lines().next().map(str::to_owned);
+        }
+        self.polled_ms = runtime::wall_clock_ms();
+    }
+
+    async fn fetch(&mut self, context: &Context, state: &State) -> Result<(), Error> {
+        let info = context.admin.cluster_info().await?;
+        let mut places = Vec::new();
+        for data in info.broker_addr_table.values() {
+            for (id, address) in &data.broker_addrs {
+                places.push((data.cluster.clone(), data.broker_name.clone(), *id, address.clone()));
+            }
+        }
+        let addresses: Vec<String> = places.iter().map(|place| place.3.clone()).collect();
+        let response = request_all(addresses, |address| {
+            let admin = context.admin.clone();
+            async move { Ok(admin.runtime_info(&address).await?) }
+        })
+        .await;
+        let mut brokers = Vec::new();
+        for ((cluster, name, id, address), response) in places.into_iter().zip(response) {
+            let failure = response
+                .as_ref()
+                .err()
+                .and_then(|error| error.to_string().lines().next().map(str::to_owned));
+            let statistics = response.unwrap_or_default();
+            let number = |key: &str| {
+                statistics
+                    .get(key)
+                    .and_then(|text| text.parse::<i64>().ok())
+                    .unwrap_or(0)
+            };
+            let reported = |key: &str| {
+                let text = statistics.get(key).map_or("", String::as_str);
+                text.split(' ').next().and_then(|text| text.parse().ok()).unwrap_or(0.0)
+            };
+            let (puts, gets) = (number("msgPutTotalTodayNow"), number("msgGetTotalTodayNow"));
+            let in_rate = self.rate('p', &address, puts, reported("putTps"));
+            let out_rate = self.rate('g', &address, gets, reported("getTransferredTps"));
+            brokers.push(Broker {
+                cluster,
+                name,
+                id,
+                address,
+                failure,
+                in_rate,
+                out_rate,
+                statistics,
+            });
+        }
+        self.brokers = brokers;
+        match state.view {
+            View::Groups | View::Queues => self.fetch_groups(context).await,
+            View::Topics | View::Tail => self.fetch_topics(context, state).await,
+            View::Brokers => Ok(()),
+        }
+    }
+
+    fn masters(&self) -> Vec<String> {
+        let masters = self
+            .brokers
+            .iter()
+            .filter(|broker| broker.id == 0 && broker.failure.is_none());
+        masters.map(|broker| broker.address.clone()).collect()
+    }
+
+    async fn fetch_groups(&mut self, context: &Context) -> Result<(), Error> {
+        let mut groups: BTreeMap<String, Group> = BTreeMap::new();
+        let mut add = |name, topics: Vec<ConsumeStats>| {
+            let group = groups.entry(name).or_default();
+            group.topics = group.topics.max(topics.len());
+            for stats in topics {
+                group.rate += stats.consume_tps;
+                for (queue, offset) in stats.offset_table {
+                    group.lag = group.lag.saturating_add(diff(&offset));
+                    group.consumed = group.consumed.saturating_add(consumed(&offset));
+                    group.queues.push((queue, offset));
+                }
+            }
+        };
+        for master in self.masters() {
+            context.admin.visit_group_progress(&master, &mut add).await?;
+        }
+        self.groups = Vec::new();
+        for (name, mut group) in groups {
+            group.rate = self.rate('c', &name, group.consumed, group.rate);
+            group.queues.sort_by(|one, other| one.0.cmp(&other.0));
+            group.name = name;
+            self.groups.push(group);
+        }
+        Ok(())
+    }
+
+    /// Adds the store times, which the list of all groups lacks, to the queues of one group.
+    async fn fetch_queue_times(&mut self, context: &Context, name: &str) -> Result<(), Error> {
+        let mut queues = BTreeMap::new();
+        let Some(place) = self.groups.iter().position(|group| group.name == name) else {
+            return Ok(());
+        };
+        for master in self.masters() {
+            queues.extend(context.admin.consume_stats(&master, name, None).await?.offset_table);
+        }
+        for (queue, offset) in &mut self.groups[place].queues {
+            offset.last_timestamp = queues.get(queue).map_or(0, |found| found.last_timestamp);
+        }
+        Ok(())
+    }
+
+    async fn list_topics(&mut self, context: &Context) -> Result<(), Error> {
+        let is_recent = self
+            .topics_listed
+            .is_some_and(|listed| listed.elapsed() < LONG_LIST_AGE);
+        if is_recent && self.topic_masters.len() > ROWS_MAX {
+            return Ok(());
+        }
+        let configs = request_all(self.masters(), |master| {
+            let admin = context.admin.clone();
+            async move {
+                let topics = admin.all_topic_config(&master).await?.topic_config_table;
+                Ok((master, topics))
+            }
+        })
+        .await;
+        let mut topic_masters: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for response in configs {
+            let (master, topics) = response?;
+            for topic in topics.into_keys() {
+                topic_masters.entry(topic).or_default().push(master.clone());
+            }
+        }
+        (self.topic_masters, self.topics_listed) = (topic_masters, Some(Instant::now()));
+        Ok(())
+    }
+
+    /// Returns the master and topic of each request, and counts the omitted topics. If there are too many topics, it
+    /// selects the first ones that match the filter, and prefers those of applications.
+    fn select_topics(&mut self, state: &State) -> Vec<(String, String)> {
+        let all_fit = self.topic_masters.len() <= ROWS_MAX;
+        let topics = self.topic_masters.iter();
+        let mut selected: Vec<_> = topics
+            .filter(|(topic, _masters)| all_fit || state.accepts(topic))
+            .collect();
+        selected.sort_by_key(|(topic, _masters)| topic.starts_with('%'));
+        self.omitted_topics = selected.len().saturating_sub(ROWS_MAX);
+        let selected = selected.into_iter().take(ROWS_MAX);
+        selected
+            .flat_map(|(topic, masters)| masters.iter().map(move |master| (master.clone(), topic.clone())))
+            .collect()
+    }
+
+    async fn fetch_topics(&mut self, context: &Context, state: &State) -> Result<(), Error> {
+        self.list_topics(context).await?;
+        let requests = self.select_topics(state);
+        let stats = request_all(requests, |(master, topic)| {
+            let admin = context.admin.clone();
+            async move {
+                let stats = admin.topic_stats(&master, &topic).await?;
+                Ok((topic, stats))
+            }
+        })
+        .await;
+        let mut topics: BTreeMap<String, Topic> = BTreeMap::new();
+        for (name, stats) in stats.into_iter().flatten() {
+            let topic = topics.entry(name).or_default();
+            topic.in_rate += stats.topic_put_tps;
+            for offset in stats.offset_table.values() {
+                topic.queues += 1;
+                topic.messages = topic.messages.saturating_add(offset.max_offset - offset.min_offset);
+                topic.end = topic.end.saturating_add(offset.max_offset);
+                topic.updated_ms = topic.updated_ms.max(offset.last_update_timestamp);
+            }
+        }
+        let pending = request_all(self.masters(), |master| {
+            let admin = context.admin.clone();
+            async move { Ok(admin.timer_metrics(&master).await?) }
+        });
+        // A broker without timer support rejects this request.
+        for (name, timers) in pending
+            .await
+            .into_iter()
+            .flatten()
+            .flat_map(|metrics| metrics.timing_count)
+        {
+            if self.omitted_topics == 0 || topics.contains_key(&name) {
+                topics.entry(name).or_default().pending += timers.count;
+            }
+        }
+        self.topics = Vec::new();
+        for (name, mut topic) in topics {
+            topic.in_rate = self.rate('t', &name, topic.end, topic.in_rate);
+            topic.name = name;
+            self.topics.push(topic);
+        }
+        Ok(())
+    }
+
+    /// Fetches the details of the selected topic or group, if their view is open.
+    pub(super) async fn refresh_selection(&mut self, context: &Context, state: &State) {
+        let fetched = match (state.view, &state.topic, &state.group) {
+            (View::Tail, Some(topic), _) => newest(context, topic).await.map(|tail| self.tail = tail),
+            (View::Queues, _, Some(group)) => self.fetch_queue_times(context, group).await,
+            _ => Ok(()),
+        };
+        if let Err(error) = fetched {
+            self.failure = error.to_string().lines().next().map(str::to_owned);
+        }
+    }
+
+    pub(super) fn group(&self, name: &str) -> Option<&Group> {
+        self.groups.iter().find(|group| group.name == name)
+    }
+}
+
+/// Returns the newest messages of a topic, newest first.
+async fn newest(context: &Context, topic: &str) -> Result<Vec<(RouteQueue, ReceivedMessage)>, Error> {
+    let consumer = PullConsumer::new(&context.client, "TOOLS_CONSUMER");
+    let queues = consumer.queues(topic).await?;
+    let each = (TAIL / queues.len().max(1)).clamp(1, 32);
+    let each = i32::try_from(each).unwrap_or(1);
+    let found = request_all(queues, |queue| {
+        let consumer = consumer.clone();
+        async move {
+            let (min, max) = (consumer.min_offset(&queue).await?, consumer.max_offset(&queue).await?);
+            if max <= min {
+                return Ok(Vec::new());
+            }
+            let options = PullOptions {
+                max: each,
+                ..PullOptions::default()
+            };
+            let result = consumer.pull(&queue, min.max(max - i64::from(each)), &options).await?;
+            let messages = result.messages().map_err(client::Error::from)?;
+            Ok(messages.into_iter().map(|message| (queue.clone(), message)).collect())
+        }
+    })
+    .await;
+    let mut all = Vec::new();
+    for messages in found {
+        all.extend(messages?);
+    }
+    all.sort_by_key(|(_queue, message)| std::cmp::Reverse(message.store_timestamp));
+    all.truncate(TAIL);
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_bounded_number_of_matching_topics_is_polled() {
+        let names = (0..3 * ROWS_MAX).map(|number| format!("topic-{number}"));
+        let mut model = Model {
+            topic_masters: names.map(|name| (name, vec!["master".to_owned()])).collect(),
+            ..Model::default()
+        };
+        let mut polled = |filter| {
+            (
+                model.select_topics(&State::new(View::Topics, 2, filter)).len(),
+                model.omitted_topics,
+            )
+        };
+        assert_eq!(polled(""), (ROWS_MAX, 2 * ROWS_MAX));
+        assert_eq!(polled("topic-2999"), (1, 0));
+    }
+}

@@ -1,0 +1,167 @@
+//! Reads whole verified batches, from a live log or from a chunk. The bytes that are verified are the bytes that are
+//! returned, so a segment that is recycled or truncated meanwhile cannot put other data into a backup.
+
+use super::Error;
+use crate::files::{LogFiles, StoreFiles};
+use crate::walk::{LogWalk, Step};
+use engine::inspect::{Checkpoint, RecordKind, SEAL_SIZE, Seal, kind_and_size};
+use protocol::message::record::BLANK_SIZE_MIN;
+use protocol::model::ShardId;
+use std::fs::File;
+use std::io::{self, BufReader, Read, Seek as _, SeekFrom};
+
+pub(super) const READ_SIZE: usize = 256 << 10;
+
+/// The place at which the next batch of a log must start.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Chain {
+    pub(super) store_id: u64,
+    pub(super) shard: u8,
+    pub(super) segment_size: u64,
+    pub(super) position: u64,
+    /// The CRC of the previous seal, if it is known.
+    pub(super) previous: Option<u32>,
+}
+
+impl Chain {
+    /// Reads the next batch into `batch`, with its seal and the header of a blank record after it, and advances.
+    /// Returns `None` if no valid batch follows.
+    pub(super) fn read(&mut self, from: &mut impl Read, batch: &mut Vec<u8>) -> io::Result<Option<Seal>> {
+        let mut append = |batch: &mut Vec<u8>, size: usize| {
+            let read = from.by_ref().take(size as u64).read_to_end(batch);
+            read.map(|count| count == size)
+        };
+        batch.clear();
+        let mut records = 0;
+        let length = loop {
+            let length = batch.len();
+            if !append(batch, 8)? {
+                return Ok(None);
+            }
+            match batch.get(length..).and_then(kind_and_size) {
+                Some((kind, size)) if append(batch, size - 8)? => match kind {
+                    RecordKind::Seal => break length,
+                    RecordKind::Message | RecordKind::Metadata => records += 1,
+                },
+                _ => return Ok(None),
+            }
+        };
+        let (content, seal) = batch.split_at(length);
+        let seal = Seal::decode(seal).filter(|seal| {
+            (seal.store_id, seal.shard.get(), seal.start) == (self.store_id, self.shard, self.position)
+                && (u64::from(seal.length), seal.records) == (length as u64, records)
+                && self.previous.is_none_or(|previous| previous == seal.previous)
+                && seal.batch_crc == crc32fast::hash(content)
+        });
+        let Some(seal) = seal else { return Ok(None) };
+        if seal.ends_segment {
+            if !append(batch, BLANK_SIZE_MIN)? {
+                return Ok(None);
+            }
+            self.position += self.segment_size - self.position % self.segment_size;
+        } else {
+            self.position += (length + SEAL_SIZE) as u64;
+        }
+        self.previous = Some(seal.crc);
+        Ok(Some(seal))
+    }
+}
+
+/// A position in the log of a store whose broker may be running.
+#[derive(Debug)]
+pub(super) struct Cursor<'a> {
+    files: &'a StoreFiles,
+    shard: ShardId,
+    log: LogFiles,
+    segment: Option<BufReader<File>>,
+    pub(super) chain: Chain,
+}
+
+impl<'a> Cursor<'a> {
+    pub(super) fn new(files: &'a StoreFiles, shard: ShardId, position: u64) -> Result<Cursor<'a>, Error> {
+        Ok(Cursor {
+            files,
+            shard,
+            log: files.log(shard)?,
+            segment: None,
+            chain: Chain {
+                store_id: files.description.store_id,
+                shard: shard.get(),
+                segment_size: files.description.segment_size,
+                position,
+                previous: None,
+            },
+        })
+    }
+
+    /// See [`Chain::read`]. A call after `None` reads the file again.
+    pub(super) fn next_batch(&mut self, batch: &mut Vec<u8>) -> Result<Option<Seal>, Error> {
+        let position = self.chain.position;
+        let segment = match self.segment.take() {
+            Some(segment) => Some(segment),
+            None => self.open(position)?,
+        };
+        let Some(mut segment) = segment else { return Ok(None) };
+        let seal = self.chain.read(&mut segment, batch);
+        let seal = seal.map_err(|error| Error::io("read", &self.log.path_of(position).unwrap_or_default())(error))?;
+        self.segment = seal.is_some_and(|seal| !seal.ends_segment).then_some(segment);
+        Ok(seal)
+    }
+
+    /// Advances over the batches that were sealed up to a time. Returns the next one, if any, and leaves it in `batch`.
+    pub(super) fn advance_through(&mut self, time_ms: i64, batch: &mut Vec<u8>) -> Result<Option<Seal>, Error> {
+        loop {
+            let before = self.chain;
+            let next = self.next_batch(batch)?;
+            if next.is_none_or(|seal| seal.wall_clock_ms > time_ms) {
+                (self.chain, self.segment) = (before, None);
+                return Ok(next);
+            }
+        }
+    }
+
+    fn open(&mut self, position: u64) -> Result<Option<BufReader<File>>, Error> {
+        if !self.log.has(position) {
+            self.log.refresh()?;
+        }
+        let Some(path) = self.log.path_of(position) else {
+            return Ok(None);
+        };
+        let mut file = match File::open(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            opened => opened.map_err(Error::io("open", &path))?,
+        };
+        let sought = file.seek(SeekFrom::Start(position - self.log.base_of(position)));
+        sought.map_err(Error::io("read", &path))?;
+        Ok(Some(BufReader::with_capacity(READ_SIZE, file)))
+    }
+
+    /// Finds out why no valid batch follows. Skips a corrupt range and returns true, or returns false at the end of
+    /// the log.
+    pub(super) fn skip_corrupt(&mut self, checkpoint: Option<&Checkpoint>) -> Result<bool, Error> {
+        let (log, position) = (self.files.log(self.shard)?, self.chain.position);
+        let mut walk = LogWalk::new(log, self.shard, &self.files.description, checkpoint);
+        walk.continue_at(position, self.chain.previous);
+        match walk.step()? {
+            Step::Corrupt(range) if range.from == position && range.to > position => {
+                (self.chain.position, self.chain.previous) = (range.to, None);
+                Ok(true)
+            }
+            // The batch was still being written.
+            Step::Batch(batch) if batch.seal.start == position => Ok(false),
+            Step::End(end) if end.position == position => Ok(false),
+            _ => Err(Error::Changed {
+                shard: self.shard.get(),
+                reason: "retention deleted segments before they were copied",
+            }),
+        }
+    }
+
+    /// Whether the log has this seal, and therefore the same batches before it.
+    pub(super) fn has_seal(&mut self, position: u64, crc: u32) -> Result<bool, Error> {
+        let mut bytes = Vec::new();
+        let read = self.log.read(position, SEAL_SIZE, &mut bytes);
+        read.map_err(|error| Error::io("read", &self.log.path_of(position).unwrap_or_default())(error))?;
+        Ok(Seal::decode(&bytes).is_some_and(|seal| seal.crc == crc))
+    }
+}

@@ -1,0 +1,163 @@
+//! Chooses the end of each shard's log for a backup, without the broker's help.
+//!
+//! A change in one shard can depend on a committed change in another: a message on its topic, or a consumer offset on a
+//! retry message. A cut is consistent if it includes the causes of everything that it includes. A cause is written
+//! before its effect is sealed, so three passes over the shards find such a cut:
+//!
+//! 1. Read to the end of each log. This covers everything that was acknowledged before.
+//! 2. Read to the end again, which covers the causes of pass 1, and note the newest time in the new seals.
+//! 3. Include the batches that were sealed up to that time, which covers the causes of pass 2 and of each other.
+//!
+//! A topic accepts messages while its record is still in an open batch. If the first batch after the cut has a topic,
+//! pass 3 is therefore repeated up to that batch.
+//!
+//! Only times from these few moments are compared, so earlier clock steps do not matter.
+
+use super::Error;
+use super::cursor::Cursor;
+use super::repository::names_in;
+use crate::files::{StoreFiles, exists, read_if_exists};
+use engine::inspect::{Checkpoint, Metadata, RecordKind, kind_and_size};
+use metadata::meta::Meta;
+use protocol::model::ShardId;
+
+/// Limits the repetitions of pass 3 while topics are created without a break.
+const ROUNDS_MAX: u32 = 20;
+
+/// The part of one shard that a backup will hold.
+#[derive(Debug)]
+pub(crate) struct ShardCut {
+    pub(super) shard: ShardId,
+    pub(super) start: u64,
+    pub(crate) end: u64,
+    /// The CRC of the last seal, if it is known.
+    pub(super) end_crc: Option<u32>,
+    pub(super) checkpoint_file: Option<Vec<u8>>,
+    /// The decoded checkpoint, without its metadata.
+    pub(super) checkpoint: Option<Checkpoint>,
+    pub(super) floors_file: Option<Vec<u8>>,
+    /// The queue floors do not apply to `start`.
+    pub(super) lacks_floors: bool,
+    pub(super) is_replica: bool,
+    truncations: Vec<String>,
+}
+
+/// `pause` must let the clock advance, and the broker write its open batches.
+pub(crate) fn take(files: &StoreFiles, pause: &mut dyn FnMut()) -> Result<Vec<ShardCut>, Error> {
+    let (mut cuts, mut cursors, mut batch) = (Vec::new(), Vec::new(), Vec::new());
+    for shard in files.description.shards.shards() {
+        // Everything that a checkpoint reflects is in the log before the checkpoint is written.
+        let cut = ShardCut::begin(files, shard)?;
+        let mut cursor = Cursor::new(files, shard, cut.end)?;
+        while cursor.next_batch(&mut batch)?.is_some() || cursor.skip_corrupt(cut.checkpoint.as_ref())? {}
+        cuts.push(cut);
+        cursors.push(cursor);
+    }
+    let mut newest_ms = i64::MIN;
+    for cursor in &mut cursors {
+        while let Some(seal) = cursor.next_batch(&mut batch)? {
+            newest_ms = newest_ms.max(seal.wall_clock_ms);
+        }
+    }
+    for _round in 0..ROUNDS_MAX {
+        pause();
+        let mut topic_ms = None;
+        for (cut, cursor) in cuts.iter_mut().zip(&mut cursors) {
+            let next = cursor.advance_through(newest_ms, &mut batch)?;
+            (cut.end, cut.end_crc) = (cursor.chain.position, cursor.chain.previous);
+            topic_ms = topic_ms.or(next.filter(|_| has_topic(&batch)).map(|seal| seal.wall_clock_ms));
+        }
+        let Some(topic_ms) = topic_ms else { break };
+        newest_ms = topic_ms;
+    }
+    cuts.iter().try_for_each(|cut| cut.check(files))?;
+    Ok(cuts)
+}
+
+/// Whether a batch creates or changes a topic.
+fn has_topic(mut batch: &[u8]) -> bool {
+    while let Some((kind, size)) = kind_and_size(batch)
+        && let Some((record, rest)) = batch.split_at_checked(size)
+    {
+        if kind == RecordKind::Metadata
+            && let Some(record) = Metadata::decode(record)
+            && let Ok(Meta::Topic(_)) = Meta::decode(record.kind, record.payload)
+        {
+            return true;
+        }
+        batch = rest;
+    }
+    false
+}
+
+impl ShardCut {
+    /// Reads the files in the reverse of the order in which retention changes them, so each covers the previous one.
+    fn begin(files: &StoreFiles, shard: ShardId) -> Result<ShardCut, Error> {
+        let (directory, truncations) = (files.shard_dir(shard), truncations(files, shard)?);
+        let first_segment = files.log(shard)?.min().unwrap_or(0);
+        let path = directory.join("queue-floors");
+        let floors_file = read_if_exists(&path)?;
+        let log_start = |bytes| engine::backup::floors_log_start(bytes, files.description.store_id, shard.get());
+        let floors_start = floors_file.as_deref().map(log_start).transpose();
+        let floors_start = floors_start.map_err(|reason| Error::corrupt(&path, reason))?;
+        let start = first_segment.max(floors_start.unwrap_or(0));
+        let mut cut = ShardCut {
+            shard,
+            start,
+            end: start,
+            end_crc: None,
+            checkpoint_file: None,
+            checkpoint: None,
+            floors_file,
+            lacks_floors: floors_start.unwrap_or(0) < start,
+            is_replica: false,
+            truncations,
+        };
+        // The broker renames the current checkpoint before it writes the next.
+        for name in ["checkpoint", "checkpoint.previous"] {
+            let path = directory.join(name);
+            let Some(bytes) = read_if_exists(&path)? else { continue };
+            let corrupt = |reason| Error::corrupt(&path, reason);
+            let mut checkpoint = Checkpoint::decode(&bytes).map_err(corrupt)?;
+            checkpoint.metadata = Vec::new();
+            // The shard may have been opened since.
+            checkpoint.clean = false;
+            cut.is_replica = engine::backup::is_replica(&bytes).map_err(corrupt)?;
+            cut.end = start.max(checkpoint.start);
+            (cut.checkpoint, cut.checkpoint_file) = (Some(checkpoint), Some(bytes));
+            break;
+        }
+        Ok(cut)
+    }
+
+    /// Checks that the checkpoint describes the log that was read.
+    pub(super) fn check(&self, files: &StoreFiles) -> Result<(), Error> {
+        let (replay_start, synced) = self
+            .checkpoint
+            .as_ref()
+            .map_or((0, 0), |last| (last.start, last.synced));
+        let reason = if exists(&files.shard_dir(self.shard).join("metadata-wanted"))? {
+            "the slave has not received its master's metadata yet"
+        } else if self.end < synced || truncations(files, self.shard)? != self.truncations {
+            "the log was truncated"
+        } else if replay_start < self.start {
+            "no checkpoint covers the deleted start of the log"
+        } else {
+            return Ok(());
+        };
+        let shard = self.shard.get();
+        Err(Error::Changed { shard, reason })
+    }
+}
+
+/// The files that truncations of a log have left. Each is created before its truncation begins.
+fn truncations(files: &StoreFiles, shard: ShardId) -> Result<Vec<String>, Error> {
+    let directory = files.shard_dir(shard);
+    if !exists(&directory)? {
+        return Ok(Vec::new());
+    }
+    let mut names = names_in(&directory)?;
+    names.retain(|name| name.starts_with("cut-"));
+    names.sort_unstable();
+    Ok(names)
+}

@@ -1,0 +1,170 @@
+//! Creates a store from a backup.
+//!
+//! The store gets a new id ([`engine::backup`]), and none of the files that make a broker a member of its group. It is
+//! marked as an unfinished import until everything is verified and durable, so no broker starts on a part of it.
+
+use super::manifest::{Chunk, DataFile, Manifest, ShardCopy, Summary};
+use super::repository::{
+    Repository, create_empty, create_private_directory, private_file, sync_directory, write_private,
+};
+use super::verify::{read_chunk, read_file};
+use super::{Error, Progress};
+use crate::overlap::check_separate;
+use engine::{StoreIdentity, StoreLayout, StoreOptions};
+use protocol::model::ShardId;
+use runtime::probe::{IoPath, Refusal};
+use serde::Serialize;
+use std::io::{BufWriter, Seek as _, SeekFrom, Write as _};
+use std::path::{Path, PathBuf};
+
+/// The parameters of a restore.
+#[derive(Clone, Debug, Default)]
+pub struct Restore {
+    /// The backup directory.
+    pub from: PathBuf,
+    /// The default is the newest backup, unless an older one has a longer log.
+    pub id: Option<u64>,
+    pub to: PathBuf,
+    /// A separate directory for the new store's commitlog.
+    pub commitlog: Option<PathBuf>,
+}
+
+/// The result of a restore.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Restored {
+    #[serde(flatten)]
+    pub backup: Summary,
+    pub new_store_id: String,
+}
+
+impl Restore {
+    /// Creates the store, which is durable when this returns.
+    ///
+    /// # Errors
+    /// The destination is not empty, the backup is corrupt, or I/O failed.
+    pub fn run(&self, progress: Progress<'_>) -> Result<Restored, Error> {
+        let repository = Repository::open(&self.from)?.shared()?;
+        let manifest = repository.manifest(repository.choose(self.id)?)?;
+        if self.id.is_none()
+            && let Some(older) = repository.longer_than_newest()?.pop()
+        {
+            let newest = manifest.id;
+            return Err(Error::NewestIsShorter { newest, older });
+        }
+        let directories: Vec<&Path> = self.commitlog.iter().chain([&self.to]).map(PathBuf::as_path).collect();
+        for directory in &directories {
+            check_separate([&self.from], directory)?;
+        }
+        create_empty(&directories)?;
+        let work = async {
+            let layout = engine::prepare_store(&self.options(&manifest)).await?;
+            let mut writer = StoreWriter {
+                repository: &repository,
+                manifest: &manifest,
+                layout: &layout,
+                progress,
+                bytes: (0, manifest.bytes()),
+            };
+            for (shard, copy) in layout.shards().shards().zip(&manifest.shards) {
+                writer.write_shard(shard, copy)?;
+            }
+            engine::finish_import(&layout).await?;
+            Ok::<_, Error>(layout.store_id())
+        };
+        let done = runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), work);
+        let store_id = done.map_err(|error| Error::EventLoop(error.to_string()))??;
+        Ok(Restored {
+            backup: Summary::of(&manifest),
+            new_store_id: format!("{store_id:016x}"),
+        })
+    }
+
+    fn options(&self, manifest: &Manifest) -> StoreOptions {
+        let shards = u8::try_from(manifest.shards.len()).unwrap_or(u8::MAX);
+        let mut options = StoreOptions::new(&self.to, shards);
+        options.segment_size = manifest.segment_size;
+        options.commitlog_dir.clone_from(&self.commitlog);
+        options.importing = true;
+        options.copy_of = Some(StoreIdentity {
+            format: manifest.store_format,
+            store_id: runtime::rng::random_u64(),
+            shards,
+            segment_size: manifest.segment_size,
+        });
+        options
+    }
+}
+
+struct StoreWriter<'a> {
+    repository: &'a Repository,
+    manifest: &'a Manifest,
+    layout: &'a StoreLayout,
+    progress: Progress<'a>,
+    /// The bytes written, and their total.
+    bytes: (u64, u64),
+}
+
+impl StoreWriter<'_> {
+    fn write_shard(&mut self, shard: ShardId, copy: &ShardCopy) -> Result<(), Error> {
+        let restored = engine::backup::Restored {
+            original_id: self.manifest.store_id,
+            store_id: self.layout.store_id(),
+            shard: shard.get(),
+            end: copy.end,
+            now_ms: runtime::wall_clock_ms(),
+        };
+        let (directory, commitlog) = (self.layout.shard_dir(shard), self.layout.commitlog_dir(shard));
+        create_private_directory(&directory)?;
+        create_private_directory(&commitlog)?;
+        let segment_size = self.manifest.segment_size;
+        let base_of = |chunk: &Chunk| chunk.from - chunk.from % segment_size;
+        for chunks in copy.chunks.chunk_by(|one, next| base_of(one) == base_of(next)) {
+            let base = chunks.first().map_or(0, base_of);
+            self.write_segment(&commitlog.join(format!("{base:020}")), chunks, &restored)?;
+        }
+        if let Some(file) = &copy.checkpoint {
+            self.convert(file, &directory.join("checkpoint"), |bytes| restored.checkpoint(bytes))?;
+        }
+        if let Some(file) = &copy.floors {
+            self.convert(file, &directory.join("queue-floors"), |bytes| restored.floors(bytes))?;
+        }
+        sync_directory(&commitlog)?;
+        sync_directory(&directory)
+    }
+
+    fn convert(
+        &self,
+        file: &DataFile,
+        to: &Path,
+        convert: impl FnOnce(&[u8]) -> Result<Vec<u8>, &'static str>,
+    ) -> Result<(), Error> {
+        let converted = convert(&read_file(self.repository, file)?);
+        let converted = converted.map_err(|reason| Error::corrupt(&self.repository.path_of(file), reason))?;
+        write_private(to, &converted)
+    }
+
+    fn write_segment(
+        &mut self,
+        path: &Path,
+        chunks: &[Chunk],
+        restored: &engine::backup::Restored,
+    ) -> Result<(), Error> {
+        let (file, segment_size) = (private_file(path)?, self.manifest.segment_size);
+        file.set_len(segment_size).map_err(Error::io("write", path))?;
+        let mut file = BufWriter::with_capacity(1 << 20, file);
+        for chunk in chunks {
+            let sought = file.seek(SeekFrom::Start(chunk.from % segment_size));
+            sought.map_err(Error::io("write", path))?;
+            read_chunk(self.repository, self.manifest, restored.shard, chunk, |seal, batch| {
+                let length = usize::try_from(seal.length).unwrap_or(usize::MAX);
+                restored.seal(batch.get_mut(length..).unwrap_or_default());
+                file.write_all(batch).map_err(Error::io("write", path))
+            })?;
+            self.bytes.0 += chunk.file.bytes;
+            (self.progress)(self.bytes.0, self.bytes.1);
+        }
+        let synced = file.flush().and_then(|()| file.get_ref().sync_all());
+        synced.map_err(Error::io("write", path))
+    }
+}

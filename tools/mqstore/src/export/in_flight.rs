@@ -1,0 +1,228 @@
+//! Makes Apache's broker redeliver the in-flight messages of pop consumers, and no acknowledged ones.
+//!
+//! Here, a group's consumer offset is its first unacknowledged message. Apache does the same for orderly and lite
+//! groups. For any other group, the export advances the offset past everything that was popped, and stores each
+//! in-flight message as a timer message for the group's retry topic, due at the end of its invisible time. Apache's
+//! revive log is not used, because its name depends on the cluster and it cannot refer to an expired message.
+
+use super::Error;
+use super::pop_ledger::{self, GroupQueue, InFlight, Ledger};
+use crate::verify::{Queues, queue_mut};
+use bytes::{Bytes, BytesMut};
+use engine::MetaRecord;
+use protocol::body::offset::ConsumerOffsetSerializeWrapper;
+use protocol::body::topic::TopicConfig;
+use protocol::body::{lenient, to_java_json};
+use protocol::message::properties::{self, names};
+use protocol::message::receipt::PopTopic;
+use protocol::message::record::{RecordError, RecordFields, RecordView};
+use protocol::message::waiting::IN_FLIGHT_TOPIC;
+use protocol::model::{QueueId, names as topics};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Properties that would make Apache delay a redelivery again, or copy it to LMQs.
+const DROPPED: [&str; 3] = [
+    names::DELAY,
+    names::INNER_MULTI_DISPATCH,
+    names::INNER_MULTI_QUEUE_OFFSET,
+];
+
+/// The in-flight messages that the export must redeliver.
+#[derive(Debug, Default)]
+pub(super) struct Redeliveries {
+    /// The groups that are not orderly, by topic, queue and group.
+    groups: BTreeMap<String, BTreeMap<u32, BTreeMap<String, Ledger>>>,
+    retry_topics: BTreeSet<String>,
+}
+
+impl Redeliveries {
+    /// Replays the pop ledgers of all shards. The relocated messages of orderly groups are listed in `relocated`.
+    pub(super) fn find<'a>(
+        metadata: impl Iterator<Item = &'a [MetaRecord]>,
+        offsets: &ConsumerOffsetSerializeWrapper,
+        relocated: &mut Relocated,
+    ) -> Result<Redeliveries, Error> {
+        let mut redeliveries = Redeliveries::default();
+        for (shard, records) in metadata.enumerate() {
+            let invalid = || Error::Tables(format!("shard {shard} has a pop record of an unknown format"));
+            for (queue, mut ledger) in pop_ledger::replay(records).ok_or_else(invalid)? {
+                if !agrees(&mut ledger, &queue, offsets) {
+                    continue;
+                }
+                let (topic, queue_id, group) = queue;
+                if ledger.is_orderly || topic.starts_with(topics::LMQ_PREFIX) {
+                    let copies = ledger.in_flight.iter();
+                    let copies = copies.filter_map(|(queue_offset, message)| Some((*queue_offset, message.copy?)));
+                    queue_mut(&mut relocated.0, &topic, queue_id).copies.extend(copies);
+                } else {
+                    let groups = redeliveries.groups.entry(topic).or_default().entry(queue_id);
+                    groups.or_default().insert(group, ledger);
+                }
+            }
+        }
+        Ok(redeliveries)
+    }
+
+    /// Returns a timer message for each group that has this record, or the one that it is a copy of, in flight.
+    pub(super) fn of(&mut self, record: &RecordView<'_>) -> Result<Vec<Bytes>, RecordError> {
+        if self.groups.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut view = *record;
+        let copy = (view.topic == IN_FLIGHT_TOPIC).then_some(view.queue_offset.0);
+        if copy.is_some() {
+            view = RecordView {
+                store_timestamp: view.store_timestamp,
+                ..RecordView::decode(view.body)?
+            };
+        }
+        let groups = self
+            .groups
+            .get(view.topic)
+            .and_then(|queues| queues.get(&view.queue_id.get()));
+        let mut timers = Vec::new();
+        for (group, ledger) in groups.into_iter().flatten() {
+            let message = ledger.in_flight.get(&view.queue_offset.0);
+            let Some(message) = message.filter(|message| message.copy == copy) else {
+                continue;
+            };
+            let (topic, queue_id) = if view.topic.starts_with(topics::RETRY_PREFIX) {
+                (view.topic.to_owned(), view.queue_id)
+            } else {
+                (PopTopic::RetryV1.name(view.topic, group), QueueId::ZERO)
+            };
+            timers.push(retry_timer(&view, group, message, (&topic, queue_id))?);
+            self.retry_topics.insert(topic);
+        }
+        Ok(timers)
+    }
+
+    /// Advances the consumer offsets, or adds the retry topics, in a metadata file.
+    pub(super) fn table(&self, name: &str, text: Vec<u8>) -> Result<Vec<u8>, String> {
+        let unreadable = |error| format!("failed to parse {name}: {error}");
+        match name {
+            "consumerOffset.json" if !self.groups.is_empty() => {
+                let mut file: ConsumerOffsetSerializeWrapper = lenient::from_slice(&text).map_err(unreadable)?;
+                for (topic, queues) in &self.groups {
+                    for (queue_id, groups) in queues {
+                        for (group, ledger) in groups {
+                            let row = file.offset_table.entry(format!("{topic}@{group}")).or_default();
+                            row.insert(queue_id.cast_signed(), ledger.next);
+                        }
+                    }
+                }
+                Ok(to_java_json(&file))
+            }
+            "topics.json" if !self.retry_topics.is_empty() => {
+                let mut file: Value = lenient::from_slice(&text).map_err(unreadable)?;
+                let table = file.get_mut("topicConfigTable").and_then(Value::as_object_mut);
+                let table = table.ok_or_else(|| format!("{name} has no topicConfigTable"))?;
+                for topic in &self.retry_topics {
+                    table.entry(topic).or_insert(json!(TopicConfig {
+                        topic_name: topic.clone(),
+                        read_queue_nums: 1,
+                        write_queue_nums: 1,
+                        ..TopicConfig::default()
+                    }));
+                }
+                Ok(file.to_string().into_bytes())
+            }
+            _ => Ok(text),
+        }
+    }
+}
+
+/// Drops the messages that the group has since consumed by pull. Returns false if its consumer offset was deleted or
+/// reset, which voids the ledger.
+fn agrees(
+    ledger: &mut Ledger,
+    (topic, queue_id, group): &GroupQueue,
+    offsets: &ConsumerOffsetSerializeWrapper,
+) -> bool {
+    let queues = offsets.offset_table.get(&format!("{topic}@{group}"));
+    let offset = queues.and_then(|queues| queues.get(&queue_id.cast_signed()));
+    let Some((offset, (first, _message))) = offset.zip(ledger.in_flight.first_key_value()) else {
+        return false;
+    };
+    let is_within = (*first..=ledger.next).contains(offset);
+    ledger.in_flight = ledger.in_flight.split_off(offset);
+    is_within
+}
+
+/// The in-flight messages of orderly groups that retention has copied.
+#[derive(Debug, Default)]
+pub(super) struct Relocated(Queues<RelocatedQueue>);
+
+#[derive(Debug, Default)]
+struct RelocatedQueue {
+    /// Maps the queue offset of each message to that of its copy.
+    copies: BTreeMap<i64, i64>,
+    /// The messages that were found in their copies, with their shard, by queue offset.
+    found: BTreeMap<i64, (usize, Bytes)>,
+    /// The offset of the first message that the queue itself still has.
+    first: Option<i64>,
+}
+
+impl Relocated {
+    /// Inspects the next message of the source.
+    pub(super) fn note(&mut self, shard: usize, record: &RecordView<'_>) {
+        if record.topic != IN_FLIGHT_TOPIC {
+            if let Some(queue) = self.queue_of(record) {
+                queue.first.get_or_insert(record.queue_offset.0);
+            }
+        } else if let Ok(original) = RecordView::decode(record.body)
+            && let Some(queue) = self.queue_of(&original)
+            && queue.copies.get(&original.queue_offset.0) == Some(&record.queue_offset.0)
+        {
+            let bytes = Bytes::copy_from_slice(original.bytes);
+            queue.found.insert(original.queue_offset.0, (shard, bytes));
+        }
+    }
+
+    fn queue_of(&mut self, record: &RecordView<'_>) -> Option<&mut RelocatedQueue> {
+        self.0.get_mut(record.topic)?.get_mut(&record.queue_id.get())
+    }
+
+    /// Returns the messages that have expired from their queues, with their shards. They must be written first.
+    pub(super) fn expired(self) -> Vec<(usize, Bytes)> {
+        let queues = self.0.into_values().flat_map(BTreeMap::into_values);
+        let expired = queues.flat_map(|mut queue| {
+            drop(queue.found.split_off(&queue.first.unwrap_or(i64::MAX)));
+            queue.found.into_values()
+        });
+        expired.collect()
+    }
+}
+
+/// The timer message that stores `record` in a retry topic, in the form of Apache's redeliveries.
+fn retry_timer(
+    record: &RecordView<'_>,
+    group: &str,
+    message: &InFlight,
+    (topic, queue_id): (&str, QueueId),
+) -> Result<Bytes, RecordError> {
+    let mut text = properties::without(&record.properties_text(), &DROPPED);
+    let first_pop = record.property(names::FIRST_POP_TIME);
+    let first_pop = first_pop.filter(|_time| record.reconsume_times > 0);
+    for (name, value) in [
+        (names::REAL_TOPIC, topic),
+        (names::REAL_QID, &queue_id.get().to_string()),
+        (names::TIMER_OUT_MS, &message.visible_at_ms.to_string()),
+        (names::ORIGIN_GROUP, group),
+        (
+            names::FIRST_POP_TIME,
+            first_pop.unwrap_or(&message.first_popped_at_ms.to_string()),
+        ),
+    ] {
+        text = properties::with(&text, name, value);
+    }
+    let fields = RecordFields {
+        topic: topics::TIMER_TOPIC,
+        reconsume_times: record.reconsume_times.saturating_add_unsigned(message.deliveries),
+        ..record.fields(&text)
+    };
+    let mut timer = BytesMut::new();
+    fields.encode(&mut timer)?;
+    Ok(timer.freeze())
+}

@@ -1,0 +1,158 @@
+//! Appends the records of the source to the shards of the new store. Each shard stores its source position with its
+//! records, so a later run continues where the slowest shard stopped.
+
+use super::queues::SourceQueues;
+use super::records::{home_index, supported};
+use super::source::ApacheLog;
+use super::{CHUNK_SIZE, Error, Progress, next_record, view_of};
+use crate::migrate::digest::Digest;
+use crate::verify::{Queues, queue_mut};
+use bytes::Bytes;
+use engine::{AppendError, ImportError, Shard};
+use protocol::model::{QueueId, QueueOffset};
+use std::ops::Range;
+use std::time::Duration;
+
+/// Retry delay while a shard rejects appends as busy.
+const BUSY_PAUSE: Duration = Duration::from_millis(1);
+
+/// The shards of the new store, each with the records of the current chunk.
+pub(super) struct Copier<'a> {
+    targets: Vec<Target<'a>>,
+    chunk_size: usize,
+    chunk_size_max: usize,
+}
+
+struct Target<'a> {
+    shard: &'a Shard,
+    /// The shard has all its records before this source position.
+    position: u64,
+    records: Vec<Bytes>,
+}
+
+impl<'a> Copier<'a> {
+    pub(super) fn new(shards: &'a [Shard], log: &ApacheLog, segment_size: u64) -> Copier<'a> {
+        let targets = shards.iter().map(|shard| Target {
+            shard,
+            position: shard.source_position().unwrap_or(log.min()),
+            records: Vec::new(),
+        });
+        Copier {
+            targets: targets.collect(),
+            chunk_size: 0,
+            // A whole chunk may go to one shard, where it must fit into a segment.
+            chunk_size_max: usize::try_from(segment_size / 4).map_or(CHUNK_SIZE, |size| size.min(CHUNK_SIZE)),
+        }
+    }
+
+    /// The source position from which some shard lacks records.
+    fn position(&self) -> u64 {
+        self.targets.iter().map(|target| target.position).min().unwrap_or(0)
+    }
+
+    /// Copies records that precede the commitlog, and returns their digests.
+    pub(super) async fn copy_earlier(
+        &mut self,
+        records: impl Iterator<Item = Result<Bytes, Error>>,
+    ) -> Result<Queues<Digest>, Error> {
+        let (mut digests, position) = (Queues::<Digest>::new(), self.position());
+        for record in records {
+            let record = record?;
+            let view = view_of(position, &record)?;
+            queue_mut(&mut digests, view.topic, view.queue_id.get()).add(view.queue_offset.0, &view);
+            let home = home_index(view.topic, view.queue_id, self.targets.len());
+            let Some(target) = self.targets.get_mut(home) else {
+                continue;
+            };
+            let queue = target.shard.find_queue(view.topic, view.queue_id.get());
+            if queue.is_none_or(|queue| view.queue_offset >= target.shard.bounds(queue).1) {
+                self.chunk_size += record.len();
+                target.records.push(record);
+            }
+            if self.chunk_size >= self.chunk_size_max {
+                self.append(position).await?;
+            }
+        }
+        self.append(position).await?;
+        Ok(digests)
+    }
+
+    /// Copies the rest of the log, and returns the range that it read.
+    pub(super) async fn copy_log(
+        &mut self,
+        log: &ApacheLog,
+        queues: &SourceQueues,
+        progress: Progress<'_>,
+    ) -> Result<Range<u64>, Error> {
+        let start = self.position().max(log.min());
+        let mut reader = log.from(start)?;
+        while let Some((position, record)) = next_record(&mut reader, &mut false)? {
+            for (home, record) in supported(position, record, self.targets.len())? {
+                self.chunk_size += record.len();
+                if let Some(target) = self.targets.get_mut(home)
+                    && position >= target.position
+                    && queues.wants(position, &view_of(position, &record)?)
+                {
+                    target.records.push(record);
+                }
+            }
+            if self.chunk_size >= self.chunk_size_max {
+                self.append(reader.position()).await?;
+                progress("copying", position - log.min(), log.end() - log.min());
+            }
+        }
+        self.append(reader.position()).await?;
+        Ok(start..reader.position())
+    }
+
+    /// Appends the current chunk, which ends at the source position `end`.
+    async fn append(&mut self, end: u64) -> Result<(), Error> {
+        self.chunk_size = 0;
+        for target in &mut self.targets {
+            if end <= target.position && target.records.is_empty() {
+                continue;
+            }
+            let part = target.position..end.max(target.position);
+            let records: Vec<&[u8]> = target.records.iter().map(|record| &record[..]).collect();
+            when_ready(target.shard, || target.shard.append_imported(&records, part.clone())).await?;
+            target.position = part.end;
+            target.records.clear();
+        }
+        Ok(())
+    }
+
+    /// Lets a queue without messages continue at `end`.
+    pub(super) async fn begin_queue(&self, topic: &str, queue_id: u32, end: i64) -> Result<(), Error> {
+        let home = QueueId::new(queue_id).map(|id| home_index(topic, id, self.targets.len()));
+        if let Some(Target { shard, .. }) = home.and_then(|home| self.targets.get(home)) {
+            when_ready(shard, || shard.begin_queue(topic, queue_id, QueueOffset(end))).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until all appended records are readable and durable.
+    pub(super) async fn settle(&self) -> Result<(), Error> {
+        for Target { shard, .. } in &self.targets {
+            let end = shard.log_end().position;
+            while shard.committed_position() < end && !shard.is_stopping() {
+                shard.grown_beyond(shard.committed_position()).await;
+            }
+            shard.flush().await?;
+        }
+        Ok(())
+    }
+}
+
+async fn when_ready<T>(shard: &Shard, append: impl Fn() -> Result<T, ImportError>) -> Result<T, Error> {
+    loop {
+        match append() {
+            Err(ImportError::Refused(AppendError::Busy { .. })) => runtime::sleep(BUSY_PAUSE).await,
+            result => {
+                return result.map_err(|error| Error::Refused {
+                    shard: shard.id(),
+                    cause: error.to_string(),
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! The tables of an Apache store: topics, groups, consumer offsets, delay progress, request modes and users.
+//!
+//! A table is read from its JSON file in the store. One that Apache keeps in RocksDB comes from the directory that
+//! `mqstore save-tables` wrote before the broker stopped.
+
+use super::{ConfigFiles, Error, io_error, source};
+use crate::migrate::saved_tables::{
+    self, GROUPS, MANIFEST, Manifest, Names, OFFSETS, QueueEnd, REQUEST_MODES, plan_accounts,
+};
+use auth::Account;
+use migration::{ACCESS_FILE, ACCOUNTS_FILE, Access, Loss, Plan, Protection, QUEUE_ENDS_FILE};
+use mqadmin::output::counted;
+use protocol::body::{lenient, to_java_json};
+use protocol::message::properties::names as properties;
+use protocol::message::record::RecordView;
+use protocol::model::names;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+
+pub(super) use saved_tables::TOPICS;
+
+/// The advice for an import without saved tables.
+pub(super) const ACCESS_UNKNOWN: &str =
+    "a store does not show aclEnable or TLS; use the same settings and ACL 1.0 files on the new broker";
+
+const MAPPINGS: &str = "topicQueueMapping.json";
+/// With enableLmq, an Apache broker stores the offsets of all groups in this file and ignores `consumerOffset.json`.
+const LMQ_OFFSETS: &str = "lmqConsumerOffset.json";
+/// The RocksDB databases that hold topics, groups and offsets, relative to the store.
+const DATABASES: [&str; 5] = [
+    "config/rdb",
+    "config/metadata",
+    "config/topics",
+    "config/subscriptionGroups",
+    "config/consumerOffsets",
+];
+const QUEUE_DATABASES: [&str; 3] = ["consumequeue", "consumequeue_r", "consumequeue_rocksdb"];
+const USER_DATABASES: [&str; 2] = ["config/users", "config/acls"];
+/// How long the broker may run after its tables were saved.
+const SAVED_AGE_MAX_MS: i64 = 10 * 60_000;
+/// How far the end of a log can be from its last message. DLedger appends entries of its own.
+const LOG_END_SLACK: i64 = 4096;
+
+/// Reads the tables of the store in `root`. Returns the files for the new store, and the check of the `saved` tables.
+pub(super) fn read(root: &Path, saved: Option<&Path>, plan: &mut Plan) -> Result<(ConfigFiles, Freshness), Error> {
+    let manifest = saved.map(|saved| parse::<Manifest>(MANIFEST, &read_saved(saved, MANIFEST)?));
+    let manifest = manifest.transpose()?;
+    let saved = saved.zip(manifest.as_ref());
+    let (config, mut files) = (root.join("config"), ConfigFiles::new());
+    for name in [TOPICS, MAPPINGS, GROUPS, OFFSETS, "delayOffset.json", REQUEST_MODES] {
+        let text = match saved {
+            Some((saved, manifest))
+                if manifest.settings.rocksdb_metadata && [TOPICS, GROUPS, OFFSETS].contains(&name) =>
+            {
+                Some(read_saved(saved, name)?)
+            }
+            _ if name == OFFSETS => offsets(&config)?,
+            _ => source::table(&config, name)?,
+        };
+        files.extend(text.map(|text| (name.to_owned(), text)));
+    }
+    let (accounts, access) = match saved {
+        Some((saved, manifest)) => {
+            manifest.settings.check(plan);
+            if manifest.settings.rocksdb_queues {
+                files.push((QUEUE_ENDS_FILE.to_owned(), read_saved(saved, QUEUE_ENDS_FILE)?));
+            }
+            let access = Access {
+                protection: manifest.settings.protection,
+                omitted_users: manifest.omitted_users.clone(),
+            };
+            (parse(ACCOUNTS_FILE, &read_saved(saved, ACCOUNTS_FILE)?)?, access)
+        }
+        None => without_saved_tables(root, plan)?,
+    };
+    // Users in RocksDB cannot be counted.
+    if !plan.losses().contains(&Loss::Users) {
+        plan_accounts(&accounts, &access, plan);
+    }
+    if !accounts.is_empty() {
+        files.push((ACCOUNTS_FILE.to_owned(), to_java_json(&accounts)));
+    }
+    if access.protection != Protection::default() {
+        // The import does not continue unless the loss of the omitted users is accepted.
+        let omitted_users = Vec::new();
+        files.push((
+            ACCESS_FILE.to_owned(),
+            to_java_json(&Access {
+                omitted_users,
+                ..access
+            }),
+        ));
+    }
+    saved_tables::plan_request_modes(&parsed(&files, REQUEST_MODES)?, plan);
+    let mappings = parsed::<Names>(&files, MAPPINGS)?.topic_queue_mapping_info_map;
+    plan.migrates("static-topics", Some(mappings.len() as u64), "");
+    let freshness = Freshness::new(manifest, &files)?;
+    Ok((files, freshness))
+}
+
+/// Adds the losses of the state that is in RocksDB, and returns what the store reveals about access control.
+fn without_saved_tables(root: &Path, plan: &mut Plan) -> Result<(Vec<Account>, Access), Error> {
+    let (tables, users) = (databases(root, &DATABASES)?, databases(root, &USER_DATABASES)?);
+    let mut queues = databases(root, &QUEUE_DATABASES)?;
+    // With rocksdbCQDoubleWriteEnable the file queues are complete as well.
+    if tables.is_empty()
+        && !queues.contains(&"consumequeue")
+        && !source::directories(&root.join("consumequeue"))?.is_empty()
+    {
+        queues.clear();
+    }
+    for (loss, found) in [
+        (Loss::RocksDbMetadata, &tables),
+        (Loss::RocksDbQueues, &queues),
+        (Loss::Users, &users),
+    ] {
+        if !found.is_empty() {
+            plan.loses(
+                loss,
+                None,
+                format!("the store has RocksDB data in {}", found.join(", ")),
+            );
+        }
+    }
+    // An exported store has its users in a file.
+    let exported = source::table(&root.join("config"), ACCOUNTS_FILE)?.filter(|_text| users.is_empty());
+    let accounts: Vec<Account> = exported.map_or(Ok(Vec::new()), |text| parse(ACCOUNTS_FILE, &text))?;
+    if users.is_empty() {
+        plan.notes.push(ACCESS_UNKNOWN.to_owned());
+    }
+    // The settings are unknown, so a broker that has users is assumed to enforce them.
+    let protection = Protection {
+        authentication: !users.is_empty(),
+        authorization: users.contains(&"config/acls"),
+    };
+    let omitted_users = Vec::new();
+    Ok((
+        accounts,
+        Access {
+            protection,
+            omitted_users,
+        },
+    ))
+}
+
+fn databases(root: &Path, directories: &[&'static str]) -> Result<Vec<&'static str>, Error> {
+    let mut found = Vec::new();
+    for directory in directories {
+        if source::exists(&root.join(directory).join("CURRENT"))? {
+            found.push(*directory);
+        }
+    }
+    Ok(found)
+}
+
+/// Reads the consumer offsets from `consumerOffset.json` or `lmqConsumerOffset.json`, whichever was written more
+/// recently. An export writes both, and a copy may have lost their times, but only the one in use gets a backup.
+fn offsets(config: &Path) -> Result<Option<Vec<u8>>, Error> {
+    let written = |name: &str| match std::fs::metadata(config.join(name)).and_then(|file| file.modified()) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        time => time.map(Some).map_err(io_error("inspect", &config.join(name))),
+    };
+    let usage = |name: &str| Ok::<_, Error>((written(&format!("{name}.bak"))?.is_some(), written(name)?));
+    if usage(LMQ_OFFSETS)? >= usage(OFFSETS)?
+        && let Some(text) = source::table(config, LMQ_OFFSETS)?
+    {
+        return Ok(Some(text));
+    }
+    Ok(source::table(config, OFFSETS)?)
+}
+
+fn read_saved(directory: &Path, name: &str) -> Result<Vec<u8>, Error> {
+    let path = directory.join(name);
+    std::fs::read(&path).map_err(|source| Error::SavedTables { path, source })
+}
+
+fn parse<T: DeserializeOwned>(name: &'static str, text: &[u8]) -> Result<T, Error> {
+    lenient::from_slice(text).map_err(|error| Error::InvalidTable {
+        name,
+        cause: error.to_string(),
+    })
+}
+
+/// Parses one of the files. A missing file is empty.
+pub(super) fn parsed<T: DeserializeOwned + Default>(files: &ConfigFiles, name: &'static str) -> Result<T, Error> {
+    let file = files.iter().find(|(own, _text)| own == name);
+    file.map_or_else(|| Ok(T::default()), |(_name, text)| parse(name, text))
+}
+
+/// Parses one of the files after it was written to the new store. A missing file is empty.
+pub(super) fn read_back<T: DeserializeOwned + Default>(new_store: &Path, name: &'static str) -> Result<T, Error> {
+    let text = source::table(&new_store.join("config"), name)?;
+    text.map_or_else(|| Ok(T::default()), |text| parse(name, &text))
+}
+
+/// Returns the saved end offsets of the queues that Apache keeps in RocksDB.
+pub(super) fn queue_ends(new_store: &Path) -> Result<Vec<QueueEnd>, Error> {
+    read_back(new_store, QUEUE_ENDS_FILE)
+}
+
+/// Checks that saved tables describe the store as it was when its broker stopped.
+#[derive(Debug, Default)]
+pub(super) struct Freshness {
+    manifest: Option<Manifest>,
+    topics: BTreeSet<String>,
+    log_end: i64,
+    /// The last time at which the broker is known to have run.
+    running_ms: i64,
+    /// Messages that were stored after saving, other than by the broker itself in topics that the tables have.
+    later_messages: u64,
+}
+
+impl Freshness {
+    fn new(manifest: Option<Manifest>, files: &ConfigFiles) -> Result<Freshness, Error> {
+        let mut freshness = Freshness::default();
+        if manifest.is_some() {
+            freshness.manifest = manifest;
+            freshness.topics = parsed::<Names>(files, TOPICS)?.topic_config_table.into_keys().collect();
+        }
+        Ok(freshness)
+    }
+
+    /// Receives every record of the commitlog, in order.
+    pub(super) fn observe(&mut self, record: &RecordView<'_>) {
+        let Some(manifest) = &self.manifest else { return };
+        let position = record.physical_offset.to_wire();
+        self.log_end = position.saturating_add_unsigned(record.size() as u64);
+        self.running_ms = self.running_ms.max(record.store_timestamp);
+        if position >= manifest.log_end && !names::is_system_topic(record.topic) {
+            // Pending messages become due, and retries are stored, although writes are stopped.
+            let is_internal = record.topic.starts_with(names::RETRY_PREFIX)
+                || record.topic.starts_with(names::DLQ_PREFIX)
+                || record.property(properties::REAL_TOPIC).is_some()
+                || record.property(properties::TIMER_DEQUEUE_MS).is_some();
+            self.later_messages += u64::from(!is_internal || !self.topics.contains(record.topic));
+        }
+    }
+
+    /// Adds a loss if the tables are stale, or belong to another broker.
+    pub(super) fn finish(self, root: &Path, plan: &mut Plan) -> Result<(), Error> {
+        let Some(manifest) = self.manifest else { return Ok(()) };
+        // The timer checkpoint starts with the time up to which the broker has run its timers.
+        let timers = source::table(&root.join("config"), "timercheck")?;
+        let timers_ms = timers.and_then(|text| text.first_chunk().copied().map(i64::from_be_bytes));
+        let age_ms = self
+            .running_ms
+            .max(timers_ms.unwrap_or(0))
+            .saturating_sub(manifest.saved_ms);
+        let found = if manifest.log_end > self.log_end.saturating_add(LOG_END_SLACK) {
+            let (saved, found) = (manifest.log_end, self.log_end);
+            format!("the tables are of a broker whose commitlog ended at {saved}, but this one ends at {found}")
+        } else if self.later_messages > 0 {
+            let messages = counted(self.later_messages, "message");
+            format!("the broker received {messages} after the tables were saved")
+        } else if age_ms > SAVED_AGE_MAX_MS {
+            let minutes = counted(age_ms / 60_000, "minute");
+            format!("the broker ran for {minutes} after the tables were saved")
+        } else {
+            let seconds = counted(age_ms.max(0) / 1000, "second");
+            let note = format!("saved about {seconds} before the broker stopped; later changes are not included");
+            plan.migrates("saved-tables", None, note);
+            return Ok(());
+        };
+        plan.loses(Loss::StaleTables, None, found);
+        Ok(())
+    }
+}

@@ -1,0 +1,195 @@
+//! The plan of an export, from one read of the logs of a RingMQ store.
+
+use crate::files::{self, StoreFiles};
+use crate::import::{self, Progress, source};
+use crate::migrate::inventory::{KnownFiles, MessageCounts, Offsets, Tables, is_rewritten};
+use crate::open::Store;
+use crate::pending::{Pending, TopicPending};
+use crate::scan::Item;
+use crate::verify::{Queues, RunError, checkpoint_of, queue_mut};
+use engine::MetaRecord;
+use engine::inspect::{Metadata, deletion_of};
+use migration::{Loss, Plan, Unrecognized};
+use protocol::body::lenient;
+use protocol::body::topic::TopicConfigAndMappingSerializeWrapper;
+use protocol::message::record::RecordView;
+use protocol::message::waiting::{IN_FLIGHT_TOPIC, TRANSACTIONS_GROUP};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+/// The entries that RingMQ creates in a store.
+const KNOWN: KnownFiles = KnownFiles {
+    root: &[
+        "apache-*",
+        "brokerIdentity.json",
+        "commitlog",
+        engine::PATH_LIST_NAME,
+        "config",
+        "config-overrides.properties",
+        "controller",
+        "controllerGroup.json",
+        "controllers.json",
+        "copies-apache-master",
+        "import-*",
+        "lock",
+        "quarantine.json",
+        "repair-*",
+        "replicaState.json",
+        "reshard.json",
+        "shard-*",
+        "slaves.json",
+        "stale-*",
+        "store.json",
+    ],
+    // An operator may have copied all tables of an Apache broker there, and the log has the broker's state.
+    config: &["*"],
+};
+
+/// The message count and the next offset of a queue.
+type QueueSize = (u64, i64);
+
+/// Returns the plan for exporting the store in `root`.
+pub(crate) fn plan(root: &Path, commitlog: Option<&Path>, progress: Progress<'_>) -> Result<Plan, RunError> {
+    let store = Store::RingMq(StoreFiles::find(root, commitlog)?);
+    if files::exists(&root.join("import-unfinished"))? {
+        let directory = root.to_owned();
+        return Err(import::Error::from(engine::Error::UnfinishedImport { directory }).into());
+    }
+    let (mut plan, mut unrecognized) = (Plan::default(), Unrecognized::default());
+    let tables = tables(root)?;
+    tables.report(&mut plan, &mut unrecognized);
+    let (mut pending, mut queues, mut corrupt) = (Pending::new(&store), Queues::<QueueSize>::new(), 0_u64);
+    let ended_below = ended_transactions(&tables);
+    let shards = store.shards(None)?;
+    for (index, shard) in (0..).zip(&shards) {
+        pending.begin(&store, *shard)?;
+        let (mut scan, mut own) = (store.scan(*shard)?, Queues::new());
+        let mut take = |_position, item: Item<'_>| {
+            match item {
+                Item::Message(bytes) => match RecordView::decode(bytes) {
+                    Ok(record) => {
+                        let place = (record.topic, record.queue_id.to_wire());
+                        if ended_below.get(&place).is_none_or(|end| record.queue_offset.0 >= *end) {
+                            pending.take(&record);
+                        }
+                        if record.topic != IN_FLIGHT_TOPIC {
+                            unrecognized.record(&record);
+                        }
+                        count(&mut own, &record);
+                    }
+                    Err(_invalid) => corrupt += 1,
+                },
+                Item::Metadata(bytes) => delete(&mut own, bytes),
+                Item::Corrupt(_range) => corrupt += 1,
+                Item::Seal(_batch) => {}
+            }
+            Ok(())
+        };
+        let (start, size) = (scan.position(), scan.estimated_end().saturating_sub(scan.position()));
+        while scan.next(&mut take)?.is_none() {
+            let permille = (scan.position().saturating_sub(start) * 1000 / size.max(1)).min(1000);
+            progress("inspecting", index * 1000 + permille, shards.len() as u64 * 1000);
+        }
+        for (topic, own) in own {
+            queues.entry(topic).or_default().extend(own);
+        }
+    }
+    let mut counts = MessageCounts::default();
+    for (topic, queues) in &queues {
+        for (queue_id, (messages, end)) in queues {
+            counts.add(&tables, (topic, *queue_id), *messages, *end);
+        }
+    }
+    counts.report(&mut plan);
+    let pending = pending.end();
+    // A broker finds Apache's pending messages when it first starts as the master.
+    for marker in ["copies-apache-master", "config/import-unfinished"].map(|name| root.join(name)) {
+        if files::exists(&marker)? && queues.keys().any(|topic| is_rewritten(topic)) {
+            return Err(crate::export::Error::NotTakenOver { marker }.into());
+        }
+    }
+    let sum = |field: fn(&TopicPending) -> u64| Some(pending.values().map(field).sum());
+    plan.migrates("pending-timers", sum(|topic| topic.timers), "");
+    let note = "Apache's broker checks them with their producers";
+    plan.migrates("open-transactions", sum(|topic| topic.transactions), note);
+    crate::export::counts::report(final_metadata(root)?.as_deref(), &mut plan);
+    plan.migrates("static-topics", static_topics(root)?, "");
+    if corrupt > 0 {
+        let found = format!("the log has {}", mqadmin::output::counted(corrupt, "corrupt range"));
+        plan.loses(Loss::CorruptMessages, None, found);
+    }
+    unrecognized.finish(&mut plan);
+    let named: Vec<PathBuf> = crate::commitlog_paths::split(commitlog);
+    KNOWN.check(root, &named, &mut plan)?;
+    Ok(plan)
+}
+
+/// Whether the broker of the store in `root` was shut down cleanly, so that its tables in `config/` are current.
+pub(crate) fn is_closed(root: &Path) -> Result<bool, files::Error> {
+    let store = StoreFiles::find(root, None)?;
+    for shard in store.description.shards.shards() {
+        if checkpoint_of(&store, shard)?.is_some_and(|checkpoint| !checkpoint.clean) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns the metadata of each shard, if the checkpoints have all of it.
+fn final_metadata(root: &Path) -> Result<Option<Vec<Vec<MetaRecord>>>, files::Error> {
+    let store = StoreFiles::find(root, None)?;
+    let mut shards = Vec::new();
+    for shard in store.description.shards.shards() {
+        let checkpoint = checkpoint_of(&store, shard)?.filter(|checkpoint| checkpoint.clean);
+        shards.push(checkpoint.map(|checkpoint| checkpoint.metadata));
+    }
+    // Imported tables are in files until the broker's first start.
+    if files::exists(&root.join("config/import-unfinished"))? {
+        return Ok(None);
+    }
+    Ok(shards.into_iter().collect())
+}
+
+fn static_topics(root: &Path) -> Result<Option<u64>, import::Error> {
+    let Some(text) = source::table(&root.join("config"), "topicQueueMapping.json")? else {
+        return Ok(Some(0));
+    };
+    let file = lenient::from_slice::<TopicConfigAndMappingSerializeWrapper>(&text).ok();
+    Ok(file.map(|file| file.topic_queue_mapping_info_map.len() as u64))
+}
+
+/// Reads the tables in `config/` of a store of either kind.
+pub(crate) fn tables(root: &Path) -> Result<Tables, import::Error> {
+    let mut files = Vec::new();
+    for name in Tables::FILES {
+        files.extend(source::table(&root.join("config"), name)?.map(|text| (name.to_owned(), text)));
+    }
+    Ok(Tables::parse(&files)?)
+}
+
+/// Returns the offset in each queue of half messages and outcomes below which all transactions have ended.
+fn ended_transactions(tables: &Tables) -> BTreeMap<(&str, i32), i64> {
+    let offsets = tables.offsets.iter().flat_map(Offsets::all);
+    let of_transactions = offsets.filter_map(|((key, queue_id), offset)| {
+        let (topic, group) = key.split_once('@')?;
+        (group == TRANSACTIONS_GROUP).then_some(((topic, queue_id), offset))
+    });
+    of_transactions.collect()
+}
+
+fn count(queues: &mut Queues<QueueSize>, record: &RecordView<'_>) {
+    if engine::in_consume_queue(record) {
+        let (messages, end) = queue_mut(queues, record.topic, record.queue_id.get());
+        *messages += 1;
+        *end = record.queue_offset.0.saturating_add(1);
+    }
+}
+
+/// Applies a metadata record, if it deletes a topic or a queue.
+fn delete(queues: &mut Queues<QueueSize>, record: &[u8]) {
+    if let Some(deletion) = Metadata::decode(record).as_ref().and_then(deletion_of)
+        && let Some(of_topic) = queues.get_mut(&deletion.topic)
+    {
+        of_topic.retain(|id, _size| deletion.queue_id.is_some_and(|deleted| deleted != *id));
+    }
+}

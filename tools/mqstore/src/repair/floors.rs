@@ -1,0 +1,39 @@
+//! Saves the offsets of expired queues before the consume queues are moved aside.
+//!
+//! Earlier releases kept those offsets in the index alone, so a rebuilt index would restart such queues at 0.
+
+use crate::files::{Error, StoreFiles, numbered_files, read_if_exists};
+use engine::inspect::{FloorSalvage, PAGE_SIZE, Page};
+use protocol::model::ShardId;
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
+
+/// Saves the offsets of the shard's expired queues, read from the consume queue pages in `index`, to the queue floor
+/// file. Does nothing if that file is up to date.
+pub(super) fn save(files: &StoreFiles, shard: ShardId, index: &Path) -> Result<(), Error> {
+    let log_start = files.log(shard)?.min().unwrap_or(0);
+    let mut salvage = FloorSalvage::new(files.description.store_id, shard, log_start);
+    let directory = files.shard_dir(shard);
+    let path = directory.join(FloorSalvage::FILE_NAME);
+    if log_start == 0 || read_if_exists(&path)?.is_some_and(|file| salvage.is_current(&file)) {
+        return Ok(());
+    }
+    for first_page in numbered_files(index)? {
+        let pages = read_if_exists(&index.join(format!("{first_page:020}")))?.unwrap_or_default();
+        let numbers = (first_page..).map_while(|number| u32::try_from(number).ok());
+        for (number, page) in numbers.zip(pages.chunks_exact(PAGE_SIZE)) {
+            if let Ok(page) = Page::check(page, number, shard.get()) {
+                salvage.add(page);
+            }
+        }
+    }
+    let new = path.with_extension("new");
+    let written = File::create(&new).and_then(|mut file| {
+        file.write_all(&salvage.finish())?;
+        file.sync_all()?;
+        fs::rename(&new, &path)
+    });
+    written.map_err(Error::io("write", &path))?;
+    super::sync_directory(&directory)
+}

@@ -1,0 +1,204 @@
+//! Opens the source read-only, and handles its files other than logs and indexes.
+
+use super::{Error, Reshard};
+use crate::files::{self, StoreFiles, exists, read_if_exists};
+use crate::overlap::check_separate;
+use protocol::body::offset::ConsumerOffsetSerializeWrapper;
+use protocol::body::{from_slice, to_java_json};
+use protocol::model::{ShardId, names as topics};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Marker files of an incomplete migration from Apache, with their meaning and the fix.
+const MIGRATION_MARKERS: [(&str, &str, &str); 2] = [
+    (
+        "config/import-unfinished",
+        "no broker has loaded the imported topics and offsets yet",
+        "start a broker on the store and stop it, or repeat the import with the wanted --shards",
+    ),
+    (
+        "copies-apache-master",
+        "the store still replicates an Apache broker",
+        "complete the takeover first, or repeat the migration into an empty store with the wanted number of shards",
+    ),
+];
+/// Marks a slave's shard whose metadata is incomplete.
+const METADATA_WANTED: &str = "metadata-wanted";
+const OVERRIDES: &str = "config-overrides.properties";
+const CONSUMER_OFFSETS: &str = "consumerOffset.json";
+/// The prefix of the files in `config/` with the offsets that a slave's shard has not passed on to its master.
+const SLAVE_OFFSETS: &str = "offsetsForMaster-";
+/// The files of a store that are copied, or that the new store has its own version of.
+const IN_ROOT: [&str; 7] = [
+    engine::PATH_LIST_NAME,
+    "lock",
+    "store.json",
+    "reshard.json",
+    "replicaState.json",
+    "config",
+    OVERRIDES,
+];
+/// The same for a shard, as prefixes.
+const IN_SHARD: [&str; 6] = [
+    "commitlog",
+    "consumequeue",
+    "index",
+    "checkpoint",
+    "queue-floors",
+    "reserve",
+];
+
+/// The source store. No broker can start on it while this value exists.
+#[derive(Debug)]
+pub(super) struct Source {
+    pub(super) files: StoreFiles,
+    _lock: Option<File>,
+}
+
+impl Source {
+    /// Opens the source of a reshard.
+    pub(super) fn open(reshard: &Reshard) -> Result<Source, Error> {
+        let outputs = std::iter::once(&reshard.to).chain(&reshard.to_commitlog);
+        let outputs: Vec<&Path> = outputs.map(PathBuf::as_path).collect();
+        let source = Source::lock(&reshard.from, reshard.from_commitlog.as_deref(), &outputs)?;
+        for (name, meaning, fix) in MIGRATION_MARKERS {
+            refuse_if_exists(reshard.from.join(name), meaning, fix)?;
+        }
+        Ok(source)
+    }
+
+    /// Opens a complete store that no broker is using. `outputs` must be outside it.
+    pub(super) fn lock(root: &Path, commitlog: Option<&Path>, outputs: &[&Path]) -> Result<Source, Error> {
+        let files = StoreFiles::find(root, commitlog)?;
+        let mut sources = crate::commitlog_paths::split(commitlog);
+        sources.push(root.to_owned());
+        for output in outputs {
+            check_separate(&sources, output)?;
+        }
+        let lock = lock(root)?;
+        refuse_if_exists(
+            root.join("import-unfinished"),
+            "the store holds an unfinished import or reshard",
+            "run that command again first",
+        )?;
+        for shard in files.description.shards.shards() {
+            refuse_if_exists(
+                files.shard_dir(shard).join(METADATA_WANTED),
+                "this replica lacks metadata of its master",
+                "use the store of the master",
+            )?;
+        }
+        files.check_memory()?;
+        Ok(Source { files, _lock: lock })
+    }
+
+    /// Whether the broker maintains a key index (messageIndexEnable).
+    pub(super) fn has_key_index(&self) -> Result<bool, Error> {
+        Ok(exists(&self.files.shard_dir(ShardId::ZERO).join("index"))?)
+    }
+
+    /// Copies the runtime configuration changes and the files in `config/`.
+    pub(super) async fn copy_settings(&self, to: &Path) -> Result<(), Error> {
+        let root = self.files.root();
+        if let Some(text) = read_if_exists(&root.join(OVERRIDES))? {
+            let path = to.join(OVERRIDES);
+            let written = runtime::file::replace_private(&path, text).await;
+            written.map_err(files::Error::io("write", &path))?;
+        }
+        let (from, to) = (root.join("config"), to.join("config"));
+        let created = runtime::file::create_directory(&to).await;
+        created.map_err(files::Error::io("create directory", &to))?;
+        for name in names_in(&from)? {
+            let (original, copy) = (from.join(&name), to.join(&name));
+            if !is_copied_from_config(&original, &name) {
+                continue;
+            }
+            let mut text = fs::read(&original).map_err(files::Error::io("read", &original))?;
+            if name.starts_with(CONSUMER_OFFSETS) {
+                text = without_transactions(text);
+            }
+            let written = runtime::file::replace_private(&copy, text).await;
+            written.map_err(files::Error::io("write", &copy))?;
+            let access = fs::metadata(&original).and_then(|found| fs::set_permissions(&copy, found.permissions()));
+            access.map_err(files::Error::io("set the permissions of", &copy))?;
+        }
+        Ok(())
+    }
+
+    /// The files that stay behind, relative to the source.
+    pub(super) fn not_copied(&self) -> Result<Vec<PathBuf>, Error> {
+        let root = self.files.root();
+        let shards = self.files.description.shards.shards();
+        let shard_dirs: Vec<PathBuf> = shards.map(|shard| self.files.shard_dir(shard)).collect();
+        let mut left = Vec::new();
+        for name in names_in(root)? {
+            let path = root.join(&name);
+            if shard_dirs.contains(&path) {
+                let mut names = names_in(&path)?;
+                names.retain(|file| !IN_SHARD.iter().any(|known| file.starts_with(known)));
+                left.extend(names.iter().map(|file| Path::new(&name).join(file)));
+            } else if !IN_ROOT.contains(&name.as_str()) {
+                left.push(name.into());
+            }
+        }
+        let config = root.join("config");
+        let mut names = names_in(&config)?;
+        names.retain(|name| !is_copied_from_config(&config.join(name), name));
+        left.extend(names.iter().map(|name| Path::new("config").join(name)));
+        Ok(left)
+    }
+}
+
+fn refuse_if_exists(path: PathBuf, meaning: &'static str, fix: &'static str) -> Result<(), Error> {
+    if exists(&path)? {
+        return Err(Error::Incomplete { path, meaning, fix });
+    }
+    Ok(())
+}
+
+fn is_copied_from_config(path: &Path, name: &str) -> bool {
+    !path.is_dir() && !name.starts_with(SLAVE_OFFSETS)
+}
+
+/// Removes the progress in the half and op queues, which are renumbered, from an exported offset table. The broker
+/// does not read the file and writes it again, so one that cannot be parsed stays as it is.
+fn without_transactions(text: Vec<u8>) -> Vec<u8> {
+    let Ok(mut file) = from_slice::<ConsumerOffsetSerializeWrapper>(&text) else {
+        return text;
+    };
+    file.offset_table.retain(|key, _offsets| {
+        let topic = key.split('@').next();
+        !matches!(topic, Some(topics::TRANS_HALF_TOPIC | topics::TRANS_OP_HALF_TOPIC))
+    });
+    to_java_json(&file)
+}
+
+/// Takes a shared lock without creating or writing the lock file. A store without that file has no running broker.
+fn lock(root: &Path) -> Result<Option<File>, files::Error> {
+    let path = root.join("lock");
+    let file = match File::open(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        opened => opened.map_err(files::Error::io("open", &path))?,
+    };
+    match file.try_lock_shared() {
+        Ok(()) => Ok(Some(file)),
+        Err(fs::TryLockError::WouldBlock) => Err(files::Error::InUse {
+            directory: root.to_owned(),
+        }),
+        Err(fs::TryLockError::Error(error)) => Err(files::Error::io("lock", &path)(error)),
+    }
+}
+
+/// The sorted names in a directory; empty if it does not exist.
+pub(super) fn names_in(directory: &Path) -> Result<Vec<String>, files::Error> {
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(files::Error::io("list", directory))?,
+    };
+    let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+    let names: io::Result<Vec<String>> = names.collect();
+    let mut names = names.map_err(files::Error::io("list", directory))?;
+    names.sort_unstable();
+    Ok(names)
+}

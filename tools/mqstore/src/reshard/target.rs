@@ -1,0 +1,274 @@
+//! Writes the new store through the engine's import mode.
+//!
+//! The "source position" of a new shard is the number of records that it has received. A later run produces the same
+//! records in the same order and skips that many. `reshard.json` ensures that it has the same source and arguments.
+
+use super::placement::home_of;
+use super::queues::Queue;
+use super::source::{Source, names_in};
+use super::survey::Survey;
+use super::{Error, Reshard};
+use crate::files::{self, exists, read_if_exists};
+use crate::verify::checkpoint_of;
+use bytes::Bytes;
+use engine::{
+    AppendError, BatchId, Hooks, ImportError, MetaRecord, ResourceLimits, Retention, Shard, StoreLayout, StoreOptions,
+};
+use protocol::message::delay_levels::DelayLevels;
+use protocol::message::waiting::tag_hash_field;
+use protocol::model::{QueueOffset, ShardId, names as topics};
+use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+const MARKER: &str = "reshard.json";
+/// The engine's marker, which keeps brokers from opening the store.
+const UNFINISHED: &str = "import-unfinished";
+/// The prefixes of the files that a run may leave before it has written [`MARKER`].
+const BEFORE_MARKER: [&str; 5] = ["lost+found", "lock", UNFINISHED, "store.json", MARKER];
+/// The bytes of records per append.
+const CHUNK_SIZE: usize = 256 << 10;
+/// An upper bound on the space that the engine reserves with a record.
+const RECORD_OVERHEAD: usize = 320;
+/// The size of each buffer and cache of a shard. Nothing is read from the caches.
+const BUFFER_SIZE: usize = 4 << 20;
+/// Retry delay while a shard rejects appends as busy.
+const BUSY_PAUSE: Duration = Duration::from_millis(1);
+
+/// The content of `reshard.json`: everything that determines the records of the new store.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Marker {
+    /// The version of mqstore, because another one may place records differently.
+    version: String,
+    source_store_id: String,
+    /// The first position and the end of each log.
+    source_logs: Vec<(Option<u64>, Option<u64>)>,
+    shards: u8,
+    segment_size: u64,
+}
+
+impl Marker {
+    pub(super) fn of(reshard: &Reshard, source: &Source) -> Result<Marker, Error> {
+        let files = &source.files;
+        let mut source_logs = Vec::new();
+        for shard in files.description.shards.shards() {
+            let end = checkpoint_of(files, shard)?.map(|checkpoint| checkpoint.end);
+            source_logs.push((files.log(shard)?.min(), end));
+        }
+        Ok(Marker {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            source_store_id: format!("{:016x}", files.description.store_id),
+            source_logs,
+            shards: reshard.shards.get(),
+            segment_size: reshard.segment_size.unwrap_or(files.description.segment_size),
+        })
+    }
+
+    /// Whether an earlier run has completed the new store.
+    ///
+    /// # Errors
+    /// The directory holds anything but the work of the same command.
+    pub(super) fn is_complete(&self, reshard: &Reshard) -> Result<bool, Error> {
+        let directory = reshard.to.clone();
+        let is_unfinished = exists(&directory.join(UNFINISHED))?;
+        if let Some(text) = read_if_exists(&directory.join(MARKER))? {
+            return match serde_json::from_slice::<Marker>(&text) {
+                Ok(found) if found == *self => Ok(!is_unfinished),
+                _ if is_unfinished => Err(Error::OtherRun { directory }),
+                _ => Err(Error::NotEmpty { directory }),
+            };
+        }
+        for directory in std::iter::once(&reshard.to).chain(&reshard.to_commitlog) {
+            let is_ours = |name: &String| {
+                BEFORE_MARKER.iter().any(|prefix| name.starts_with(prefix)) && (is_unfinished || name != "store.json")
+            };
+            if !names_in(directory)?.iter().all(is_ours) {
+                let directory = directory.clone();
+                return Err(Error::NotEmpty { directory });
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// The open new store.
+pub(super) struct Target {
+    layout: StoreLayout,
+    shards: Vec<TargetShard>,
+}
+
+struct TargetShard {
+    engine: Shard,
+    /// The number of records that an earlier run has stored.
+    stored_before: u64,
+    /// The number of records so far, including `chunk`.
+    count: u64,
+    chunk: Vec<Bytes>,
+    chunk_size: usize,
+    last_batch: Option<BatchId>,
+    /// The metadata for checkpoints, once all of it is in the log.
+    snapshot: Rc<RefCell<Vec<MetaRecord>>>,
+}
+
+impl Target {
+    /// Creates the new store, or recovers that of an interrupted run.
+    pub(super) async fn open(
+        reshard: &Reshard,
+        source: &Source,
+        survey: &Survey,
+        marker: &Marker,
+    ) -> Result<Target, Error> {
+        let options = StoreOptions {
+            commitlog_dir: reshard.to_commitlog.clone(),
+            segment_size: marker.segment_size,
+            importing: true,
+            key_index: source.has_key_index()?,
+            retention: Retention {
+                delete_hours: Vec::new(),
+                clean_ratio: 1.0,
+                force_ratio: None,
+                stop_ratio: 1.0,
+                reserved: Duration::MAX,
+                ..Retention::default()
+            },
+            tail_cache_bytes: BUFFER_SIZE,
+            cold_cache_bytes: BUFFER_SIZE,
+            queue_cache_bytes: BUFFER_SIZE,
+            staged_bytes_max: BUFFER_SIZE,
+            scrub_bytes_per_second: 0,
+            ..StoreOptions::new(&reshard.to, marker.shards)
+        };
+        let mut limits = ResourceLimits::default();
+        limits.preallocation_bytes = Some(64 << 20);
+        limits.key_table_entries = 128 << 10;
+        let layout = engine::prepare_store_with_limits(&options, limits).await?;
+        if (layout.shards(), layout.segment_size()) != (reshard.shards, marker.segment_size) {
+            let directory = reshard.to.clone();
+            return Err(Error::OtherRun { directory });
+        }
+        let path = reshard.to.join(MARKER);
+        let text = serde_json::to_vec_pretty(marker).expect("the marker has only strings and numbers");
+        let written = runtime::file::replace(&path, text).await;
+        written.map_err(files::Error::io("write", &path))?;
+        let mut shards = Vec::new();
+        for id in layout.shards().shards() {
+            shards.push(TargetShard::open(&layout, id, survey.delays_ms()).await?);
+        }
+        Ok(Target { layout, shards })
+    }
+
+    /// Adds the next record of a shard. Returns whether it began a new chunk.
+    pub(super) async fn push(&mut self, shard: ShardId, record: Bytes) -> Result<bool, Error> {
+        let shard = &mut self.shards[shard.index()];
+        let size = record.len() + RECORD_OVERHEAD;
+        let is_full = shard.chunk_size + size > CHUNK_SIZE.min(shard.engine.together_size_max() / 4);
+        if is_full {
+            shard.append_chunk().await?;
+        }
+        shard.count += 1;
+        shard.chunk_size += size;
+        if shard.count > shard.stored_before {
+            shard.chunk.push(record);
+        }
+        Ok(is_full)
+    }
+
+    /// Stores the remaining records, and sets the end offset of each queue that does not end with a message.
+    pub(super) async fn end_queues(&mut self, queues: impl Iterator<Item = (&str, u32, &Queue)>) -> Result<(), Error> {
+        for shard in &mut self.shards {
+            shard.append_chunk().await?;
+            shard.settle().await?;
+        }
+        for (topic, queue_id, queue) in queues.filter(|(.., queue)| queue.end > queue.next) {
+            let (home, end) = (home_of(topic, queue_id, self.layout.shards()), QueueOffset(queue.end));
+            let shard = &mut self.shards[home.index()];
+            let batch = shard.retry(|engine| engine.extend_queue(topic, queue_id, end)).await?;
+            shard.last_batch = batch.or(shard.last_batch);
+        }
+        Ok(())
+    }
+
+    /// Stores the metadata of each shard and closes it.
+    ///
+    /// The records go to the log too, from which a new slave reads them. An interrupted run may have left some of them
+    /// there, which is harmless, because applying them again in order has the same result.
+    pub(super) async fn close(self, metadata: &[Vec<MetaRecord>]) -> Result<StoreLayout, Error> {
+        for (mut shard, records) in self.shards.into_iter().zip(metadata) {
+            for record in records {
+                let append = |engine: &Shard| Ok(engine.append_metadata(record.kind, &record.payload)?);
+                shard.last_batch = Some(shard.retry(append).await?);
+            }
+            shard.snapshot.replace(records.clone());
+            shard.settle().await?;
+            shard.engine.close().await?;
+        }
+        Ok(self.layout)
+    }
+}
+
+impl TargetShard {
+    async fn open(layout: &StoreLayout, id: ShardId, delays_ms: BTreeMap<u32, i64>) -> Result<TargetShard, Error> {
+        let snapshot: Rc<RefCell<Vec<MetaRecord>>> = Rc::default();
+        let (for_hook, default_levels) = (Rc::clone(&snapshot), DelayLevels::default());
+        let hooks = Hooks {
+            snapshot: Box::new(move || for_hook.borrow().clone()),
+            tag_hash: Box::new(move |record| match delays_ms.get(&record.queue_id.get()) {
+                Some(&delay_ms) if record.topic == topics::SCHEDULE_TOPIC => {
+                    record.store_timestamp.saturating_add(delay_ms)
+                }
+                _ => tag_hash_field(&default_levels, record),
+            }),
+            ..Hooks::default()
+        };
+        let (engine, _recovered) = Shard::open(layout, id, hooks).await?;
+        engine.set_importing(true);
+        Ok(TargetShard {
+            stored_before: engine.source_position().unwrap_or(0),
+            engine,
+            count: 0,
+            chunk: Vec::new(),
+            chunk_size: 0,
+            last_batch: None,
+            snapshot,
+        })
+    }
+
+    async fn append_chunk(&mut self) -> Result<(), Error> {
+        let chunk = std::mem::take(&mut self.chunk);
+        self.chunk_size = 0;
+        if !chunk.is_empty() {
+            let records: Vec<&[u8]> = chunk.iter().map(|record| &record[..]).collect();
+            let part = self.count - chunk.len() as u64..self.count;
+            let imported = self.retry(|engine| engine.append_imported(&records, part.clone()));
+            self.last_batch = Some(imported.await?.batch);
+        }
+        // The writer and the checkpointer run on this thread.
+        runtime::yield_now().await;
+        Ok(())
+    }
+
+    async fn retry<T>(&self, append: impl Fn(&Shard) -> Result<T, ImportError>) -> Result<T, Error> {
+        loop {
+            match append(&self.engine) {
+                Err(ImportError::Refused(AppendError::Busy { .. })) => runtime::sleep(BUSY_PAUSE).await,
+                outcome => return outcome.map_err(|error| self.refused(&error)),
+            }
+        }
+    }
+
+    /// Waits until all appends are committed.
+    async fn settle(&self) -> Result<(), Error> {
+        let Some(batch) = self.last_batch else { return Ok(()) };
+        self.engine.committed(batch).await.map_err(|error| self.refused(&error))
+    }
+
+    fn refused(&self, error: &dyn std::error::Error) -> Error {
+        Error::Refused {
+            shard: self.engine.id(),
+            cause: error.to_string(),
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Backups of stores that grow, diverge, lose segments or are corrupt.
+
+use super::{SEGMENT_SIZE, TestStore, open, run, send, verify};
+use crate::backup::{Backup, Created, Error, Restore, cut};
+use crate::files::StoreFiles;
+use engine::{StoreOptions, prepare_store};
+use metadata::meta::{Meta, TopicChange};
+use protocol::body::topic::{DataVersion, TopicConfig};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+fn backup_of(store: &Path, work: &Path) -> Backup {
+    Backup {
+        store: store.to_owned(),
+        to: work.join("backups"),
+        ..Backup::default()
+    }
+}
+
+fn back_up(store: &Path, work: &Path) -> Created {
+    backup_of(store, work).run(&mut |_, _| {}).unwrap()
+}
+
+fn restore(work: &Path, id: u64) -> Result<PathBuf, Error> {
+    let restore = Restore {
+        from: work.join("backups"),
+        id: Some(id),
+        to: work.join(format!("restored-{id}")),
+        commitlog: None,
+    };
+    restore.run(&mut |_, _| {}).map(|_| restore.to.clone())
+}
+
+/// The end of the log after recovery, which must leave an intact store.
+fn recovered_end(store: &Path) -> u64 {
+    let end = run(async {
+        let shard = open(store).await;
+        shard.close().await.unwrap();
+        shard.log_end().position
+    });
+    assert!(verify(store).1.is_empty());
+    end
+}
+
+fn append(store: &Path, body: &[u8]) {
+    run(async {
+        let shard = open(store).await;
+        send(&shard, "Orders", 0, body).await;
+        shard.close().await.unwrap();
+    });
+}
+
+#[test]
+fn a_later_backup_copies_only_new_batches_and_notices_another_history() {
+    let (store, work) = (TestStore::new(), tempfile::tempdir().unwrap());
+    let (root, work) = (store.directory.path(), work.path());
+    let first = back_up(root, work);
+    let clone = work.join("clone");
+    let copied = std::process::Command::new("cp")
+        .arg("-r")
+        .arg(root)
+        .arg(&clone)
+        .status();
+    assert!(copied.unwrap().success());
+    append(root, b"one history");
+    append(&clone, b"another one");
+    let [second, third] = [root, clone.as_path()].map(|store| back_up(store, work));
+    let end = |created: &Created| created.backup.shards[0].end;
+    assert_eq!(second.copied_bytes, end(&second) - end(&first));
+    assert_eq!(third.copied_bytes, second.copied_bytes);
+    assert_eq!((second.warnings.len(), third.warnings.len()), (0, 1));
+    for created in [first, second, third] {
+        let restored = restore(work, created.backup.id).unwrap();
+        assert_eq!(recovered_end(&restored), end(&created));
+        let refused = backup_of(&restored, work).run(&mut |_, _| {});
+        assert!(matches!(refused, Err(Error::OtherStore { .. })), "{refused:?}");
+    }
+    assert!(matches!(restore(work, 1), Err(Error::NotEmpty(_))));
+}
+
+#[test]
+fn a_backup_outlasts_the_deletion_or_recycling_of_segments_and_excludes_a_second_run() {
+    for is_recycled in [false, true] {
+        let (store, work) = (TestStore::new(), tempfile::tempdir().unwrap());
+        let backup = backup_of(store.directory.path(), work.path());
+        let mut expiring = vec![SEGMENT_SIZE, 0];
+        let mut retention = |_, _| {
+            while let Some(base) = expiring.pop() {
+                assert!(matches!(backup.run(&mut |_, _| {}), Err(Error::Busy(_))));
+                let path = store.path(&format!("commitlog/{base:020}"));
+                if is_recycled {
+                    fs::write(&path, [7; 4096]).unwrap();
+                }
+                fs::remove_file(path).unwrap();
+            }
+        };
+        let created = backup.run(&mut retention).unwrap().backup;
+        assert!(created.is_complete());
+        assert_eq!(created.shards[0].start, 2 * SEGMENT_SIZE);
+        assert_eq!(recovered_end(&restore(work.path(), 1).unwrap()), created.shards[0].end);
+    }
+}
+
+#[test]
+fn a_corrupt_batch_is_reported_and_the_rest_is_backed_up() {
+    let (store, work) = (TestStore::new(), tempfile::tempdir().unwrap());
+    store.flip_in_log(store.messages[20].start + 100);
+    let created = back_up(store.directory.path(), work.path()).backup;
+    let lost = store.messages[20].start..store.messages[21].start;
+    assert_eq!(created.shards[0].corrupt, [lost]);
+    let restored = restore(work.path(), 1).unwrap();
+    let end = run(async {
+        let shard = open(&restored).await;
+        shard.close().await.unwrap();
+        shard.log_end().position
+    });
+    assert_eq!(end, created.shards[0].end);
+}
+
+#[test]
+fn no_broker_starts_on_the_result_of_a_failed_restore() {
+    let (store, work) = (TestStore::new(), tempfile::tempdir().unwrap());
+    back_up(store.directory.path(), work.path());
+    let files = fs::read_dir(work.path().join("backups/data")).unwrap();
+    let last_chunk = files.map(|entry| entry.unwrap().path()).max().unwrap();
+    store.flip(&last_chunk, 200);
+    let failed = restore(work.path(), 1);
+    assert!(matches!(&failed, Err(Error::Corrupt { path, .. }) if *path == last_chunk));
+    let opened = run(prepare_store(&StoreOptions::new(work.path().join("restored-1"), 1)));
+    assert!(matches!(opened, Err(engine::Error::UnfinishedImport { .. })));
+}
+
+#[test]
+fn a_cut_includes_a_topic_that_was_not_yet_written_but_no_later_message() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path();
+    append(root, b"before");
+    let topic = Meta::Topic(TopicChange {
+        version: DataVersion::default(),
+        config: TopicConfig::default().into(),
+    });
+    let (record, mut topic_end) = (topic.to_record(), None);
+    let mut write = || {
+        if topic_end.is_some() {
+            // Seals have millisecond timestamps.
+            let now_ms = runtime::wall_clock_ms();
+            while runtime::wall_clock_ms() == now_ms {
+                std::thread::yield_now();
+            }
+            return append(root, b"after");
+        }
+        topic_end = Some(run(async {
+            let shard = open(root).await;
+            let batch = shard.append_metadata(record.kind, &record.payload).unwrap();
+            shard.committed(batch).await.unwrap();
+            shard.close().await.unwrap();
+            shard.log_end().position
+        }));
+    };
+    let cuts = cut::take(&StoreFiles::find(root, None).unwrap(), &mut write).unwrap();
+    assert_eq!(Some(cuts[0].end), topic_end);
+}
