@@ -258,6 +258,19 @@ fn the_dependency_table_matches_the_manifests() {
 }
 
 #[test]
+fn only_the_workspace_manifest_has_dependency_versions() {
+    let version = regex::Regex::new(r#"(?m)^.* = "[=^~]?\d.*$"#).unwrap();
+    let mut members = source_files(&workspace(), &["toml"]);
+    members.retain(|path| read(path).contains("\nversion.workspace = true"));
+    assert!(members.len() >= 30, "found only {} members", members.len());
+    for path in members {
+        let manifest = read(&path);
+        let line = version.find(&manifest).map(|line| line.as_str());
+        assert_eq!(line, None, "{}: use [workspace.dependencies]", short(&path));
+    }
+}
+
+#[test]
 fn every_durability_guarantee_names_its_test() {
     let page = Page::read(&workspace().join("docs/concepts/durability.md"));
     let names_tests = |header: &String| {
