@@ -11,7 +11,9 @@ pub use crate::key_index::inspect::{
     KEY_MANIFEST_NAME, KEY_PAGE_SIZE, KeyEntry, KeyManifest, key_entries_of, key_manifest, key_page_entries,
     key_page_is_sound, key_run_pages, key_runs,
 };
+pub use crate::log::batch_scan::{BatchScan, InvalidBatch, last_not_zero, records_in, seals_in};
 use crate::log::control_record as control;
+pub use crate::log::control_record::{RecordKind, Seal, own_offset};
 pub use crate::queue_floors::salvage::FloorSalvage;
 use crate::{MetaRecord, StoreIdentity, checkpoint, store};
 use protocol::message::record::RecordView;
@@ -75,104 +77,15 @@ pub fn left_in_memory(handle: &[u8], store_id: u64, shard: ShardId) -> u64 {
     crate::log::crash_memory::left_in_memory(handle, owner)
 }
 
-/// The kind of a record in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RecordKind {
-    /// A message, including half messages.
-    Message,
-    /// A metadata record of the broker or the engine.
-    Metadata,
-    /// The end of a batch.
-    Seal,
-}
-
-fn inner(kind: RecordKind) -> control::Kind {
-    match kind {
-        RecordKind::Message => control::Kind::Message,
-        RecordKind::Metadata => control::Kind::Metadata,
-        RecordKind::Seal => control::Kind::Seal,
-    }
-}
-
 /// The kind and size in bytes of the record that starts with these 8 bytes; `None` if the header is invalid.
 #[must_use]
 pub fn kind_and_size(header: &[u8]) -> Option<(RecordKind, usize)> {
-    let (kind, size) = control::kind_and_size(header)?;
-    let kind = match kind {
-        control::Kind::Message => RecordKind::Message,
-        control::Kind::Metadata => RecordKind::Metadata,
-        control::Kind::Seal => RecordKind::Seal,
-    };
-    (size <= RECORD_SIZE_MAX).then_some((kind, size))
-}
-
-/// The physical offset stored in a message or metadata record. For seals, use [`Seal::position`].
-#[must_use]
-pub fn own_offset(kind: RecordKind, record: &[u8]) -> Option<PhysicalOffset> {
-    control::own_offset(inner(kind), record)
+    control::kind_and_size(header).filter(|(_, size)| *size <= RECORD_SIZE_MAX)
 }
 
 /// Zeroes the physical offset stored in a record, which is the only field that differs between store formats.
 pub fn clear_own_offset(kind: RecordKind, record: &mut [u8]) {
-    control::set_own_offset(inner(kind), record, PhysicalOffset::default());
-}
-
-/// The seal that ends a batch. Positions are byte offsets in the shard's log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seal {
-    /// The rest of the segment is not used.
-    pub ends_segment: bool,
-    pub shard: ShardId,
-    /// The master's epoch when the batch was written.
-    pub epoch: u32,
-    pub store_id: u64,
-    /// Position of the batch's first byte.
-    pub start: u64,
-    /// The size of the batch in bytes, without the seal.
-    pub length: u32,
-    /// The number of records in the batch, without the seal.
-    pub records: u32,
-    /// The committed position when the batch was sealed.
-    pub confirm_offset: u64,
-    /// The durable position when the batch was sealed. Invalid data below it is corruption, not a torn write.
-    pub synced_to: u64,
-    /// Milliseconds since 1970.
-    pub wall_clock_ms: i64,
-    /// The CRC of the previous seal.
-    pub previous: u32,
-    /// CRC-32 of the batch's bytes.
-    pub batch_crc: u32,
-    /// The CRC-32 of this seal, which the next seal stores as `previous`.
-    pub crc: u32,
-}
-
-impl Seal {
-    /// Decodes the seal at the start of `bytes` and verifies its own checksum. Does not verify the batch.
-    #[must_use]
-    pub fn decode(bytes: &[u8]) -> Option<Seal> {
-        let seal = control::Seal::decode(bytes)?;
-        Some(Seal {
-            ends_segment: seal.ends_segment,
-            shard: seal.shard,
-            epoch: seal.epoch,
-            store_id: seal.store_id,
-            start: seal.start,
-            length: seal.length,
-            records: seal.records,
-            confirm_offset: seal.confirm_offset,
-            synced_to: seal.synced_to,
-            wall_clock_ms: seal.wall_clock_ms,
-            previous: seal.previous,
-            batch_crc: seal.batch_crc,
-            crc: seal.crc,
-        })
-    }
-
-    /// The position of the seal itself; `None` on overflow.
-    #[must_use]
-    pub fn position(&self) -> Option<u64> {
-        self.start.checked_add(u64::from(self.length))
-    }
+    control::set_own_offset(kind, record, PhysicalOffset::default());
 }
 
 /// A decoded metadata record.

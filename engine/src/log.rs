@@ -3,6 +3,7 @@
 //! Positions are ordered: min <= checkpoint <= synced <= written <= end, and confirmed <= written. In sync flush mode
 //! confirmed <= synced as well. Only the writer moves them.
 
+pub(crate) mod batch_scan;
 pub(crate) mod batches;
 pub(crate) mod control_record;
 pub(crate) mod crash_memory;
@@ -21,6 +22,7 @@ pub(crate) mod tail_size;
 
 use crate::checkpoint::{CorruptRange, corrupt_range_end};
 use crate::error::{AppendError, FenceReason, ReadError};
+use crate::log::batch_scan::BatchScan;
 use crate::log::batches::LogPosition;
 use crate::log::health::Health;
 use crate::log::log_walk::{LogWalk, Unsound};
@@ -370,10 +372,10 @@ impl CommitLog {
                     continue;
                 }
             };
-            for (kind, at, bytes) in log_walk::records(&batch) {
-                if kind == control_record::Kind::Message
+            for (kind, at, bytes) in batch.records() {
+                if kind == control_record::RecordKind::Message
                     && (from..to).contains(&at)
-                    && let Ok(view) = RecordView::decode(&bytes)
+                    && let Ok(view) = RecordView::decode(bytes)
                 {
                     visit(at, &view);
                 }
@@ -441,6 +443,11 @@ impl LogIdentity {
     /// The physical offset of a position.
     pub(crate) fn physical(&self, position: u64) -> PhysicalOffset {
         self.offsets.offset(self.shard, position)
+    }
+
+    /// See [`BatchScan::new`].
+    pub(crate) fn scan_batch(&self, start: u64, previous: Option<u32>) -> BatchScan {
+        BatchScan::new(self.store_id, self.shard, Some(self.offsets), start, previous)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reads a range of the log, and regroups it by queue.
 
 use bytes::Bytes;
-use engine::inspect::{Metadata, RecordKind, Seal, deletion_of, kind_and_size};
+use engine::inspect::{Metadata, RecordKind, Seal, deletion_of, records_in};
 use engine::{LogPosition, ReadError, ReadFailure, Shard};
 use protocol::message::record::RecordView;
 use std::collections::BTreeMap;
@@ -68,18 +68,16 @@ impl Scanned {
     pub(crate) fn of(batches: &Batches, limit: u64, segment_size: u64, key: Option<&SecretKey>) -> Scanned {
         let (mut scanned, mut records) = (Scanned::default(), Vec::new());
         for (start, bytes) in batches {
-            let mut at = 0;
-            // The batches are verified, so only the blank record at the end of a segment has no kind.
-            while let Some((kind, size)) = bytes.get(at..).and_then(kind_and_size) {
-                let (position, record) = (start + at as u64, bytes.slice(at..at + size));
-                at += size;
+            // The batches are verified, so only the blank record at the end of a segment is skipped.
+            for (kind, at, record) in records_in(bytes) {
+                let (position, record) = (start + at as u64, bytes.slice_ref(record));
                 if kind != RecordKind::Seal {
                     records.push((kind, position, record));
                     continue;
                 }
                 let (seal, end) = (
                     Seal::decode(&record).expect("the batch was verified"),
-                    start + at as u64,
+                    position + record.len() as u64,
                 );
                 if end > limit {
                     return scanned;

@@ -2,7 +2,8 @@
 //!
 //! Seals form a chain, so two logs with the same last seal are identical up to it.
 
-use crate::log::control_record::{Kind, SEAL_SIZE, Seal, kind_and_size};
+use crate::log::batch_scan::records_in;
+use crate::log::control_record::{RecordKind, SEAL_SIZE, Seal};
 use protocol::message::record;
 
 /// A log position with its chain checksum. If two logs have the same value, they are identical before that position.
@@ -41,14 +42,8 @@ pub fn complete_batches(bytes: &[u8]) -> (usize, bool) {
 
 /// The seal of the first batch in `bytes`.
 pub(crate) fn first_seal(bytes: &[u8]) -> Option<Seal> {
-    let mut at = 0;
-    loop {
-        let rest = bytes.get(at..)?;
-        match kind_and_size(rest)? {
-            (Kind::Seal, size) => return Seal::decode(rest.get(..size)?),
-            (Kind::Message | Kind::Metadata, size) => at += size,
-        }
-    }
+    let (_, _, seal) = records_in(bytes).find(|(kind, ..)| *kind == RecordKind::Seal)?;
+    Seal::decode(seal)
 }
 
 /// Visits the seals of whole batches.
@@ -84,12 +79,7 @@ pub(crate) fn verified_batches(bytes: &[u8]) -> usize {
 pub(crate) fn whole_batches(bytes: &[u8]) -> usize {
     let mut whole = 0;
     while let Some(seal) = bytes.get(whole..).and_then(first_seal) {
-        let size = seal.length as usize + SEAL_SIZE;
-        let with_blank = if seal.ends_segment {
-            size + record::BLANK_SIZE_MIN
-        } else {
-            size
-        };
+        let with_blank = seal.length as usize + seal.trailer_size();
         if whole + with_blank > bytes.len() {
             break;
         }

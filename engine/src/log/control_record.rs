@@ -97,37 +97,65 @@ impl SealLayout {
     }
 }
 
-/// A decoded seal, which describes the batch before it.
+/// The seal that ends a batch. Positions are byte offsets in the shard's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Seal {
-    pub(crate) ends_segment: bool,
-    pub(crate) shard: ShardId,
-    pub(crate) epoch: u32,
-    pub(crate) store_id: u64,
+pub struct Seal {
+    /// The rest of the segment is not used.
+    pub ends_segment: bool,
+    pub shard: ShardId,
+    /// The master's epoch when the batch was written.
+    pub epoch: u32,
+    pub store_id: u64,
     /// Position of the batch's first byte.
-    pub(crate) start: u64,
+    pub start: u64,
     /// The size of the batch in bytes, without the seal.
-    pub(crate) length: u32,
-    pub(crate) records: u32,
-    pub(crate) confirm_offset: u64,
-    pub(crate) synced_to: u64,
-    pub(crate) wall_clock_ms: i64,
+    pub length: u32,
+    /// The number of records in the batch, without the seal.
+    pub records: u32,
+    /// The committed position when the batch was sealed.
+    pub confirm_offset: u64,
+    /// The durable position when the batch was sealed. Invalid data below it is corruption, not a torn write.
+    pub synced_to: u64,
+    /// Milliseconds since 1970.
+    pub wall_clock_ms: i64,
     /// The CRC of the previous seal.
-    pub(crate) previous: u32,
-    pub(crate) batch_crc: u32,
-    /// The CRC of this seal, which the next seal stores as `previous`.
-    pub(crate) crc: u32,
+    pub previous: u32,
+    /// CRC-32 of the batch's bytes.
+    pub batch_crc: u32,
+    /// The CRC-32 of this seal, which the next seal stores as `previous`.
+    pub crc: u32,
 }
 
 impl Seal {
-    /// The position of the seal itself.
-    pub(crate) fn position(&self) -> u64 {
+    /// The position of the seal itself; `None` on overflow.
+    #[must_use]
+    pub fn position(&self) -> Option<u64> {
+        self.start.checked_add(u64::from(self.length))
+    }
+
+    /// [`Seal::position`] of a decoded seal, which cannot overflow.
+    pub(crate) fn own_position(&self) -> u64 {
         self.start + u64::from(self.length)
     }
 
     /// The position after the seal, where the batch ends.
     pub(crate) fn end(&self) -> u64 {
-        self.position() + SEAL_SIZE as u64
+        self.own_position() + SEAL_SIZE as u64
+    }
+
+    /// The position of the next batch, given the end of this batch's segment.
+    #[must_use]
+    pub fn next_batch(&self, segment_end: u64) -> u64 {
+        if self.ends_segment { segment_end } else { self.end() }
+    }
+
+    /// The size of the seal and, if it ends its segment, of the blank record's header after it.
+    pub(crate) fn trailer_size(&self) -> usize {
+        if self.ends_segment { CLOSING_SIZE } else { SEAL_SIZE }
+    }
+
+    pub(crate) fn belongs_to(&self, store_id: u64, shard: ShardId) -> bool {
+        self.store_id == store_id && self.shard == shard
     }
 
     /// Appends the seal and returns its CRC. The `crc` field is ignored.
@@ -158,7 +186,8 @@ impl Seal {
     }
 
     /// Decodes the seal at the start of `bytes` and verifies its own checksum. Does not verify the batch.
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Seal> {
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Seal> {
         let (found, _) = SealLayout::ref_from_prefix(bytes).ok()?;
         let size = usize::try_from(found.size.get());
         if size != Ok(SEAL_SIZE) || found.magic.get() != MAGIC_SEAL || found.format != FORMAT {
@@ -231,11 +260,11 @@ impl<'a> Metadata<'a> {
 }
 
 /// Overwrites the physical offset stored in a message or metadata record.
-pub(crate) fn set_own_offset(kind: Kind, record: &mut [u8], offset: PhysicalOffset) {
+pub(crate) fn set_own_offset(kind: RecordKind, record: &mut [u8], offset: PhysicalOffset) {
     let at = match kind {
-        Kind::Message => record::PHYSICAL_OFFSET_AT,
-        Kind::Metadata => offset_of!(MetadataLayout, physical_offset),
-        Kind::Seal => return,
+        RecordKind::Message => record::PHYSICAL_OFFSET_AT,
+        RecordKind::Metadata => offset_of!(MetadataLayout, physical_offset),
+        RecordKind::Seal => return,
     };
     if let Some(place) = record.get_mut(at..).and_then(|rest| rest.first_chunk_mut()) {
         *place = offset.to_wire().to_be_bytes();
@@ -289,32 +318,38 @@ fn crc_before(mut register: u32, bytes: &[u8]) -> u32 {
     register
 }
 
-/// The kind of a log record, according to its header.
+/// The kind of a record in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum RecordKind {
+    /// A message, including half messages.
     Message,
+    /// A metadata record of the broker or the engine.
     Metadata,
+    /// The end of a batch.
     Seal,
 }
 
 /// The kind and size of the record that starts with these 8 bytes; `None` if the header is invalid.
-pub(crate) fn kind_and_size(header: &[u8]) -> Option<(Kind, usize)> {
+pub(crate) fn kind_and_size(header: &[u8]) -> Option<(RecordKind, usize)> {
     let (size, magic) = record::decode_size_and_magic(header)?;
     let size = usize::try_from(size).ok()?;
     match magic {
-        record::MAGIC_V1 | record::MAGIC_V2 if size > record::PHYSICAL_OFFSET_AT + 8 => Some((Kind::Message, size)),
-        MAGIC_META if size >= META_HEADER_SIZE => Some((Kind::Metadata, size)),
-        MAGIC_SEAL if size == SEAL_SIZE => Some((Kind::Seal, size)),
+        record::MAGIC_V1 | record::MAGIC_V2 if size > record::PHYSICAL_OFFSET_AT + 8 => {
+            Some((RecordKind::Message, size))
+        }
+        MAGIC_META if size >= META_HEADER_SIZE => Some((RecordKind::Metadata, size)),
+        MAGIC_SEAL if size == SEAL_SIZE => Some((RecordKind::Seal, size)),
         _ => None,
     }
 }
 
-/// The physical offset stored in a message or metadata record.
-pub(crate) fn own_offset(kind: Kind, record: &[u8]) -> Option<PhysicalOffset> {
+/// The physical offset stored in a message or metadata record. For seals, use [`Seal::position`].
+#[must_use]
+pub fn own_offset(kind: RecordKind, record: &[u8]) -> Option<PhysicalOffset> {
     let at = match kind {
-        Kind::Message => record::PHYSICAL_OFFSET_AT,
-        Kind::Metadata => offset_of!(MetadataLayout, physical_offset),
-        Kind::Seal => return None,
+        RecordKind::Message => record::PHYSICAL_OFFSET_AT,
+        RecordKind::Metadata => offset_of!(MetadataLayout, physical_offset),
+        RecordKind::Seal => return None,
     };
     let bytes: &[u8; 8] = record.get(at..)?.first_chunk()?;
     PhysicalOffset::from_wire(i64::from_be_bytes(*bytes))
@@ -412,8 +447,8 @@ mod tests {
         };
         let mut out = BytesMut::new();
         meta.encode(&mut out);
-        assert_eq!(kind_and_size(&out), Some((Kind::Metadata, out.len())));
-        assert_eq!(own_offset(Kind::Metadata, &out), Some(meta.physical_offset));
+        assert_eq!(kind_and_size(&out), Some((RecordKind::Metadata, out.len())));
+        assert_eq!(own_offset(RecordKind::Metadata, &out), Some(meta.physical_offset));
         assert_eq!(Metadata::decode(&out), Some(meta));
         assert_eq!(Metadata::decode(&out[..META_HEADER_SIZE - 1]), None);
     }

@@ -1,12 +1,10 @@
 //! Scans a part of a log that is not being written, verifying each batch against its seal, and finds the next valid
-//! seal after corruption.
-//!
-//! A batch is valid only if its records are contiguous up to a seal, and each stores its own physical offset. The seal
-//! must hold the batch's start, this store and shard, the CRC of the previous seal, and the CRC of the batch's bytes.
+//! seal after corruption. [`super::batch_scan`] has the rules for a valid batch.
 
 use crate::error::ReadError;
 use crate::log::LogIdentity;
-use crate::log::control_record::{Kind, MAGIC_SEAL, SEAL_SIZE, Seal, kind_and_size, own_offset};
+use crate::log::batch_scan::{InvalidBatch, last_not_zero, records_in, seals_in};
+use crate::log::control_record::{RecordKind, SEAL_SIZE, Seal, kind_and_size};
 use crate::log::segmented_log::SegmentedLog;
 use bytes::Bytes;
 
@@ -54,12 +52,17 @@ fn unsound<T>(reason: String) -> Result<T, Unsound> {
 #[derive(Debug)]
 pub(crate) struct VerifiedBatch {
     pub(crate) seal: Seal,
-    /// Its records, without the seal.
-    pub(crate) records: Bytes,
     /// Records and seal.
     pub(crate) whole: Bytes,
     /// Position of the next batch.
     pub(crate) next: u64,
+}
+
+impl VerifiedBatch {
+    /// The kind, position and bytes of each record, including the seal.
+    pub(crate) fn records(&self) -> impl Iterator<Item = (RecordKind, u64, &[u8])> {
+        records_in(&self.whole).map(|(kind, at, record)| (kind, self.seal.start + at as u64, record))
+    }
 }
 
 impl<'a> LogWalk<'a> {
@@ -81,47 +84,28 @@ impl<'a> LogWalk<'a> {
 
     /// Reads and verifies the batch at `start`. `previous` is the CRC of the previous seal, if known.
     pub(crate) async fn batch(&mut self, start: u64, previous: Option<u32>) -> Result<VerifiedBatch, Unsound> {
-        let mut position = start;
-        let mut records = 0_u32;
-        loop {
+        let mut scan = self.identity.scan_batch(start, previous);
+        let seal = loop {
+            let position = scan.position();
             self.reached = position;
             let header = self.bytes(start, position, 8).await?;
             let Some((kind, size)) = kind_and_size(&header) else {
                 return unsound(format!("no record begins at {position}"));
             };
             let record = self.bytes(start, position, size).await?;
-            if kind == Kind::Seal {
-                let seal = self
-                    .seal_at(&record, position)
-                    .ok_or_else(|| Unsound::Corrupt(format!("the seal at {position} is corrupt")))?;
-                return self.check(start, records, seal, previous);
+            let pushed = scan.push(kind, &record, |seal| {
+                crc32fast::hash(&self.in_window(start, seal.length as usize).unwrap_or_default())
+            });
+            match pushed {
+                Ok(None) => {}
+                Ok(Some(seal)) => break seal,
+                Err(invalid) => return unsound(describe(&invalid, start, position)),
             }
-            if own_offset(kind, &record) != Some(self.identity.physical(position)) {
-                return unsound(format!("the record at {position} has the wrong physical offset"));
-            }
-            position += size as u64;
-            records += 1;
-        }
-    }
-
-    fn check(&self, start: u64, records: u32, seal: Seal, previous: Option<u32>) -> Result<VerifiedBatch, Unsound> {
-        if seal.start != start || seal.records != records {
-            return unsound(format!("the seal at {} belongs to another batch", seal.position()));
-        }
-        if previous.is_some_and(|previous| previous != seal.previous) {
-            return unsound(format!("the batch at {start} does not follow the one before it"));
-        }
-        let bytes = self
-            .in_window(start, seal.length as usize)
-            .ok_or_else(|| Unsound::Corrupt("the batch was not read completely".to_owned()))?;
-        if crc32fast::hash(&bytes) != seal.batch_crc {
-            return unsound(format!("the checksum of the batch at {start} does not match"));
-        }
+        };
         let whole = self
             .in_window(start, seal.length as usize + SEAL_SIZE)
             .ok_or_else(|| Unsound::Corrupt("the seal was not read completely".to_owned()))?;
         Ok(VerifiedBatch {
-            records: bytes,
             whole,
             next: self.next_after(&seal),
             seal,
@@ -129,19 +113,7 @@ impl<'a> LogWalk<'a> {
     }
 
     fn next_after(&self, seal: &Seal) -> u64 {
-        if seal.ends_segment {
-            self.log.end_of(seal.start)
-        } else {
-            seal.end()
-        }
-    }
-
-    /// Decodes a seal, and checks that it belongs to this log and position.
-    fn seal_at(&self, bytes: &[u8], position: u64) -> Option<Seal> {
-        let seal = Seal::decode(bytes)?;
-        let is_ours =
-            seal.shard == self.identity.shard && seal.store_id == self.identity.store_id && seal.position() == position;
-        is_ours.then_some(seal)
+        seal.next_batch(self.log.end_of(seal.start))
     }
 
     /// Returns `size` bytes at `position`. If the read window must be refilled, it starts at or before `keep_from`.
@@ -267,7 +239,8 @@ impl<'a> LogWalk<'a> {
             let bytes = self.window.bytes.clone();
             if let Some(at) = last_not_zero(&bytes) {
                 *last_used = (*last_used).max(position + at as u64 + 1);
-                if self.visit_seals(&bytes, position, visit) {
+                let mut seals = seals_in(&bytes, position, self.identity.store_id, self.identity.shard);
+                if seals.any(|(at, seal)| seal.own_position() == at && visit(&seal)) {
                     return Ok(true);
                 }
             }
@@ -282,25 +255,6 @@ impl<'a> LogWalk<'a> {
         Ok(false)
     }
 
-    fn visit_seals(&self, bytes: &[u8], position: u64, visit: &mut impl FnMut(&Seal) -> bool) -> bool {
-        let magic = MAGIC_SEAL.to_be_bytes();
-        let mut at = 0;
-        while let Some(found) = find(bytes.get(at..).unwrap_or_default(), magic) {
-            at += found;
-            // The magic follows the size.
-            if let Some(start) = at.checked_sub(4)
-                && let Some(seal) = bytes
-                    .get(start..)
-                    .and_then(|rest| self.seal_at(rest, position + start as u64))
-                && visit(&seal)
-            {
-                return true;
-            }
-            at += 1;
-        }
-        false
-    }
-
     /// The first seal at or after `from`.
     pub(crate) async fn next_seal(&mut self, from: u64) -> Result<Option<Seal>, ReadError> {
         let mut found = None;
@@ -313,39 +267,17 @@ impl<'a> LogWalk<'a> {
     }
 }
 
-/// The first occurrence of `pattern` in `bytes`.
-fn find(bytes: &[u8], pattern: [u8; 4]) -> Option<usize> {
-    bytes.windows(4).position(|window| window == pattern)
-}
-
-/// The index of the last nonzero byte. Most scanned space was never written, so zeros are skipped in large steps.
-fn last_not_zero(bytes: &[u8]) -> Option<usize> {
-    const STEP: usize = 4096;
-    let zeros = [0_u8; STEP];
-    let mut end = bytes.len();
-    while let Some(start) = end.checked_sub(STEP) {
-        if bytes.get(start..end) != Some(&zeros) {
-            break;
+/// Describes why the batch at `start` is invalid. Its scan stopped at `position`.
+fn describe(invalid: &InvalidBatch, start: u64, position: u64) -> String {
+    match invalid {
+        InvalidBatch::WrongOffset(_) => format!("the record at {position} has the wrong physical offset"),
+        InvalidBatch::CorruptSeal | InvalidBatch::OtherLog(_) | InvalidBatch::MisplacedSeal(_) => {
+            format!("the seal at {position} is corrupt")
         }
-        end = start;
+        InvalidBatch::OtherBatch { .. } => format!("the seal at {position} belongs to another batch"),
+        InvalidBatch::Unlinked(_) => format!("the batch at {start} does not follow the one before it"),
+        InvalidBatch::WrongChecksum(_) => format!("the checksum of the batch at {start} does not match"),
     }
-    bytes.get(..end)?.iter().rposition(|byte| *byte != 0)
-}
-
-/// The kind, position and bytes of each record in a verified batch.
-pub(crate) fn records(batch: &VerifiedBatch) -> impl Iterator<Item = (Kind, u64, Bytes)> + use<> {
-    let mut position = batch.seal.start;
-    let mut rest = batch.records.clone();
-    std::iter::from_fn(move || {
-        let (kind, size) = kind_and_size(&rest)?;
-        if size > rest.len() {
-            return None;
-        }
-        let record = rest.split_to(size);
-        let at = position;
-        position += size as u64;
-        Some((kind, at, record))
-    })
 }
 
 /// Where a scan resumes after a corrupt range.
@@ -384,24 +316,7 @@ impl LogWalk<'_> {
                     previous: Some(seal.crc),
                 }));
             }
-            search = seal.position() + 1;
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_last_used_byte_is_found_wherever_it_is() {
-        for size in [1, 4095, 4096, 4097, 20_000] {
-            let mut bytes = vec![0; size];
-            assert_eq!(last_not_zero(&bytes), None);
-            for at in [0, size / 2, size - 1] {
-                bytes[at] = 1;
-                assert_eq!(last_not_zero(&bytes), Some(at), "of {size}");
-            }
+            search = seal.own_position() + 1;
         }
     }
 }

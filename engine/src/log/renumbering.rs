@@ -4,10 +4,10 @@
 //! seal's own CRC is preserved. Both logs therefore have the same chain of seals and can be compared, and converting a
 //! batch back restores the original.
 
-use crate::log::control_record::{Kind, SEAL_SIZE, Seal, kind_and_size, own_offset, set_batch_crc, set_own_offset};
+use crate::log::batch_scan::records_in;
+use crate::log::control_record::{RecordKind, Seal, kind_and_size, own_offset, set_batch_crc, set_own_offset};
 use crate::options::StoreIdentity;
 use bytes::{Bytes, BytesMut};
-use protocol::message::record;
 use protocol::model::OffsetForm;
 
 /// Converts physical offsets from one store's format to another's.
@@ -35,16 +35,11 @@ impl Renumbering {
     pub fn apply(&self, batches: &Bytes) -> Bytes {
         let mut out = BytesMut::from(&batches[..]);
         let mut rest = &mut out[..];
-        while let Some((seal, with_seal)) = verified_batch(rest) {
-            let size = if seal.ends_segment {
-                with_seal + record::BLANK_SIZE_MIN
-            } else {
-                with_seal
-            };
-            let Some((batch, after)) = rest.split_at_mut_checked(size) else {
+        while let Some((seal, length)) = verified_batch(rest) {
+            let Some((batch, after)) = rest.split_at_mut_checked(length + seal.trailer_size()) else {
                 break;
             };
-            let (records, seal) = batch.split_at_mut(with_seal - SEAL_SIZE);
+            let (records, seal) = batch.split_at_mut(length);
             self.renumber(records);
             set_batch_crc(seal, crc32fast::hash(records));
             rest = after;
@@ -69,17 +64,9 @@ impl Renumbering {
     }
 }
 
-/// The seal of the first batch in `bytes` and the batch's size including the seal; `None` if it fails verification.
+/// The seal of the first batch in `bytes` and the batch's size without the seal; `None` if it fails verification.
 fn verified_batch(bytes: &[u8]) -> Option<(Seal, usize)> {
-    let mut at = 0;
-    loop {
-        let rest = bytes.get(at..)?;
-        let (kind, size) = kind_and_size(rest)?;
-        if kind == Kind::Seal {
-            let seal = Seal::decode(rest.get(..size)?)?;
-            let is_intact = crc32fast::hash(bytes.get(..at)?) == seal.batch_crc;
-            return is_intact.then_some((seal, at + size));
-        }
-        at += size;
-    }
+    let (_, length, seal) = records_in(bytes).find(|(kind, ..)| *kind == RecordKind::Seal)?;
+    let seal = Seal::decode(seal)?;
+    (crc32fast::hash(bytes.get(..length)?) == seal.batch_crc).then_some((seal, length))
 }

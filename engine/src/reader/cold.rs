@@ -11,7 +11,7 @@ pub(crate) mod size;
 
 use crate::error::ReadError;
 use crate::log::batches::first_seal;
-use crate::log::control_record::{Kind, SEAL_SIZE, Seal, kind_and_size};
+use crate::log::control_record::{RecordKind, SEAL_SIZE, Seal, kind_and_size};
 use crate::log::health::Activity;
 use crate::reader::Reader;
 use bytes::{Bytes, BytesMut};
@@ -189,7 +189,7 @@ impl Reader {
             };
             match kind_and_size(&joined(&blocks, at, at + 8)) {
                 None => return damaged(at, format!("no record begins at {at}, in the same batch")),
-                Some((Kind::Seal, _)) => break,
+                Some((RecordKind::Seal, _)) => break,
                 Some((_, size)) => at += size as u64,
             }
             // Most headers lie in the same block.
@@ -238,8 +238,8 @@ impl Reader {
     fn verify_following_batches(&self, block: &Block, from: u64) {
         let mut at = from;
         while let Some(seal) = first_seal(&block.part(at, u64::MAX)) {
-            let is_next = seal.start == at && self.is_own(&seal, seal.position()) && self.check_damage(at).is_ok();
-            if !is_next || crc32fast::hash(&block.part(at, seal.position())) != seal.batch_crc {
+            let is_next = seal.start == at && self.is_own(&seal, seal.own_position()) && self.check_damage(at).is_ok();
+            if !is_next || crc32fast::hash(&block.part(at, seal.own_position())) != seal.batch_crc {
                 break;
             }
             at = seal.end();
@@ -248,7 +248,7 @@ impl Reader {
     }
 
     fn is_own(&self, seal: &Seal, position: u64) -> bool {
-        (seal.shard, seal.store_id, seal.position()) == (self.log.id(), self.log.layout().store_id(), position)
+        seal.belongs_to(self.log.layout().store_id(), self.log.id()) && seal.own_position() == position
     }
 
     /// Reports a corrupt batch and evicts its blocks, so that a bad read does not stay cached.
@@ -401,7 +401,7 @@ impl Reader {
 /// The total size of the leading records in `bytes`. Stops at the first seal, or at an invalid or incomplete header.
 fn size_of_records(bytes: &[u8]) -> u64 {
     let mut at = 0;
-    while let Some((Kind::Message | Kind::Metadata, size)) = bytes.get(at..).and_then(kind_and_size) {
+    while let Some((RecordKind::Message | RecordKind::Metadata, size)) = bytes.get(at..).and_then(kind_and_size) {
         at += size;
     }
     at as u64

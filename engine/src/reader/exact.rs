@@ -6,7 +6,7 @@
 
 use super::coverage::REGION_SIZE;
 use crate::consume_queue::StoredEntry;
-use crate::log::control_record::{Kind, SEAL_SIZE, kind_and_size};
+use crate::log::control_record::{RecordKind, SEAL_SIZE, kind_and_size};
 use crate::log::health::Activity;
 use crate::reader::Reader;
 use bytes::Bytes;
@@ -99,7 +99,7 @@ impl Reader {
             .await?;
         let (kind, size) = kind_and_size(&header)?;
         let own_offset = crate::log::control_record::own_offset(kind, &header);
-        if kind != Kind::Message
+        if kind != RecordKind::Message
             || own_offset != Some(self.log.physical(position))
             || size > crate::inspect::RECORD_SIZE_MAX
         {

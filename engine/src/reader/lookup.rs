@@ -58,13 +58,13 @@ impl Reader {
         let Some(header) = self.on_disk(position, record::PHYSICAL_OFFSET_AT + 8).await? else {
             return Ok(None);
         };
-        let Some((crate::log::control_record::Kind::Message, size)) =
+        let Some((crate::log::control_record::RecordKind::Message, size)) =
             crate::log::control_record::kind_and_size(&header)
         else {
             return Ok(None);
         };
         // The position comes from a client, so accept only a record that stores it as its own offset.
-        let own = crate::log::control_record::own_offset(crate::log::control_record::Kind::Message, &header);
+        let own = crate::log::control_record::own_offset(crate::log::control_record::RecordKind::Message, &header);
         if own != Some(self.log.physical(position)) || size > record_size_max(self.log.layout().segment_size()) {
             return Ok(None);
         }

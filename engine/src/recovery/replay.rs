@@ -10,8 +10,8 @@ use crate::checkpoint::{Checkpoint, CorruptRange, corrupt_range_end};
 use crate::consume_queue::{Fed, StoredEntry};
 use crate::error::Error;
 use crate::indexed::{MessageAdds, MetadataAdds};
-use crate::log::control_record::{Kind, Metadata};
-use crate::log::log_walk::{LogWalk, Unsound, VerifiedBatch, records};
+use crate::log::control_record::{Metadata, RecordKind};
+use crate::log::log_walk::{LogWalk, Unsound, VerifiedBatch};
 use crate::log::segmented_log::SegmentedLog;
 use crate::message::{Hooks, MetaRecord};
 use protocol::message::record::{RECORD_SIZE_MIN, RecordView};
@@ -157,11 +157,11 @@ impl<'a> Replay<'a> {
     }
 
     async fn batch(&mut self, batch: &VerifiedBatch, found: &mut Recovered) -> Result<(), Error> {
-        for (kind, position, bytes) in records(batch) {
+        for (kind, position, bytes) in batch.records() {
             match kind {
-                Kind::Metadata => self.meta(position, &bytes, found)?,
-                Kind::Message => self.message(position, &bytes, found).await?,
-                Kind::Seal => {}
+                RecordKind::Metadata => self.meta(position, bytes, found)?,
+                RecordKind::Message => self.message(position, bytes, found).await?,
+                RecordKind::Seal => {}
             }
         }
         Ok(())

@@ -5,13 +5,14 @@
 
 use crate::error::{AppendError, FenceReason};
 use crate::indexed::{MessageAdds, MetadataAdds};
+use crate::log::batch_scan::{InvalidBatch, records_in};
 use crate::log::batches::LogPosition;
-use crate::log::control_record::{Kind, Metadata, SEAL_SIZE, Seal, kind_and_size, own_offset};
+use crate::log::control_record::{Metadata, RecordKind, Seal, kind_and_size};
 use crate::log::staging::Batch;
 use crate::message::{Arrival, BatchId, MetaRecord};
 use crate::writer::Writer;
 use bytes::{Buf as _, Bytes};
-use protocol::message::record::{self, RecordView};
+use protocol::message::record::RecordView;
 use runtime::Instant;
 
 /// Why a replicated batch was rejected.
@@ -97,12 +98,7 @@ impl Writer {
             self.check_can_replicate()?;
             let end = self.staging.borrow().log_end();
             let seal = self.check_copied(batches, end)?;
-            let size = seal.length as usize + SEAL_SIZE;
-            let with_blank = if seal.ends_segment {
-                size + record::BLANK_SIZE_MIN
-            } else {
-                size
-            };
+            let with_blank = seal.length as usize + seal.trailer_size();
             if with_blank > batches.len() {
                 return Err(CopyError::Damaged {
                     position: end.position,
@@ -158,47 +154,41 @@ impl Writer {
             end: end.position,
             reason,
         };
-        let (mut at, mut records) = (0_usize, 0_u32);
-        loop {
+        let identity = self.log.layout().log_identity(self.log.id());
+        let (mut scan, mut at) = (identity.scan_batch(end.position, Some(end.chain)), 0);
+        let scanned = loop {
             let rest = bytes.get(at..).unwrap_or_default();
             let (kind, size) =
                 kind_and_size(rest).ok_or_else(|| damaged(format!("no record begins {at} bytes into it")))?;
             let record = rest
                 .get(..size)
                 .ok_or_else(|| damaged(format!("its record {at} bytes into it is truncated")))?;
-            if kind != Kind::Seal {
-                let position = end.position + at as u64;
-                if own_offset(kind, record) != Some(self.log.physical(position)) {
-                    return Err(not_next(
-                        end.position,
-                        "one of its records has the wrong physical offset",
-                    ));
-                }
-                at += size;
-                records += 1;
-                continue;
+            let batch_crc = |_: &Seal| crc32fast::hash(bytes.get(..at).unwrap_or_default());
+            match scan.push(kind, record, batch_crc).transpose() {
+                Some(scanned) => break scanned,
+                None => at += size,
             }
-            let seal = Seal::decode(record).ok_or_else(|| damaged("its seal is corrupt".to_owned()))?;
-            if seal.shard != self.log.id() || seal.store_id != self.log.layout().store_id() {
-                return Err(not_next(seal.start, "it belongs to another store"));
+        };
+        let last_epoch = self.epoch().max(self.copied_epoch.get());
+        Err(match scanned {
+            Err(InvalidBatch::WrongOffset(_)) => {
+                not_next(end.position, "one of its records has the wrong physical offset")
             }
-            if seal.start != end.position || seal.length as usize != at || seal.records != records {
-                return Err(not_next(seal.start, "its seal belongs to another batch"));
+            Err(InvalidBatch::CorruptSeal) => damaged("its seal is corrupt".to_owned()),
+            Err(InvalidBatch::OtherLog(seal)) => not_next(seal.start, "it belongs to another store"),
+            Err(InvalidBatch::MisplacedSeal(seal) | InvalidBatch::OtherBatch { seal, .. }) => {
+                not_next(seal.start, "its seal belongs to another batch")
             }
-            if seal.previous != end.chain {
-                return Err(not_next(seal.start, "its seal does not link to the last local seal"));
+            Err(InvalidBatch::Unlinked(seal)) => not_next(seal.start, "its seal does not link to the last local seal"),
+            Ok(seal) | Err(InvalidBatch::WrongChecksum(seal)) if seal.epoch < last_epoch => {
+                not_next(seal.start, "its epoch is older than the last local epoch")
             }
-            if seal.epoch < self.epoch().max(self.copied_epoch.get()) {
-                return Err(not_next(seal.start, "its epoch is older than the last local epoch"));
+            Err(InvalidBatch::WrongChecksum(_)) => damaged("its checksum does not match".to_owned()),
+            Ok(seal) if !seal.ends_segment && seal.end() >= self.log.end_of(seal.start) => {
+                damaged("it extends past the end of its segment".to_owned())
             }
-            if crc32fast::hash(bytes.get(..at).unwrap_or_default()) != seal.batch_crc {
-                return Err(damaged("its checksum does not match".to_owned()));
-            }
-            if !seal.ends_segment && seal.end() >= self.log.end_of(seal.start) {
-                return Err(damaged("it extends past the end of its segment".to_owned()));
-            }
-            return Ok(seal);
-        }
+            Ok(seal) => return Ok(seal),
+        })
     }
 
     /// Builds a [`Batch`] from verified bytes, including the changes to publish when it commits.
@@ -206,11 +196,7 @@ impl Writer {
         let mut batch = Batch {
             id: BatchId(0),
             start: seal.start,
-            end: if seal.ends_segment {
-                self.log.end_of(seal.start)
-            } else {
-                seal.end()
-            },
+            end: seal.next_batch(self.log.end_of(seal.start)),
             epoch: seal.epoch,
             previous_crc: seal.previous,
             crc: seal.crc,
@@ -222,18 +208,13 @@ impl Writer {
             opened: Instant::now(),
             bytes: Bytes::new(),
         };
-        let mut at = 0_usize;
-        while at < seal.length as usize {
-            let rest = bytes.get(at..).unwrap_or_default();
-            let Some((kind, size)) = kind_and_size(rest) else { break };
-            let record = rest.get(..size).unwrap_or_default();
+        for (kind, at, record) in records_in(&bytes) {
             let position = seal.start + at as u64;
             match kind {
-                Kind::Message => self.note_copied_message(position, record, &mut batch)?,
-                Kind::Metadata => note_copied_metadata(position, record, &mut batch),
-                Kind::Seal => {}
+                RecordKind::Message => self.note_copied_message(position, record, &mut batch)?,
+                RecordKind::Metadata => note_copied_metadata(position, record, &mut batch),
+                RecordKind::Seal => break,
             }
-            at += size;
         }
         batch.bytes = bytes;
         Ok(batch)

@@ -1,8 +1,7 @@
 //! Iterates over one shard's log batch by batch, as broker recovery does, but read-only. Memory use does not grow with
 //! the log or with a batch.
 //!
-//! 1. A batch is valid if its records are contiguous up to a seal with the matching start position, record count, CRC
-//!    and previous seal. Its records are returned only after all of these checks pass.
+//! 1. The records of a batch are returned only after [`BatchScan`] has verified the whole batch.
 //! 2. If a batch is invalid and a valid seal of this log follows, the bytes in between are corrupt and the walk
 //!    continues there. A batch that a running broker is writing can briefly look invalid, so it is reread first.
 //! 3. If no seal follows, the log ends. Any later bytes are a torn or in-progress write. They are not corruption,
@@ -10,8 +9,11 @@
 
 use super::files::{Error, LogFiles};
 use super::quarantine::crc_of_range;
-use super::window::{SECTOR_SIZE, WINDOW_SIZE, Window, last_not_zero};
-use engine::inspect::{Checkpoint, Description, RecordKind, SEAL_SIZE, Seal, kind_and_size, own_offset};
+use super::window::{SECTOR_SIZE, WINDOW_SIZE, Window};
+use engine::inspect::{
+    BatchScan, Checkpoint, Description, InvalidBatch, RecordKind, SEAL_SIZE, Seal, kind_and_size, last_not_zero,
+    seals_in,
+};
 use protocol::model::{OffsetForm, ShardId};
 use std::io;
 use std::time::Duration;
@@ -289,46 +291,29 @@ impl LogWalk {
     }
 
     fn position_after(&self, seal: &Seal, position: u64) -> u64 {
-        if seal.ends_segment {
-            self.window.log.end_of(position)
-        } else {
-            position + SEAL_SIZE as u64
-        }
+        seal.next_batch(self.window.log.end_of(position))
     }
 
     /// Verifies the batch at `start`, and returns it or a description of the problem.
     fn check_batch(&mut self, start: u64, previous: Option<u32>) -> Result<Batch, String> {
         let mut crc = crc32fast::Hasher::new();
-        let (mut position, mut records) = (start, 0_u32);
+        let mut scan = BatchScan::new(self.store_id, self.shard, Some(self.offsets), start, previous);
         // Keep the batch in the window, since its records are visited next.
         self.window.keep_from(start);
         loop {
+            let position = scan.position();
             let (kind, size) = self.record_size(position)?;
-            let (shard, store_id, offsets) = (self.shard, self.store_id, self.offsets);
             let record = self.window.bytes(position, size)?;
-            if kind == RecordKind::Seal {
-                let seal = seal_at(record, position, shard, store_id)
-                    .ok_or_else(|| format!("the seal at {position} is corrupt"))?;
-                check_seal(&seal, (start, records), crc.finalize(), previous)?;
-                return Ok(Batch {
-                    seal,
-                    seal_position: position,
-                });
-            }
-            match own_offset(kind, record) {
-                Some(own) if own == offsets.offset(shard, position) => {}
-                own => {
-                    let claimed = own.map_or("missing".to_owned(), |own| {
-                        format!("{} of shard {}", offsets.position(own), offsets.shard(own))
+            match scan.push(kind, record, |_| crc.clone().finalize()) {
+                Ok(None) => crc.update(record),
+                Ok(Some(seal)) => {
+                    return Ok(Batch {
+                        seal,
+                        seal_position: position,
                     });
-                    return Err(format!(
-                        "the record at {position} has the wrong physical offset: {claimed}"
-                    ));
                 }
+                Err(invalid) => return Err(describe(&invalid, start, position, self.offsets)),
             }
-            crc.update(record);
-            position += size as u64;
-            records = records.saturating_add(1);
         }
     }
 
@@ -445,12 +430,12 @@ impl LogWalk {
             if let Some(last) = last_not_zero(self.window.content()) {
                 let content = self.window.content();
                 let used = content.get(..(last + SEAL_SIZE).min(content.len())).unwrap_or_default();
-                let is_ours = |seal: &Seal| seal.shard == self.shard && seal.store_id == self.store_id;
-                if let Some(found) = seal_in(used, position, |seal, at| is_ours(seal) && seal.position() == Some(at)) {
-                    return (Some(found), last_used);
+                let seals = || seals_in(used, position, self.store_id, self.shard);
+                if let Some((at, seal)) = seals().find(|(at, seal)| seal.position() == Some(*at)) {
+                    return (Some((seal, at)), last_used);
                 }
                 // A recycled segment is full of its old content, which is not a torn write.
-                if seal_in(used, position, |seal, at| is_ours(seal) && seal.position() < Some(at)).is_none() {
+                if !seals().any(|(at, seal)| seal.position() < Some(at)) {
                     last_used = position + last as u64 + 1;
                 }
             }
@@ -474,41 +459,23 @@ fn reread_error<E: From<Error>>(reason: String) -> E {
     })
 }
 
-fn check_seal(seal: &Seal, (start, records): (u64, u32), batch_crc: u32, previous: Option<u32>) -> Result<(), String> {
-    if seal.start != start || seal.records != records {
-        return Err(format!(
+/// Describes why the batch at `start` is invalid. Its scan stopped at `position`.
+fn describe(invalid: &InvalidBatch, start: u64, position: u64, offsets: OffsetForm) -> String {
+    match invalid {
+        InvalidBatch::WrongOffset(own) => {
+            let claimed = own.map_or("missing".to_owned(), |own| {
+                format!("{} of shard {}", offsets.position(own), offsets.shard(own))
+            });
+            format!("the record at {position} has the wrong physical offset: {claimed}")
+        }
+        InvalidBatch::CorruptSeal | InvalidBatch::OtherLog(_) | InvalidBatch::MisplacedSeal(_) => {
+            format!("the seal at {position} is corrupt")
+        }
+        InvalidBatch::OtherBatch { seal, records } => format!(
             "a batch of {records} records starts at {start}, but its seal covers {} records starting at {}",
             seal.records, seal.start
-        ));
+        ),
+        InvalidBatch::Unlinked(_) => format!("the batch at {start} does not link to the previous seal"),
+        InvalidBatch::WrongChecksum(_) => format!("checksum mismatch in the batch at {start}"),
     }
-    if previous.is_some_and(|previous| previous != seal.previous) {
-        return Err(format!("the batch at {start} does not link to the previous seal"));
-    }
-    if seal.batch_crc != batch_crc {
-        return Err(format!("checksum mismatch in the batch at {start}"));
-    }
-    Ok(())
-}
-
-/// Decodes a seal, if it belongs to this log and this position.
-fn seal_at(bytes: &[u8], position: u64, shard: ShardId, store_id: u64) -> Option<Seal> {
-    let seal = Seal::decode(bytes)?;
-    let is_ours = seal.shard == shard && seal.store_id == store_id && seal.position() == Some(position);
-    is_ours.then_some(seal)
-}
-
-/// Returns the first seal in `window` that has a valid checksum and satisfies the predicate `wanted`, together with its
-/// position.
-fn seal_in(window: &[u8], position: u64, wanted: impl Fn(&Seal, u64) -> bool) -> Option<(Seal, u64)> {
-    const SIZE_FIELD: [u8; 4] = 80_u32.to_be_bytes();
-    const _: () = assert!(SEAL_SIZE == 80, "a seal begins with its size");
-    let starts = window.windows(8).enumerate();
-    let starts = starts.filter(|(_, header)| header.starts_with(&SIZE_FIELD));
-    starts
-        .filter_map(|(at, _)| {
-            let at_position = position + at as u64;
-            let seal = Seal::decode(window.get(at..)?)?;
-            wanted(&seal, at_position).then_some((seal, at_position))
-        })
-        .next()
 }

@@ -4,7 +4,7 @@
 use super::Error;
 use crate::files::{LogFiles, StoreFiles};
 use crate::walk::{LogWalk, Step};
-use engine::inspect::{Checkpoint, RecordKind, SEAL_SIZE, Seal, kind_and_size};
+use engine::inspect::{BatchScan, Checkpoint, SEAL_SIZE, Seal, kind_and_size};
 use protocol::message::record::BLANK_SIZE_MIN;
 use protocol::model::ShardId;
 use std::fs::File;
@@ -32,36 +32,31 @@ impl Chain {
             read.map(|count| count == size)
         };
         batch.clear();
-        let mut records = 0;
-        let length = loop {
+        let Some(shard) = ShardId::new(self.shard) else {
+            return Ok(None);
+        };
+        // A backup copies records without interpreting them, so the checksum is enough for their physical offsets.
+        let mut scan = BatchScan::new(self.store_id, shard, None, self.position, self.previous);
+        let seal = loop {
             let length = batch.len();
             if !append(batch, 8)? {
                 return Ok(None);
             }
-            match batch.get(length..).and_then(kind_and_size) {
-                Some((kind, size)) if append(batch, size - 8)? => match kind {
-                    RecordKind::Seal => break length,
-                    RecordKind::Message | RecordKind::Metadata => records += 1,
-                },
+            let kind = match batch.get(length..).and_then(kind_and_size) {
+                Some((kind, size)) if append(batch, size - 8)? => kind,
                 _ => return Ok(None),
+            };
+            let (before, record) = batch.split_at(length);
+            match scan.push(kind, record, |_| crc32fast::hash(before)) {
+                Ok(None) => {}
+                Ok(Some(seal)) => break seal,
+                Err(_) => return Ok(None),
             }
         };
-        let (content, seal) = batch.split_at(length);
-        let seal = Seal::decode(seal).filter(|seal| {
-            (seal.store_id, seal.shard.get(), seal.start) == (self.store_id, self.shard, self.position)
-                && (u64::from(seal.length), seal.records) == (length as u64, records)
-                && self.previous.is_none_or(|previous| previous == seal.previous)
-                && seal.batch_crc == crc32fast::hash(content)
-        });
-        let Some(seal) = seal else { return Ok(None) };
-        if seal.ends_segment {
-            if !append(batch, BLANK_SIZE_MIN)? {
-                return Ok(None);
-            }
-            self.position += self.segment_size - self.position % self.segment_size;
-        } else {
-            self.position += (length + SEAL_SIZE) as u64;
+        if seal.ends_segment && !append(batch, BLANK_SIZE_MIN)? {
+            return Ok(None);
         }
+        self.position = seal.next_batch(seal.start - seal.start % self.segment_size + self.segment_size);
         self.previous = Some(seal.crc);
         Ok(Some(seal))
     }

@@ -17,7 +17,7 @@ use super::Error;
 use super::cursor::Cursor;
 use super::repository::names_in;
 use crate::files::{StoreFiles, exists, read_if_exists};
-use engine::inspect::{Checkpoint, Metadata, RecordKind, kind_and_size};
+use engine::inspect::{Checkpoint, Metadata, RecordKind, records_in};
 use metadata::meta::Meta;
 use protocol::model::ShardId;
 
@@ -75,19 +75,11 @@ pub(crate) fn take(files: &StoreFiles, pause: &mut dyn FnMut()) -> Result<Vec<Sh
 }
 
 /// Whether a batch creates or changes a topic.
-fn has_topic(mut batch: &[u8]) -> bool {
-    while let Some((kind, size)) = kind_and_size(batch)
-        && let Some((record, rest)) = batch.split_at_checked(size)
-    {
-        if kind == RecordKind::Metadata
-            && let Some(record) = Metadata::decode(record)
-            && let Ok(Meta::Topic(_)) = Meta::decode(record.kind, record.payload)
-        {
-            return true;
-        }
-        batch = rest;
-    }
-    false
+fn has_topic(batch: &[u8]) -> bool {
+    records_in(batch)
+        .filter(|(kind, ..)| *kind == RecordKind::Metadata)
+        .filter_map(|(_, _, record)| Metadata::decode(record))
+        .any(|record| matches!(Meta::decode(record.kind, record.payload), Ok(Meta::Topic(_))))
 }
 
 impl ShardCut {
