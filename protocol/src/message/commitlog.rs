@@ -3,6 +3,7 @@
 //!
 //! The caller pushes bytes from a file or from a master's HA port, and takes out complete records. Each record's
 //! physical offset must equal its position, so a misaligned stream or one from another log is detected immediately.
+//! Readers with their own buffers apply the same rules through [`Header::of`] and [`check_record`].
 //!
 //! With `enabledAppendPropCRC`, the last property of a record is a checksum over the whole record, including its
 //! physical offset. The offset changes when the record is copied to another log, so [`without_property_crc`] removes
@@ -15,7 +16,7 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 /// The property that `enabledAppendPropCRC` adds.
 pub const PROPERTY_CRC: &str = "__CRC32#";
 /// Maximum record size: the remoting frame limit plus room for the fields that the broker adds.
-const RECORD_SIZE_MAX: usize = 64 << 20;
+pub const RECORD_SIZE_MAX: usize = 64 << 20;
 
 /// An invalid commitlog stream.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -105,26 +106,14 @@ impl CommitlogStream {
             let Some((size, magic)) = record::decode_size_and_magic(&self.arrived) else {
                 return Ok(None);
             };
-            let (position, no_record) = (
-                self.position,
-                CommitlogError::NoRecord {
-                    position: self.position,
-                    size,
-                    magic,
-                },
-            );
-            let Ok(length) = usize::try_from(size) else {
-                return Err(no_record);
-            };
-            match magic {
-                record::MAGIC_BLANK if length >= record::BLANK_SIZE_MIN => {
+            let position = self.position;
+            match Header::of(size, magic) {
+                Some(Header::Blank(length)) => {
                     let here = length.min(self.arrived.len());
                     self.arrived.advance(here);
                     self.pass_blank(here as u64, (length - here) as u64);
                 }
-                record::MAGIC_V1 | record::MAGIC_V2
-                    if (record::RECORD_SIZE_MIN..=RECORD_SIZE_MAX).contains(&length) =>
-                {
+                Some(Header::Message(length)) => {
                     if self.arrived.len() < length {
                         return Ok(None);
                     }
@@ -133,18 +122,46 @@ impl CommitlogStream {
                     check_record(position, &bytes)?;
                     return Ok(Some((position, bytes)));
                 }
-                _ => return Err(no_record),
+                None => return Err(CommitlogError::NoRecord { position, size, magic }),
             }
         }
         Ok(None)
     }
 }
 
-fn check_record(position: u64, bytes: &[u8]) -> Result<(), CommitlogError> {
+/// The kind of a record, with its size in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Header {
+    Message(usize),
+    /// The padding at the end of a file.
+    Blank(usize),
+}
+
+impl Header {
+    /// Interprets the first two fields of a record. Returns `None` if they are invalid.
+    #[must_use]
+    pub fn of(size: i32, magic: i32) -> Option<Header> {
+        let size = usize::try_from(size).ok()?;
+        match (magic, size) {
+            (record::MAGIC_BLANK, record::BLANK_SIZE_MIN..) => Some(Header::Blank(size)),
+            (record::MAGIC_V1 | record::MAGIC_V2, record::RECORD_SIZE_MIN..=RECORD_SIZE_MAX) => {
+                Some(Header::Message(size))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Checks that `bytes` start with a message whose physical offset is `position`, and returns its size. The body CRC is
+/// not verified, since a corrupt body does not affect record boundaries.
+///
+/// # Errors
+/// [`CommitlogError::Unreadable`] or [`CommitlogError::Elsewhere`]
+pub fn check_record(position: u64, bytes: &[u8]) -> Result<usize, CommitlogError> {
     let view = RecordView::decode(bytes).map_err(|reason| CommitlogError::Unreadable { position, reason })?;
     let found = view.physical_offset.to_wire();
     if u64::try_from(found) == Ok(position) {
-        Ok(())
+        Ok(view.size())
     } else {
         Err(CommitlogError::Elsewhere { position, found })
     }

@@ -172,21 +172,6 @@ impl Window {
     }
 }
 
-/// Returns the index of the last non-zero byte. Compares whole blocks first, since most of the input is unwritten
-/// space.
-#[must_use]
-pub fn last_not_zero(bytes: &[u8]) -> Option<usize> {
-    const STEP: usize = 4096;
-    let mut end = bytes.len();
-    while let Some(start) = end.checked_sub(STEP) {
-        if bytes.get(start..end) != Some(&[0_u8; STEP]) {
-            break;
-        }
-        end = start;
-    }
-    bytes.get(..end)?.iter().rposition(|byte| *byte != 0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -16,7 +16,7 @@
 use super::segments::Segments;
 use crate::files::{Error, read_if_exists};
 use bytes::Bytes;
-use protocol::message::record::RecordView;
+use protocol::message::commitlog::check_record;
 use std::fs::File;
 use std::io::{self, BufReader, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
@@ -148,9 +148,7 @@ impl Entries {
         let mut body = vec![0; header.body_size.get() as usize];
         self.file.read_exact(&mut body)?;
         let body_at = self.position + HEADER_SIZE as u64;
-        let is_record = RecordView::decode(&body).is_ok_and(|record| {
-            record.size() == body.len() && u64::try_from(record.physical_offset.to_wire()) == Ok(body_at)
-        });
+        let is_record = check_record(body_at, &body) == Ok(body.len());
         if !is_record && !body.is_empty() {
             return Ok(Next::Invalid);
         }

@@ -1,7 +1,6 @@
 //! Iterates over Apache's commitlog record by record, in constant memory.
 //!
-//! 1. A record is valid if it has a message magic, its field lengths add up to its size, and its physical offset
-//!    matches its position. The body CRC is not checked here, since a corrupt body does not affect record boundaries.
+//! 1. A record is valid if it fits into its file and passes the checks of [`protocol::message::commitlog`].
 //! 2. After an invalid record, the walk searches for the next valid one and reports the bytes in between as corrupt.
 //!    A record that a running broker is writing can briefly look invalid, so it is reread first.
 //! 3. If no valid record follows, the log ends. Non-zero bytes after the end are a torn write or were left by
@@ -11,7 +10,9 @@
 use super::dledger;
 use crate::files::{Error, LogFiles};
 use crate::walk::{CorruptRange, LogEnd};
-use crate::window::{SECTOR_SIZE, WINDOW_SIZE, Window, last_not_zero};
+use crate::window::{SECTOR_SIZE, WINDOW_SIZE, Window};
+use engine::inspect::last_not_zero;
+use protocol::message::commitlog::{CommitlogError, Header, RECORD_SIZE_MAX, check_record};
 use protocol::message::record::{
     BLANK_SIZE_MIN, MAGIC_BLANK, MAGIC_V1, MAGIC_V2, RECORD_SIZE_MIN, RecordView, decode_size_and_magic,
 };
@@ -23,8 +24,6 @@ const MAGIC_BEGIN: [u8; 3] = [0xda, 0xa3, 0x20];
 const MAGIC_AT: usize = 4;
 /// Length of the record prefix that contains the size, magic and physical offset.
 const HEAD_SIZE: usize = 36;
-/// Largest plausible record size. Apache's default message size limit is 4 MiB.
-const RECORD_SIZE_MAX: usize = 64 << 20;
 /// The delay before rereading a record that a broker may still be writing, and the maximum number of such retries per
 /// scan.
 const SETTLE_TIME: Duration = Duration::from_millis(5);
@@ -210,42 +209,27 @@ impl RecordWalk {
     fn inspect(&mut self, position: u64) -> Result<RecordType, String> {
         let rest = self.window.log.end_of(position) - position;
         let header = self.window.bytes(position, BLANK_SIZE_MIN)?;
-        let (size, magic) = decode_size_and_magic(header).unwrap_or_default();
-        let is_message = magic == MAGIC_V1 || magic == MAGIC_V2;
-        if (magic == MAGIC_BLANK && u64::try_from(size) == Ok(rest)) || dledger::is_blank(header, rest) {
+        if dledger::is_blank(header, rest) {
             return Ok(RecordType::Blank);
         }
-        if magic == MAGIC_BLANK {
-            return Err(format!(
-                "the blank record at {position} has size {size}, but its file has {rest} bytes left"
-            ));
-        }
-        if !is_message {
-            if dledger::is_header(
-                self.window.bytes(position, dledger::HEADER_SIZE).unwrap_or_default(),
-                position,
-                rest,
-            ) {
-                return Ok(RecordType::EntryHeader);
+        let (size, magic) = decode_size_and_magic(header).unwrap_or_default();
+        match (Header::of(size, magic), magic) {
+            (Some(Header::Message(size)), _) if size as u64 <= rest => {
+                let checked = check_record(position, self.window.bytes(position, size)?);
+                checked.map(RecordType::Record).map_err(describe)
             }
-            return Err(format!(
-                "no valid record at {position}: size and magic are {size:08x}{magic:08x}"
-            ));
-        }
-        let size = usize::try_from(size).unwrap_or(0);
-        if !(RECORD_SIZE_MIN..=RECORD_SIZE_MAX).contains(&size) || size as u64 > rest {
-            return Err(format!(
-                "the record at {position} has invalid size {size}; its file has {rest} bytes left"
-            ));
-        }
-        let record = RecordView::decode(self.window.bytes(position, size)?);
-        let record = record.map_err(|error| format!("the record at {position}: {error}"))?;
-        match u64::try_from(record.physical_offset.to_wire()) {
-            Ok(own) if own == position => Ok(RecordType::Record(size)),
-            _ => Err(format!(
-                "the record at {position} has physical offset {}",
-                record.physical_offset.to_wire()
+            (Some(Header::Blank(size)), _) if size as u64 == rest => Ok(RecordType::Blank),
+            (_, MAGIC_V1 | MAGIC_V2) => Err(format!(
+                "the record at {position} has invalid size {}; its file has {rest} bytes left",
+                size.max(0)
             )),
+            (_, MAGIC_BLANK) => Err(format!(
+                "the blank record at {position} has size {size}, but its file has {rest} bytes left"
+            )),
+            _ => match self.window.bytes(position, dledger::HEADER_SIZE) {
+                Ok(header) if dledger::is_header(header, position, rest) => Ok(RecordType::EntryHeader),
+                _ => Err(describe(CommitlogError::NoRecord { position, size, magic })),
+            },
         }
     }
 
@@ -346,6 +330,19 @@ enum RecordType {
     Blank,
     /// The header of a DLedger entry, which precedes its record.
     EntryHeader,
+}
+
+/// Returns the reason for a corrupt range that starts with an invalid record.
+fn describe(error: CommitlogError) -> String {
+    match error {
+        CommitlogError::NoRecord { position, size, magic } => {
+            format!("no valid record at {position}: size and magic are {size:08x}{magic:08x}")
+        }
+        CommitlogError::Elsewhere { position, found } => {
+            format!("the record at {position} has physical offset {found}")
+        }
+        CommitlogError::Unreadable { position, reason } => format!("the record at {position}: {reason}"),
+    }
 }
 
 /// Returns the candidate record positions in `bytes`: those with a message magic and a matching physical offset.
