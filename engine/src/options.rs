@@ -213,4 +213,25 @@ impl StoreOptions {
             scrub_bytes_per_second: 4 << 20,
         }
     }
+
+    /// The defaults for a store that [`crate::ImportWriter`]s fill. Nothing in it expires or is scrubbed meanwhile, and
+    /// it may use the whole disk.
+    #[must_use]
+    pub fn for_import(root: impl Into<PathBuf>, shards: u8) -> Self {
+        StoreOptions {
+            importing: true,
+            // A killed import resumes from the data on disk, or starts again.
+            flush: FlushMode::Async,
+            retention: Retention {
+                reserved: Duration::MAX,
+                delete_hours: Vec::new(),
+                clean_ratio: 1.0,
+                force_ratio: None,
+                stop_ratio: 1.0,
+                ..Retention::default()
+            },
+            scrub_bytes_per_second: 0,
+            ..StoreOptions::new(root, shards)
+        }
+    }
 }

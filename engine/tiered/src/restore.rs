@@ -41,8 +41,8 @@ pub enum Error {
          broker used, or pass --without-users"
     )]
     WrongKey,
-    #[error("the new store rejected the records of shard {shard}: {cause}")]
-    Rejected { shard: u8, cause: String },
+    #[error("the new store rejected the records of shard {}: {}", .0.shard, .0.cause)]
+    Rejected(#[from] engine::WriteRejected),
 }
 
 /// What to do with the users and ACLs in the bucket.
@@ -170,23 +170,13 @@ impl Restore {
         StoreOptions {
             commitlog_dir: self.commitlog.clone(),
             segment_size: store.segment_size,
-            importing: true,
             copy_of: Some(StoreIdentity {
                 format: store.format,
                 store_id: store.id,
                 shards: store.shards,
                 segment_size: store.segment_size,
             }),
-            retention: engine::Retention {
-                delete_hours: Vec::new(),
-                clean_ratio: 1.0,
-                force_ratio: None,
-                stop_ratio: 1.0,
-                reserved: std::time::Duration::MAX,
-                ..engine::Retention::default()
-            },
-            scrub_bytes_per_second: 0,
-            ..StoreOptions::new(&self.to, store.shards)
+            ..StoreOptions::for_import(&self.to, store.shards)
         }
     }
 }

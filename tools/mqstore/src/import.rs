@@ -25,13 +25,13 @@ use super::migrate::inventory::InvalidTable;
 use super::verify::{Queues, queue_mut};
 use bytes::Bytes;
 use copy::Copier;
-use engine::{FlushMode, Hooks, Shard, StoreLayout, StoreOptions};
+use engine::{Hooks, ImportWriter, StoreLayout, StoreOptions};
 use migration::{Loss, Plan, Refusal};
 use protocol::message::delay_levels::DelayLevels;
 use protocol::message::record::RecordView;
 use protocol::message::waiting;
+use protocol::model::QueueId;
 use protocol::model::names::TIMER_TOPIC;
-use protocol::model::{QueueId, ShardId};
 use queues::Expected;
 use resume::{Fingerprint, Saved};
 use serde::Serialize;
@@ -77,8 +77,8 @@ pub enum Error {
     /// The destination store cannot be opened or written.
     #[error(transparent)]
     Store(#[from] engine::Error),
-    #[error("shard {shard} rejected the records: {cause}; fix that, then run the same import again")]
-    Refused { shard: ShardId, cause: String },
+    #[error("{0}; fix that, then run the same import again")]
+    Refused(#[from] engine::WriteRejected),
     /// A record cannot be decoded or re-encoded.
     #[error("invalid record at commitlog position {position}: {cause}")]
     Record { position: u64, cause: String },
@@ -205,9 +205,9 @@ impl Import {
         let sources = [&self.from].into_iter().chain(log.directories()).chain(&self.tables);
         super::overlap::check_separate(sources, &self.to)?;
         let (layout, mut saved) = self.start(&log, progress).await?;
-        let shards = self.open(&layout).await?;
+        let writers = self.open(&layout).await?;
         let mut expected = saved.queues.expected.clone();
-        let mut copier = Copier::new(&shards, &log, layout.segment_size());
+        let mut copier = Copier::new(&writers, &log, layout.segment_size());
         let earlier = copier.copy_earlier(compacted::records(&self.from, &self.to)?).await?;
         add_earlier(&mut expected, earlier);
         for end in tables::queue_ends(&self.to)? {
@@ -245,12 +245,14 @@ impl Import {
                 }
             }
         }
-        copier.settle().await?;
-        self.verify(&shards, &expected, &mut saved, progress).await?;
-        for shard in &shards {
-            shard.close().await?;
+        for writer in &writers {
+            writer.flush().await?;
         }
-        drop(shards);
+        self.verify(&writers, &expected, &mut saved, progress).await?;
+        for writer in &writers {
+            writer.shard().close().await?;
+        }
+        drop(writers);
         saved.source.check(&self.fingerprint(&log)?, &self.to)?;
         Saved::remove(&self.to).await?;
         engine::finish_import(&layout).await?;
@@ -315,15 +317,12 @@ impl Import {
     fn options(&self) -> StoreOptions {
         StoreOptions {
             segment_size: self.segment_size,
-            importing: true,
-            // Flushing can be asynchronous, because a killed import resumes from the data on disk.
-            flush: FlushMode::Async,
             ..digest::store_options(&self.to, self.shards)
         }
     }
 
-    async fn open(&self, layout: &StoreLayout) -> Result<Vec<Shard>, Error> {
-        let mut shards = Vec::new();
+    async fn open(&self, layout: &StoreLayout) -> Result<Vec<ImportWriter>, Error> {
+        let mut writers = Vec::new();
         for id in layout.shards().shards() {
             let levels = self.delay_levels.clone();
             let hooks = Hooks {
@@ -333,17 +332,15 @@ impl Import {
                 }),
                 ..Hooks::default()
             };
-            let (shard, _recovered) = Shard::open(layout, id, hooks).await?;
-            shard.set_importing(true);
-            shards.push(shard);
+            writers.push(ImportWriter::open(layout, id, hooks).await?);
         }
-        Ok(shards)
+        Ok(writers)
     }
 
     /// Compares the new store with the result of the inspection.
     async fn verify(
         &self,
-        shards: &[Shard],
+        writers: &[ImportWriter],
         expected: &Queues<Expected>,
         saved: &mut Saved,
         progress: Progress<'_>,
@@ -354,13 +351,13 @@ impl Import {
         };
         let all = expected.values().flat_map(|queues| queues.values());
         let (mut done, all) = (0, all.map(|queue| queue.digest.messages).sum());
-        for (index, shard) in shards.iter().enumerate() {
-            let mut own = homed_in(expected, index, shards.len());
+        for (index, writer) in writers.iter().enumerate() {
+            let mut own = homed_in(expected, index, writers.len());
             if index < saved.verified_shards {
                 done += own.values().map(|queue| queue.digest.messages).sum::<u64>();
                 continue;
             }
-            let found = digest::read_back(shard, &mut |digest, record| {
+            let found = digest::read_back(writer.shard(), &mut |digest, record| {
                 digest.add(record.queue_offset.0, record);
                 if done.is_multiple_of(1024) {
                     progress("verifying", done, all);

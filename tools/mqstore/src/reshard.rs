@@ -101,8 +101,8 @@ pub enum Error {
     /// The directory holds the work of another command.
     #[error("{} was begun with other arguments or another source, or the source has changed since; fix: repeat the first command, or delete that directory", directory.display())]
     OtherRun { directory: PathBuf },
-    #[error("shard {shard} of the new store rejected a write: {cause}; fix that, then run the same command again")]
-    Refused { shard: ShardId, cause: String },
+    #[error("shard {} of the new store rejected a write: {}; fix that, then run the same command again", .0.shard, .0.cause)]
+    Refused(#[from] engine::WriteRejected),
     #[error("the new store does not match the source: {difference}; delete {} and run the command again", directory.display())]
     Differs { difference: String, directory: PathBuf },
     #[error("failed to create an event loop: {0}")]

@@ -9,15 +9,12 @@ use crate::messages;
 use crate::prefix::Prefix;
 use crate::record::{Record, next_chunk};
 use engine::archive::RESTORE_OFFSET_GAP;
-use engine::{AppendError, Hooks, ImportError, LogPosition, MetaRecord, Shard, StoreLayout};
+use engine::{Hooks, ImportWriter, MetaRecord, StoreLayout};
 use protocol::message::delay_levels::DelayLevels;
 use protocol::message::waiting::tag_hash_field;
 use protocol::model::{QueueOffset, ShardId};
 use std::collections::BTreeMap;
-use std::time::Duration;
-
-/// The pause while the engine rejects appends as busy.
-const BUSY_PAUSE: Duration = Duration::from_millis(1);
+use std::slice;
 
 /// What the bucket has of a shard.
 pub(super) struct Source<'a> {
@@ -41,16 +38,11 @@ pub(super) async fn write(
         tag_hash: Box::new(move |record| tag_hash_field(&levels, record)),
         ..Hooks::default()
     };
-    let (engine, _recovered) = Shard::open(layout, id, hooks).await?;
-    let begin = LogPosition {
-        position: source.head.uploaded,
-        chain: 0,
-    };
-    engine.begin_at(begin).map_err(|error| rejected(&engine, &error))?;
-    engine.set_importing(true);
-    let imported = source.import_local_messages(&engine).await?;
-    source.set_ends(&engine, imported).await?;
-    engine.close().await?;
+    let writer = ImportWriter::open(layout, id, hooks).await?;
+    writer.begin_at(source.head.uploaded)?;
+    let imported = source.import_local_messages(&writer).await?;
+    source.set_ends(&writer, imported).await?;
+    writer.shard().close().await?;
     Ok(source.state.downloaded_bytes)
 }
 
@@ -66,7 +58,7 @@ impl Source<'_> {
     }
 
     /// Returns the next offset of each queue that has received messages.
-    async fn import_local_messages(&mut self, engine: &Shard) -> Result<BTreeMap<QueueName, i64>, Error> {
+    async fn import_local_messages(&mut self, writer: &ImportWriter) -> Result<BTreeMap<QueueName, i64>, Error> {
         let (mut next, mut count) = (BTreeMap::new(), 0);
         for object in self.catalog.of_class(Class::Local) {
             self.state.downloaded_bytes += object.size;
@@ -77,7 +69,9 @@ impl Source<'_> {
                         .get(&run.queue)
                         .is_none_or(|next| message.point.queue_offset >= *next);
                     if is_new && self.state.is_live(&run.queue, message.point.position) {
-                        retry(engine, || engine.append_imported(&[&message.record], count..count + 1)).await?;
+                        writer
+                            .append(slice::from_ref(&message.record), count..count + 1)
+                            .await?;
                         next.insert(run.queue.clone(), message.point.queue_offset + 1);
                         count += 1;
                     }
@@ -87,7 +81,7 @@ impl Source<'_> {
         Ok(next)
     }
 
-    async fn set_ends(&mut self, engine: &Shard, imported: BTreeMap<QueueName, i64>) -> Result<(), Error> {
+    async fn set_ends(&mut self, writer: &ImportWriter, imported: BTreeMap<QueueName, i64>) -> Result<(), Error> {
         for (name, next) in &imported {
             let end = self.state.ends.entry(name.clone()).or_default();
             *end = (*end).max(*next);
@@ -97,27 +91,11 @@ impl Source<'_> {
         let next = |topic: &str, end: i64| QueueOffset(if crate::is_internal(topic) { end } else { end + gap });
         // The log needs a batch, from which recovery and slaves learn where it starts.
         let marker = Record::Entries(Vec::new()).to_meta().to_record();
-        let last = retry(engine, || Ok(engine.append_metadata(marker.kind, &marker.payload)?)).await?;
-        engine.committed(last).await.map_err(|error| rejected(engine, &error))?;
+        writer.append_metadata(&marker).await?;
+        writer.committed().await?;
         for ((topic, queue_id), end) in &self.state.ends {
-            retry(engine, || engine.extend_queue(topic, *queue_id, next(topic, *end))).await?;
+            writer.extend_queue(topic, *queue_id, next(topic, *end)).await?;
         }
         Ok(())
-    }
-}
-
-async fn retry<T>(engine: &Shard, append: impl Fn() -> Result<T, ImportError>) -> Result<T, Error> {
-    loop {
-        match append() {
-            Err(ImportError::Refused(AppendError::Busy { .. })) => runtime::sleep(BUSY_PAUSE).await,
-            outcome => return outcome.map_err(|error| rejected(engine, &error)),
-        }
-    }
-}
-
-fn rejected(engine: &Shard, error: &dyn std::error::Error) -> Error {
-    Error::Rejected {
-        shard: engine.id().get(),
-        cause: error.to_string(),
     }
 }

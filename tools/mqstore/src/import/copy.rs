@@ -8,13 +8,9 @@ use super::{CHUNK_SIZE, Error, Progress, next_record, view_of};
 use crate::migrate::digest::Digest;
 use crate::verify::{Queues, queue_mut};
 use bytes::Bytes;
-use engine::{AppendError, ImportError, Shard};
+use engine::ImportWriter;
 use protocol::model::{QueueId, QueueOffset};
 use std::ops::Range;
-use std::time::Duration;
-
-/// Retry delay while a shard rejects appends as busy.
-const BUSY_PAUSE: Duration = Duration::from_millis(1);
 
 /// The shards of the new store, each with the records of the current chunk.
 pub(super) struct Copier<'a> {
@@ -24,17 +20,17 @@ pub(super) struct Copier<'a> {
 }
 
 struct Target<'a> {
-    shard: &'a Shard,
+    writer: &'a ImportWriter,
     /// The shard has all its records before this source position.
     position: u64,
     records: Vec<Bytes>,
 }
 
 impl<'a> Copier<'a> {
-    pub(super) fn new(shards: &'a [Shard], log: &ApacheLog, segment_size: u64) -> Copier<'a> {
-        let targets = shards.iter().map(|shard| Target {
-            shard,
-            position: shard.source_position().unwrap_or(log.min()),
+    pub(super) fn new(writers: &'a [ImportWriter], log: &ApacheLog, segment_size: u64) -> Copier<'a> {
+        let targets = writers.iter().map(|writer| Target {
+            writer,
+            position: writer.shard().source_position().unwrap_or(log.min()),
             records: Vec::new(),
         });
         Copier {
@@ -64,8 +60,9 @@ impl<'a> Copier<'a> {
             let Some(target) = self.targets.get_mut(home) else {
                 continue;
             };
-            let queue = target.shard.find_queue(view.topic, view.queue_id.get());
-            if queue.is_none_or(|queue| view.queue_offset >= target.shard.bounds(queue).1) {
+            let shard = target.writer.shard();
+            let queue = shard.find_queue(view.topic, view.queue_id.get());
+            if queue.is_none_or(|queue| view.queue_offset >= shard.bounds(queue).1) {
                 self.chunk_size += record.len();
                 target.records.push(record);
             }
@@ -113,8 +110,7 @@ impl<'a> Copier<'a> {
                 continue;
             }
             let part = target.position..end.max(target.position);
-            let records: Vec<&[u8]> = target.records.iter().map(|record| &record[..]).collect();
-            when_ready(target.shard, || target.shard.append_imported(&records, part.clone())).await?;
+            target.writer.append(&target.records, part.clone()).await?;
             target.position = part.end;
             target.records.clear();
         }
@@ -124,35 +120,9 @@ impl<'a> Copier<'a> {
     /// Lets a queue without messages continue at `end`.
     pub(super) async fn begin_queue(&self, topic: &str, queue_id: u32, end: i64) -> Result<(), Error> {
         let home = QueueId::new(queue_id).map(|id| home_index(topic, id, self.targets.len()));
-        if let Some(Target { shard, .. }) = home.and_then(|home| self.targets.get(home)) {
-            when_ready(shard, || shard.begin_queue(topic, queue_id, QueueOffset(end))).await?;
+        if let Some(target) = home.and_then(|home| self.targets.get(home)) {
+            target.writer.begin_queue(topic, queue_id, QueueOffset(end)).await?;
         }
         Ok(())
-    }
-
-    /// Waits until all appended records are readable and durable.
-    pub(super) async fn settle(&self) -> Result<(), Error> {
-        for Target { shard, .. } in &self.targets {
-            let end = shard.log_end().position;
-            while shard.committed_position() < end && !shard.is_stopping() {
-                shard.grown_beyond(shard.committed_position()).await;
-            }
-            shard.flush().await?;
-        }
-        Ok(())
-    }
-}
-
-async fn when_ready<T>(shard: &Shard, append: impl Fn() -> Result<T, ImportError>) -> Result<T, Error> {
-    loop {
-        match append() {
-            Err(ImportError::Refused(AppendError::Busy { .. })) => runtime::sleep(BUSY_PAUSE).await,
-            result => {
-                return result.map_err(|error| Error::Refused {
-                    shard: shard.id(),
-                    cause: error.to_string(),
-                });
-            }
-        }
     }
 }

@@ -1,6 +1,6 @@
 //! Queue digests, by which a migration compares its destination with its source.
 
-use engine::{QueueSlot, ReadError, ReadRequest, Retention, Shard, StoreOptions, TransferLimit};
+use engine::{QueueSlot, ReadError, ReadRequest, Shard, StoreOptions, TransferLimit};
 use mqadmin::output::counted;
 use protocol::message::record::{PHYSICAL_OFFSET_AT, QUEUE_OFFSET_AT, RecordError, RecordView, Records};
 use protocol::model::QueueOffset;
@@ -9,7 +9,6 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::fmt;
 use std::path::Path;
-use std::time::Duration;
 
 /// The messages that one read of every queue of a shard returns together. Reads advance through the log in a window of
 /// this size, which the page cache can hold.
@@ -17,7 +16,7 @@ const MESSAGES_IN_WINDOW: usize = 16 << 10;
 /// The size of each of a shard's caches and buffers.
 const BUFFER_SIZE: usize = 8 << 20;
 
-/// Returns the options of a store that is written or read once from start to end. Nothing in it expires meanwhile.
+/// Returns the options of a store that an import writes, and then reads back once from start to end.
 pub(crate) fn store_options(root: &Path, shards: u8) -> StoreOptions {
     let limit = TransferLimit {
         bytes: 1 << 20,
@@ -26,20 +25,11 @@ pub(crate) fn store_options(root: &Path, shards: u8) -> StoreOptions {
     StoreOptions {
         limit_in_memory: limit,
         limit_on_disk: limit,
-        retention: Retention {
-            reserved: Duration::MAX,
-            delete_hours: Vec::new(),
-            clean_ratio: 1.0,
-            force_ratio: None,
-            stop_ratio: 1.0,
-            ..Retention::default()
-        },
         tail_cache_bytes: BUFFER_SIZE,
         cold_cache_bytes: BUFFER_SIZE,
         queue_cache_bytes: BUFFER_SIZE,
         staged_bytes_max: BUFFER_SIZE,
-        scrub_bytes_per_second: 0,
-        ..StoreOptions::new(root, shards)
+        ..StoreOptions::for_import(root, shards)
     }
 }
 

@@ -11,9 +11,7 @@ use super::{Error, Reshard};
 use crate::files::{self, exists, read_if_exists};
 use crate::verify::checkpoint_of;
 use bytes::Bytes;
-use engine::{
-    AppendError, BatchId, Hooks, ImportError, MetaRecord, ResourceLimits, Retention, Shard, StoreLayout, StoreOptions,
-};
+use engine::{Hooks, ImportWriter, MetaRecord, ResourceLimits, StoreLayout, StoreOptions};
 use protocol::message::delay_levels::DelayLevels;
 use protocol::message::waiting::tag_hash_field;
 use protocol::model::{QueueOffset, ShardId, names as topics};
@@ -21,7 +19,6 @@ use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 const MARKER: &str = "reshard.json";
 /// The engine's marker, which keeps brokers from opening the store.
@@ -34,8 +31,6 @@ const CHUNK_SIZE: usize = 256 << 10;
 const RECORD_OVERHEAD: usize = 320;
 /// The size of each buffer and cache of a shard. Nothing is read from the caches.
 const BUFFER_SIZE: usize = 4 << 20;
-/// Retry delay while a shard rejects appends as busy.
-const BUSY_PAUSE: Duration = Duration::from_millis(1);
 
 /// The content of `reshard.json`: everything that determines the records of the new store.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,14 +96,13 @@ pub(super) struct Target {
 }
 
 struct TargetShard {
-    engine: Shard,
+    writer: ImportWriter,
     /// The number of records that an earlier run has stored.
     stored_before: u64,
     /// The number of records so far, including `chunk`.
     count: u64,
     chunk: Vec<Bytes>,
     chunk_size: usize,
-    last_batch: Option<BatchId>,
     /// The metadata for checkpoints, once all of it is in the log.
     snapshot: Rc<RefCell<Vec<MetaRecord>>>,
 }
@@ -124,22 +118,12 @@ impl Target {
         let options = StoreOptions {
             commitlog_dir: reshard.to_commitlog.clone(),
             segment_size: marker.segment_size,
-            importing: true,
             key_index: source.has_key_index()?,
-            retention: Retention {
-                delete_hours: Vec::new(),
-                clean_ratio: 1.0,
-                force_ratio: None,
-                stop_ratio: 1.0,
-                reserved: Duration::MAX,
-                ..Retention::default()
-            },
             tail_cache_bytes: BUFFER_SIZE,
             cold_cache_bytes: BUFFER_SIZE,
             queue_cache_bytes: BUFFER_SIZE,
             staged_bytes_max: BUFFER_SIZE,
-            scrub_bytes_per_second: 0,
-            ..StoreOptions::new(&reshard.to, marker.shards)
+            ..StoreOptions::for_import(&reshard.to, marker.shards)
         };
         let mut limits = ResourceLimits::default();
         limits.preallocation_bytes = Some(64 << 20);
@@ -164,7 +148,7 @@ impl Target {
     pub(super) async fn push(&mut self, shard: ShardId, record: Bytes) -> Result<bool, Error> {
         let shard = &mut self.shards[shard.index()];
         let size = record.len() + RECORD_OVERHEAD;
-        let is_full = shard.chunk_size + size > CHUNK_SIZE.min(shard.engine.together_size_max() / 4);
+        let is_full = shard.chunk_size + size > CHUNK_SIZE.min(shard.writer.shard().together_size_max() / 4);
         if is_full {
             shard.append_chunk().await?;
         }
@@ -180,13 +164,12 @@ impl Target {
     pub(super) async fn end_queues(&mut self, queues: impl Iterator<Item = (&str, u32, &Queue)>) -> Result<(), Error> {
         for shard in &mut self.shards {
             shard.append_chunk().await?;
-            shard.settle().await?;
+            shard.writer.committed().await?;
         }
         for (topic, queue_id, queue) in queues.filter(|(.., queue)| queue.end > queue.next) {
             let (home, end) = (home_of(topic, queue_id, self.layout.shards()), QueueOffset(queue.end));
-            let shard = &mut self.shards[home.index()];
-            let batch = shard.retry(|engine| engine.extend_queue(topic, queue_id, end)).await?;
-            shard.last_batch = batch.or(shard.last_batch);
+            let writer = &self.shards[home.index()].writer;
+            writer.extend_queue(topic, queue_id, end).await?;
         }
         Ok(())
     }
@@ -196,14 +179,13 @@ impl Target {
     /// The records go to the log too, from which a new slave reads them. An interrupted run may have left some of them
     /// there, which is harmless, because applying them again in order has the same result.
     pub(super) async fn close(self, metadata: &[Vec<MetaRecord>]) -> Result<StoreLayout, Error> {
-        for (mut shard, records) in self.shards.into_iter().zip(metadata) {
+        for (shard, records) in self.shards.into_iter().zip(metadata) {
             for record in records {
-                let append = |engine: &Shard| Ok(engine.append_metadata(record.kind, &record.payload)?);
-                shard.last_batch = Some(shard.retry(append).await?);
+                shard.writer.append_metadata(record).await?;
             }
             shard.snapshot.replace(records.clone());
-            shard.settle().await?;
-            shard.engine.close().await?;
+            shard.writer.committed().await?;
+            shard.writer.shard().close().await?;
         }
         Ok(self.layout)
     }
@@ -223,15 +205,13 @@ impl TargetShard {
             }),
             ..Hooks::default()
         };
-        let (engine, _recovered) = Shard::open(layout, id, hooks).await?;
-        engine.set_importing(true);
+        let writer = ImportWriter::open(layout, id, hooks).await?;
         Ok(TargetShard {
-            stored_before: engine.source_position().unwrap_or(0),
-            engine,
+            stored_before: writer.shard().source_position().unwrap_or(0),
+            writer,
             count: 0,
             chunk: Vec::new(),
             chunk_size: 0,
-            last_batch: None,
             snapshot,
         })
     }
@@ -240,35 +220,11 @@ impl TargetShard {
         let chunk = std::mem::take(&mut self.chunk);
         self.chunk_size = 0;
         if !chunk.is_empty() {
-            let records: Vec<&[u8]> = chunk.iter().map(|record| &record[..]).collect();
             let part = self.count - chunk.len() as u64..self.count;
-            let imported = self.retry(|engine| engine.append_imported(&records, part.clone()));
-            self.last_batch = Some(imported.await?.batch);
+            self.writer.append(&chunk, part).await?;
         }
         // The writer and the checkpointer run on this thread.
         runtime::yield_now().await;
         Ok(())
-    }
-
-    async fn retry<T>(&self, append: impl Fn(&Shard) -> Result<T, ImportError>) -> Result<T, Error> {
-        loop {
-            match append(&self.engine) {
-                Err(ImportError::Refused(AppendError::Busy { .. })) => runtime::sleep(BUSY_PAUSE).await,
-                outcome => return outcome.map_err(|error| self.refused(&error)),
-            }
-        }
-    }
-
-    /// Waits until all appends are committed.
-    async fn settle(&self) -> Result<(), Error> {
-        let Some(batch) = self.last_batch else { return Ok(()) };
-        self.engine.committed(batch).await.map_err(|error| self.refused(&error))
-    }
-
-    fn refused(&self, error: &dyn std::error::Error) -> Error {
-        Error::Refused {
-            shard: self.engine.id(),
-            cause: error.to_string(),
-        }
     }
 }
