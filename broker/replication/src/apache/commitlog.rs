@@ -11,7 +11,7 @@ use crate::apache::{Error, confirmed, empty_queues, ha_mode, losses, recreated, 
 use crate::connection;
 use crate::replica::Replica;
 use bytes::Bytes;
-use engine::{AppendError, BatchId, ImportError};
+use engine::{AppendError, BatchId, ImportError, Imported};
 use migration::HaMode;
 use protocol::body::stats::KvTable;
 use protocol::message::commitlog::without_property_crc;
@@ -397,15 +397,7 @@ async fn append(replica: &Replica, parts: &[Part]) -> Result<Vec<(ShardId, Batch
     let mut batches = Vec::new();
     for part in parts {
         let shard = replica.shard(part.shard).ok_or(Error::WrongCore)?;
-        let records: Vec<&[u8]> = part.records.iter().map(|record| &record[..]).collect();
-        let done = loop {
-            match shard.engine.append_imported(&records, part.positions.clone()) {
-                Err(ImportError::Refused(AppendError::Busy { .. } | AppendError::DiskFull { .. })) => {
-                    runtime::sleep(BUSY_DELAY).await;
-                }
-                other => break other?,
-            }
-        };
+        let done = append_when_ready(&shard.engine, &part.records, part.positions.clone()).await?;
         if done.missing > 0 || done.passed > 0 {
             tracing::warn!(
                 shard = part.shard.get(),
@@ -417,6 +409,24 @@ async fn append(replica: &Replica, parts: &[Part]) -> Result<Vec<(ShardId, Batch
         batches.push((part.shard, done.batch));
     }
     Ok(batches)
+}
+
+/// Appends the records from a range of the master's log. Unlike [`engine::ImportWriter`], this also waits while the disk
+/// is full, because the retention of a running broker can free space.
+pub(super) async fn append_when_ready(
+    engine: &engine::Shard,
+    records: &[Bytes],
+    positions: Range<u64>,
+) -> Result<Imported, ImportError> {
+    let records: Vec<&[u8]> = records.iter().map(|record| &record[..]).collect();
+    loop {
+        match engine.append_imported(&records, positions.clone()) {
+            Err(ImportError::Refused(AppendError::Busy { .. } | AppendError::DiskFull { .. })) => {
+                runtime::sleep(BUSY_DELAY).await;
+            }
+            appended => return appended,
+        }
+    }
 }
 
 async fn await_commits(replica: &Replica, batches: Vec<(ShardId, BatchId)>) -> Result<(), Error> {

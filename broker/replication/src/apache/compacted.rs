@@ -4,11 +4,10 @@
 //! that offset ([`migration::renumbered`]). This needs no state of its own: the master only ever removes superseded
 //! values, so the newest ones always include all that an interrupted run has not stored.
 
-use crate::apache::commitlog::Bounds;
+use crate::apache::commitlog::{Bounds, append_when_ready};
 use crate::apache::{Error, REQUEST_TIMEOUT, empty_queues, request};
 use crate::replica::Replica;
 use bytes::Bytes;
-use engine::{AppendError, ImportError};
 use migration::{Loss, Plan, listed};
 use protocol::frame::Frame;
 use protocol::header_writer::HeaderWriter;
@@ -20,14 +19,12 @@ use remoting::RpcClient;
 use shard::context::PerCore;
 use shard::control::Control;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 /// A group that every Apache broker has, so that pulling creates none.
 const GROUP: &str = "TOOLS_CONSUMER";
 /// The pull flag for a request that carries its own subscription, and commits no offset.
 const WITH_SUBSCRIPTION: i64 = 4;
 const MESSAGES_PER_PULL: i64 = 1024;
-const BUSY_DELAY: Duration = Duration::from_millis(1);
 
 /// Adds a loss for the topics whose old values cannot be placed before their messages in the master's log.
 pub(super) async fn check(replica: &Replica, rpc: &RpcClient, master: &str, plan: &mut Plan) -> Result<(), Error> {
@@ -314,14 +311,7 @@ impl<'a> Queue<'a> {
 
 /// Appends records without advancing the shard's position in the master's log.
 async fn append(engine: &engine::Shard, records: &[Bytes]) -> Result<(), Error> {
-    let records: Vec<&[u8]> = records.iter().map(|record| &record[..]).collect();
     let position = engine.source_position().unwrap_or(0);
-    loop {
-        match engine.append_imported(&records, position..position) {
-            Err(ImportError::Refused(AppendError::Busy { .. } | AppendError::DiskFull { .. })) => {
-                runtime::sleep(BUSY_DELAY).await;
-            }
-            appended => return Ok(engine.committed(appended?.batch).await?),
-        }
-    }
+    let appended = append_when_ready(engine, records, position..position).await?;
+    Ok(engine.committed(appended.batch).await?)
 }
