@@ -16,6 +16,7 @@ use super::reshard::{self, stopped::StoppedStore};
 use super::verify::{Queues, queue_mut};
 use auth::Account;
 use engine::MetaRecord;
+use metadata::meta::Meta;
 use migration::ACCOUNTS_FILE;
 use protocol::body::to_java_json;
 use protocol::message::record::{self, PHYSICAL_OFFSET_AT, QUEUE_ID_AT, QUEUE_OFFSET_AT, RecordError, RecordView};
@@ -94,6 +95,12 @@ pub(super) fn unreadable(record: &RecordView<'_>) -> impl FnOnce(RecordError) ->
         queue_id: record.queue_id.get(),
         cause: error.to_string(),
     }
+}
+
+/// Decodes the records of a checkpoint that a broker would apply. An invalid record yields its kind as the error.
+fn decoded(records: &[MetaRecord]) -> impl Iterator<Item = Result<Meta, u16>> {
+    let of_broker = records.iter().filter(|record| engine::is_brokers_kind(record.kind));
+    of_broker.filter_map(|record| Meta::decode_known(record).map_err(|_error| record.kind).transpose())
 }
 
 /// Creates a directory that other users cannot read, like those of the source.
@@ -233,10 +240,10 @@ impl Export {
         let logged = logged.map_err(|kind| Error::Tables(format!("a metadata record of kind {kind} is invalid")))?;
         summary.skipped_quotas = logged.quotas.len();
         let accounts: Vec<Account> = logged.accounts.into_values().collect();
-        let has_modes = !logged.modes.message_request_mode_map.is_empty();
+        let has_modes = !logged.modes.all().message_request_mode_map.is_empty();
         for (name, logged) in [
             (ACCOUNTS_FILE, (!accounts.is_empty()).then(|| to_java_json(&accounts))),
-            (REQUEST_MODES, has_modes.then(|| to_java_json(&logged.modes))),
+            (REQUEST_MODES, has_modes.then(|| to_java_json(logged.modes.all()))),
         ] {
             // The file exists between an import and the end of the first start.
             let imported = table(&self.from.join("config"), name).map_err(|error| Error::Tables(error.to_string()))?;

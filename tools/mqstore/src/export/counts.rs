@@ -17,7 +17,7 @@ pub(crate) fn report(shards: Option<&[Vec<MetaRecord>]>, plan: &mut Plan) {
         plan.skips("quotas", quotas, "not carried over: Apache's broker has no quotas");
     }
     let modes = tables.map(|tables| {
-        let topics = tables.modes.message_request_mode_map.values();
+        let topics = tables.modes.all().message_request_mode_map.values();
         topics.map(|groups| groups.len() as u64).sum::<u64>()
     });
     plan.migrates("request-modes", modes, "");

@@ -1,27 +1,19 @@
 //! Reads users, request modes and quotas from the metadata records of a store. The broker writes no files of them.
-//!
-//! The record formats are those of the broker's `metadata::meta`.
 
-use crate::dump::ACCOUNT_KIND;
+use super::decoded;
 use auth::Account;
-use engine::{LATER_META_KINDS, MetaRecord};
-use protocol::body::assignment::{MessageRequestModes, SetMessageRequestModeRequestBody};
-use protocol::quota::{Direction, Quota, QuotaKind};
+use engine::MetaRecord;
+use metadata::meta::Meta;
+use metadata::request_modes::RequestModes;
+use protocol::quota::{Direction, QuotaKind};
 use std::collections::{BTreeMap, BTreeSet};
-
-const TOPIC_DELETED: u16 = 2;
-const GROUP_DELETED: u16 = 4;
-const REQUEST_MODE: u16 = LATER_META_KINDS + 15;
-const ACCOUNT_DELETED: u16 = LATER_META_KINDS + 33;
-const QUOTA: u16 = LATER_META_KINDS + 60;
-/// The size of the table version that precedes the name of a deleted topic or group.
-const TABLE_VERSION_SIZE: usize = 24;
+use std::sync::Arc;
 
 /// The users, request modes and quotas of a broker.
 #[derive(Debug, Default)]
 pub(super) struct LoggedTables {
     pub(super) accounts: BTreeMap<String, Account>,
-    pub(super) modes: MessageRequestModes,
+    pub(super) modes: RequestModes,
     pub(super) quotas: BTreeSet<(QuotaKind, String, Direction)>,
 }
 
@@ -29,67 +21,60 @@ impl LoggedTables {
     /// Applies the records of shard 0, in order. Returns the kind of the first invalid one as the error.
     pub(super) fn of(records: &[MetaRecord]) -> Result<LoggedTables, u16> {
         let mut tables = LoggedTables::default();
-        for record in records {
-            tables.apply(record).ok_or(record.kind)?;
+        for meta in decoded(records) {
+            tables.apply(meta?);
         }
-        tables
-            .modes
-            .message_request_mode_map
-            .retain(|_topic, groups| !groups.is_empty());
         Ok(tables)
     }
 
-    fn apply(&mut self, record: &MetaRecord) -> Option<()> {
-        let payload = record.payload.strip_prefix(&[1]);
-        let name_at = |at: usize| {
-            let (length, rest) = payload?.get(at..)?.split_first_chunk()?;
-            str::from_utf8(rest.get(..usize::from(u16::from_be_bytes(*length)))?).ok()
-        };
-        let deleted = match record.kind {
-            ACCOUNT_DELETED => Some((QuotaKind::User, name_at(0)?)),
-            TOPIC_DELETED => Some((QuotaKind::Topic, name_at(TABLE_VERSION_SIZE)?)),
-            GROUP_DELETED => Some((QuotaKind::Group, name_at(TABLE_VERSION_SIZE)?)),
-            _ => None,
-        };
-        if let Some((kind, name)) = deleted {
-            for direction in Direction::ALL {
-                self.quotas.remove(&(kind, name.to_owned(), direction));
-            }
-        }
-        let modes = &mut self.modes.message_request_mode_map;
-        match record.kind {
-            ACCOUNT_KIND => {
-                let account: Account = serde_json::from_slice(payload?).ok()?;
+    fn apply(&mut self, meta: Meta) {
+        match meta {
+            Meta::Account(account) => {
+                let account = Arc::unwrap_or_clone(account);
                 self.accounts.insert(account.username.clone(), account);
             }
-            ACCOUNT_DELETED => drop(self.accounts.remove(name_at(0)?)),
-            QUOTA => {
-                let quota: Quota = serde_json::from_slice(payload?).ok()?;
-                let key = (quota.kind, quota.name.clone(), quota.direction);
-                self.quotas.remove(&key);
-                self.quotas.extend((!quota.is_unlimited()).then_some(key));
+            Meta::AccountDeleted(username) => {
+                self.accounts.remove(&username);
+                self.remove_quotas(QuotaKind::User, &username);
             }
-            REQUEST_MODE => {
-                let mode: SetMessageRequestModeRequestBody = serde_json::from_slice(payload?).ok()?;
-                let groups = modes.entry(mode.topic.clone()).or_default();
-                groups.insert(mode.consumer_group.clone(), mode);
+            Meta::Quota(quota) if quota.is_unlimited() => {
+                self.quotas.remove(&(quota.kind, quota.name, quota.direction));
             }
-            TOPIC_DELETED => drop(modes.remove(name_at(TABLE_VERSION_SIZE)?)),
-            GROUP_DELETED => {
-                let group = name_at(TABLE_VERSION_SIZE)?;
-                for groups in modes.values_mut() {
-                    groups.remove(group);
-                }
+            Meta::Quota(quota) => {
+                self.quotas.insert((quota.kind, quota.name, quota.direction));
+            }
+            Meta::RequestMode(mode) => self.modes.set(mode),
+            Meta::TopicDeleted(topic) => {
+                self.modes.remove_topic(&topic.name);
+                self.remove_quotas(QuotaKind::Topic, &topic.name);
+            }
+            Meta::SubscriptionGroupDeleted(group) => {
+                self.modes.remove_group(&group.name);
+                self.remove_quotas(QuotaKind::Group, &group.name);
             }
             _ => {}
         }
-        Some(())
+    }
+
+    fn remove_quotas(&mut self, kind: QuotaKind, name: &str) {
+        for direction in Direction::ALL {
+            self.quotas.remove(&(kind, name.to_owned(), direction));
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::dump::ACCOUNT_KIND;
+    use engine::LATER_META_KINDS;
+
+    const TOPIC_DELETED: u16 = 2;
+    const GROUP_DELETED: u16 = 4;
+    const REQUEST_MODE: u16 = LATER_META_KINDS + 15;
+    const ACCOUNT_DELETED: u16 = LATER_META_KINDS + 33;
+    const QUOTA: u16 = LATER_META_KINDS + 60;
+    const TABLE_VERSION_SIZE: usize = 24;
 
     fn record(kind: u16, parts: &[&[u8]]) -> MetaRecord {
         let payload = [&[1], &parts.concat()[..]].concat();
@@ -111,7 +96,7 @@ mod tests {
         let tables = LoggedTables::of(&records).unwrap();
         assert!(tables.accounts.keys().eq(["u"]));
         assert!(tables.quotas.iter().map(|quota| &quota.1).eq(["T"]));
-        let modes = tables.modes.message_request_mode_map;
+        let modes = &tables.modes.all().message_request_mode_map;
         assert!(modes.keys().eq(["T"]) && modes["T"].keys().eq(["g"]));
         records.push(record(ACCOUNT_DELETED, &[b"\0\x09v"]));
         assert_eq!(LoggedTables::of(&records).unwrap_err(), ACCOUNT_DELETED);

@@ -1,13 +1,12 @@
 //! Replays the pop records of a shard's metadata, to find the in-flight messages of each group.
 //!
-//! The format is defined in `broker/metadata/src/meta/pop.rs`.
+//! The events have the same effect as in the broker's ledger, `broker/delivery/src/pop/pop_ledger.rs`.
 
-use bytes::Buf as _;
-use engine::{LATER_META_KINDS, MetaRecord};
+use super::decoded;
+use engine::MetaRecord;
+use metadata::meta::Meta;
+use metadata::meta::pop::PopEvent;
 use std::collections::BTreeMap;
-
-const KINDS: [u16; 2] = [LATER_META_KINDS + 16, LATER_META_KINDS + 51];
-const FORMAT: u8 = 1;
 
 /// Topic, queue and group.
 pub(super) type GroupQueue = (String, u32, String);
@@ -33,12 +32,11 @@ pub(super) struct InFlight {
 /// Returns the queues with in-flight messages; `None` if a record is invalid.
 pub(super) fn replay(records: &[MetaRecord]) -> Option<BTreeMap<GroupQueue, Ledger>> {
     let mut ledgers: BTreeMap<GroupQueue, Ledger> = BTreeMap::new();
-    for record in records.iter().filter(|record| KINDS.contains(&record.kind)) {
-        let payload = &mut record.payload.strip_prefix(&[FORMAT])?;
-        let (topic, group) = (text(payload)?, text(payload)?);
-        let ledger = ledgers.entry((topic, payload.try_get_u32().ok()?, group)).or_default();
-        for _event in 0..payload.try_get_u32().ok()? {
-            ledger.apply(payload)?;
+    for meta in decoded(records) {
+        if let Meta::Pop(change) = meta.ok()? {
+            let queue = (change.topic, change.queue_id.get(), change.consumer_group);
+            let ledger = ledgers.entry(queue).or_default();
+            change.events.into_iter().for_each(|event| ledger.apply(event));
         }
     }
     ledgers.retain(|_queue, ledger| !ledger.in_flight.is_empty());
@@ -46,50 +44,36 @@ pub(super) fn replay(records: &[MetaRecord]) -> Option<BTreeMap<GroupQueue, Ledg
 }
 
 impl Ledger {
-    fn apply(&mut self, event: &mut &[u8]) -> Option<()> {
-        match event.try_get_u8().ok()? {
-            0 => {
-                self.next = number(event)?;
+    fn apply(&mut self, event: PopEvent) {
+        match event {
+            PopEvent::Begin { queue_offset, .. } => {
+                self.next = queue_offset;
                 self.in_flight.clear();
-                let _reset_at_ms = number(event)?;
             }
-            1 => {
-                let (popped_at_ms, invisible_ms) = (number(event)?, event.try_get_u32().ok()?);
-                self.next = number(event)?;
-                self.is_orderly = !text(event)?.is_empty();
-                for _message in 0..event.try_get_u32().ok()? {
-                    let message = self.in_flight.entry(number(event)?).or_insert(InFlight {
-                        first_popped_at_ms: popped_at_ms,
+            PopEvent::Popped(popped) => {
+                self.next = popped.next;
+                self.is_orderly = !popped.attempt.is_empty();
+                for (queue_offset, deliveries) in popped.messages {
+                    let message = self.in_flight.entry(queue_offset).or_insert(InFlight {
+                        first_popped_at_ms: popped.popped_at_ms,
                         ..InFlight::default()
                     });
-                    message.visible_at_ms = popped_at_ms.saturating_add(invisible_ms.into());
-                    message.deliveries = event.try_get_u32().ok()?;
+                    message.visible_at_ms = popped.popped_at_ms.saturating_add(popped.invisible_ms.into());
+                    message.deliveries = deliveries;
                 }
             }
-            2 => {
-                for _message in 0..event.try_get_u32().ok()? {
-                    self.in_flight.remove(&number(event)?);
+            PopEvent::Acked { queue_offsets } => {
+                for queue_offset in queue_offsets {
+                    self.in_flight.remove(&queue_offset);
                 }
             }
-            3 => {
-                for _message in 0..event.try_get_u32().ok()? {
-                    let (queue_offset, copy) = (number(event)?, number(event)?);
+            PopEvent::Relocated { copies } => {
+                for (queue_offset, copy) in copies {
                     if let Some(message) = self.in_flight.get_mut(&queue_offset) {
                         message.copy = Some(copy);
                     }
                 }
             }
-            _ => return None,
         }
-        Some(())
     }
-}
-
-fn number(payload: &mut &[u8]) -> Option<i64> {
-    payload.try_get_i64().ok()
-}
-
-fn text(payload: &mut &[u8]) -> Option<String> {
-    let length = payload.try_get_u16().ok()?;
-    String::from_utf8(payload.split_off(..usize::from(length))?.to_vec()).ok()
 }
