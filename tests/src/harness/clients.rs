@@ -267,7 +267,7 @@ impl Client {
     pub fn go() -> Client {
         let sources = workspace().join("tests/clients/go");
         let program = clients_dir().join("ringmq-go-clients");
-        build_once("Go clients", &sources, &program, || {
+        build_once("Go clients", &[&sources], &program, || {
             let mut go = Command::new("go");
             go.current_dir(&sources).arg("build").arg("-o").arg(&program).arg(".");
             vec![go]
@@ -293,7 +293,7 @@ impl Client {
         let sources = workspace().join(module);
         let target = clients_dir().join(name);
         let program = target.join("debug").join(name);
-        build_once(what, &sources, &program, || {
+        build_once(what, &[&sources], &program, || {
             let mut cargo = Command::new("cargo");
             cargo
                 .args(["build", "--quiet", "--locked", "--manifest-path"])
@@ -383,7 +383,7 @@ impl Client {
         let script = workspace().join(script);
         let packages = clients_dir().join(name);
         let stamp = packages.join("installed");
-        build_once(name, &script, &stamp, || {
+        build_once(name, &[&script], &stamp, || {
             let mut install = Command::new("npm");
             install
                 .args(["install", "--no-audit", "--no-fund", "--silent", package, "--prefix"])
@@ -476,7 +476,7 @@ fn python_with(what: &'static str, script: &Path, name: &str, package: &str) -> 
     }
     let venv = clients_dir().join(name);
     let stamp = venv.join("installed");
-    build_once(what, script, &stamp, || {
+    build_once(what, &[script], &stamp, || {
         let mut make = Command::new("python3");
         make.arg("-m").arg("venv").arg(&venv);
         let mut install = Command::new(venv.join("bin/pip"));
@@ -503,7 +503,7 @@ fn jdk_8() -> PathBuf {
     let stamp = home.join("installed");
     build_once(
         "JDK 8",
-        &workspace().join("tests/clients/old_java/pom.xml"),
+        &[&workspace().join("tests/clients/old_java/pom.xml")],
         &stamp,
         || {
             let mut install = Command::new("micromamba");
@@ -539,7 +539,7 @@ pub fn build_maven(what: &'static str, module: &str, name: &str, jar: &str) -> P
 fn maven(what: &'static str, module: &str, name: &str, jar: &str, properties: &[(&str, &str)]) -> PathBuf {
     let sources = workspace().join(module);
     let out = clients_dir().join(name);
-    build_once(what, &sources, &out.join(jar), || {
+    build_once(what, &[&sources, &parent_module(&sources)], &out.join(jar), || {
         let mut maven = Command::new("mvn");
         maven
             .args(["-q", "-B", "-f"])
@@ -555,14 +555,23 @@ fn maven(what: &'static str, module: &str, name: &str, jar: &str, properties: &[
     out
 }
 
+/// The directory of a Maven module's parent, which has shared sources; or the module's own, if it has no parent.
+fn parent_module(module: &Path) -> PathBuf {
+    let pom = fs::read_to_string(module.join("pom.xml")).expect("a Maven module has a pom.xml");
+    let parent = pom
+        .split_once("<relativePath>")
+        .and_then(|(_, rest)| rest.split('<').next());
+    module.join(parent.unwrap_or_default())
+}
+
 /// Runs the commands unless `made` is newer than every source.
-fn build_once(what: &'static str, sources: &Path, made: &Path, commands: impl FnOnce() -> Vec<Command>) {
+fn build_once(what: &'static str, sources: &[&Path], made: &Path, commands: impl FnOnce() -> Vec<Command>) {
     let commands = commands();
     // One lock per package manager, shared by all test processes. Maven writes its jar before it has copied the
     // dependencies, so the check needs the lock too.
     let manager = commands.first().expect("a build has a command").get_program();
     let _one_at_a_time = lock(&manager.to_string_lossy());
-    if modified(made).is_some_and(|made| newest(sources) <= made) {
+    if modified(made).is_some_and(|made| sources.iter().all(|source| newest(source) <= made)) {
         return;
     }
     for mut command in commands {
@@ -610,10 +619,19 @@ fn find_dir(under: &Path, name: &str) -> PathBuf {
 
 #[cfg(test)]
 mod unit {
-    use super::Report;
+    use super::{Report, parent_module, workspace};
 
     fn report(text: &str) -> Report {
         Report::of(&text.lines().map(str::to_owned).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn the_shared_java_sources_are_among_the_sources_of_both_drivers() {
+        let apache = workspace().join("tests/apache");
+        for module in ["conformance", "migration"].map(|name| apache.join(name)) {
+            assert!(parent_module(&module).join("src/main/java/ringmq/common").is_dir());
+        }
+        assert_eq!(parent_module(&apache.join("migration/v4")), apache.join("migration/v4"));
     }
 
     #[test]

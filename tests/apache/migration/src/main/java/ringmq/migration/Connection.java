@@ -1,28 +1,18 @@
 package ringmq.migration;
 
-import java.io.BufferedInputStream;
-import java.io.DataInputStream;
 import java.io.IOException;
-import java.io.UncheckedIOException;
-import java.net.Socket;
-import java.nio.ByteBuffer;
-import java.util.ArrayList;
 import java.util.HashMap;
-import java.util.List;
 import java.util.Map;
 import org.apache.rocketmq.acl.common.AclClientRPCHook;
 import org.apache.rocketmq.acl.common.SessionCredentials;
 import org.apache.rocketmq.common.MQVersion;
-import org.apache.rocketmq.remoting.exception.RemotingCommandException;
 import org.apache.rocketmq.remoting.protocol.RemotingCommand;
 import org.apache.rocketmq.remoting.protocol.ResponseCode;
+import ringmq.common.RemotingConnection;
 
-/** A blocking remoting connection to a port on loopback. It signs every request. */
-public final class Connection implements AutoCloseable {
-    private final Socket socket;
-    private final DataInputStream in;
+/** A connection that signs every request, and has one in flight at a time. */
+public final class Connection extends RemotingConnection {
     private final AclClientRPCHook signer;
-    private final List<RemotingCommand> serverRequests = new ArrayList<>();
 
     /** Connects as the super user of the test's configuration. */
     public Connection(int port) {
@@ -30,15 +20,8 @@ public final class Connection implements AutoCloseable {
     }
 
     public Connection(int port, String user, String password) {
+        super(port, Await.PATIENCE_MS);
         signer = new AclClientRPCHook(new SessionCredentials(user, password));
-        try {
-            socket = new Socket("127.0.0.1", port);
-            socket.setTcpNoDelay(true);
-            socket.setSoTimeout(Await.PATIENCE_MS);
-            in = new DataInputStream(new BufferedInputStream(socket.getInputStream()));
-        } catch (IOException failure) {
-            throw new UncheckedIOException("cannot connect to port " + port, failure);
-        }
     }
 
     /** Takes the names and values of the header fields in turn. Like Java's client, it also names the broker. */
@@ -53,26 +36,13 @@ public final class Connection implements AutoCloseable {
         return command;
     }
 
-    public int port() {
-        return socket.getPort();
-    }
-
     /** Returns the response, whatever its code. */
     public RemotingCommand attempt(RemotingCommand request) {
         signer.doBeforeRequest("", request);
         try {
-            ByteBuffer encoded = request.encode();
-            socket.getOutputStream().write(encoded.array(), 0, encoded.limit());
-            while (true) {
-                byte[] bytes = new byte[in.readInt()];
-                in.readFully(bytes);
-                RemotingCommand frame = RemotingCommand.decode(bytes);
-                if (frame.isResponseType()) {
-                    return frame;
-                }
-                serverRequests.add(frame);
-            }
-        } catch (IOException | RemotingCommandException failure) {
+            write(request);
+            return next(RemotingCommand::isResponseType);
+        } catch (IOException | IllegalStateException failure) {
             throw new IllegalStateException("no response to request " + request.getCode() + " at " + port(), failure);
         }
     }
@@ -89,21 +59,5 @@ public final class Connection implements AutoCloseable {
                 + " failed with code " + response.getCode() + ": " + response.getRemark());
         }
         return response;
-    }
-
-    /** Removes and returns the server's requests that arrived ahead of the last response. */
-    public List<RemotingCommand> takeServerRequests() {
-        List<RemotingCommand> taken = List.copyOf(serverRequests);
-        serverRequests.clear();
-        return taken;
-    }
-
-    @Override
-    public void close() {
-        try {
-            socket.close();
-        } catch (IOException failure) {
-            throw new UncheckedIOException(failure);
-        }
     }
 }

@@ -6,6 +6,7 @@ import java.net.InetAddress;
 import java.nio.file.Path;
 import java.util.Arrays;
 import java.util.List;
+import ringmq.common.Launcher;
 
 /**
  * Runs Apache's name server and broker in one JVM, on loopback: {@code Servers NAMESRV_CONF BROKER_CONF}.
@@ -21,12 +22,7 @@ public final class Servers {
 
     public static void main(String[] arguments) {
         String brokerFile = arguments[arguments.length - 1];
-        String home = Path.of(brokerFile).toAbsolutePath().getParent().toString();
-        System.setProperty("user.home", home);
-        System.setProperty("rocketmq.home.dir", home);
-        System.setProperty("rmq.logback.configurationFile", System.getProperty("log", "silent.logback.xml"));
-        System.setProperty("tls.server.mode", "disabled");
-        try {
+        Launcher.launch(Path.of(brokerFile).toAbsolutePath().getParent(), () -> {
             listenOnLoopbackOnly();
             if (arguments.length > 1) {
                 Class.forName("org.apache.rocketmq.namesrv.NamesrvStartup").getMethod("main", String[].class)
@@ -40,11 +36,7 @@ public final class Servers {
             startup.getMethod("start", broker.getClass()).invoke(null, broker);
             System.out.println("READY");
             deleteExpiredFiles(store);
-        } catch (ReflectiveOperationException | InterruptedException failure) {
-            // The threads of the servers that did start would keep the JVM running.
-            failure.printStackTrace();
-            Runtime.getRuntime().halt(1);
-        }
+        });
     }
 
     /** The HA port, and every port of 4.9, has no setting for its address. This redefines the JVM's wildcard. */

@@ -19,6 +19,7 @@ import org.apache.rocketmq.proxy.grpc.interceptor.GlobalExceptionInterceptor;
 import org.apache.rocketmq.proxy.grpc.interceptor.HeaderInterceptor;
 import org.apache.rocketmq.proxy.grpc.v2.GrpcMessagingApplication;
 import org.apache.rocketmq.proxy.processor.DefaultMessagingProcessor;
+import ringmq.common.Launcher;
 
 /**
  * Runs Apache's name server, broker and proxy in one JVM, on loopback.
@@ -32,15 +33,11 @@ public final class Servers {
 
     private Servers() {}
 
-    public static void main(String[] arguments) throws Exception {
+    public static void main(String[] arguments) {
         Path home = Path.of(arguments[0]);
         String namesrv = LOOPBACK + ":" + arguments[1];
-        System.setProperty("user.home", home.toString());
-        System.setProperty("rocketmq.home.dir", home.toString());
         System.setProperty("rocketmq.namesrv.addr", namesrv);
-        System.setProperty("rmq.logback.configurationFile", "silent.logback.xml");
-        System.setProperty("tls.server.mode", "disabled");
-        try {
+        Launcher.launch(home, () -> {
             String names = "bindAddress=" + LOOPBACK + "\nlistenPort=" + arguments[1];
             NamesrvController nameServer =
                 NamesrvStartup.main0(new String[] {"-c", write(home, "namesrv.conf", names)});
@@ -48,11 +45,7 @@ public final class Servers {
             String[] options = {"-n", namesrv, "-c", write(home, "broker.conf", broker)};
             awaitRegistration(BrokerStartup.start(BrokerStartup.createBrokerController(options)), nameServer);
             startProxy(write(home, "proxy.json", resource("proxy.json")), Integer.parseInt(arguments[3]));
-        } catch (Exception failure) {
-            // The threads of the servers that did start would keep the JVM running.
-            failure.printStackTrace();
-            Runtime.getRuntime().halt(1);
-        }
+        });
         System.out.println("READY");
     }
 
