@@ -1,10 +1,15 @@
 //! Support for system tests with real processes: paths, ports, servers, and clients in other languages.
 //!
+//! Most tests use a ready-made cluster: [`Separate`], [`Secured`] or [`Up`]. For another topology, describe each server
+//! with a [`Config`]. Writing it returns a [`Server`], and booting that returns a [`Process`].
+//!
 //! Harness functions run only inside tests, so they panic on failure.
 
 mod admin_table;
 mod apache;
 mod clients;
+mod clusters;
+mod config;
 pub mod grpc_topics;
 mod java_load;
 mod paths;
@@ -12,17 +17,19 @@ mod ports;
 mod process;
 mod releases;
 mod secured;
-mod servers;
+mod server;
 mod waits;
 
 pub use admin_table::{Row, Values, read as admin_rows, run_row};
-pub use apache::{apache_jars, apache_server};
+pub use apache::apache_jars;
 pub use clients::{Client, Report, build_maven};
+pub use clusters::{Cluster, FlushMode, Proxy, Separate, Setup, Up};
+pub use config::Config;
 pub use java_load::{JavaLoad, assert_nothing_lost};
-pub use paths::{binary, clients_dir, lock, workspace};
+pub use paths::{binary, clients_dir, lock, workspace, write};
 pub use ports::PortBlock;
 pub use process::{Process, anonymous_bytes, counter, resident_bytes};
 pub use releases::Release;
 pub use secured::{Acl, Secured};
-pub use servers::{Cluster, FlushMode, Proxy, Separate, Setup, Up, boot, write};
+pub use server::{Programs, Server, boot};
 pub use waits::{Waits, minutes, seed, setting};

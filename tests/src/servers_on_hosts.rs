@@ -1,13 +1,10 @@
 //! Runs RingMQ's programs on testbed hosts, each with its own home directory.
 
-use crate::harness::{Process, binary};
+use crate::harness::{Process, Server, binary, boot, write};
 use crate::hosts::{Hosts, address};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 use tempfile::TempDir;
-
-const BOOT_LIMIT: Duration = Duration::from_secs(60);
 
 /// Hosts and their home directories.
 #[derive(Debug)]
@@ -41,9 +38,7 @@ impl Testbed {
 
     /// Writes a file into a host's home.
     pub fn write(&self, host: u8, name: &str, text: &str) -> PathBuf {
-        let path = self.home(host).join(name);
-        std::fs::write(&path, text).unwrap_or_else(|e| panic!("cannot write {}: {e}", path.display()));
-        path
+        write(&self.home(host), name, text)
     }
 
     /// A command that runs a RingMQ program on a host.
@@ -60,30 +55,27 @@ impl Testbed {
         command
     }
 
+    /// Like [`Server::boot`], on a host.
+    pub fn boot(&self, host: u8, server: &Server) -> Process {
+        let name = format!("{} on {}", server.name(), address(host));
+        boot(&name, &mut self.on(host, &server.command()))
+    }
+
     /// Starts a name server on its default port.
     pub fn name_server(&self, host: u8) -> Process {
-        started(
+        boot(
             &format!("mqnamesrv on {}", address(host)),
             &mut self.command(host, "mqnamesrv"),
         )
     }
 
-    /// Starts a broker with a configuration file. `name_servers` is passed as `-n` unless it is empty.
+    /// Starts a broker with a configuration file. `name_servers` is passed as `-n`.
     pub fn broker(&self, host: u8, file: &Path, name_servers: &str) -> Process {
-        let mut command = self.command(host, "mqbroker");
-        command.arg("-c").arg(file);
-        if !name_servers.is_empty() {
-            command.args(["-n", name_servers]);
-        }
-        let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        started(&format!("{name} on {}", address(host)), &mut command)
+        self.boot(
+            host,
+            &Server::new("mqbroker", file.to_owned()).option("-n", name_servers),
+        )
     }
-}
-
-fn started(name: &str, command: &mut Command) -> Process {
-    let mut process = Process::start(name, command);
-    process.await_line("`boot success`", BOOT_LIMIT, |line| line.contains("boot success"));
-    process
 }
 
 /// The `-n` value for name servers on these hosts.

@@ -1,12 +1,12 @@
 //! `mqstore backup` with real processes.
 
-use super::{LIMIT, tool};
+use super::{LIMIT, name_server, tool};
 use client::{Client, Message, Producer, PullConsumer};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
-use tests::harness::{PortBlock, Process, binary, boot, workspace, write};
+use tests::harness::{Config, PortBlock, Process, binary, workspace};
 use tests::load::{Load, Options, check, count, create_topic, read_back, run_on_loop};
 
 fn command(action: &str, paths: &[&Path], more: &[&str]) -> Command {
@@ -80,18 +80,11 @@ fn a_store_of_each_format_is_backed_up_verified_pruned_and_restored() {
     }
 }
 
-fn start_broker(store: &Path, ports: PortBlock) -> Process {
-    let conf = format!(
-        "brokerName=a\nlistenPort={}\nbindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nnamesrvAddr={}\n\
-         storePathRootDir={}\nmaxMessageSize=65536\nmappedFileSizeCommitLog=1048576\nshards=4\n",
-        ports.broker,
-        ports.namesrv_address(),
-        store.display()
-    );
-    let file = store.with_extension("conf");
-    std::fs::write(&file, conf).expect("the file can be written");
-    let mut broker = Command::new(binary("mqbroker"));
-    boot("mqbroker", broker.env_remove("NAMESRV_ADDR").arg("-c").arg(file))
+fn start_broker(dir: &Path, name: &str, ports: PortBlock) -> Process {
+    let config = Config::broker("a", ports, &dir.join(name))
+        .name_servers(&[ports])
+        .lines("maxMessageSize=65536\nmappedFileSizeCommitLog=1048576\nshards=4");
+    config.write(dir, name).boot()
 }
 
 /// Sends a timer message that is due in 20 s, and commits a consumer offset.
@@ -125,12 +118,10 @@ fn assert_offsets(namesrv: &str, offset: i64) {
 #[ignore = "ci: backs up a broker under load, and waits for restored timers"]
 fn backups_under_load_restore_everything_that_was_acknowledged_before_them() {
     let (dir, ports) = (tempfile::tempdir().expect("a temporary directory"), PortBlock::free());
-    let conf = format!("listenPort={}\nbindAddress=127.0.0.1\n", ports.namesrv);
-    let file = write(dir.path(), "namesrv.conf", &conf);
-    let _namesrv = boot("mqnamesrv", Command::new(binary("mqnamesrv")).arg("-c").arg(file));
+    let _namesrv = name_server(dir.path(), ports);
     let (namesrv, address) = (ports.namesrv_address(), ports.broker_address());
     let [store, backups] = ["store", "backups"].map(|name| dir.path().join(name));
-    let start = |name: &str| start_broker(&dir.path().join(name), ports);
+    let start = |name: &str| start_broker(dir.path(), name, ports);
     let original = start("store");
     let options = Options {
         gap: Duration::from_millis(10),
@@ -184,7 +175,7 @@ fn backups_under_load_restore_everything_that_was_acknowledged_before_them() {
         await_that("the timers are delivered", || {
             read_back(&namesrv, "Timers").is_ok_and(|read| count(&read) == usize::from(id))
         });
-        assert!(restored.stop(LIMIT).0.success());
+        restored.stop_cleanly(LIMIT);
         expect(0, Command::new(binary("mqstore")).arg("verify").arg(&to));
     }
 }

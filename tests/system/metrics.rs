@@ -4,7 +4,7 @@
 use std::fs;
 use std::process::Command;
 use std::time::Duration;
-use tests::harness::{Client, FlushMode, PortBlock, Process, Separate, Setup, binary, boot, workspace, write};
+use tests::harness::{Client, Config, FlushMode, PortBlock, Process, Separate, Setup, binary, workspace, write};
 
 /// Sends three messages, so that the metrics are not empty.
 fn send(servers: &Separate) {
@@ -107,24 +107,8 @@ fn every_dashboard_panel_has_data_and_the_alert_rules_fire() {
     let (namesrv, broker) = (servers.ports.namesrv_address(), servers.ports.broker_address());
 
     let folder = tempfile::tempdir().expect("a temporary directory");
-    let master = fs::read_to_string(servers.conf_file()).expect("the master has a configuration");
-    let name = master
-        .lines()
-        .find(|line| line.starts_with("brokerName="))
-        .unwrap_or_default();
-    let text = format!(
-        "{name}\nbrokerId=1\nbrokerRole=SLAVE\nbrokerIP1=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort={}\nstorePathRootDir={}\n",
-        other.broker,
-        folder.path().join("slave").display()
-    );
-    let conf = write(folder.path(), "slave.conf", &text);
-    let _slave = boot(
-        "slave",
-        Command::new(binary("mqbroker"))
-            .args(["-n", &namesrv])
-            .arg("-c")
-            .arg(conf),
-    );
+    let slave = Config::broker("broker-a", other, &folder.path().join("slave")).role("SLAVE", 1);
+    let _slave = slave.write(folder.path(), "slave").option("-n", &namesrv).boot();
     let _load = Process::start(
         "mqbench",
         Command::new(binary("mqbench")).args([

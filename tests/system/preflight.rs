@@ -107,7 +107,7 @@ fn apache(jars: &str, home: &std::path::Path, staged: &Staged) -> (Apache, Strin
     let (last, before) = files.split_last().expect("a case has a file");
     let start = |file: &std::path::PathBuf| {
         let mut broker = Process::start("BrokerStartup", &mut command(file));
-        broker.await_line("`boot success`", JVM_LIMIT, |line| line.contains("boot success"));
+        broker.await_boot(JVM_LIMIT);
         broker
     };
     // The other brokers keep running until the last file has been tried.

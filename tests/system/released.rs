@@ -6,20 +6,25 @@ mod reshard;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
-use tests::harness::{PortBlock, Process, Release, binary, boot, workspace, write};
+use tests::harness::{Config, PortBlock, Process, Programs, Release, Server, binary, workspace};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-fn broker(program: &Path, dir: &Path, (name, role, id): (&str, &str, u32), port: u16, namesrv: &str) -> Process {
-    let conf = format!(
-        "brokerName=museum\nbrokerId={id}\nbrokerRole={role}\ninSyncReplicas=2\nlistenPort={port}\nbindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\n\
-         brokerIP2=127.0.0.1\nnamesrvAddr={namesrv}\nstorePathRootDir={}\nmaxMessageSize=65536\nmappedFileSizeCommitLog=1048576\nshards=3\n",
-        dir.join(name).display()
-    );
-    let file = write(dir, &format!("{name}.conf"), &conf);
-    let mut command = Command::new(program);
-    command.env_remove("NAMESRV_ADDR").arg("-c").arg(file);
-    boot(name, &mut command)
+fn name_server(dir: &Path, ports: PortBlock) -> Process {
+    Config::name_server(ports).write(dir, "namesrv").boot()
+}
+
+/// A broker with the store `NAME` in `dir`.
+fn broker(dir: &Path, name: &str, role: &str, ports: PortBlock, namesrv: &str) -> Server {
+    Config::broker("museum", ports, &dir.join(name))
+        .role(role, u32::from(role == "SLAVE"))
+        .set("namesrvAddr", namesrv)
+        .lines("inSyncReplicas=2\nmaxMessageSize=65536\nmappedFileSizeCommitLog=1048576\nshards=3")
+        .write(dir, name)
+}
+
+fn stop(process: Process) {
+    process.stop_cleanly(LIMIT);
 }
 
 /// Retries a send until it returns SEND_OK, which requires the slave.
@@ -41,12 +46,10 @@ fn send(namesrv: &str, body: &str) {
     }
 }
 
-fn slave_replicates_master(master: &Path, slave: &Path) {
+fn slave_replicates_master(master: &Programs, slave: &Programs) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (ports, of_slave) = (PortBlock::free(), PortBlock::free());
-    let conf = format!("listenPort={}\nbindAddress=127.0.0.1\n", ports.namesrv);
-    let file = write(dir.path(), "namesrv.conf", &conf);
-    let _namesrv = boot("mqnamesrv", Command::new(binary("mqnamesrv")).arg("-c").arg(file));
+    let _namesrv = name_server(dir.path(), ports);
     let namesrv = ports.namesrv_address();
     std::fs::create_dir(dir.path().join("master")).expect("a directory can be created");
     let mut tar = Command::new("tar");
@@ -59,15 +62,13 @@ fn slave_replicates_master(master: &Path, slave: &Path) {
             .expect("tar starts")
             .success()
     );
-    let master = broker(master, dir.path(), ("master", "SYNC_MASTER", 0), ports.broker, &namesrv);
-    let slave = broker(slave, dir.path(), ("slave", "SLAVE", 1), of_slave.broker, &namesrv);
+    let master = broker(dir.path(), "master", "SYNC_MASTER", ports, &namesrv).using(master);
+    let slave = broker(dir.path(), "slave", "SLAVE", of_slave, &namesrv).using(slave);
+    let (master, slave) = (master.boot(), slave.boot());
     for number in 0..10 {
         send(&namesrv, &format!("later {number}"));
     }
-    for process in [slave, master] {
-        let (status, lines) = process.stop(LIMIT);
-        assert!(status.success(), "{status}:\n{}", lines.join("\n"));
-    }
+    [slave, master].into_iter().for_each(stop);
     let mut diff = Command::new(binary("mqstore"));
     diff.arg("diff")
         .arg(dir.path().join("master"))
@@ -121,20 +122,11 @@ fn a_released_slave_replicates_a_new_store_restarts_and_is_upgraded_and_promoted
 fn upgrade_and_promote_slave(release: Release) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (ports, of_slave) = (PortBlock::free(), PortBlock::free());
-    let conf = format!("listenPort={}\nbindAddress=127.0.0.1\n", ports.namesrv);
-    let file = write(dir.path(), "namesrv.conf", &conf);
-    let _namesrv = boot("mqnamesrv", Command::new(binary("mqnamesrv")).arg("-c").arg(file));
-    let (namesrv, current, before) = (ports.namesrv_address(), binary("mqbroker"), release.program("mqbroker"));
-    let start = |program: &Path, name: &str, role: &str| {
-        let (id, port) = (
-            u32::from(role == "SLAVE"),
-            if name == "one" { ports.broker } else { of_slave.broker },
-        );
-        broker(program, dir.path(), (name, role, id), port, &namesrv)
-    };
-    let stop = |process: Process| {
-        let (status, lines) = process.stop(LIMIT);
-        assert!(status.success(), "{status}:\n{}", lines.join("\n"));
+    let _namesrv = name_server(dir.path(), ports);
+    let (namesrv, current, before) = (ports.namesrv_address(), Programs::Current, Programs::Released(release));
+    let start = |programs: &Programs, name: &str, role: &str| {
+        let ports = if name == "one" { ports } else { of_slave };
+        broker(dir.path(), name, role, ports, &namesrv).using(programs).boot()
     };
     let one = start(&current, "one", "SYNC_MASTER");
     let other = start(&before, "other", "SLAVE");
@@ -178,7 +170,7 @@ fn upgrade_and_promote_slave(release: Release) {
 #[ignore = "ci: runs earlier releases"]
 fn a_released_slave_replicates_a_current_master() {
     for release in Release::ALL {
-        slave_replicates_master(&binary("mqbroker"), &release.program("mqbroker"));
+        slave_replicates_master(&Programs::Current, &Programs::Released(release));
     }
 }
 
@@ -186,6 +178,6 @@ fn a_released_slave_replicates_a_current_master() {
 #[ignore = "ci: runs earlier releases"]
 fn a_current_slave_replicates_a_released_master() {
     for release in Release::ALL {
-        slave_replicates_master(&release.program("mqbroker"), &binary("mqbroker"));
+        slave_replicates_master(&Programs::Released(release), &Programs::Current);
     }
 }

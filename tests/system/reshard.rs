@@ -1,12 +1,12 @@
 //! `mqstore reshard` with real processes: stores of earlier releases, killed brokers, kills of the command, and slaves.
 //! `mqstore export` reads its source in the same way, and is tested along with it.
 
-use super::{LIMIT, broker, send, tool};
+use super::{LIMIT, broker, name_server, send, stop, tool};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
-use tests::harness::{PortBlock, Process, Release, Waits, binary, boot, seed, workspace, write};
+use tests::harness::{PortBlock, Process, Programs, Release, Waits, binary, seed, workspace};
 
 fn mqstore(command: &str, stores: &[&Path], more: &[&str]) -> Command {
     let mut mqstore = Command::new(binary("mqstore"));
@@ -74,17 +74,6 @@ fn assert_exported_unchanged(store: &Path) {
     );
 }
 
-fn name_server(dir: &Path, ports: PortBlock) -> Process {
-    let conf = format!("listenPort={}\nbindAddress=127.0.0.1\n", ports.namesrv);
-    let file = write(dir, "namesrv.conf", &conf);
-    boot("mqnamesrv", Command::new(binary("mqnamesrv")).arg("-c").arg(file))
-}
-
-fn stop(process: Process) {
-    let (status, lines) = process.stop(LIMIT);
-    assert!(status.success(), "{status}:\n{}", lines.join("\n"));
-}
-
 #[test]
 fn a_store_of_each_format_is_resharded_and_exported() {
     for commit in ["6702b96", "0e35b23"] {
@@ -106,14 +95,14 @@ fn a_store_of_each_format_is_resharded_and_exported() {
 #[test]
 #[ignore = "ci: starts brokers of every release"]
 fn the_store_of_a_killed_broker_is_refused_until_it_has_been_started_and_stopped() {
-    let programs = Release::ALL.map(|release| release.program("mqbroker"));
-    for program in programs.into_iter().chain([binary("mqbroker")]) {
+    let released = Release::ALL.map(Programs::Released);
+    for programs in released.into_iter().chain([Programs::Current]) {
         let (dir, ports) = (tempfile::tempdir().expect("a temporary directory"), PortBlock::free());
         let (_namesrv, namesrv) = (name_server(dir.path(), ports), ports.namesrv_address());
-        let start = || broker(&program, dir.path(), ("old", "ASYNC_MASTER", 0), ports.broker, &namesrv);
+        let server = broker(dir.path(), "old", "ASYNC_MASTER", ports, &namesrv).using(&programs);
         let (old, new) = (dir.path().join("old"), dir.path().join("new"));
         let reshard = || run(&mut mqstore("reshard", &[&old, &new], &["--shards", "4"]));
-        let running = start();
+        let running = server.boot();
         tool(
             "mqadmin",
             &["updateTopic", "-b", &ports.broker_address(), "-t", "Museum"],
@@ -127,7 +116,7 @@ fn the_store_of_a_killed_broker_is_refused_until_it_has_been_started_and_stopped
         for (succeeded, output) in [reshard(), export(&old, &new)] {
             assert!(!succeeded && output.contains("start") && !new.exists(), "{output}");
         }
-        stop(start());
+        stop(server.boot());
         let (succeeded, output) = reshard();
         assert!(succeeded, "{output}");
         assert_same_messages(&old, &new, 5);
@@ -140,21 +129,14 @@ fn the_store_of_a_killed_broker_is_refused_until_it_has_been_started_and_stopped
 fn a_killed_reshard_resumes_and_no_broker_starts_on_its_result_before() {
     let (dir, ports) = (tempfile::tempdir().expect("a temporary directory"), PortBlock::free());
     let (_namesrv, namesrv) = (name_server(dir.path(), ports), ports.namesrv_address());
-    let program = binary("mqbroker");
-    let start = |name| broker(&program, dir.path(), (name, "ASYNC_MASTER", 0), ports.broker, &namesrv);
-    let running = start("old");
+    let server = |name| broker(dir.path(), name, "ASYNC_MASTER", ports, &namesrv);
+    let running = server("old").boot();
     let produce = [
         "produce", "-t", "Museum", "--queues", "8", "-q", "10000", "--warmup", "0",
     ];
     tool("mqbench", &produce, &namesrv);
     stop(running);
     let (old, new) = (dir.path().join("old"), dir.path().join("new"));
-    let conf = std::fs::read_to_string(dir.path().join("old.conf")).expect("the configuration was written");
-    let conf = write(
-        dir.path(),
-        "new.conf",
-        &format!("{conf}storePathRootDir={}\n", new.display()),
-    );
 
     // Each run lasts longer than the one before, so the kills cover all steps at any speed of the machine.
     let (mut waits, mut limit, mut unfinished) = (Waits::new(seed()), Duration::from_millis(5), 0);
@@ -168,7 +150,7 @@ fn a_killed_reshard_resumes_and_no_broker_starts_on_its_result_before() {
         }
         reshard.kill();
         if new.join("import-unfinished").exists() {
-            let (started, output) = run(Command::new(&program).env_remove("NAMESRV_ADDR").arg("-c").arg(&conf));
+            let (started, output) = run(&mut server("new").command());
             assert!(!started && output.contains("mqstore reshard again"), "{output}");
             unfinished += 1;
         }
@@ -176,7 +158,7 @@ fn a_killed_reshard_resumes_and_no_broker_starts_on_its_result_before() {
     }
     assert!(unfinished > 0, "no kill interrupted the writing");
     assert_same_messages(&old, &new, 1000);
-    stop(start("new"));
+    stop(server("new").boot());
 }
 
 #[test]
@@ -184,11 +166,12 @@ fn a_killed_reshard_resumes_and_no_broker_starts_on_its_result_before() {
 fn a_slave_with_the_old_layout_is_rejected_unchanged_and_an_empty_one_replicates_everything() {
     let (dir, ports) = (tempfile::tempdir().expect("a temporary directory"), PortBlock::free());
     let (_namesrv, namesrv) = (name_server(dir.path(), ports), ports.namesrv_address());
-    let (program, of_slave) = (binary("mqbroker"), PortBlock::free());
-    let master = |name| broker(&program, dir.path(), (name, "SYNC_MASTER", 0), ports.broker, &namesrv);
-    let slave = |name| broker(&program, dir.path(), (name, "SLAVE", 1), of_slave.broker, &namesrv);
+    let of_slave = PortBlock::free();
+    let master = |name| broker(dir.path(), name, "SYNC_MASTER", ports, &namesrv).boot();
+    let [old_slave, new_slave] =
+        ["old-slave", "new-slave"].map(|name| broker(dir.path(), name, "SLAVE", of_slave, &namesrv));
     let store = |name| dir.path().join(name);
-    let (running, replica) = (master("old"), slave("old-slave"));
+    let (running, replica) = (master("old"), old_slave.boot());
     let address = ports.broker_address();
     tool("mqadmin", &["updateTopic", "-b", &address, "-t", "Museum"], &namesrv);
     tool(
@@ -206,13 +189,11 @@ fn a_slave_with_the_old_layout_is_rejected_unchanged_and_an_empty_one_replicates
 
     let running = master("new");
     // The rejection may be logged before `boot success`.
-    let mut again = Command::new(&program);
-    again.env_remove("NAMESRV_ADDR").arg("-c").arg(store("old-slave.conf"));
-    let mut replica = Process::start("the old slave", &mut again);
+    let mut replica = old_slave.spawn();
     replica.await_line("the rejection", LIMIT, |line| line.contains("they are different logs"));
     stop(replica);
     assert_same_messages(&store("old"), &store("old-slave"), 8);
-    let replica = slave("new-slave");
+    let replica = new_slave.boot();
     (0..16).for_each(|number| send(&namesrv, &format!("after {number}")));
     super::await_user(&of_slave.broker_address(), &namesrv);
     [replica, running].into_iter().for_each(stop);

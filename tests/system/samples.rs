@@ -8,11 +8,6 @@ use tests::servers_on_hosts::{Testbed, name_servers};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-fn stop(process: Process) {
-    let (status, lines) = process.stop(LIMIT);
-    assert!(status.success(), "it exited with {status}:\n{}", lines.join("\n"));
-}
-
 #[test]
 fn every_sample_of_masters_and_slaves_runs_unchanged() {
     // The samples set neither port nor path, so master and slave need separate hosts.
@@ -29,10 +24,10 @@ fn every_sample_of_masters_and_slaves_runs_unchanged() {
         files += 1;
         if let Some(slave) = slave {
             let file = servers.write(2, &slave.name, &slave.text);
-            stop(servers.broker(2, &file, &name_servers(&[1])));
+            servers.broker(2, &file, &name_servers(&[1])).stop_cleanly(LIMIT);
             files += 1;
         }
-        stop(running);
+        running.stop_cleanly(LIMIT);
         println!("{}/{} runs", master.folder, master.name);
     }
     assert_eq!(files, 12);
@@ -70,7 +65,7 @@ fn every_sample_with_an_election_runs_unchanged_and_fails_over() {
         };
         let mut running: Vec<(String, Process)> = files.into_iter().map(start).collect();
         for (_text, process) in &mut running {
-            process.await_line("`boot success`", LIMIT, |line| line.contains("boot success"));
+            process.await_boot(LIMIT);
         }
         let ready = begun.elapsed();
         let is_dledger = name == "dledger";

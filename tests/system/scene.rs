@@ -252,8 +252,7 @@ fn a_cluster_of_three_servers_survives_a_master_crash_and_a_rolling_restart() {
         "broker-a.properties",
     ] {
         let begin = Instant::now();
-        let (status, lines) = scene.take(file).stop(LIMIT);
-        assert!(status.success(), "{file} exited with {status}:\n{}", lines.join("\n"));
+        scene.take(file).stop_cleanly(LIMIT);
         let stopped = begin.elapsed();
         let started = scene.start(file);
         println!("{file} stopped in {stopped:?} and was up again after {started:?}");

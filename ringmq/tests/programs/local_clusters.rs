@@ -1,6 +1,6 @@
 //! What `ringmq up` keeps across restarts, and the gRPC port of its clusters.
 
-use crate::{Process, path, run, status, text};
+use crate::{Down, Process, path, run, status, text};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
@@ -31,20 +31,11 @@ fn configuration_changes_survive_a_restart_of_a_single_broker() {
     }
 }
 
-/// Stops a detached cluster, also if the test fails.
-struct Down<'a>(&'a str);
-
-impl Drop for Down<'_> {
-    fn drop(&mut self) {
-        run(&["down", "--data", self.0]);
-    }
-}
-
 #[test]
 fn a_secured_cluster_starts_its_proxy_once_the_port_is_free() {
     let folder = tempfile::tempdir().unwrap();
     let data = path(&folder, "data");
-    let _down = Down(&data);
+    let _down = Down(data.clone());
     let up = |grpc_port: &str| {
         let options = "1m-noslave --secure --detach --namesrv-port 21751 --port 21755 --http-port 21757";
         let options: Vec<&str> = options.split(' ').collect();

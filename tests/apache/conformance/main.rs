@@ -5,7 +5,7 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
-use tests::harness::{PortBlock, Process, Proxy, binary, boot, build_maven, counter, setting, workspace, write};
+use tests::harness::{Config, PortBlock, Process, Proxy, build_maven, counter, setting, workspace};
 
 const BROKER_CONF: &str = include_str!("src/main/resources/broker.conf");
 const PROXY_JSON: &str = include_str!("src/main/resources/proxy.json");
@@ -68,24 +68,12 @@ fn start_apache(home: &Path, block: PortBlock) -> Process {
 
 /// Two cores and four shards, so that the queues of a topic have different home shards and cores.
 fn start_ringmq(dir: &Path, block: PortBlock) -> (Proxy, Process, Process) {
-    let server = |name: &str, conf: &str| {
-        let mut command = Command::new(binary(name));
-        let file = write(dir, &format!("{name}.conf"), conf);
-        boot(name, command.env_remove("NAMESRV_ADDR").arg("-c").arg(file))
-    };
-    let namesrv = server(
-        "mqnamesrv",
-        &format!("bindAddress=127.0.0.1\nlistenPort={}\n", block.namesrv),
-    );
-    let broker = server(
-        "mqbroker",
-        &format!(
-            "{BROKER_CONF}cores=2\nshards=4\nlistenPort={}\nnamesrvAddr={}\nstorePathRootDir={}\n",
-            block.broker,
-            block.namesrv_address(),
-            dir.join("store").display()
-        ),
-    );
+    let namesrv = Config::name_server(block).write(dir, "namesrv").boot();
+    let config = Config::broker("broker-a", block, &dir.join("store"))
+        .name_servers(&[block])
+        .lines(BROKER_CONF)
+        .lines("cores=2\nshards=4");
+    let broker = config.write(dir, "broker").boot();
     let entries = PROXY_JSON.trim().trim_matches(['{', '}']);
     // By default, push consumers of FIFO groups get single messages, and batches could not be compared.
     let entries = format!(r#",{entries}, "enableFifoBatchDelivery": true"#);

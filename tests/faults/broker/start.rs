@@ -9,7 +9,7 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use std::process::Command;
 use std::time::{Duration, Instant};
-use tests::harness::{FlushMode, PortBlock, Process, Separate, anonymous_bytes, binary, resident_bytes};
+use tests::harness::{Config, FlushMode, PortBlock, Process, Separate, anonymous_bytes, binary, resident_bytes};
 use tests::load::{Load, Options, check, read_back, run_on_loop};
 
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -40,11 +40,9 @@ pub(crate) fn cold(plan: &Plan) {
 fn start_name_server() -> (Duration, u64) {
     let dir = tempfile::tempdir().unwrap();
     let ports = PortBlock::free();
-    let conf = dir.path().join("namesrv.conf");
-    std::fs::write(&conf, format!("listenPort={}\nbindAddress=127.0.0.1\n", ports.namesrv)).unwrap();
-    let mut command = Command::new(binary("mqnamesrv"));
+    let mut command = Config::name_server(ports).write(dir.path(), "namesrv").command();
     let begin = Instant::now();
-    let process = Process::start("mqnamesrv", command.arg("-c").arg(conf));
+    let process = Process::start("mqnamesrv", &mut command);
     let responded = first_response(&ports.namesrv_address(), Probe::Cluster);
     let allocated = anonymous_bytes(process.pid());
     assert!(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::{Duration, Instant};
-use tests::harness::{Process, Waits};
+use tests::harness::{Process, Waits, boot};
 use tests::servers_on_hosts::{Testbed, name_servers};
 
 /// Maximum duration of a fault.
@@ -60,10 +60,7 @@ impl<'a> Nemesis<'a> {
             if name.starts_with("broker") {
                 servers.write(host, &file(name), &configuration(name));
             }
-            let mut process = Process::start(name, &mut command(servers, name, host));
-            process.await_line("`boot success`", Duration::from_secs(60), |line| {
-                line.contains("boot success")
-            });
+            let process = boot(name, &mut command(servers, name, host));
             nemesis.services.push(Service {
                 name,
                 host,

@@ -3,11 +3,10 @@
 use client::{Admin, Client};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::{Duration, Instant};
 use tests::disks::{Ext4, Journal, Loop};
 use tests::fake_clock::FakeClock;
-use tests::harness::{Process, Release, apache_server, binary, boot};
+use tests::harness::{Process, Programs, Server};
 use tests::hosts::address;
 use tests::load::run_on_loop;
 use tests::samples;
@@ -46,13 +45,6 @@ impl Service {
         let (Service::NameServer(host) | Service::Broker(_, host)) = self;
         host
     }
-}
-
-/// The implementation and version to run.
-pub(crate) enum Programs {
-    Current,
-    Released(Release),
-    Apache(PathBuf),
 }
 
 /// Field order is drop order: processes before their disks, and disks before the directories that contain them.
@@ -116,7 +108,7 @@ impl Cluster {
     pub(crate) fn start(&mut self) {
         for service in Service::all() {
             if !self.runs(service) {
-                let process = boot(&format!("{service:?}"), &mut self.command(service));
+                let process = self.servers.boot(service.host(), &self.server(service));
                 self.running.insert(service, process);
             }
         }
@@ -135,12 +127,10 @@ impl Cluster {
     }
 
     pub(crate) fn stop(&mut self, service: Service) {
-        let (status, lines) = self
-            .running
+        self.running
             .remove(&service)
             .expect("the service is running")
-            .stop(LIMIT);
-        assert!(status.success(), "{service:?}: {status}:\n{}", lines.join("\n"));
+            .stop_cleanly(LIMIT);
     }
 
     /// Destroys a controller and its store, and replaces it with one at another address, as described in
@@ -194,22 +184,15 @@ impl Cluster {
             .join(";")
     }
 
-    fn command(&self, service: Service) -> Command {
+    fn server(&self, service: Service) -> Server {
         let host = service.host();
         let (program, name, text) = match service {
             Service::NameServer(_) => ("mqnamesrv", "namesrv", self.name_server_file(host)),
             Service::Broker(name, _) => ("mqbroker", name, self.broker_file(name, host)),
         };
-        let mut command = match &self.programs {
-            Programs::Current => Command::new(binary(program)),
-            Programs::Released(release) => Command::new(release.program(program)),
-            Programs::Apache(jars) => apache_server(jars, program, &self.servers.home(host)),
-        };
-        command
-            .arg("-c")
-            .arg(self.servers.write(host, &format!("{name}.conf"), &text));
-        command.envs(self.clocks.get(&host).into_iter().flat_map(FakeClock::variables));
-        self.servers.on(host, &command)
+        Server::new(program, self.servers.write(host, &format!("{name}.conf"), &text))
+            .using(&self.programs)
+            .variables(self.clocks.get(&host).into_iter().flat_map(FakeClock::variables))
     }
 
     fn name_server_file(&self, host: u8) -> String {

@@ -11,13 +11,13 @@ mod drill;
 mod faults;
 mod many_topics;
 
-use cluster::{Cluster, MASTERS, NAME_SERVERS, Programs, SLAVES, Service};
+use cluster::{Cluster, MASTERS, NAME_SERVERS, SLAVES, Service};
 use drill::At::{Leader, Master, MasterAndLeader, Slave};
 use drill::Drill;
 use drill::Then::{NothingIsAcknowledged, SendsContinue, SlaveTakesOver};
 use faults::Fault;
 use tests::disks::{Requirement, missing};
-use tests::harness::{Release, apache_jars, setting};
+use tests::harness::{Programs, Release, apache_jars, setting};
 
 const HOUR: i64 = 3600;
 

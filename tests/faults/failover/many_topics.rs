@@ -7,11 +7,10 @@ use protocol::body::topic::TopicConfig;
 use std::io::{Read, Write};
 use std::ops::Range;
 use std::path::Path;
-use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
-use tests::harness::{PortBlock, Process, Release, apache_jars, apache_server, binary, resident_bytes, setting, write};
+use tests::harness::{Config, PortBlock, Process, Programs, Release, apache_jars, resident_bytes, setting};
 use tests::load::run_on_loop;
 
 /// The timeout of every wait. Unoptimized programs on a busy machine are slow.
@@ -42,7 +41,7 @@ impl Cluster {
     }
 
     fn controllers(&self) -> [String; 3] {
-        self.ports.map(|ports| format!("127.0.0.1:{}", ports.grpc))
+        self.ports.map(|ports| ports.controller_address())
     }
 
     fn addresses(&self) -> [String; 3] {
@@ -50,14 +49,9 @@ impl Cluster {
     }
 
     fn start_name_server(&mut self, index: usize) {
-        let [first, second, third] = self.controllers();
-        let lines = format!(
-            "enableControllerInNamesrv=true\ncontrollerDLegerGroup=g\ncontrollerDLegerSelfId=n{index}\n\
-             controllerDLegerPeers=n0-{first};n1-{second};n2-{third}\ncontrollerStorePath={}/controller-{index}\n",
-            self.dir.path().display()
-        );
-        let command = Command::new(binary("mqnamesrv"));
-        self.name_servers[index] = Some(name_server(command, self.dir.path(), self.ports[index], &lines));
+        let (dir, name) = (self.dir.path(), format!("namesrv-{index}"));
+        let config = Config::name_server_with_controller(&self.ports, index, &dir.join(&name));
+        self.name_servers[index] = Some(config.write(dir, &name).boot_within(LIMIT));
     }
 
     /// Starts the brokers that are not running. Both start before either is awaited, because an election may need both.
@@ -65,21 +59,20 @@ impl Cluster {
         let stopped: Vec<usize> = (0..2).filter(|index| self.brokers[*index].is_none()).collect();
         for &index in &stopped {
             // The long timeout prevents unplanned failovers on a busy machine. A closed connection is noticed at once.
-            let lines = format!(
-                "namesrvAddr={}\nenableControllerMode=true\ncontrollerAddr={}\ncontrollerHeartBeatTimeoutMills=60000\n",
-                self.addresses().join(";"),
-                self.controllers().join(";")
-            );
-            self.brokers[index] = Some(broker(self.dir.path(), self.ports[index], &lines));
+            let config = broker(self.dir.path(), self.ports[index])
+                .name_servers(&self.ports)
+                .controllers(&self.ports)
+                .set("controllerHeartBeatTimeoutMills", 60_000);
+            self.brokers[index] = Some(config.write(self.dir.path(), &format!("broker-{index}")).spawn());
         }
         for index in stopped {
-            await_boot(self.brokers[index].as_mut().expect("the broker was just started"));
+            let broker = self.brokers[index].as_mut().expect("the broker was just started");
+            broker.await_boot(LIMIT);
         }
     }
 
     fn stop_broker(&mut self, index: usize) {
-        let (status, lines) = self.brokers[index].take().expect("the broker runs").stop(LIMIT);
-        assert!(status.success(), "{status}:\n{}", lines.join("\n"));
+        self.brokers[index].take().expect("the broker runs").stop_cleanly(LIMIT);
     }
 
     /// Waits until both brokers are in sync, and returns the index of the master.
@@ -124,34 +117,10 @@ impl Cluster {
     }
 }
 
-fn name_server(mut command: Command, dir: &Path, ports: PortBlock, lines: &str) -> Process {
-    let (port, home) = (ports.namesrv, dir.display());
-    let text = format!("listenPort={port}\nbindAddress=127.0.0.1\nkvConfigPath={home}/kv-{port}.json\n{lines}");
-    let mut process = Process::start(
-        "mqnamesrv",
-        command.arg("-c").arg(write(dir, &format!("{port}.conf"), &text)),
-    );
-    await_boot(&mut process);
-    process
-}
-
-fn broker(dir: &Path, ports: PortBlock, lines: &str) -> Process {
-    let (port, home) = (ports.broker, dir.display());
-    let text = format!(
-        "brokerName={GROUP}\nlistenPort={port}\nhaListenPort={}\nbindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\n\
-         brokerIP2=127.0.0.1\nstorePathRootDir={home}/store-{port}\nmappedFileSizeCommitLog=16777216\n{lines}",
-        port + 1
-    );
-    let mut command = Command::new(binary("mqbroker"));
-    command
-        .env_remove("NAMESRV_ADDR")
-        .arg("-c")
-        .arg(write(dir, &format!("{port}.conf"), &text));
-    Process::start("mqbroker", &mut command)
-}
-
-fn await_boot(process: &mut Process) {
-    process.await_line("`boot success`", LIMIT, |line| line.contains("boot success"));
+fn broker(dir: &Path, ports: PortBlock) -> Config {
+    Config::broker(GROUP, ports, &dir.join(format!("store-{}", ports.broker)))
+        .set("haListenPort", ports.broker + 1)
+        .lines("mappedFileSizeCommitLog=16777216")
 }
 
 fn name(number: u64) -> String {
@@ -307,31 +276,26 @@ fn readiness(ports: PortBlock) -> Option<String> {
 }
 
 /// Checks split and incremental registration at a name server that deletes the topics which a registration omits.
-fn register_at(program: impl Fn(&Path) -> Command) {
+fn register_at(programs: &Programs) {
     const TOPICS: u64 = 2_000;
     let (dir, ports) = (tempfile::tempdir().expect("a temporary directory"), PortBlock::free());
     let address = ports.namesrv_address();
-    let start = || {
-        name_server(
-            program(dir.path()),
-            dir.path(),
-            ports,
-            "deleteTopicWithBrokerRegistration=true\n",
-        )
-    };
+    let name_server = Config::name_server(ports)
+        .path("kvConfigPath", dir.path().join("kv.json"))
+        .set("deleteTopicWithBrokerRegistration", true)
+        .write(dir.path(), "namesrv")
+        .using(programs);
     let await_readiness = |status: &str| {
         poll(&address, &format!("readiness {status}"), async |_admin| {
             (readiness(ports)? == status).then_some(())
         });
     };
-    let first = start();
-    let lines = format!(
-        "namesrvAddr={address}\nmetricsExporterType=PROM\nmetricsPromExporterHost=127.0.0.1\n\
-         metricsPromExporterPort={}\n",
-        ports.grpc
-    );
-    let mut process = broker(dir.path(), ports, &lines);
-    await_boot(&mut process);
+    let first = name_server.boot_within(LIMIT);
+    let config = broker(dir.path(), ports)
+        .name_servers(&[ports])
+        .http_port(ports.grpc)
+        .set("metricsPromExporterHost", "127.0.0.1");
+    let _broker = config.write(dir.path(), "broker").boot_within(LIMIT);
     create(&address, ports, 0..TOPICS);
     create(&address, ports, TOPICS..TOPICS + 1);
     await_count(&address, TOPICS + 1);
@@ -339,7 +303,7 @@ fn register_at(program: impl Fn(&Path) -> Command) {
 
     first.kill();
     await_readiness("503");
-    let _second = start();
+    let _second = name_server.boot_within(LIMIT);
     await_readiness("200");
     for changes in [
         &[("compressedRegister", "true"), ("brokerPermission", "4")],
@@ -356,14 +320,14 @@ fn register_at(program: impl Fn(&Path) -> Command) {
 #[test]
 #[ignore = "ci: runs earlier releases"]
 fn the_name_servers_of_all_releases_accept_split_registration() {
-    register_at(|_home| Command::new(binary("mqnamesrv")));
+    register_at(&Programs::Current);
     for release in Release::ALL {
-        register_at(|_home| Command::new(release.program("mqnamesrv")));
+        register_at(&Programs::Released(release));
     }
 }
 
 #[test]
 #[ignore = "long: starts Apache's name server"]
 fn the_name_server_of_apache_accepts_split_registration() {
-    register_at(|home| apache_server(&apache_jars(), "mqnamesrv", home));
+    register_at(&Programs::Apache(apache_jars()));
 }

@@ -9,10 +9,9 @@ mod churn;
 mod usage;
 
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 use tests::disks::Tmpfs;
-use tests::harness::{PortBlock, Process, binary, boot, minutes, write};
+use tests::harness::{Config, PortBlock, Process, minutes};
 use tests::load::run_on_loop;
 use usage::Usage;
 
@@ -43,17 +42,14 @@ struct Broker {
 impl Broker {
     fn start(dir: &Path, role: &str, id: u8, namesrv: &str) -> Broker {
         let (ports, disk) = (PortBlock::free(), Tmpfs::mount(DISK_SIZE));
-        let conf = format!(
-            "brokerName=soak\nbrokerId={id}\nbrokerRole={role}\nlistenPort={}\nbindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\n\
-             brokerIP2=127.0.0.1\nnamesrvAddr={namesrv}\nstorePathRootDir={}\ncores=2\ntransactionCheckInterval=2000\nmaxMessageSize=65536\n\
-             mappedFileSizeCommitLog=1048576\ntailCacheBytes=8388608\nmetricsExporterType=PROM\nmetricsPromExporterPort={}\n{RETENTION}",
-            ports.broker,
-            disk.path().join("store").display(),
-            ports.grpc
-        );
-        let file = write(dir, &format!("{role}.conf"), &conf);
-        let mut command = Command::new(binary("mqbroker"));
-        let process = boot(role, command.arg("-c").arg(file));
+        let config = Config::broker("soak", ports, &disk.path().join("store"))
+            .role(role, id)
+            .set("namesrvAddr", namesrv)
+            .http_port(ports.grpc)
+            .lines("cores=2\ntransactionCheckInterval=2000\nmaxMessageSize=65536")
+            .lines("mappedFileSizeCommitLog=1048576\ntailCacheBytes=8388608")
+            .lines(RETENTION);
+        let process = config.write(dir, role).boot();
         Broker { process, ports, disk }
     }
 }
@@ -63,9 +59,7 @@ fn resource_use_levels_off_under_churn() {
     let length = Duration::from_secs(60 * minutes().unwrap_or(0));
     let dir = tempfile::tempdir().unwrap();
     let ports = PortBlock::free();
-    let conf = format!("listenPort={}\nbindAddress=127.0.0.1\n", ports.namesrv);
-    let file = write(dir.path(), "namesrv.conf", &conf);
-    let _namesrv = boot("mqnamesrv", Command::new(binary("mqnamesrv")).arg("-c").arg(file));
+    let _namesrv = Config::name_server(ports).write(dir.path(), "namesrv").boot();
     let namesrv = ports.namesrv_address();
     let brokers = [("SYNC_MASTER", 0), ("SLAVE", 1)].map(|(role, id)| Broker::start(dir.path(), role, id, &namesrv));
     let cluster = churn::Cluster {

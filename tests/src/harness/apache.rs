@@ -15,7 +15,7 @@ pub fn apache_jars() -> PathBuf {
 }
 
 /// Apache's name server or broker; takes the arguments of `mqnamesrv` and `mqbroker`.
-pub fn apache_server(jars: &Path, name: &str, home: &Path) -> Command {
+pub(super) fn server(jars: &Path, name: &str, home: &Path) -> Command {
     let class = match name {
         "mqnamesrv" => "org.apache.rocketmq.namesrv.NamesrvStartup",
         "mqbroker" => "org.apache.rocketmq.broker.BrokerStartup",

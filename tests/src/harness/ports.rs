@@ -21,7 +21,7 @@ fn reserve_range() -> (u16, UdpSocket) {
     reserved.unwrap_or_else(|| panic!("other tests have reserved all ports from {FIRST} to {END}"))
 }
 
-/// Ports for one name server, one broker and its proxy, on 127.0.0.1.
+/// Ports for one name server with its controller, one broker and its proxy, on 127.0.0.1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PortBlock {
     pub namesrv: u16,
@@ -54,6 +54,10 @@ impl PortBlock {
 
     pub fn namesrv_address(&self) -> String {
         format!("127.0.0.1:{}", self.namesrv)
+    }
+
+    pub fn controller_address(&self) -> String {
+        format!("127.0.0.1:{}", self.namesrv + 1)
     }
 
     pub fn broker_address(&self) -> String {

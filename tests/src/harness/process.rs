@@ -76,6 +76,11 @@ impl Process {
         }
     }
 
+    /// Waits until a RingMQ or Apache server reports that it has started.
+    pub fn await_boot(&mut self, limit: Duration) {
+        self.await_line("`boot success`", limit, |line| line.contains("boot success"));
+    }
+
     /// Writes one line to the process.
     pub fn write_line(&mut self, line: &str) {
         let stdin = self
@@ -101,6 +106,13 @@ impl Process {
         let status = self.await_end(limit);
         self.drain();
         (status, std::mem::take(&mut self.seen))
+    }
+
+    /// Like [`Process::stop`], but panics with the output unless the exit status is 0.
+    pub fn stop_cleanly(self, limit: Duration) {
+        let name = self.name.clone();
+        let (status, lines) = self.stop(limit);
+        assert!(status.success(), "{name} exited with {status}:\n{}", lines.join("\n"));
     }
 
     /// Sends SIGKILL.

@@ -109,14 +109,11 @@ fn measure(what: &str, (address, pid): (&str, u32), code: Code, header: &Fields,
 #[test]
 #[ignore = "long: decodes hundreds of megabytes"]
 fn the_most_expensive_requests_fit_into_a_gibibyte() {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let controller = PortBlock::free().namesrv_address();
-    let mut setup = Setup::new(FlushMode::Async).line_of_both(&SECURED.join("\n"));
-    setup.name_server_lines.push(format!(
-        "enableControllerInNamesrv=true\ncontrollerDLegerGroup=g\ncontrollerDLegerPeers=n0-{controller}\n\
-         controllerDLegerSelfId=n0\ncontrollerStorePath={}",
-        directory.path().display()
-    ));
+    let spare = PortBlock::free();
+    let controller = spare.controller_address();
+    let setup = Setup::new(FlushMode::Async)
+        .line_of_both(&SECURED.join("\n"))
+        .controller(spare);
     let servers = Separate::with(&setup.line("authorizationEnabled=true\ncores=2"));
     as_root(servers.ports, "updateTopic -t t -r 1 -w 1");
     let proxy = Proxy::start_with(servers.ports, SECURED_PROXY);

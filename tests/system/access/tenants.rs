@@ -9,8 +9,7 @@ use protocol::message::id::OffsetMessageId;
 use protocol::request_code::RequestCode as Code;
 use protocol::response_code::ResponseCode;
 use std::io::{Read as _, Write as _};
-use std::process::Command;
-use tests::harness::{Client, FlushMode, PortBlock, Process, Proxy, Separate, Setup, Waits, binary, seed, write};
+use tests::harness::{Client, Config, FlushMode, PortBlock, Proxy, Separate, Setup, Waits, seed};
 
 const SECRET: &str = "S3CR3T";
 const RANDOM_REQUESTS: usize = 1500;
@@ -406,15 +405,12 @@ fn try_the_console(port: u16, ids: &[String]) {
 /// A slave with the shop's password cannot replicate the log.
 fn try_the_ha_port(master: PortBlock) {
     let (dir, ports) = (tempfile::tempdir().expect("a temporary directory"), PortBlock::free());
-    let conf = format!(
-        "brokerName=broker-a\nbrokerId=1\nbrokerRole=SLAVE\nbrokerIP1=127.0.0.1\nlistenPort={}\nstorePathRootDir={}\n\
-         haMasterAddress=127.0.0.1:{}\ninnerClientAuthenticationCredentials={{\"accessKey\":\"shop\",\"secretKey\":\"shop-secret\"}}\n",
-        ports.broker,
-        dir.path().join("store").display(),
-        master.broker + 1
-    );
-    let file = write(dir.path(), "slave.conf", &conf);
-    let mut slave = Process::start("slave", Command::new(binary("mqbroker")).arg("-c").arg(file));
+    let config = Config::broker("broker-a", ports, &dir.path().join("store"))
+        .unset("bindAddress")
+        .role("SLAVE", 1)
+        .set("haMasterAddress", format!("127.0.0.1:{}", master.broker + 1))
+        .lines(r#"innerClientAuthenticationCredentials={"accessKey":"shop","secretKey":"shop-secret"}"#);
+    let mut slave = config.write(dir.path(), "slave").spawn();
     let is_refusal = |line: &str| line.contains("not those of a server or super user");
     slave.await_line("the master's refusal", std::time::Duration::from_secs(60), is_refusal);
 }
@@ -424,14 +420,10 @@ fn a_tenant_cannot_read_or_change_another_tenants_data_on_any_port() {
     // Installing the client can take longer than the lifetime of the bank's lock.
     let grpc = Client::python_grpc_script("tenants.py");
     let spare = PortBlock::free();
-    let (controller, http_port) = (spare.namesrv_address(), spare.grpc);
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let mut setup = Setup::new(FlushMode::Async).line_of_both(&SECURED.join("\n"));
-    setup.name_server_lines.push(format!(
-        "enableControllerInNamesrv=true\ncontrollerDLegerGroup=g\ncontrollerDLegerPeers=n0-{controller}\n\
-         controllerDLegerSelfId=n0\ncontrollerStorePath={}",
-        directory.path().display()
-    ));
+    let (controller, http_port) = (spare.controller_address(), spare.grpc);
+    let setup = Setup::new(FlushMode::Async)
+        .line_of_both(&SECURED.join("\n"))
+        .controller(spare);
     let servers = Separate::with(&setup.line(&format!(
         "authorizationEnabled=true\ncores=2\nshards=4\nenableLmq=true\nenableMultiDispatch=true\ntransactionTimeOut=100\n\
          transactionCheckInterval=100\ntransactionCheckMax=100000\nchannelExpiredTimeout=600000\n\

@@ -6,10 +6,8 @@ use super::{admin, admin_with, on_this_core};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
-use tests::harness::{PortBlock, Process, Release, binary, boot, write};
+use tests::harness::{Config, PortBlock, Process, Programs, Release};
 
 const LIMIT: Duration = Duration::from_secs(90);
 const NAME_SERVERS: usize = 3;
@@ -23,55 +21,35 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn controller(&self, number: usize) -> String {
-        format!("127.0.0.1:{}", self.ports[number].grpc)
-    }
-
-    fn configuration(&self, number: usize, data: &Path) -> String {
-        let list = |item: &dyn Fn(usize) -> String| (0..NAME_SERVERS).map(item).collect::<Vec<_>>().join(";");
-        let data = data.display();
+    fn configuration(&self, number: usize, name_server_keys: &str) -> Config {
+        let data = self.directory.path().join(number.to_string());
         let Some(broker) = number.checked_sub(NAME_SERVERS) else {
-            return format!(
-                "listenPort={}\nkvConfigPath={data}/kv.json\nenableControllerInNamesrv=true\ncontrollerDLegerGroup=g\n\
-                 controllerDLegerPeers={}\ncontrollerDLegerSelfId=n{number}\ncontrollerStorePath={data}\n",
-                self.ports[number].namesrv,
-                list(&|peer| format!("n{peer}-{}", self.controller(peer)))
-            );
+            return Config::name_server_with_controller(&self.ports, number, &data).lines(name_server_keys);
         };
-        format!(
-            "brokerName=a\nbrokerId={broker}\nbrokerRole={}\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nlistenPort={}\nnamesrvAddr={}\n\
-             storePathRootDir={data}\nmappedFileSizeCommitLog=8388608\nshards=2\nenableControllerMode=true\ncontrollerAddr={}\n\
-             authorizationEnabled=true\n",
-            ["ASYNC_MASTER", "SLAVE"][broker],
-            self.ports[broker].broker,
-            list(&|server| self.ports[server].namesrv_address()),
-            list(&|peer| self.controller(peer))
-        )
+        Config::broker("a", self.ports[broker], &data)
+            .role(["ASYNC_MASTER", "SLAVE"][broker], broker)
+            .name_servers(&self.ports)
+            .controllers(&self.ports)
+            .lines("mappedFileSizeCommitLog=8388608\nshards=2\nauthorizationEnabled=true")
     }
 
-    fn start(&mut self, number: usize, program: &dyn Fn(&str) -> PathBuf, secrets: &str, name_server_keys: &str) {
+    fn start(&mut self, number: usize, programs: &Programs, secrets: &str, name_server_keys: &str) {
         if let Some(process) = self.processes[number].take() {
-            assert!(process.stop(LIMIT).0.success());
+            process.stop_cleanly(LIMIT);
         }
-        let (name, keys) = if number < NAME_SERVERS {
-            ("mqnamesrv", name_server_keys)
-        } else {
-            ("mqbroker", "")
-        };
-        let text = format!(
-            "{}bindAddress=127.0.0.1\n{}\n{keys}\ninnerClientAuthenticationCredentials={{\"accessKey\":\"server\",{secrets}}}\n",
-            self.configuration(number, &self.directory.path().join(number.to_string())),
-            super::SECURED.join("\n")
-        );
-        let file = write(self.directory.path(), &format!("{number}.conf"), &text);
-        let mut command = Command::new(program(name));
-        self.processes[number] = Some(boot(name, command.env_remove("NAMESRV_ADDR").arg("-c").arg(file)));
+        let credentials = format!(r#"{{"accessKey":"server",{secrets}}}"#);
+        let server = self
+            .configuration(number, name_server_keys)
+            .lines(&super::SECURED.join("\n"))
+            .set("innerClientAuthenticationCredentials", credentials)
+            .write(self.directory.path(), &number.to_string());
+        self.processes[number] = Some(server.using(programs).boot());
     }
 
     /// Restarts each process with this release. After each, both brokers are in the SyncStateSet and a user can send.
     fn roll(&mut self, secrets: &str, name_server_keys: &str) {
         for number in 0..self.processes.len() {
-            self.start(number, &binary, secrets, name_server_keys);
+            self.start(number, &Programs::Current, secrets, name_server_keys);
             self.await_in_sync();
             self.send("shop-secret");
         }
@@ -112,7 +90,7 @@ impl Cluster {
     fn denials(&self, code: RequestCode) -> usize {
         let is_denied = |number: &usize| {
             let call = async {
-                Speaker::new(&self.controller(*number), None)
+                Speaker::new(&self.ports[*number].controller_address(), None)
                     .call(code, &Vec::new(), "")
                     .await
             };
@@ -143,7 +121,7 @@ fn upgrade_and_rotate_passwords(release: Release) {
     };
     let first = r#""secretKey":"first""#;
     for number in 0..cluster.processes.len() {
-        cluster.start(number, &|name| release.program(name), first, "");
+        cluster.start(number, &Programs::Released(release), first, "");
     }
     cluster.await_in_sync();
     for command in [

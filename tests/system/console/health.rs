@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
-use tests::harness::{Client, PortBlock, Process, binary, boot, write};
+use tests::harness::{Client, Config, PortBlock, Process, binary, write};
 
 const LIMIT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -30,44 +30,24 @@ impl Cluster {
     }
 
     fn start(&mut self, names: &[&'static str]) {
-        let controller = |name: &str| self.ports[name].broker_address();
-        let controllers = ["n0", "n1", "n2"].map(controller).join(";");
-        let peers = ["n0", "n1", "n2"]
-            .map(|name| format!("{name}-{}", controller(name)))
-            .join(";");
+        let name_servers = ["n0", "n1", "n2"].map(|name| self.ports[name]);
         for name in names {
             let (ports, home) = (self.ports[name], self.folder.path().join(name));
-            let (home, (kind, number)) = (home.display(), name.split_at(1));
-            let role = if number == "0" { "ASYNC_MASTER" } else { "SLAVE" };
-            let broker = format!(
-                "brokerName=broker-{kind}\nbrokerRole={role}\nbrokerId={number}\nlistenPort={}\nbrokerIP1=127.0.0.1\n\
-                 brokerIP2=127.0.0.1\nnamesrvAddr={}\nstorePathRootDir={home}\ncores=1\n\
-                 mappedFileSizeCommitLog=8388608\n",
-                ports.broker,
-                self.name_servers()
-            );
-            let text = match kind {
-                "n" => format!(
-                    "listenPort={}\nkvConfigPath={home}/kv.json\nenableControllerInNamesrv=true\n\
-                     controllerDLegerGroup=g\ncontrollerDLegerPeers={peers}\ncontrollerDLegerSelfId={name}\n\
-                     controllerStorePath={home}/controller\n",
-                    ports.namesrv
-                ),
-                "a" => format!("{broker}enableControllerMode=true\ncontrollerAddr={controllers}\n"),
+            let (kind, number) = name.split_at(1);
+            let number: usize = number.parse().expect("a name ends with a number");
+            let broker = Config::broker(&format!("broker-{kind}"), ports, &home)
+                .role(if number == 0 { "ASYNC_MASTER" } else { "SLAVE" }, number)
+                .name_servers(&name_servers)
+                .lines("cores=1\nmappedFileSizeCommitLog=8388608");
+            let config = match kind {
+                "n" => Config::name_server_with_controller(&name_servers, number, &home),
+                "a" => broker.controllers(&name_servers),
                 "b" => broker,
-                _ => format!(
-                    "{broker}metricsExporterType=PROM\nmetricsPromExporterPort={}\ntls.config.file={home}.tls\n",
-                    ports.grpc
-                ),
+                _ => broker
+                    .http_port(ports.grpc)
+                    .path("tls.config.file", home.with_extension("tls")),
             };
-            let file = write(
-                self.folder.path(),
-                &format!("{name}.conf"),
-                &(text + "bindAddress=127.0.0.1\n"),
-            );
-            let mut command = Command::new(binary(if kind == "n" { "mqnamesrv" } else { "mqbroker" }));
-            self.running
-                .insert(name, boot(name, command.arg("-c").arg(file).env_remove("NAMESRV_ADDR")));
+            self.running.insert(name, config.write(self.folder.path(), name).boot());
         }
     }
 
@@ -220,7 +200,7 @@ fn faults_appear_in_doctor_metrics_and_an_open_console_and_clear() {
     println!("a broker with a controller ID is retired:");
     cluster.kill(&["a1"]);
     cluster.await_finding(&mut browser, Some("sync_state_set_small"), "2/3");
-    let controller = cluster.ports["n0"].broker_address();
+    let controller = cluster.ports["n0"].controller_address();
     cluster.run(&format!(
         "cleanBrokerMetadata -a {controller} --brokerName broker-a -b 2 -l"
     ));

@@ -6,7 +6,7 @@ use runtime::probe::{IoPath, Refusal};
 use serde_json::Value;
 use std::process::Command;
 use std::time::{Duration, Instant};
-use tests::harness::{Acl, FlushMode, PortBlock, Secured, Separate, Setup, binary, boot, write};
+use tests::harness::{Acl, Config, FlushMode, PortBlock, Secured, Separate, Setup, binary};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -62,23 +62,15 @@ fn a_slave_serves_the_messages_of_its_dead_master() {
     let start = |name: &str, lines: &str| {
         let ports = PortBlock::free();
         let common = std::fs::read_to_string(servers.conf_file()).unwrap();
-        let store = folder.path().join(name).display().to_string();
-        let own = format!(
-            "listenPort={}\nstorePathRootDir={store}\nstorePathCommitLog={store}/commitlog",
-            ports.broker
-        );
-        let file = write(
-            folder.path(),
-            &format!("{name}.conf"),
-            &format!("{common}\n{own}\n{lines}\n"),
-        );
-        (
-            boot(
-                name,
-                Command::new(binary("mqbroker")).args(["-n", &namesrv, "-c"]).arg(file),
-            ),
-            ports.broker_address(),
-        )
+        let store = folder.path().join(name);
+        let server = Config::of("mqbroker")
+            .lines(&common)
+            .set("listenPort", ports.broker)
+            .path("storePathRootDir", &store)
+            .path("storePathCommitLog", store.join("commitlog"))
+            .lines(lines)
+            .write(folder.path(), name);
+        (server.option("-n", &namesrv).boot(), ports.broker_address())
     };
     let (_slave, slave_address) = start("slave", "brokerId=1\nbrokerRole=SLAVE");
     let (other, _address) = start("other", "brokerName=broker-b");

@@ -8,7 +8,7 @@ mod rolling_restart;
 
 use std::process::Command;
 use std::time::{Duration, Instant};
-use tests::harness::{PortBlock, Process, binary, boot, build_maven, counter, write};
+use tests::harness::{Config, PortBlock, Process, Server, binary, build_maven, counter};
 
 const ROUNDS: usize = 10;
 /// Longer than the invisible time, which a pop that was lost with its master or proxy has to wait out.
@@ -16,72 +16,49 @@ const LIMIT: Duration = Duration::from_secs(150);
 
 struct Cluster {
     directory: tempfile::TempDir,
-    /// One block per broker. The first also has the name server and the proxy, the second the controller.
-    ports: [PortBlock; 3],
+    /// One block per broker. The first also has the name server, the controller and the proxy.
+    ports: [PortBlock; 4],
 }
 
 impl Cluster {
-    fn controller(&self) -> String {
-        self.ports[1].namesrv_address()
+    fn new() -> Cluster {
+        Cluster {
+            directory: tempfile::tempdir().expect("a temporary directory"),
+            ports: [(); 4].map(|()| PortBlock::free()),
+        }
     }
 
-    fn start(&self, program: &str, name: &str, text: &str) -> Process {
-        let file = write(
-            self.directory.path(),
-            &format!("{name}.conf"),
-            &format!("bindAddress=127.0.0.1\n{text}"),
-        );
-        boot(
-            program,
-            Command::new(binary(program))
-                .env_remove("NAMESRV_ADDR")
-                .arg("-c")
-                .arg(file),
-        )
+    fn controller(&self) -> String {
+        self.ports[0].controller_address()
     }
 
     fn name_server(&self) -> Process {
-        let text = format!(
-            "listenPort={}\nkvConfigPath={data}/kv.json\nenableControllerInNamesrv=true\ncontrollerDLegerGroup=g\n\
-             controllerDLegerPeers=n0-{}\ncontrollerDLegerSelfId=n0\ncontrollerStorePath={data}/controller\n",
-            self.ports[0].namesrv,
-            self.controller(),
-            data = self.directory.path().display()
-        );
-        self.start("mqnamesrv", "namesrv", &text)
+        let home = self.directory.path();
+        let config = Config::name_server_with_controller(&self.ports[..1], 0, home);
+        config.write(home, "namesrv").boot()
+    }
+
+    fn broker_of(&self, group: &str, number: usize, adjust: impl FnOnce(Config) -> Config) -> Process {
+        let (home, name) = (self.directory.path(), format!("broker-{number}"));
+        let config = Config::broker(group, self.ports[number], &home.join(&name))
+            .name_servers(&self.ports[..1])
+            .lines("mappedFileSizeCommitLog=8388608\nshards=2");
+        adjust(config).write(home, &name).boot()
     }
 
     fn broker(&self, number: usize) -> Process {
-        let group = match number {
-            2 => "brokerName=b".to_owned(),
-            _ => format!(
-                "brokerName=a\nenableControllerMode=true\ncontrollerAddr={}",
-                self.controller()
-            ),
-        };
-        let text = format!(
-            "{group}\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nlistenPort={}\nnamesrvAddr={}\n\
-             storePathRootDir={}/{number}\nmappedFileSizeCommitLog=8388608\nshards=2\n",
-            self.ports[number].broker,
-            self.ports[0].namesrv_address(),
-            self.directory.path().display()
-        );
-        self.start("mqbroker", &format!("broker-{number}"), &text)
+        match number {
+            2 => self.broker_of("b", number, |config| config),
+            _ => self.broker_of("a", number, |config| config.controllers(&self.ports[..1])),
+        }
     }
 
     fn proxy(&self) -> Process {
-        let ports = self.ports[0];
-        let text = format!(
-            r#"{{"bindAddress": "127.0.0.1", "grpcServerPort": {}, "remotingListenPort": 0}}"#,
-            ports.grpc
-        );
-        let file = write(self.directory.path(), "rmq-proxy.json", &text);
-        boot(
-            "mqproxy",
-            Command::new(binary("mqproxy"))
-                .args(["-n", &ports.namesrv_address(), "-pc"])
-                .arg(file),
-        )
+        let only_grpc = PortBlock {
+            remoting_proxy: 0,
+            ..self.ports[0]
+        };
+        Server::proxy(self.directory.path(), only_grpc, "").boot()
     }
 
     /// Waits until both brokers of group `a` are in the SyncStateSet, and returns the number of the master.
@@ -134,10 +111,7 @@ fn progress(load: &mut Process, event: &str) -> [u64; 2] {
 #[test]
 #[ignore = "long: 10 proxy restarts and 10 elections"]
 fn fifo_messages_survive_proxy_restarts_and_master_kills_in_order() {
-    let cluster = Cluster {
-        directory: tempfile::tempdir().unwrap(),
-        ports: [(); 3].map(|()| PortBlock::free()),
-    };
+    let cluster = Cluster::new();
     let _name_server = cluster.name_server();
     let mut brokers = [0, 1, 2].map(|number| Some(cluster.broker(number)));
     cluster.synchronized_master();
@@ -151,7 +125,7 @@ fn fifo_messages_survive_proxy_restarts_and_master_kills_in_order() {
     progress(&mut load, "start");
     let (mut restarts, mut kills) = (Vec::new(), Vec::new());
     for _round in 0..ROUNDS {
-        assert!(proxy.stop(LIMIT).0.success());
+        proxy.stop_cleanly(LIMIT);
         proxy = cluster.proxy();
         restarts.push(progress(&mut load, "a proxy restart"));
         let master = cluster.synchronized_master();

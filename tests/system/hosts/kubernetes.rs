@@ -97,7 +97,7 @@ fn a_broker_waits_for_its_name_and_reports_names_that_do_not_resolve() {
     });
     assert!(is_reported);
     write(home.path(), "hosts", "10.0.0.1 late.test\n");
-    process.await_line("the boot line", LIMIT, |line| line.contains("boot success"));
+    process.await_boot(LIMIT);
     write(home.path(), "hosts", "10.0.0.9 late.test\n");
     process.await_line("the new address", LIMIT, |line| {
         line.contains("message IDs contain 10.0.0.9")

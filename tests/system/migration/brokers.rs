@@ -3,9 +3,8 @@
 use crate::driver::{built, java};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
-use tests::harness::{PortBlock, Process, binary, build_maven, write};
+use tests::harness::{Config, PortBlock, Process, build_maven, write};
 
 /// Only a safeguard.
 pub(crate) const LIMIT: Duration = Duration::from_secs(600);
@@ -84,9 +83,8 @@ impl Site {
 
     /// Starts Apache's name server and broker in one JVM. The broker rolls timers beyond the horizon, in seconds.
     pub(crate) fn start_apache(&self, horizon: u64) -> Process {
-        let (store, peer) = (self.store(), format!("127.0.0.1:{}", self.ports.grpc));
-        let store = store.display();
-        let mut namesrv = self.namesrv_conf();
+        let peer = self.ports.controller_address();
+        let mut namesrv = Config::name_server(self.ports);
         let mut servers = built();
         let mode = match self.source {
             Source::Classic => String::new(),
@@ -95,12 +93,9 @@ impl Site {
                 format!("enableDLegerCommitLog=true\ndLegerGroup=broker-a\ndLegerPeers=n0-{peer}\ndLegerSelfId=n0\n")
             }
             Source::Controller => {
-                namesrv = format!(
-                    "{namesrv}enableControllerInNamesrv=true\ncontrollerDLegerGroup=controllers\n\
-                     controllerDLegerPeers=n0-{peer}\ncontrollerDLegerSelfId=n0\nmappedFileSize=1048576\n\
-                     controllerStorePath={}/controller\n",
-                    self.home.display()
-                );
+                namesrv = namesrv
+                    .embed_controller(&[self.ports], 0, &self.home)
+                    .lines("controllerDLegerGroup=controllers\nmappedFileSize=1048576");
                 format!("enableControllerMode=true\ncontrollerAddr={peer}\nbrokerNotActiveTimeoutMillis=600000\n")
             }
             Source::Version4 => {
@@ -118,51 +113,53 @@ impl Site {
             }
         };
         let users = if self.source.has_users() { USERS_CONF } else { "" };
-        let broker = format!(
-            "{}{APACHE_CONF}{users}{mode}storePathCommitLog={store}/commitlog\ntimerRollWindowSlot={}\n",
-            self.broker_conf(self),
-            horizon + 2
-        );
-        let files = [("namesrv.conf", namesrv), ("broker.conf", broker)];
-        launch_apache(&servers, &files.map(|(name, text)| write(&self.home, name, &text)))
+        let broker = self
+            .broker_config(self)
+            .lines(APACHE_CONF)
+            .lines(users)
+            .lines(&mode)
+            .path("storePathCommitLog", self.store().join("commitlog"))
+            .set("timerRollWindowSlot", horizon + 2);
+        let files =
+            [("namesrv", namesrv), ("broker", broker)].map(|(name, config)| config.write(&self.home, name).file);
+        launch_apache(&servers, &files)
     }
 
     pub(crate) fn start_namesrv(&self) -> Process {
-        start("mqnamesrv", &self.home, &self.namesrv_conf())
+        let server = Config::name_server(self.ports).write(&self.home, "mqnamesrv");
+        server.boot_within(LIMIT)
     }
 
     pub(crate) fn start_master(&self) -> Process {
-        self.start_ringmq(self, "brokerRole=ASYNC_MASTER\nbrokerId=0\n")
+        self.start_ringmq(self, "ASYNC_MASTER", 0)
     }
 
     /// The ID is one that Apache's controller does not assign.
     pub(crate) fn start_slave_of(&self, master: &Site) -> Process {
-        self.start_ringmq(master, "brokerRole=SLAVE\nbrokerId=100\n")
+        self.start_ringmq(master, "SLAVE", 100)
     }
 
     /// With four shards, the queues of a topic have different home shards.
-    fn start_ringmq(&self, namesrv: &Site, role: &str) -> Process {
-        let shared = self.broker_conf(namesrv);
-        let conf = format!("{shared}{role}cores=2\nshards=4\nmappedFileSizeCommitLog={SEGMENT_BYTES}\n");
-        start("mqbroker", &self.home, &conf)
+    fn start_ringmq(&self, namesrv: &Site, role: &str, broker_id: u32) -> Process {
+        self.broker_config(namesrv)
+            .role(role, broker_id)
+            .lines("cores=2\nshards=4")
+            .set("mappedFileSizeCommitLog", SEGMENT_BYTES)
+            .write(&self.home, "mqbroker")
+            .boot_within(LIMIT)
     }
 
-    fn namesrv_conf(&self) -> String {
-        format!("bindAddress=127.0.0.1\nlistenPort={}\n", self.ports.namesrv)
-    }
-
-    fn broker_conf(&self, namesrv: &Site) -> String {
+    fn broker_config(&self, namesrv: &Site) -> Config {
         let (user, password) = ADMIN;
-        format!(
-            "{SHARED_CONF}listenPort={}\nnamesrvAddr={}\nstorePathRootDir={}\nmessageDelayLevel={DELAY_LEVELS}\n\
-             authenticationEnabled={secured}\nauthorizationEnabled={secured}\n\
-             initAuthenticationUser={{\"username\":\"{user}\",\"password\":\"{password}\"}}\n\
-             innerClientAuthenticationCredentials={{\"accessKey\":\"server\",\"secretKey\":\"server-secret\"}}\n",
-            self.ports.broker,
-            namesrv.ports.namesrv_address(),
-            self.store().display(),
-            secured = self.source.has_users(),
-        )
+        let admin = format!(r#"{{"username":"{user}","password":"{password}"}}"#);
+        Config::broker("broker-a", self.ports, &self.store())
+            .name_servers(&[namesrv.ports])
+            .lines(SHARED_CONF)
+            .set("messageDelayLevel", DELAY_LEVELS)
+            .set("authenticationEnabled", self.source.has_users())
+            .set("authorizationEnabled", self.source.has_users())
+            .set("initAuthenticationUser", admin)
+            .lines(r#"innerClientAuthenticationCredentials={"accessKey":"server","secretKey":"server-secret"}"#)
     }
 }
 
@@ -175,13 +172,5 @@ pub(crate) fn launch_apache(servers: &Path, files: &[PathBuf]) -> Process {
     command.arg("ringmq.migration.Servers").args(files);
     let mut process = Process::start("Apache's servers", &mut command);
     process.await_line("`READY`", LIMIT, |line| line == "READY");
-    process
-}
-
-fn start(name: &str, home: &Path, conf: &str) -> Process {
-    let file = write(home, &format!("{name}.conf"), conf);
-    let mut command = Command::new(binary(name));
-    let mut process = Process::start(name, command.env_remove("NAMESRV_ADDR").arg("-c").arg(file));
-    process.await_line("`boot success`", LIMIT, |line| line.contains("boot success"));
     process
 }

@@ -3,10 +3,9 @@
 use crate::brokers::launch_apache;
 use crate::driver::built;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::{Duration, Instant};
 use tests::harness::{
-    Client, JavaLoad, PortBlock, Process, apache_jars, apache_server, assert_nothing_lost, binary, boot, counter, write,
+    Client, Config, JavaLoad, PortBlock, Process, Programs, apache_jars, assert_nothing_lost, counter,
 };
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -27,11 +26,8 @@ impl Machines {
         let jars = apache_jars();
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (ports, own) = (PortBlock::free(), PortBlock::free());
-        let conf = format!("listenPort={}\nbindAddress=127.0.0.1\n", ports.namesrv);
-        let file = write(dir.path(), "namesrv.conf", &conf);
-        let mut command = apache_server(&jars, "mqnamesrv", dir.path());
-        let mut namesrv = Process::start("Apache's mqnamesrv", command.arg("-c").arg(file));
-        namesrv.await_line("`boot success`", LIMIT, |line| line.contains("boot success"));
+        let namesrv = Config::name_server(ports).write(dir.path(), "namesrv");
+        let namesrv = namesrv.using(&Programs::Apache(jars)).boot_within(LIMIT);
         Machines {
             dir,
             ports,
@@ -48,37 +44,31 @@ impl Machines {
         self.dir.path().join(name)
     }
 
-    fn conf(&self, name: &str, role: &str, broker_id: u32, port: u16, more: &str) -> PathBuf {
-        let store = self.store(name);
-        let text = format!(
-            "brokerClusterName=DefaultCluster\nbrokerName=broker-a\nbrokerId={broker_id}\nbrokerRole={role}\n\
-             flushDiskType=ASYNC_FLUSH\nlistenPort={port}\nhaListenPort={}\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\n\
-             storePathRootDir={}\n{more}",
-            port + 1,
-            store.display(),
-        );
-        write(self.dir.path(), &format!("{name}-{role}.conf"), &text)
+    fn config(&self, name: &str, ports: PortBlock) -> Config {
+        Config::broker("broker-a", ports, &self.store(name))
+            .set("haListenPort", ports.broker + 1)
+            .lines("brokerClusterName=DefaultCluster\nflushDiskType=ASYNC_FLUSH")
     }
 
     /// Apache's master on the store of this name.
     fn apache_master(&self, name: &str) -> Process {
         // Small files make replication cross file boundaries.
-        let more = format!(
-            "storePathCommitLog={}\nmappedFileSizeCommitLog=1048576\nbindAddress=127.0.0.1\nnamesrvAddr={}\n",
-            self.store(name).join("commitlog").display(),
-            self.namesrv()
-        );
-        let file = self.conf(name, "ASYNC_MASTER", 0, self.ports.broker, &more);
-        launch_apache(&built(), &[file])
+        let config = self
+            .config(name, self.ports)
+            .role("ASYNC_MASTER", 0)
+            .name_servers(&[self.ports])
+            .path("storePathCommitLog", self.store(name).join("commitlog"))
+            .lines("mappedFileSizeCommitLog=1048576");
+        launch_apache(&built(), &[config.write(self.dir.path(), name).file])
     }
 
     fn ours(&self, role: &str, broker_id: u32) -> Process {
-        let more = "bindAddress=127.0.0.1\nmappedFileSizeCommitLog=16777216\nshards=2\n";
-        let file = self.conf("ours", role, broker_id, self.own.broker, more);
-        let mut command = Command::new(binary("mqbroker"));
-        command.env_remove("NAMESRV_ADDR");
-        command.args(["-n", &self.namesrv()]).arg("-c").arg(file);
-        boot("mqbroker", &mut command)
+        self.config("ours", self.own)
+            .role(role, broker_id)
+            .lines("mappedFileSizeCommitLog=16777216\nshards=2")
+            .write(self.dir.path(), role)
+            .option("-n", &self.namesrv())
+            .boot()
     }
 }
 
@@ -112,8 +102,7 @@ fn a_broker_replaces_an_apache_master_under_load_without_loss() {
     slave.await_line("the slave to detect the master's exit", LIMIT, |line| {
         line.contains("failed to replicate from the Apache master")
     });
-    let (status, lines) = slave.stop(LIMIT);
-    assert!(status.success(), "{status}:\n{}", lines.join("\n"));
+    slave.stop_cleanly(LIMIT);
     let master = machines.ours("ASYNC_MASTER", 0);
     let ready = Instant::now();
     load.await_more(ACKS);

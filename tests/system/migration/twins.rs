@@ -84,7 +84,7 @@ impl Twins {
         self.driver.run(&format!("copied a {master} {copy}"));
         run(mqstore("verify-copy").args([&self.apache, &self.ringmq].map(|site| site.ports.broker_address())));
         self.stop_source(apache);
-        stop(slave);
+        slave.stop_cleanly(LIMIT);
         self.take_over()
     }
 
@@ -149,7 +149,7 @@ impl Migrated {
             .driver
             .run(&format!("history b {at} {horizon} - expired {missing}"));
         twins.driver.run(&format!("pending b {at}"));
-        stop(master);
+        master.stop_cleanly(LIMIT);
         twins.driver.run("stopped b");
 
         twins.apache = Site::new(twins.dir.path().join("exported"), twins.source.for_export());
@@ -173,11 +173,6 @@ fn apache_at(site: &Site) -> String {
 
 fn ringmq_at(site: &Site) -> String {
     format!("RingMQ:{}", site.ports.broker)
-}
-
-fn stop(broker: Process) {
-    let (status, lines) = broker.stop(LIMIT);
-    assert!(status.success(), "mqbroker: {status}\n{}", lines.join("\n"));
 }
 
 fn mqstore(subcommand: &str) -> Command {

@@ -6,7 +6,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
-use tests::harness::{PortBlock, Process, apache_jars, apache_server, binary, boot, write};
+use tests::harness::{Config, PortBlock, Process, Programs, apache_jars, binary};
 
 const LIMIT: Duration = Duration::from_secs(120);
 const TOPIC: &str = "replication";
@@ -59,9 +59,8 @@ impl Pair {
     /// Starts the name server and the master.
     pub(crate) fn start(kind: Kind, role: Role, dir: &Path) -> Pair {
         let ports = [PortBlock::free(), PortBlock::free()];
-        let conf = format!("listenPort={}\nbindAddress=127.0.0.1\n", ports[0].namesrv);
-        let file = write(dir, "namesrv.conf", &conf);
-        let namesrv = boot("name server", server(kind, "mqnamesrv", dir).arg("-c").arg(file));
+        let namesrv = Config::name_server(ports[0]).write(dir, "namesrv");
+        let namesrv = namesrv.using(&programs(kind)).boot();
         let master = broker(kind, role, 0, dir, &ports);
         Pair {
             kind,
@@ -189,33 +188,24 @@ fn broker(kind: Kind, role: Role, id: u32, dir: &Path, ports: &[PortBlock; 2]) -
         (0, Role::SyncMaster) => "SYNC_MASTER",
         _ => "SLAVE",
     };
-    let port = ports[id as usize].broker;
+    let own = ports[id as usize];
     let store = dir.join(format!("store-{id}"));
     // Without `inSyncReplicas=2`, Apache's SYNC_MASTER does not wait for a slave.
-    let mut text = format!(
-        "brokerClusterName=DefaultCluster\nbrokerName=broker-a\nbrokerId={id}\nbrokerRole={role}\nflushDiskType=ASYNC_FLUSH\n\
-         listenPort={port}\nhaListenPort={}\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\ninSyncReplicas=2\nstorePathRootDir={}\n",
-        port + 1,
-        store.display(),
-    );
+    let mut config = Config::broker("broker-a", own, &store)
+        .unset("bindAddress")
+        .role(role, id)
+        .set("haListenPort", own.broker + 1)
+        .lines("brokerClusterName=DefaultCluster\nflushDiskType=ASYNC_FLUSH\ninSyncReplicas=2");
     if kind == Kind::Apache {
-        text += &format!("storePathCommitLog={}\n", store.join("commitlog").display());
+        config = config.path("storePathCommitLog", store.join("commitlog"));
     }
-    let file = write(dir, &format!("broker-{id}.conf"), &text);
-    let mut command = server(kind, "mqbroker", dir);
-    boot(
-        "broker",
-        command.args(["-n", &ports[0].namesrv_address()]).arg("-c").arg(file),
-    )
+    let server = config.write(dir, &format!("broker-{id}")).using(&programs(kind));
+    server.option("-n", &ports[0].namesrv_address()).boot()
 }
 
-fn server(kind: Kind, name: &str, dir: &Path) -> Command {
+fn programs(kind: Kind) -> Programs {
     match kind {
-        Kind::Ours => {
-            let mut command = Command::new(binary(name));
-            command.env_remove("NAMESRV_ADDR");
-            command
-        }
-        Kind::Apache => apache_server(&apache_jars(), name, dir),
+        Kind::Ours => Programs::Current,
+        Kind::Apache => Programs::Apache(apache_jars()),
     }
 }

@@ -6,11 +6,10 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::net::TcpListener;
-use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
 use tests::fake_clock::FakeClock;
-use tests::harness::{PortBlock, Process, anonymous_bytes, binary, boot, write};
+use tests::harness::{Config, PortBlock, Process, Server, anonymous_bytes};
 
 /// The server whose costs a dimension measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,52 +47,30 @@ impl Servers {
     /// Starts the measured server and those that it needs. A controller uses the name server's port.
     pub(crate) fn start(server: Program, broker_lines: &str, sets_clock: bool) -> Servers {
         let (directory, ports) = (tempfile::tempdir().unwrap(), PortBlock::free());
-        let (home, relay) = (directory.path().display(), Relay::to(ports.namesrv_address()));
+        let (home, relay) = (directory.path(), Relay::to(ports.namesrv_address()));
         let has_faketime = tests::disks::faketime().is_some();
         assert!(
             has_faketime || !sets_clock,
             "this dimension needs libfaketime; install it"
         );
         let clock = sets_clock.then(|| FakeClock::new(directory.path()));
-        let start = |program: &str, arguments: &[&str], config: String| {
-            let file = write(directory.path(), &format!("{program}.conf"), &config);
-            let mut command = Command::new(binary(program));
-            command.envs(clock.iter().flat_map(FakeClock::variables));
-            boot(program, command.env_remove("NAMESRV_ADDR").args(arguments).arg(file))
+        let boot_with_clock = |server: Server| server.variables(clock.iter().flat_map(FakeClock::variables)).boot();
+        let first = match server {
+            Program::Controller => Config::controller(ports, home).set("controllerDLegerGroup", "scale"),
+            _ => Config::name_server(ports).path("kvConfigPath", home.join("kv.json")),
         };
-        let (port, address) = (ports.namesrv, ports.namesrv_address());
-        let common = format!("bindAddress=127.0.0.1\nlistenPort={port}\nconfigStorePath={home}/saved.properties\n");
-        let mut processes = Vec::new();
-        if server == Program::Controller {
-            let raft =
-                format!("controllerDLegerGroup=scale\ncontrollerDLegerPeers=n0-{address}\ncontrollerDLegerSelfId=n0");
-            let config = format!("{common}{raft}\ncontrollerStorePath={home}/controller\n");
-            processes.push(start("mqcontroller", &["-c"], config));
-        } else {
-            processes.push(start(
-                "mqnamesrv",
-                &["-c"],
-                format!("{common}kvConfigPath={home}/kv.json\n"),
-            ));
+        let first = first.path("configStorePath", home.join("saved.properties"));
+        let mut processes = vec![boot_with_clock(first.write(home, "first"))];
+        if server != Program::Controller {
             // The small cache keeps recent messages from being counted as memory of the objects.
-            let config = format!(
-                "brokerName=broker-a\nbindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nlistenPort={}\nnamesrvAddr={}\n\
-                 storePathRootDir={home}/store\ntailCacheBytes=8388608\n{broker_lines}\n",
-                ports.broker, relay.address
-            );
-            processes.push(start("mqbroker", &["-c"], config));
+            let broker = Config::broker("broker-a", ports, &home.join("store"))
+                .set("namesrvAddr", relay.address)
+                .lines("tailCacheBytes=8388608")
+                .lines(broker_lines);
+            processes.push(boot_with_clock(broker.write(home, "broker")));
         }
         if server == Program::Proxy {
-            let config = serde_json::json!({
-                "grpcServerPort": ports.grpc,
-                "remotingListenPort": ports.remoting_proxy,
-                "bindAddress": "127.0.0.1",
-            });
-            processes.push(start(
-                "mqproxy",
-                &["-pm", "cluster", "-n", &address, "-pc"],
-                config.to_string(),
-            ));
+            processes.push(boot_with_clock(Server::proxy(home, ports, "").option("-pm", "cluster")));
         }
         let place = if server == Program::NameServer {
             0

@@ -4,22 +4,16 @@
 use super::{Cluster, LIMIT, progress};
 use std::process::Command;
 use std::time::{Duration, Instant};
-use tests::harness::{Client, JavaLoad, PortBlock, Process, assert_nothing_lost, binary, counter};
+use tests::harness::{Client, JavaLoad, Process, assert_nothing_lost, binary, counter};
 
 const GROUPS: [&str; 2] = ["a", "b"];
 
-fn broker(cluster: &Cluster, ports: &[PortBlock], number: usize) -> Process {
-    let text = format!(
-        "brokerName={}\nenableControllerMode=true\ncontrollerAddr={}\nenableShutdownGracefully=true\n\
-         brokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nlistenPort={}\nnamesrvAddr={}\nstorePathRootDir={}/{number}\n\
-         mappedFileSizeCommitLog=8388608\nshards=2\n",
-        GROUPS[number % 2],
-        cluster.controller(),
-        ports[number].broker,
-        cluster.ports[0].namesrv_address(),
-        cluster.directory.path().display()
-    );
-    cluster.start("mqbroker", &format!("broker-{number}"), &text)
+fn broker(cluster: &Cluster, number: usize) -> Process {
+    cluster.broker_of(GROUPS[number % 2], number, |config| {
+        config
+            .controllers(&cluster.ports[..1])
+            .set("enableShutdownGracefully", true)
+    })
 }
 
 fn mqadmin(arguments: &[&str]) -> Result<String, String> {
@@ -48,13 +42,10 @@ fn await_in_sync(cluster: &Cluster) {
 #[test]
 #[ignore = "long: each of four brokers forwards for 40 s"]
 fn handovers_and_a_rolling_restart_fail_no_send() {
-    let cluster = Cluster {
-        directory: tempfile::tempdir().unwrap(),
-        ports: [(); 3].map(|()| PortBlock::free()),
-    };
-    let (ports, names) = ([(); 4].map(|()| PortBlock::free()), cluster.ports[0].namesrv_address());
+    let cluster = Cluster::new();
+    let names = cluster.ports[0].namesrv_address();
     let _name_server = cluster.name_server();
-    let mut brokers = [0, 1, 2, 3].map(|number| Some(broker(&cluster, &ports, number)));
+    let mut brokers = [0, 1, 2, 3].map(|number| Some(broker(&cluster, number)));
     await_in_sync(&cluster);
     for command in [
         "updateTopic -t orders -r 4 -w 4 -a +message.type=FIFO",
@@ -80,9 +71,8 @@ fn handovers_and_a_rolling_restart_fail_no_send() {
         progress(&mut grpc, &format!("a handover in {group}"));
     }
     for (number, process) in brokers.iter_mut().enumerate() {
-        let (status, lines) = process.take().unwrap().stop(LIMIT);
-        assert!(status.success(), "{status}:\n{}", lines.join("\n"));
-        *process = Some(broker(&cluster, &ports, number));
+        process.take().unwrap().stop_cleanly(LIMIT);
+        *process = Some(broker(&cluster, number));
         await_in_sync(&cluster);
         progress(&mut grpc, &format!("the restart of broker {number}"));
     }

@@ -4,10 +4,9 @@ use super::bucket::Bucket;
 use super::{LIMIT, await_that, run};
 use client::{Admin, Client};
 use std::path::PathBuf;
-use std::process::Command;
 use tempfile::TempDir;
 use tests::disks::Tmpfs;
-use tests::harness::{PortBlock, Process, binary, boot, write};
+use tests::harness::{Config, PortBlock, Process, Server};
 use tests::load::run_on_loop;
 
 /// Field order is drop order.
@@ -16,7 +15,8 @@ pub(super) struct Group {
     name_server: Process,
     disks: [Tmpfs; 2],
     ports: [PortBlock; 2],
-    home: TempDir,
+    servers: [Server; 2],
+    _home: TempDir,
 }
 
 impl Group {
@@ -24,33 +24,25 @@ impl Group {
     pub(super) fn start(bucket: &Bucket, disk_size: usize, lines: &str) -> Group {
         let disks = [(); 2].map(|()| Tmpfs::mount(disk_size));
         let (home, ports) = (tempfile::tempdir().unwrap(), [(); 2].map(|()| PortBlock::free()));
-        let text = format!(
-            "listenPort={}\nbindAddress=127.0.0.1\nkvConfigPath=kv.json\nenableControllerInNamesrv=true\n\
-             controllerDLegerGroup=g\ncontrollerDLegerPeers=n0-{}\ncontrollerDLegerSelfId=n0\ncontrollerStorePath=raft\n",
-            ports[0].namesrv,
-            ports[1].namesrv_address()
-        );
-        let mut command = Command::new(binary("mqnamesrv"));
-        command.arg("-c").arg(write(home.path(), "namesrv.conf", &text));
+        let name_server = Config::name_server_with_controller(&ports[..1], 0, home.path());
+        let servers = [0, 1].map(|broker| {
+            Config::broker("broker-a", ports[broker], &disks[broker].path().join("store"))
+                .name_servers(&ports[..1])
+                .controllers(&ports[..1])
+                .lines("shards=2\ncleanResourceInterval=100")
+                .lines(&bucket.lines())
+                .lines(lines)
+                .write(home.path(), &format!("broker-{broker}"))
+        });
         let mut group = Group {
             brokers: [None, None],
-            name_server: boot("mqnamesrv", command.current_dir(home.path())),
+            name_server: name_server.write(home.path(), "namesrv").boot(),
             disks,
             ports,
-            home,
+            servers,
+            _home: home,
         };
-        for (broker, ports) in ports.iter().enumerate() {
-            let text = format!(
-                "brokerName=broker-a\nlistenPort={}\nbindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\n\
-                 namesrvAddr={}\nenableControllerMode=true\ncontrollerAddr={}\nstorePathRootDir={}\nshards=2\n\
-                 cleanResourceInterval=100\n{}{lines}",
-                ports.broker,
-                group.name_server(),
-                group.controller(),
-                group.store(broker).display(),
-                bucket.lines()
-            );
-            std::fs::write(group.file(broker), text).unwrap();
+        for broker in 0..2 {
             group.start_broker(broker);
             group.await_in_sync(broker + 1);
         }
@@ -62,11 +54,11 @@ impl Group {
     }
 
     fn controller(&self) -> String {
-        self.ports[1].namesrv_address()
+        self.ports[0].controller_address()
     }
 
     pub(super) fn file(&self, broker: usize) -> PathBuf {
-        self.home.path().join(format!("broker-{broker}.conf"))
+        self.servers[broker].file.clone()
     }
 
     pub(super) fn store(&self, broker: usize) -> PathBuf {
@@ -74,9 +66,7 @@ impl Group {
     }
 
     pub(super) fn start_broker(&mut self, broker: usize) {
-        let mut command = Command::new(binary("mqbroker"));
-        command.env_remove("NAMESRV_ADDR").arg("-c").arg(self.file(broker));
-        self.brokers[broker] = Some(boot(&format!("broker {broker}"), &mut command));
+        self.brokers[broker] = Some(self.servers[broker].boot());
     }
 
     /// Kills a broker and deletes its store.

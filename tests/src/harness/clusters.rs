@@ -1,14 +1,12 @@
 //! Test clusters: an existing one, `ringmq up`, or separate `mqnamesrv` and `mqbroker` processes.
 
-use super::{PortBlock, Process, apache, binary};
-use std::fs;
+use super::server::START_LIMIT;
+use super::{Config, PortBlock, Process, Programs, Server, apache, binary};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// A cold start takes milliseconds; a JVM and a busy machine take longer.
-const START_LIMIT: Duration = Duration::from_secs(60);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,6 +107,8 @@ pub struct Setup {
     pub lines: Vec<String>,
     /// Further lines of `namesrv.conf`.
     pub name_server_lines: Vec<String>,
+    /// The ports of a controller that runs in the name server.
+    pub controller: Option<PortBlock>,
     /// Environment of the broker's process.
     pub environment: Vec<(String, String)>,
 }
@@ -120,6 +120,7 @@ impl Setup {
             store: None,
             lines: Vec::new(),
             name_server_lines: Vec::new(),
+            controller: None,
             environment: Vec::new(),
         }
     }
@@ -142,6 +143,12 @@ impl Setup {
         self.line(line)
     }
 
+    /// Runs a controller in the name server. The broker uses it only if its lines say so.
+    pub fn controller(mut self, ports: PortBlock) -> Setup {
+        self.controller = Some(ports);
+        self
+    }
+
     /// Adds an environment variable for the broker.
     pub fn variable(mut self, name: &str, value: &str) -> Setup {
         self.environment.push((name.to_owned(), value.to_owned()));
@@ -153,8 +160,8 @@ impl Setup {
 #[derive(Debug)]
 pub struct Separate {
     pub ports: PortBlock,
-    dir: TempDir,
-    environment: Vec<(String, String)>,
+    _dir: TempDir,
+    broker_server: Server,
     broker: Option<Process>,
     /// Dropped after the broker.
     namesrv: Process,
@@ -178,38 +185,26 @@ impl Separate {
     pub fn with(setup: &Setup) -> Separate {
         let dir = temporary("servers");
         let ports = PortBlock::free();
-        let file = write(
-            dir.path(),
-            "namesrv.conf",
-            &format!(
-                "listenPort={}\nbindAddress=127.0.0.1\nkvConfigPath={}\n{}\n",
-                ports.namesrv,
-                dir.path().join("kvConfig.json").display(),
-                setup.name_server_lines.join("\n")
-            ),
-        );
-        write(dir.path(), "broker.conf", &broker_conf(dir.path(), ports, setup));
-        let namesrv = boot("mqnamesrv", server("mqnamesrv", dir.path()).arg("-c").arg(file));
-        let mut servers = Separate {
+        let programs = apache::jars().map_or(Programs::Current, Programs::Apache);
+        let namesrv = name_server_config(dir.path(), ports, setup).write(dir.path(), "namesrv");
+        let broker_server = broker_config(dir.path(), ports, setup)
+            .write(dir.path(), "broker")
+            .using(&programs)
+            .option("-n", &ports.namesrv_address())
+            .variables(setup.environment.clone());
+        let namesrv = namesrv.using(&programs).boot();
+        Separate {
             ports,
-            dir,
-            environment: setup.environment.clone(),
-            broker: None,
+            broker: Some(broker_server.boot()),
+            broker_server,
             namesrv,
-        };
-        servers.start_broker();
-        servers
+            _dir: dir,
+        }
     }
 
     /// Starts the broker on the existing store and waits for its `boot success` line.
     pub fn start_broker(&mut self) {
-        let mut command = server("mqbroker", self.dir.path());
-        command
-            .envs(self.environment.iter().map(|(name, value)| (name, value)))
-            .args(["-n", &self.ports.namesrv_address()])
-            .arg("-c")
-            .arg(self.dir.path().join("broker.conf"));
-        self.broker = Some(boot("mqbroker", &mut command));
+        self.broker = Some(self.broker_server.boot());
     }
 
     pub fn broker_pid(&self) -> u32 {
@@ -238,7 +233,7 @@ impl Separate {
     }
 
     pub fn conf_file(&self) -> PathBuf {
-        self.dir.path().join("broker.conf")
+        self.broker_server.file.clone()
     }
 }
 
@@ -264,17 +259,8 @@ impl Proxy {
     /// Starts the proxy with more entries for `rmq-proxy.json`, in the form `, "key": value`.
     pub fn start_with(ports: PortBlock, more: &str) -> Proxy {
         let dir = temporary("proxy");
-        let text = format!(
-            "{{\"grpcServerPort\": {}, \"remotingListenPort\": {}, \"bindAddress\": \"127.0.0.1\"{more}}}",
-            ports.grpc, ports.remoting_proxy
-        );
-        let file = write(dir.path(), "rmq-proxy.json", &text);
-        let mut command = Command::new(binary("mqproxy"));
-        command
-            .args(["-pm", "cluster", "-n", &ports.namesrv_address(), "-pc"])
-            .arg(file);
         Proxy {
-            process: boot("mqproxy", &mut command),
+            process: Server::proxy(dir.path(), ports, more).option("-pm", "cluster").boot(),
             _dir: dir,
             endpoints: format!("127.0.0.1:{}", ports.grpc),
             remoting: format!("127.0.0.1:{}", ports.remoting_proxy),
@@ -282,42 +268,28 @@ impl Proxy {
     }
 }
 
-fn server(name: &str, home: &Path) -> Command {
-    let mut command = match apache::jars() {
-        Some(jars) => apache::apache_server(&jars, name, home),
-        None => Command::new(binary(name)),
-    };
-    command.env_remove("NAMESRV_ADDR");
-    command
+fn name_server_config(dir: &Path, ports: PortBlock, setup: &Setup) -> Config {
+    let config = Config::name_server(ports)
+        .path("kvConfigPath", dir.join("kvConfig.json"))
+        .lines(&setup.name_server_lines.join("\n"));
+    match setup.controller {
+        Some(ports) => config.embed_controller(&[ports], 0, dir),
+        None => config,
+    }
 }
 
-fn broker_conf(dir: &Path, ports: PortBlock, setup: &Setup) -> String {
+fn broker_config(dir: &Path, ports: PortBlock, setup: &Setup) -> Config {
     let flush = match setup.flush {
         FlushMode::Async => "ASYNC_FLUSH",
         FlushMode::Sync => "SYNC_FLUSH",
     };
     let store = setup.store.clone().unwrap_or_else(|| dir.join("store"));
-    let conf = format!(
-        "brokerClusterName=DefaultCluster\nbrokerName=broker-a\nbrokerId=0\ndeleteWhen=04\nfileReservedTime=48\n\
-         brokerRole=ASYNC_MASTER\nenablePropertyFilter=true\nrecallMessageEnable=true\nflushDiskType={flush}\nlistenPort={}\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\n\
-         storePathRootDir={}\nstorePathCommitLog={}\n",
-        ports.broker,
-        store.display(),
-        store.join("commitlog").display()
-    );
-    setup.lines.iter().fold(conf, |conf, line| conf + line + "\n")
-}
-
-/// Writes a file in `dir` and returns its path.
-pub fn write(dir: &Path, name: &str, text: &str) -> PathBuf {
-    let path = dir.join(name);
-    fs::write(&path, text).unwrap_or_else(|e| panic!("cannot write {}: {e}", path.display()));
-    path
-}
-
-/// Starts a RingMQ or Apache server and waits for its `boot success` line.
-pub fn boot(name: &str, command: &mut Command) -> Process {
-    let mut process = Process::start(name, command);
-    process.await_line("`boot success`", START_LIMIT, |line| line.contains("boot success"));
-    process
+    Config::broker("broker-a", ports, &store)
+        .unset("bindAddress")
+        .role("ASYNC_MASTER", 0)
+        .lines("brokerClusterName=DefaultCluster\ndeleteWhen=04\nfileReservedTime=48")
+        .lines("enablePropertyFilter=true\nrecallMessageEnable=true")
+        .set("flushDiskType", flush)
+        .path("storePathCommitLog", store.join("commitlog"))
+        .lines(&setup.lines.join("\n"))
 }
