@@ -205,6 +205,25 @@ fn a_flipped_bit_in_a_message_or_seal_is_found_and_loses_only_that_batch() {
 }
 
 #[test]
+fn a_corrupt_range_that_spans_several_reads_ends_at_the_first_intact_batch() {
+    let directory = tempfile::tempdir().unwrap();
+    run(async {
+        let shard = open(directory.path()).await;
+        // Read-ahead skips the last two segments.
+        while send(&shard, "Orders", 0, &[b'x'; 9000]).await.end < 8 * SEGMENT_SIZE {}
+        shard.close().await.unwrap();
+    });
+    for base in [SEGMENT_SIZE, 2 * SEGMENT_SIZE] {
+        let path = directory.path().join(format!("shard-00/commitlog/{base:020}"));
+        fs::write(path, vec![0xff; usize::try_from(SEGMENT_SIZE).unwrap()]).unwrap();
+    }
+    let findings = verify(directory.path()).1;
+    let in_log = findings.iter().filter(|finding| finding.part == Part::Log);
+    let ranges: Vec<_> = in_log.map(|finding| (finding.from, finding.to)).collect();
+    assert_eq!(ranges, [(Some(SEGMENT_SIZE), Some(3 * SEGMENT_SIZE))]);
+}
+
+#[test]
 fn a_flipped_bit_in_a_metadata_record_is_found() {
     let store = TestStore::new();
     let after = store.messages[50].end + SEAL_SIZE as u64;

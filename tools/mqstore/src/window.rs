@@ -63,7 +63,7 @@ impl Window {
     /// A description of why they cannot be read.
     pub fn bytes(&mut self, position: u64, size: usize) -> Result<&[u8], String> {
         if !self.holds(position, size) {
-            self.fill(position, size.max(WINDOW_SIZE))?;
+            self.load(position, size.max(WINDOW_SIZE), self.kept)?;
             if !self.holds(position, size) {
                 return Err(format!("the segment file ends within the record at {position}"));
             }
@@ -78,11 +78,17 @@ impl Window {
     }
 
     /// Reads up to `size` bytes at `position`, stopping at the end of the segment or at an unreadable sector.
+    /// [`Window::content`] then starts at `position`, regardless of [`Window::keep_from`].
     ///
     /// # Errors
     /// The first byte cannot be read.
     pub fn fill(&mut self, position: u64, size: usize) -> Result<(), String> {
-        if size == WINDOW_SIZE && self.advance(position) {
+        self.load(position, size, position)
+    }
+
+    /// Like [`Window::fill`], but the content may start as early as `kept`.
+    fn load(&mut self, position: u64, size: usize, kept: u64) -> Result<(), String> {
+        if size == WINDOW_SIZE && self.advance(position, kept) {
             return Ok(());
         }
         self.position = position;
@@ -127,7 +133,7 @@ impl Window {
 
     /// Advances the window to the read-ahead chunk. Requires that the chunk directly follows the buffered data, and
     /// that `position` is within or at the end of that data.
-    fn advance(&mut self, position: u64) -> bool {
+    fn advance(&mut self, position: u64, kept: u64) -> bool {
         let end = self.position + self.content().len() as u64;
         let (Some(ahead), true) = (&mut self.ahead, (self.position..=end).contains(&position)) else {
             return false;
@@ -138,7 +144,7 @@ impl Window {
             let tail = usize::try_from(from - self.position).unwrap_or(usize::MAX);
             next.prepend(content.get(tail..).unwrap_or_default()).then_some(from)
         };
-        let kept = self.kept.clamp(self.position, position);
+        let kept = kept.clamp(self.position, position);
         let Some(from) = add(kept).or_else(|| add(position)) else {
             ahead.recycle(next);
             return false;
