@@ -1,4 +1,4 @@
-//! Runs the documentation: the quick start with its examples, and every configuration snippet.
+//! Runs the documentation: the README's failover, the quick start with its examples, and every configuration snippet.
 
 #[path = "docs/quick_start.rs"]
 mod quick_start;

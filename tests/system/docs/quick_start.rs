@@ -1,6 +1,8 @@
-//! Follows `docs/start.md` from top to bottom, as a new user would.
+//! Follows `docs/start.md` and the failover in the README, as a new user would.
 
 use crate::shell::{LIMIT, isolated_shell, outcome, shell};
+use regex::Regex;
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use tempfile::TempDir;
@@ -140,9 +142,58 @@ fn the_local_cluster_starts_and_stops() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let process = Process::start(block, &mut isolated_shell(dir.path(), block));
     let output = outcome(process).unwrap_or_else(|error| panic!("{block}failed: {error}"));
-    for promised in ["127.0.0.1:9876", "broker-a-s", "broker-b-s", "stopped"] {
+    for promised in [
+        "127.0.0.1:9876",
+        "127.0.0.1:8081",
+        "broker-a-s",
+        "broker-b-s",
+        "stopped",
+    ] {
         assert!(output.contains(promised), "no {promised} in: {output}");
     }
+}
+
+/// A command that waits until `command` prints a line that matches `pattern`.
+fn await_output(command: &str, pattern: &str) -> String {
+    format!("timeout 120 bash -c \"until {command} | grep -Eq '{pattern}'; do sleep 0.1; done\"")
+}
+
+#[test]
+fn the_failover_in_the_readme_keeps_the_message() {
+    let blocks = commands("README.md");
+    let (install, block) = blocks[0].split_once('\n').expect("the block has several commands");
+    assert!(install.starts_with(INSTALL.trim_end()), "{install}");
+    // A busy machine needs longer than the reader's, for the slave to join and for the election.
+    let in_sync = await_output("ringmq status", "^broker-a-s +slave .* yes");
+    let elected = await_output("mqadmin clusterList", "broker-a +0 +127.0.0.1:10951");
+    let mut script = block.to_owned();
+    for (command, awaited) in [
+        ("kill -9", format!("{in_sync}\nkill -9")),
+        // `status` exits with 1 while a service is down.
+        (
+            "sleep 2; ringmq status",
+            format!("{elected}\nringmq status || test $? = 1"),
+        ),
+    ] {
+        assert!(script.contains(command), "no {command} in: {block}");
+        script = script.replace(command, &awaited);
+    }
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let process = Process::start(block, &mut isolated_shell(dir.path(), &script));
+    let output = outcome(process).unwrap_or_else(|error| panic!("{script}failed: {error}"));
+    let promised = r"(?s)SEND_OK.*\nbroker-a +master +\S+ +ended.*\nbroker-a-s +master .*BODY: hello.*\nstopped";
+    assert!(Regex::new(promised).unwrap().is_match(&output), "{output}");
+
+    let names = |pattern: &str, text: &str| -> BTreeSet<String> {
+        let pattern = Regex::new(pattern).unwrap();
+        pattern.captures_iter(text).map(|found| found[1].to_owned()).collect()
+    };
+    let picture = fs::read_to_string(workspace().join("docs/images/cluster.svg")).unwrap();
+    assert_eq!(
+        names(r">(\S+)</tspan>", &picture),
+        names(r"(?m)^(\S+) .*:\d+ +running ", &output),
+        "the picture must show the services that were started"
+    );
 }
 
 #[test]
