@@ -6,13 +6,14 @@ use super::decoded;
 use engine::MetaRecord;
 use metadata::meta::Meta;
 use metadata::meta::pop::PopEvent;
+use metadata::pair_map::PairMap;
 use std::collections::BTreeMap;
 
 /// Topic, queue and group.
 pub(super) type GroupQueue = (String, u32, String);
 
 /// The pops of one group in one queue.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Ledger {
     /// The offset of the first message that was never popped.
     pub(super) next: i64,
@@ -31,15 +32,27 @@ pub(super) struct InFlight {
 
 /// Returns the queues with in-flight messages; `None` if a record is invalid.
 pub(super) fn replay(records: &[MetaRecord]) -> Option<BTreeMap<GroupQueue, Ledger>> {
-    let mut ledgers: BTreeMap<GroupQueue, Ledger> = BTreeMap::new();
+    let mut pairs: PairMap<BTreeMap<u32, Ledger>> = PairMap::default();
     for meta in decoded(records) {
-        if let Meta::Pop(change) = meta.ok()? {
-            let queue = (change.topic, change.queue_id.get(), change.consumer_group);
-            let ledger = ledgers.entry(queue).or_default();
-            change.events.into_iter().for_each(|event| ledger.apply(event));
+        match meta.ok()? {
+            Meta::Pop(change) => {
+                let queues = pairs.get_or_default(&change.topic, &change.consumer_group);
+                let ledger = queues.entry(change.queue_id.get()).or_default();
+                change.events.into_iter().for_each(|event| ledger.apply(event));
+            }
+            // After a recovery, a checkpoint also holds the changes that were logged since its snapshot.
+            Meta::ConsumerOffsetsRemoved(removed) => {
+                pairs.remove_matching(removed.topic.as_deref(), removed.consumer_group.as_deref());
+            }
+            _ => {}
         }
     }
-    ledgers.retain(|_queue, ledger| !ledger.in_flight.is_empty());
+    let mut ledgers = BTreeMap::new();
+    for (topic, group, queues) in pairs.iter() {
+        for (queue_id, ledger) in queues.iter().filter(|(_id, ledger)| !ledger.in_flight.is_empty()) {
+            ledgers.insert((topic.to_owned(), *queue_id, group.to_owned()), ledger.clone());
+        }
+    }
     Some(ledgers)
 }
 

@@ -1,6 +1,6 @@
 //! Tests `verify`, `stats` and `export` on a store with pending messages.
 
-use super::{SEGMENT_SIZE, committed, run, verify};
+use super::{SEGMENT_SIZE, committed, open, run, verify};
 use crate::export::Export;
 use crate::open::Store;
 use crate::pending::TopicPending;
@@ -8,6 +8,7 @@ use crate::scan::Item;
 use crate::stats::Stats;
 use bytes::{BufMut as _, BytesMut};
 use engine::{Hooks, LATER_META_KINDS, MetaRecord, NewMessage, Shard, StoreOptions, prepare_store};
+use metadata::meta::{Meta, OffsetsRemoved};
 use protocol::body::lenient;
 use protocol::body::offset::ConsumerOffsetSerializeWrapper;
 use protocol::message::record::{RecordFields, RecordView};
@@ -281,4 +282,48 @@ fn an_export_makes_apache_redeliver_the_in_flight_messages() {
     let offsets = ["T@g", "T@fifo", "T@reset"].map(|key| offsets.offset_table[key][&0]);
     assert_eq!(offsets, [9, 5, 10]);
     assert!(table("topics.json").contains("%RETRY%g_T"));
+}
+
+/// Logs a record, crashes, recovers and stops without a write. The checkpoint then has the record after its snapshot.
+fn log_and_recover(root: &Path, record: &MetaRecord) {
+    run(async {
+        let shard = open(root).await;
+        let batch = shard.append_metadata(record.kind, &record.payload).unwrap();
+        shard.committed(batch).await.unwrap();
+    });
+    run(async { open(root).await.close().await.unwrap() });
+}
+
+#[test]
+fn an_export_ignores_the_pops_before_a_removal_of_consumer_offsets() {
+    // The group was recreated after the removal, and has pulled up to offset 10. A ledger would advance it to 13.
+    for (topic, group, expected) in [
+        (None, Some("g"), (10, 0)),
+        (Some("T"), None, (10, 0)),
+        (Some("T"), Some("g"), (10, 0)),
+        (Some("T"), Some("other"), (13, 1)),
+        (Some("Other"), Some("g"), (13, 1)),
+    ] {
+        let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let removal = Meta::ConsumerOffsetsRemoved(OffsetsRemoved {
+            topic: topic.map(str::to_owned),
+            consumer_group: group.map(str::to_owned),
+        });
+        run(fill_with_pops(from.path(), vec![pop_record("g", "", &[10])]));
+        log_and_recover(from.path(), &removal.to_record());
+        let file = "config/consumerOffset.json";
+        std::fs::create_dir_all(from.path().join("config")).unwrap();
+        std::fs::write(from.path().join(file), r#"{"offsetTable":{"T@g":{0:10}}}"#).unwrap();
+        let export = Export {
+            from: from.path().to_owned(),
+            from_commitlog: None,
+            to: to.path().to_owned(),
+            file_size: 1 << 20,
+        };
+        let summary = export.run(&mut |_written, _all| {}).unwrap();
+        let text = std::fs::read(to.path().join(file)).unwrap();
+        let offsets: ConsumerOffsetSerializeWrapper = lenient::from_slice(&text).unwrap();
+        let found = (offsets.offset_table["T@g"][&0], summary.redeliveries);
+        assert_eq!(found, expected, "{removal:?}");
+    }
 }
