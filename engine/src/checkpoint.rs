@@ -7,10 +7,10 @@
 //! start u64 | synced u64 | end u64 | snapshot position u64 | wall clock ms i64 | maximum unsynced bytes u64
 //! boot id: length u16, bytes | corrupt ranges: count u32, each from u64, to u64, reason: length u16, bytes
 //! metadata: count u32, each kind u16, length u32, bytes | epochs: count u32, each epoch u32, start u64
-//! metadata of kinds unknown to release 6702b96: same layout
+//! metadata of kinds unknown to release 0.1.0: same layout
 //! shown u64 | clock gaps: count u32, each from ms i64, to ms i64
 //! ```
-//! Release 6702b96 reads and writes only the fields before the epochs. To preserve the order of records, the second
+//! Release 0.1.0 reads and writes only the fields before the epochs. To preserve the order of records, the second
 //! metadata list holds every record from the first one of a later kind on. Those of the old kinds are also at the end
 //! of the first list.
 //!
@@ -183,7 +183,7 @@ impl Checkpoint {
         }
         let first = reader.u32()?;
         take_metadata(reader, first, &mut checkpoint.metadata)?;
-        // Checkpoints of release 6702b96 end here; it had only one epoch.
+        // Checkpoints of release 0.1.0 end here; it had only one epoch.
         for _ in 0..reader.u32().unwrap_or(0) {
             checkpoint.epochs.0.push(EpochStart {
                 epoch: reader.u32()?,
@@ -316,7 +316,7 @@ fn put_short(out: &mut Vec<u8>, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
-/// Whether the record's kind is unknown to release 6702b96.
+/// Whether the record's kind is unknown to release 0.1.0.
 pub(crate) fn is_later(record: &MetaRecord) -> bool {
     record.kind >= LATER_META_KINDS
 }

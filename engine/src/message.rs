@@ -131,7 +131,7 @@ pub struct NewMetadata<'a> {
 /// The highest kind in the first range of broker kinds. The second range starts at [`LATER_META_KINDS`].
 pub const META_KIND_MAX: u16 = 0xfeff;
 
-/// The start of the second range of broker kinds, which all new kinds must use. Release 6702b96 skips this range as
+/// The start of the second range of broker kinds, which all new kinds must use. Release 0.1.0 skips this range as
 /// engine records, but fails to start on any other unknown kind. Using this range lets slaves on that release replicate
 /// from newer masters.
 pub const LATER_META_KINDS: u16 = 0xff80;

@@ -414,7 +414,7 @@ async fn find_end(
     if end.epochs.0.is_empty()
         && let Some(min) = log.min().filter(|min| *min < end.end)
     {
-        // Checkpoints of release 6702b96 list no epochs, because it had only one.
+        // Checkpoints of release 0.1.0 list no epochs, because it had only one.
         end.epochs.note(end.epochs.last(), min);
     }
     thin_out(&mut end.boundaries, log.end_of(0));

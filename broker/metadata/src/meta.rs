@@ -29,7 +29,7 @@
 //! | L + 61 | the replica group was drained, or its drain was lifted; stored in shard 0 | the drain as JSON, or null |
 //! | L + 70 | change of the shard's catalog of tiered storage | see `tiered::record` |
 //!
-//! L is `engine::LATER_META_KINDS`. Release 6702b96 skips kinds from L up, so its brokers can replicate newer ones. New
+//! L is `engine::LATER_META_KINDS`. Release 0.1.0 skips kinds from L up, so its brokers can replicate newer ones. New
 //! kinds must be in that range.
 //!
 //! The table version is RocketMQ's data version: state version i64, timestamp i64 (milliseconds since the Unix epoch),

@@ -186,7 +186,7 @@ async fn serve_shard(
     metadata.extend(queue_floors::records(&shard.engine).await);
     let mut renumbering = None;
     if handshake.store_format < StoreIdentity::FORMAT {
-        // Release 6702b96 does not need these records, and supports only its own physical offsets.
+        // Release 0.1.0 does not need these records, and supports only its own physical offsets.
         metadata.retain(|record| record.kind < LATER_META_KINDS);
         renumbering = Renumbering::between(store, handshake.store_format);
     }

@@ -227,7 +227,7 @@ fn protocol_error(what: &str) -> io::Error {
     )
 }
 
-/// Encodes the store format for the handshake. Release 6702b96 sends zero in this field, and its stores use format 1.
+/// Encodes the store format for the handshake. Release 0.1.0 sends zero in this field, and its stores use format 1.
 fn format_byte(format: u32) -> u8 {
     u8::try_from(format).ok().filter(|format| *format > 1).unwrap_or(0)
 }

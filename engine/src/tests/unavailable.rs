@@ -141,7 +141,7 @@ fn ranges_that_are_marked_as_corrupt_are_served_again_if_they_verify() {
     machine.run(async |_| {
         let (shard, _) = open(&store()).await;
         send_large(&shard, "t", 30).await;
-        // What the scrubber of release 3ae1e7b recorded when it ran out of descriptors.
+        // What the scrubber of release 0.1.1 recorded when it ran out of descriptors.
         shard.0.log.damage_mut().push(CorruptRange {
             from: 0,
             to: shard.log_bounds().1,

@@ -278,7 +278,7 @@ impl<'a> Session<'a> {
         }
         if is_partial {
             if topics.len() > 1 && !self.understands_parts {
-                // Release 3ae1e7b deletes the mappings that such a request omits.
+                // Release 0.1.1 deletes the mappings that such a request omits.
                 mappings.extend(
                     table
                         .mappings()
