@@ -4,7 +4,7 @@
 //! indexes durable, and then writes its file. It also writes the queue tails that were in no page at the previous
 //! checkpoint, so recovery reads the log of at most two checkpoints.
 //!
-//! The log already holds every metadata change as a delta, and a snapshot only shortens the replay. A large snapshot
+//! The log holds every metadata change since the last snapshot, so a late checkpoint loses nothing. A large snapshot
 //! therefore postpones background checkpoints until the log has grown by a multiple of its size
 //! ([`CheckpointSignal::is_due_after`]). It is encoded and freed in the blocking pool.
 

@@ -146,7 +146,7 @@ const KEYS: &[Key] = &[
         "controllerPeerAuthentication",
         Kind::Choice(controller::PeerAuthentication::NAMES),
         "auto",
-        "Whether brokers and controllers must sign their requests to the controller when authenticationEnabled=true. With auto they must, unless an older release created its store.",
+        "Whether brokers and controllers must sign their requests to the controller when authenticationEnabled=true. With auto they must, unless release 0.1.1 created its store.",
     ),
     Key::used(
         "initAuthenticationUser",

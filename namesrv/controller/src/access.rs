@@ -27,7 +27,7 @@ const SIGNED_PEERS_FILE: &str = "signed-peers";
 /// is enabled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PeerAuthentication {
-    /// Signatures are required unless the store was created by an older release.
+    /// Signatures are required unless the store was created by release 0.1.1.
     #[default]
     Auto,
     Required,
