@@ -66,6 +66,20 @@ impl BackgroundService {
         F: Future<Output = Result<(), E>>,
         E: Error + Send + Sync + 'static,
     {
+        let run = move |control| {
+            let blocking = IoPath::Blocking(Refusal::Configured);
+            let outcome = crate::core::run_here(&blocking, async move { work(control).await });
+            let outcome = outcome.map_err(StartError::EventLoop)?;
+            outcome.map_err(|error| StartError::Service(Box::new(error)))
+        };
+        BackgroundService::start_thread(name, Box::new(run))
+    }
+
+    /// This is not generic, so that the code for threads and channels is compiled once.
+    fn start_thread(
+        name: &str,
+        run: Box<dyn FnOnce(ServiceControl) -> Result<(), StartError> + Send>,
+    ) -> Result<BackgroundService, StartError> {
         let stop = Arc::new(Notify::new());
         let (started, outcome) = mpsc::channel();
         let control = ServiceControl {
@@ -75,13 +89,9 @@ impl BackgroundService {
         let thread = std::thread::Builder::new()
             .name(name.to_owned())
             .spawn(move || {
-                let blocking = IoPath::Blocking(Refusal::Configured);
-                let error = match crate::core::run_here(&blocking, async move { work(control).await }) {
-                    Ok(Ok(())) => return,
-                    Ok(Err(error)) => StartError::Service(Box::new(error)),
-                    Err(error) => StartError::EventLoop(error),
-                };
-                let _sent = started.send(Err(error));
+                if let Err(error) = run(control) {
+                    let _sent = started.send(Err(error));
+                }
             })
             .map_err(StartError::Thread)?;
         match outcome.recv() {

@@ -5,6 +5,7 @@ use crate::ring;
 use std::future::Future;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::{Pin, pin};
 use std::sync::{Arc, mpsc};
 
 /// The CPUs this process may run on (a container may have been given only some), lowest first.
@@ -123,6 +124,14 @@ fn event_loop() -> io::Result<tokio::runtime::Runtime> {
 
 /// Runs `work` on `event_loop`, with an io_uring if `io` selects it and the kernel allows it.
 fn run<F: Future>(event_loop: tokio::runtime::Runtime, io: &IoPath, work: F) -> F::Output {
+    let mut output = None;
+    let work = Box::pin(work);
+    run_erased(event_loop, io, pin!(async { output = Some(work.await) }));
+    output.expect("the work has finished")
+}
+
+/// This is not generic, so that tokio's event loop is compiled once.
+fn run_erased(event_loop: tokio::runtime::Runtime, io: &IoPath, work: Pin<&mut dyn Future<Output = ()>>) {
     let tasks = tokio::task::LocalSet::new();
     event_loop.block_on(tasks.run_until(async {
         // A successful probe is no guarantee: RLIMIT_MEMLOCK may allow rings for only some cores.
@@ -136,8 +145,8 @@ fn run<F: Future>(event_loop: tokio::runtime::Runtime, io: &IoPath, work: F) -> 
                 );
             })
         });
-        work.await
-    }))
+        work.await;
+    }));
 }
 
 fn pin(cpu: usize) {

@@ -3,6 +3,7 @@
 use crate::stalls::{TaskName, Watched};
 #[cfg(feature = "sim")]
 use crate::world::{is_simulated, simulated};
+use std::any::Any;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -104,8 +105,15 @@ where
     if is_simulated() {
         return crate::sim::task::blocking(work).await;
     }
-    match tokio::task::spawn_blocking(work).await {
-        Ok(value) => value,
+    match spawn_blocking_erased(Box::new(|| Box::new(work()))).await {
+        Ok(value) => *value.downcast().expect("the work returns this type"),
         Err(error) => std::panic::resume_unwind(error.into_panic()),
     }
+}
+
+type AnyOutput = Box<dyn Any + Send>;
+
+/// This is not generic, so that tokio's code for blocking tasks is compiled once.
+fn spawn_blocking_erased(work: Box<dyn FnOnce() -> AnyOutput + Send>) -> tokio::task::JoinHandle<AnyOutput> {
+    tokio::task::spawn_blocking(work)
 }
