@@ -46,6 +46,8 @@ pub fn to_standard_json<T: Serialize>(body: &T) -> Vec<u8> {
     write(body, false)
 }
 
+// With this attribute, a crate reuses the instances that its dependencies have compiled.
+#[inline(never)]
 fn write<T: Serialize>(body: &T, bare_numbers: bool) -> Vec<u8> {
     let mut out = Vec::new();
     let formatter = JavaFormatter {

@@ -8,7 +8,7 @@
 use core::fmt;
 
 use serde::de::value::{MapDeserializer, SeqDeserializer};
-use serde::de::{DeserializeOwned, Deserializer, IntoDeserializer, Visitor};
+use serde::de::{DeserializeOwned, Deserializer, Expected, IntoDeserializer, Unexpected, Visitor};
 use thiserror::Error;
 
 /// Maximum nesting depth of a body.
@@ -91,6 +91,8 @@ impl Value {
 ///
 /// # Errors
 /// [`BodyError::Syntax`] or [`BodyError::Shape`].
+// With this attribute, a crate reuses the instances that its dependencies have compiled.
+#[inline(never)]
 pub fn from_slice<T: DeserializeOwned>(body: &[u8]) -> Result<T, BodyError> {
     if let Ok(value) = serde_json::from_slice(body) {
         return Ok(value);
@@ -338,6 +340,47 @@ impl fmt::Display for Value {
     }
 }
 
+/// These are not generic, so that the code for each kind of value is not compiled for every field of every body.
+impl Value {
+    fn into_text(self, expected: &dyn Expected) -> Result<String, Error> {
+        match self {
+            Self::Text(text) => Ok(text),
+            Self::Null => Ok(String::new()),
+            Self::Int(_) | Self::Float(_) | Self::Bool(_) => Ok(self.to_string()),
+            other => Err(other.invalid_type(expected)),
+        }
+    }
+
+    fn into_array(self, expected: &dyn Expected) -> Result<Vec<Value>, Error> {
+        match self {
+            Self::Array(values) => Ok(values),
+            Self::Null => Ok(Vec::new()),
+            other => Err(other.invalid_type(expected)),
+        }
+    }
+
+    fn into_object(self, expected: &dyn Expected) -> Result<Vec<(Value, Value)>, Error> {
+        match self {
+            Self::Object(entries) => Ok(entries),
+            Self::Null => Ok(Vec::new()),
+            other => Err(other.invalid_type(expected)),
+        }
+    }
+
+    fn invalid_type(self, expected: &dyn Expected) -> Error {
+        let unexpected = match &self {
+            Self::Null => Unexpected::Unit,
+            Self::Bool(value) => Unexpected::Bool(*value),
+            Self::Int(value) => Unexpected::Signed(*value),
+            Self::Float(value) => Unexpected::Float(*value),
+            Self::Text(text) => Unexpected::Str(text),
+            Self::Array(_) => Unexpected::Seq,
+            Self::Object(_) => Unexpected::Map,
+        };
+        serde::de::Error::invalid_type(unexpected, expected)
+    }
+}
+
 /// Numeric fields also accept numeric strings, and read null as zero.
 macro_rules! deserialize_numbers {
     ($($method:ident)*) => { $(
@@ -349,7 +392,9 @@ macro_rules! deserialize_numbers {
                     (_, Ok(float)) => visitor.visit_f64(float),
                     _ => visitor.visit_string(text),
                 },
-                other => other.deserialize_any(visitor),
+                Self::Int(value) => visitor.visit_i64(value),
+                Self::Float(value) => visitor.visit_f64(value),
+                other => Err(other.invalid_type(&visitor)),
             }
         }
     )* };
@@ -359,11 +404,8 @@ macro_rules! deserialize_numbers {
 macro_rules! deserialize_texts {
     ($($method:ident)*) => { $(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-            match self {
-                Self::Null => visitor.visit_str(""),
-                Self::Int(_) | Self::Float(_) | Self::Bool(_) => visitor.visit_string(self.to_string()),
-                other => other.deserialize_any(visitor),
-            }
+            let text = self.into_text(&visitor)?;
+            visitor.visit_string(text)
         }
     )* };
 }
@@ -395,7 +437,8 @@ impl<'de> Deserializer<'de> for Value {
             Self::Null => visitor.visit_bool(false),
             Self::Int(value) => visitor.visit_bool(value != 0),
             Self::Text(text) => visitor.visit_bool(text.eq_ignore_ascii_case("true")),
-            other => other.deserialize_any(visitor),
+            Self::Bool(value) => visitor.visit_bool(value),
+            other => Err(other.invalid_type(&visitor)),
         }
     }
 
@@ -407,17 +450,13 @@ impl<'de> Deserializer<'de> for Value {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        match self {
-            Self::Null => Self::Array(Vec::new()).deserialize_any(visitor),
-            other => other.deserialize_any(visitor),
-        }
+        let values = self.into_array(&visitor)?;
+        SeqDeserializer::new(values.into_iter()).deserialize_any(visitor)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        match self {
-            Self::Null => Self::Object(Vec::new()).deserialize_any(visitor),
-            other => other.deserialize_any(visitor),
-        }
+        let entries = self.into_object(&visitor)?;
+        MapDeserializer::new(entries.into_iter()).deserialize_any(visitor)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -426,15 +465,22 @@ impl<'de> Deserializer<'de> for Value {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.deserialize_map(visitor)
+        match self {
+            Self::Array(_) => self.deserialize_seq(visitor),
+            _ => self.deserialize_map(visitor),
+        }
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
         visitor.visit_newtype_struct(self)
     }
 
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
+
     serde::forward_to_deserialize_any! {
-        bytes byte_buf unit unit_struct tuple tuple_struct enum ignored_any
+        bytes byte_buf unit unit_struct tuple tuple_struct enum
     }
 }
 
