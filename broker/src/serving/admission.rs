@@ -38,7 +38,12 @@ pub(super) fn audit(row: &Row, request: &Request, parameters: &impl Parameters) 
     };
     let in_body = parameters.in_body(action).into_iter().flatten();
     let in_body = in_body.map(|(Need::Topic(_, name) | Need::Group(_, name))| name);
-    let names = fields.iter().filter_map(|field| parameters.field(field)).chain(in_body);
+    let mut names = fields.iter().filter_map(|field| parameters.field(field)).chain(in_body);
+    log_allowed(row, request, &mut names);
+}
+
+/// This is not generic, so that it is compiled once for all requests.
+fn log_allowed(row: &Row, request: &Request, names: &mut dyn Iterator<Item = &str>) {
     let printable = |name: &str| name.chars().filter(|c| !c.is_control()).take(256).collect::<String>();
     let on = names.take(AUDITED_MAX).map(printable).collect::<Vec<_>>().join(",");
     let (user, peer) = (request.principal.name(), request.principal.address());

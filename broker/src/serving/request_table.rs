@@ -16,7 +16,7 @@ use protocol::header::pop::{NotificationRequest, PopMessageRequest};
 use protocol::request_code::RequestCode as Code;
 use shard::admission;
 use shard::control::Control;
-use shard::requests::{Call, Parameters, Request};
+use shard::requests::{Call, Parameters, ReplyTo, Request};
 use shard::response::Outcome;
 use std::fmt::Write as _;
 use std::future::Future;
@@ -336,12 +336,15 @@ where
     audit(row, &request, &parameters);
     let work = handler(Rc::clone(core), Call { request, parameters });
     let core = Rc::clone(core);
-    runtime::spawn(async move {
-        match work.await {
-            Ok(response) => response.send(&core, &to),
-            Err(error) => core.refuse(&to, &error),
-        }
-    });
+    runtime::spawn(async move { respond(work.await, &core, &to) });
+}
+
+#[inline(never)]
+fn respond(outcome: Outcome, core: &Core, to: &ReplyTo) {
+    match outcome {
+        Ok(response) => response.send(core, to),
+        Err(error) => core.refuse(to, &error),
+    }
 }
 
 fn check<P: Parameters>(core: &Core, request: &Request) -> Result<(), Error> {
