@@ -200,6 +200,7 @@ impl Checkpointer {
     }
 
     /// Rewrites the queue floors file if recovery found it out of date.
+    #[runtime::boxed(?Send)]
     pub(crate) async fn write_recovered_floors(&self, log_start: u64) {
         if self.floors_dirty.get()
             && let Err(error) = self.write_floors(log_start).await
@@ -210,6 +211,7 @@ impl Checkpointer {
     }
 
     /// Takes the checkpoint of a clean shutdown. All tasks must have exited.
+    #[runtime::boxed(?Send)]
     pub(crate) async fn take_final_checkpoint(&self) -> Result<(), Error> {
         self.reserve.release_if_needed().await;
         self.checkpoint_at_least(self.log.confirmed(), true).await
@@ -238,6 +240,7 @@ impl Checkpointer {
     }
 
     /// Takes a checkpoint at the committed position.
+    #[runtime::boxed(?Send)]
     pub(crate) async fn take_checkpoint(&self) -> Result<(), Error> {
         self.checkpoint_at_least(self.signal.taken_at(), false).await
     }

@@ -130,6 +130,7 @@ impl Indexes {
     }
 
     /// Reads entries of a queue, and rebuilds corrupt ones from the log.
+    #[runtime::boxed(?Send)]
     pub(crate) async fn stored_entries(
         &self,
         queue: QueueSlot,
@@ -219,6 +220,7 @@ impl Indexes {
         Ok(())
     }
 
+    #[runtime::boxed(?Send)]
     pub(crate) async fn encode_floors(&self) -> Vec<Vec<u8>> {
         let mut chunks = Vec::new();
         for first in (0..self.queues.slot_count()).step_by(QUEUES_PER_CHUNK) {

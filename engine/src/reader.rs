@@ -152,6 +152,7 @@ impl Reader {
         (is_complete || gathering.result.count > 0).then(|| self.finish(gathering))
     }
 
+    #[runtime::boxed(?Send)]
     pub(crate) async fn read(&self, request: &ReadRequest) -> Result<ReadResult, ReadError> {
         let mut gathering = match self.begin_read(request) {
             Ok(gathering) => gathering,

@@ -96,6 +96,7 @@ pub(crate) const QUEUE_FILE_PAGES: u32 = 4096;
 const REPORTS_MAX: usize = 100;
 
 /// Opens a shard; its tasks are not started yet.
+#[runtime::boxed(?Send)]
 pub(crate) async fn open_shard(
     layout: &StoreLayout,
     id: ShardId,

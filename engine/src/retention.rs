@@ -320,6 +320,7 @@ impl LogRetention {
     }
 
     /// Deletes the expired segments, regardless of the hour. Returns their number.
+    #[runtime::boxed(?Send)]
     pub(crate) async fn clean_expired(&self) -> Result<usize, Error> {
         let expired = self.expired_ends(usize::MAX, self.rules().reserved).await?;
         let Some(&end) = expired.last() else { return Ok(0) };

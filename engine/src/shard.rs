@@ -246,7 +246,7 @@ impl Shard {
     /// include the offset at which to resume after skipping the message.
     pub async fn read(&self, request: &ReadRequest) -> Result<ReadResult, ReadError> {
         match self.archive() {
-            Some(archive) => Box::pin(self.read_with(&*archive, request)).await,
+            Some(archive) => self.read_with(&*archive, request).await,
             None => self.0.reader.read(request).await,
         }
     }

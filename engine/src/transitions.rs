@@ -35,6 +35,7 @@ impl Transitions {
         Ok(())
     }
 
+    #[runtime::boxed(?Send)]
     pub(crate) async fn lead(&self, epoch: u32) -> Result<(), Error> {
         if self.writer.follows() {
             // Replicated batches must be indexed by a slave's rules, and they determine the next queue offsets.
@@ -59,6 +60,7 @@ impl Transitions {
         Ok(())
     }
 
+    #[runtime::boxed(?Send)]
     pub(crate) async fn follow(&self) -> Result<(), Error> {
         self.writer.end_batch();
         self.writer.set_role(Role::Follower);
@@ -68,6 +70,7 @@ impl Transitions {
         self.checkpointer.persist_replica_flag(true).await
     }
 
+    #[runtime::boxed(?Send)]
     pub(crate) async fn skip_to(&self, to: LogPosition) -> Result<(), CopyError> {
         self.writer.all_committed().await?;
         let end = self.writer.end();

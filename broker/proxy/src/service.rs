@@ -243,11 +243,12 @@ pub(crate) fn timeout_of(text: &str) -> Option<Duration> {
 }
 
 /// Serves a unary call. An application error is also sent as a response message.
+#[runtime::boxed(?Send)]
 async fn unary<Q, A, F>(
     proxy: Rc<Proxy>,
     origin: Origin,
     request: Request<Incoming>,
-    handler: impl FnOnce(Rc<Proxy>, Caller, Q) -> F,
+    handler: impl FnOnce(Rc<Proxy>, Caller, Q) -> F + 'static,
 ) -> Result<Reply, GrpcError>
 where
     Q: prost::Message + Default + Needs,
@@ -261,11 +262,12 @@ where
 }
 
 /// Serves a server-streaming call.
+#[runtime::boxed(?Send)]
 async fn server_streaming<Q, A, F>(
     proxy: Rc<Proxy>,
     origin: Origin,
     request: Request<Incoming>,
-    handler: impl FnOnce(Rc<Proxy>, Caller, Q) -> F,
+    handler: impl FnOnce(Rc<Proxy>, Caller, Q) -> F + 'static,
 ) -> Result<Reply, GrpcError>
 where
     Q: prost::Message + Default + Needs + Clone,
@@ -321,6 +323,7 @@ where
 }
 
 /// Dispatches a call to its handler.
+#[runtime::boxed(?Send)]
 pub(crate) async fn dispatch(proxy: Rc<Proxy>, origin: Origin, request: Request<Incoming>) -> Reply {
     let path = request.uri().path().to_owned();
     let result = match path.strip_prefix(SERVICE).unwrap_or_default() {

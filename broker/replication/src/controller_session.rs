@@ -121,6 +121,7 @@ pub struct ControllerSession {
 }
 
 /// Starts the session in controller mode, and waits briefly for the broker's role.
+#[runtime::boxed(?Send)]
 pub async fn start(
     replica: &Rc<Replica>,
     control: &Rc<Control>,
@@ -573,6 +574,7 @@ impl ControllerSession {
     }
 
     /// Begins a shutdown: a master hands over if it can.
+    #[runtime::boxed(?Send)]
     pub async fn leave(&self) {
         self.leaving.set(true);
         self.heartbeat_due.notify_one();
@@ -583,6 +585,7 @@ impl ControllerSession {
     }
 
     /// If this broker is still master at its shutdown, lets the controllers elect an in-sync slave.
+    #[runtime::boxed(?Send)]
     pub async fn resign(&self) {
         self.stopping.set(true);
         let handed = async {

@@ -35,6 +35,7 @@ struct Identity {
 ///
 /// # Errors
 /// The store directory is unusable, or the controllers reject the configuration.
+#[runtime::boxed(?Send)]
 pub async fn register_identity(settings: &mut Settings) -> Result<(), Error> {
     if !settings.config.enable_controller_mode {
         return Ok(());

@@ -29,6 +29,7 @@ pub enum ReplicationSource {
 ///
 /// # Errors
 /// The configuration has no way to find a master, or the master is an Apache broker with DLedger.
+#[runtime::boxed(?Send)]
 pub async fn join(settings: &Settings) -> Result<ReplicationSource, Error> {
     let config = &settings.config;
     if settings.assigned_identity.is_none() && config.ha_master_address.is_none() && config.name_servers().is_empty() {
@@ -101,6 +102,7 @@ pub struct MasterLocation {
 ///
 /// # Errors
 /// No master is known, or the lookup fails.
+#[runtime::boxed(?Send)]
 pub async fn find_master(settings: &Settings, rpc: &RpcClient) -> Result<MasterLocation, Error> {
     if settings.assigned_identity.is_some() {
         let config = &settings.config;

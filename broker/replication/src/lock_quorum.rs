@@ -64,6 +64,7 @@ impl Vote {
 
 /// Asks the other members to grant the locks in `body`, which are already granted locally. Returns the locks granted by
 /// `quorum` brokers as soon as the outcome is known.
+#[runtime::boxed(?Send)]
 pub async fn lock(replica: &Rc<Replica>, quorum: usize, body: LockBatchRequestBody) -> Vec<WireQueue> {
     let votes: BTreeMap<WireQueue, usize> = body.mq_set.iter().map(|queue| (queue.clone(), 1)).collect();
     let (members, body) = (members(replica).await, encode(body));
@@ -101,6 +102,7 @@ pub async fn lock(replica: &Rc<Replica>, quorum: usize, body: LockBatchRequestBo
 }
 
 /// Releases locks on the other members. If a release fails, the lock eventually expires on that member.
+#[runtime::boxed(?Send)]
 pub async fn unlock(replica: &Rc<Replica>, body: LockBatchRequestBody) {
     let body = encode(body);
     for member in members(replica).await {

@@ -139,6 +139,7 @@ async fn is_member(
     Ok(guard.is_member(&replica.tables.borrow().acl, &name, &proof, nonce.as_bytes()))
 }
 
+#[runtime::boxed(?Send)]
 async fn serve_shard(
     replica: &Rc<Replica>,
     detached: Detached,

@@ -282,6 +282,7 @@ pub(crate) async fn await_new_master(replica: &Replica, rpc: &RpcClient) {
 ///
 /// # Errors
 /// The registration fails.
+#[runtime::boxed(?Send)]
 pub async fn lookup_master(
     settings: &Settings,
     rpc: &RpcClient,

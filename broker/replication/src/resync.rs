@@ -96,6 +96,7 @@ pub(crate) async fn request(replica: &Rc<Replica>, shard: &CoreShard, master: &s
 ///
 /// # Errors
 /// The store is in use, or a file cannot be moved. The next start continues.
+#[runtime::boxed(?Send)]
 pub async fn move_logs_aside(settings: &Settings) -> io::Result<()> {
     let root = &settings.config.store_path_root_dir;
     let path = root.join(MARKER);

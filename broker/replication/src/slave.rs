@@ -76,6 +76,7 @@ pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64
     shard.slave_state.remove_writer();
 }
 
+#[runtime::boxed(?Send)]
 async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: u64, address: &str) -> io::Result<()> {
     let mut conn = connection::connect(address, replica.settings().credentials.as_ref()).await?;
     let end = shard.engine.log_end();

@@ -23,6 +23,7 @@ pub enum MergeError {
 ///
 /// # Errors
 /// The payload is not a record of consumer offsets, or the log rejects the write.
+#[runtime::boxed(?Send)]
 pub async fn merge_offsets(shard: &CoreShard, payload: &[u8]) -> Result<(), MergeError> {
     let meta = Meta::decode(metadata::meta::OFFSETS_KIND, payload)?;
     let Meta::ConsumerOffsets(mut changes) = meta else {
@@ -49,6 +50,7 @@ fn pending_offsets_file(settings: &Settings, shard: ShardId) -> PathBuf {
 ///
 /// # Errors
 /// An I/O error.
+#[runtime::boxed(?Send)]
 pub async fn save_pending_offsets(settings: &Settings, shard: &CoreShard) -> io::Result<()> {
     let changes = shard.consumer_offsets.borrow().pending_changes();
     if changes.is_empty() {
@@ -66,6 +68,7 @@ pub async fn save_pending_offsets(settings: &Settings, shard: &CoreShard) -> io:
 }
 
 /// At startup, restores the saved offsets. Each is capped at the end of its queue, which may have been truncated.
+#[runtime::boxed(?Send)]
 pub async fn restore_pending_offsets(settings: &Settings, shard: &CoreShard) {
     let path = pending_offsets_file(settings, shard.id);
     let bytes = match runtime::file::read(&path).await {

@@ -17,6 +17,7 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Deletes the disposable logs if the disk is short of space. Call this before the store is opened, which needs space.
+#[runtime::boxed(?Send)]
 pub async fn make_room(settings: &Settings) {
     if settings.assigned_identity.is_none() {
         return;
@@ -50,6 +51,7 @@ pub(crate) async fn watch(replica: Rc<Replica>) {
 }
 
 /// Names the stale directories that still hold a log, for an operator who needs space.
+#[runtime::boxed(?Send)]
 pub async fn describe(settings: &Settings) -> Option<String> {
     let mut names = Vec::new();
     for directory in directories(settings) {

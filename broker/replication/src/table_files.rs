@@ -67,6 +67,7 @@ pub struct DelayOffsetsFile {
 
 impl DelayOffsetsFile {
     /// Collects the progress of all delay levels from all cores.
+    #[runtime::boxed(?Send)]
     pub async fn gather(replica: &Replica) -> DelayOffsetsFile {
         let levels = replica.delivery.delay_backlog().await;
         let offset_table: BTreeMap<i32, i64> = levels
@@ -104,6 +105,7 @@ impl GatheredOffsets {
 }
 
 /// Collects the consumer offsets of all shards, in slices.
+#[runtime::boxed(?Send)]
 pub async fn gather_offsets(replica: &Replica) -> GatheredOffsets {
     let parts = replica.call_all(|replica| async move {
         let (mut version, mut records) = (OffsetsFile::default(), Vec::new());
@@ -194,6 +196,7 @@ impl TableFiles {
     }
 
     /// Writes the tables that have changed since the last write. A failure is logged, and retried by the next call.
+    #[runtime::boxed(?Send)]
     pub async fn write_changed(&self) {
         self.write_due(Duration::ZERO).await;
     }

@@ -58,6 +58,7 @@ fn acknowledges_before_sync(config: &BrokerConfig) -> bool {
 /// # Errors
 /// The slaves may hold acknowledged messages that this broker cannot store now. Those messages would be lost if it
 /// started serving clients.
+#[runtime::boxed(?Send)]
 pub async fn recover_tails(settings: &Settings, store_id: u64, unclean: &[UncleanShard]) -> Result<(), Error> {
     if unclean.is_empty() {
         return Ok(());

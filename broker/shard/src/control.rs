@@ -227,6 +227,7 @@ impl Control {
     ///
     /// # Errors
     /// The name is invalid, the group may not be created, or the log rejects the record.
+    #[runtime::boxed(?Send)]
     pub async fn get_or_create_group(&self, group: &str) -> Result<Arc<SubscriptionGroupConfig>, Error> {
         let now_ms = runtime::wall_clock_ms();
         let used = self.subscription_groups.borrow_mut().for_consumer(group, now_ms)?;
@@ -318,6 +319,7 @@ impl Control {
     ///
     /// # Errors
     /// The group commit fails.
+    #[runtime::boxed(?Send)]
     pub async fn await_committed(&self) -> Result<(), Error> {
         let log = &self.store.shard(ShardId::ZERO).ok_or_else(Error::stopping)?.engine;
         log.committed(self.last_batch.get()).await.map_err(not_durable)
@@ -380,6 +382,7 @@ impl Control {
     ///
     /// # Errors
     /// Same as [`Control::record_and_wait`].
+    #[runtime::boxed(?Send)]
     pub async fn record_and_register(&self, change: &Meta) -> Result<(), Error> {
         self.record_and_wait(change).await?;
         self.pending_registration.wait_until_registered().await;
@@ -391,7 +394,8 @@ impl Control {
     ///
     /// # Errors
     /// The name is invalid, or the log rejects the record.
-    pub async fn ensure_group_topic(&self, wanted: GroupTopic<'_>) -> Result<(), Error> {
+    #[runtime::boxed(?Send)]
+    pub async fn ensure_group_topic<'a>(&'a self, wanted: GroupTopic<'a>) -> Result<(), Error> {
         let existing = self.topics.borrow().get(wanted.topic).map(|config| config.order);
         if existing.is_none_or(|is_ordered| wanted.order && !is_ordered) {
             self.check_writable()?;

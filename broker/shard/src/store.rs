@@ -281,6 +281,7 @@ impl MessageStore {
     ///
     /// # Errors
     /// As for [`CoreShard::await_replicated`], or the broker is no longer the master.
+    #[runtime::boxed(?Send)]
     pub async fn await_change_replicated(&self) -> Result<(), Error> {
         let replicated = self.call_all(move |store| async move {
             for shard in store.own_shards().filter(|shard| shard.requires_replication()) {

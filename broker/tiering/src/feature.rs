@@ -73,6 +73,7 @@ impl TieredShard {
     ///
     /// # Errors
     /// The credentials or the bucket are wrong, or the prefix belongs to another store.
+    #[runtime::boxed(?Send)]
     pub async fn check_first_use(&self) -> Result<(), Error> {
         let State {
             shard, shared, catalog, ..
@@ -98,6 +99,7 @@ impl TieredShard {
     ///
     /// # Errors
     /// The bucket is unavailable.
+    #[runtime::boxed(?Send)]
     pub async fn query(
         &self,
         topic: &Permit<Arc<str>>,
@@ -113,6 +115,7 @@ impl TieredShard {
     }
 
     /// `None` if the shard does not use tiered storage. `with_topics` adds the counters of each topic.
+    #[runtime::boxed(?Send)]
     pub async fn report(&self, with_topics: bool) -> Option<Report> {
         let State {
             shard,

@@ -254,7 +254,13 @@ impl Fetcher {
     }
 
     /// Returns an item for each extent, with its size in memory.
-    async fn read(&self, object: &Object, extents: &[Extent], kind: Kind<'_>) -> Result<Vec<(Item, usize)>, Error> {
+    #[runtime::boxed(?Send)]
+    async fn read<'a>(
+        &'a self,
+        object: &Object,
+        extents: &[Extent],
+        kind: Kind<'a>,
+    ) -> Result<Vec<(Item, usize)>, Error> {
         let (engine, extent) = (&self.state.shard.engine, extents[0]);
         let prefix = self.state.shared.prefix(engine.id().get(), Priority::Normal).await?;
         Ok(match kind {

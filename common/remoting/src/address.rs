@@ -34,6 +34,7 @@ pub fn split_addresses(list: &str) -> Vec<String> {
 ///
 /// # Errors
 /// The address is not `host:port`, or the host cannot be resolved.
+#[runtime::boxed(?Send)]
 pub async fn resolve(address: &str) -> io::Result<SocketAddr> {
     let found = resolve_all(address).await?;
     Ok(*found.first().expect("an empty result is an error"))
@@ -43,6 +44,7 @@ pub async fn resolve(address: &str) -> io::Result<SocketAddr> {
 ///
 /// # Errors
 /// Same as [`resolve`].
+#[runtime::boxed(?Send)]
 pub async fn resolve_all(address: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(known) = address.parse() {
         return Ok(vec![known]);

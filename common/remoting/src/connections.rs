@@ -302,6 +302,7 @@ impl Connections {
     ///
     /// # Errors
     /// The connection attempt fails. Callers set their own timeout.
+    #[runtime::boxed(?Send)]
     pub async fn connect(&self, address: SocketAddr, handler: Rc<dyn Handler>) -> io::Result<Rc<Connection>> {
         let stream = TcpStream::connect(address).await?;
         // Close an idle connection before the peer does. Otherwise a request could race with the peer's close, and its

@@ -56,6 +56,12 @@ mod world {
     }
 }
 
+/// `#[runtime::boxed(?Send)]` makes an async function return a boxed future, so that it is compiled once. Otherwise it
+/// is compiled again, with all that it awaits, in every crate and codegen unit that awaits it.
+///
+/// Each call allocates, so use it for large functions that do I/O. A parameter that the body does not use is dropped
+/// at the call.
+pub use async_recursion::async_recursion as boxed;
 pub use clock::{Instant, wall_clock_ms};
 pub use crash_memory::CrashMemory;
 pub use direct_file::{BLOCK_SIZE, DirectFile, DirectRefusal, direct_refusal};

@@ -33,6 +33,7 @@ fn encode(tag: u8, topic: &str, queue_id: u32, queue_offset: i64) -> Vec<u8> {
 impl Indexes {
     /// Encodes the queue changes (end offsets and deletions) made by records in corrupt ranges below `below`. If there
     /// are such ranges, this reads the last entry of every queue.
+    #[runtime::boxed(?Send)]
     pub(crate) async fn gap_effects(&self, below: u64) -> Result<Vec<Vec<u8>>, ReadError> {
         let mut effects = Vec::new();
         if self.log.damage().iter().all(|range| range.from >= below) {

@@ -91,6 +91,7 @@ impl Indexes {
         self.hidden.borrow_mut().show(arrival.queue, offset..offset + 1);
     }
 
+    #[runtime::boxed(?Send)]
     pub(crate) async fn hide_end(&self, from: u64) {
         let end = self.log.confirmed();
         if from >= end {

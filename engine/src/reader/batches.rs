@@ -37,6 +37,7 @@ impl Reader {
         })
     }
 
+    #[runtime::boxed(?Send)]
     pub(crate) async fn behind_damage(&self, position: u64) -> Option<LogPosition> {
         let mut to = position;
         while to < self.log.confirmed() {
@@ -68,6 +69,7 @@ impl Reader {
         Some(LogPosition { position: to, chain })
     }
 
+    #[runtime::boxed(?Send)]
     pub(crate) async fn batches_from(&self, position: u64, bytes_max: usize) -> Result<Vec<(Bytes, u64)>, ReadError> {
         let mut parts = self.batches_in_memory(position, bytes_max);
         if parts.is_empty() && position < self.log.confirmed() {
@@ -146,6 +148,7 @@ impl Reader {
         }
     }
 
+    #[runtime::boxed(?Send)]
     pub(crate) async fn chain_at(&self, position: u64) -> Result<Option<u32>, ReadError> {
         let end = self.log.confirmed();
         if position == end {
@@ -198,6 +201,7 @@ impl Reader {
         Ok(found)
     }
 
+    #[runtime::boxed(?Send)]
     pub(crate) async fn batch_begins(&self, from: u64, to: u64) -> Result<Vec<LogPosition>, ReadError> {
         let mut begins = Vec::new();
         self.for_each_seal(from, to, |seal| {
@@ -216,6 +220,7 @@ impl Reader {
         Ok(begins)
     }
 
+    #[runtime::boxed(?Send)]
     pub(crate) async fn called_synced_from(&self, from: u64) -> Result<u64, ReadError> {
         let mut synced = 0;
         self.for_each_seal(from, u64::MAX, |seal| synced = seal.synced_to.max(synced))

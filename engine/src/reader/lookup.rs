@@ -27,6 +27,7 @@ impl Reader {
     }
 
     /// The message that starts at `position`, if any.
+    #[runtime::boxed(?Send)]
     pub(crate) async fn record_at(&self, position: u64) -> Result<Option<Bytes>, ReadError> {
         if position < self.log.min() || position >= self.log.confirmed() {
             return Ok(None);
@@ -76,6 +77,7 @@ impl Reader {
         Ok(Some(record))
     }
 
+    #[runtime::boxed(?Send)]
     pub(crate) async fn store_time_of(&self, queue: QueueSlot, queue_offset: i64) -> Result<Option<i64>, ReadError> {
         let bounds = self.indexes.queues().bounds(queue);
         if !bounds.contains(&queue_offset) {
@@ -91,6 +93,7 @@ impl Reader {
 
     /// Finds a queue offset by binary search on store time. Store times within a queue increase unless the wall clock
     /// moves backwards.
+    #[runtime::boxed(?Send)]
     pub(crate) async fn offset_by_time(
         &self,
         queue: QueueSlot,
@@ -125,7 +128,8 @@ impl Reader {
         }
     }
 
-    pub(crate) async fn query(&self, request: &KeyRequest<'_>) -> Result<KeyResult, ReadError> {
+    #[runtime::boxed(?Send)]
+    pub(crate) async fn query<'a>(&self, request: &'a KeyRequest<'a>) -> Result<KeyResult, ReadError> {
         let mut result = KeyResult::default();
         let Some(keys) = self.indexes.keys() else {
             return Ok(result);
@@ -187,6 +191,7 @@ impl Reader {
         }))
     }
 
+    #[runtime::boxed(?Send)]
     pub(crate) async fn earliest_store_time(&self) -> Result<Option<i64>, ReadError> {
         let position = self.log.min();
         match self.log.segments().get(position) {

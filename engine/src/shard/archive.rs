@@ -124,6 +124,7 @@ impl Shard {
         Some(self.with_archived_min(request.queue, self.0.reader.read_hot(request)?))
     }
 
+    #[runtime::boxed(?Send)]
     pub(super) async fn read_with(
         &self,
         archive: &dyn Archive,

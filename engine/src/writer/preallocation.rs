@@ -135,6 +135,7 @@ impl Writer {
         }
     }
 
+    #[runtime::boxed(?Send)]
     pub(crate) async fn prepare_ahead(&self) -> Result<(), Error> {
         while self.allocation.prepared.get() < self.allocation_target() {
             self.allocate_next().await?;
@@ -143,6 +144,7 @@ impl Writer {
     }
 
     /// Allocates space at the end of the log. Opening a shard waits only for this allocation.
+    #[runtime::boxed(?Send)]
     pub(crate) async fn prepare_current(&self) -> Result<(), Error> {
         while self.allocation.prepared.get() <= self.end() {
             self.allocate_next().await?;

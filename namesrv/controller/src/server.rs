@@ -124,6 +124,7 @@ impl Controller {
     ///
     /// # Errors
     /// The port is in use, the directory is unusable, or its files are corrupt.
+    #[runtime::boxed(?Send)]
     pub async fn start(options: Options) -> Result<Rc<Controller>, StartError> {
         let directory = options.directory.clone();
         let unusable = |source| StartError::Store {

@@ -72,6 +72,7 @@ impl Timers {
     ///
     /// # Errors
     /// A timer cannot be read or appended.
+    #[runtime::boxed(?Send)]
     pub async fn open_lane(&self, due_ms: i64) -> Result<(), Error> {
         if self.accepts(due_ms) {
             return Ok(());

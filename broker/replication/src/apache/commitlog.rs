@@ -76,6 +76,7 @@ fn is_stopping(replica: &Replica) -> bool {
     replica.own_shards().any(|shard| shard.engine.is_stopping())
 }
 
+#[runtime::boxed(?Send)]
 async fn run_connection(replica: &Rc<Replica>, rpc: &RpcClient) -> Result<(), Error> {
     let address = replica.master_ha_address().ok_or(Error::MasterUnknown)?;
     let master = replica.master_broker_address().ok_or(Error::MasterUnknown)?;

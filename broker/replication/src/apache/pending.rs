@@ -36,6 +36,7 @@ pub enum Source {
 ///
 /// # Errors
 /// The store cannot be read or written.
+#[runtime::boxed(?Send)]
 pub async fn carry_over(replica: &Rc<Replica>, source: Source) -> Result<(), Error> {
     let delivered = DeliveredTimers {
         expired_before_ms: complete_since_ms(replica).await?,

@@ -110,6 +110,7 @@ pub(super) struct Counts {
 }
 
 /// Fetches and applies the metadata once.
+#[runtime::boxed(?Send)]
 pub(super) async fn sync_once(
     replica: &Rc<Replica>,
     control: &Control,

@@ -20,6 +20,7 @@ use std::rc::Rc;
 ///
 /// # Errors
 /// Some of the Apache master's state would be lost, or a write to the log or the file system failed.
+#[runtime::boxed(?Send)]
 pub async fn take_over(replica: &Rc<Replica>, control: &Control) -> Result<(), Error> {
     let root = replica.settings().config.store_path_root_dir.clone();
     let failed = |source: std::io::Error| Error::File {

@@ -58,6 +58,7 @@ pub enum HandoverError {
 ///
 /// # Errors
 /// The broker keeps its role.
+#[runtime::boxed(?Send)]
 pub async fn hand_over(replica: &Replica, successor: Option<i64>) -> Result<GroupState, HandoverError> {
     let session = replica.local::<ControllerSession>();
     let session = session.ok_or(HandoverError::NoControllers)?;

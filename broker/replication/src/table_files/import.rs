@@ -290,6 +290,7 @@ async fn store_tables(control: &Control, changes: &[Meta]) -> Result<(), Error> 
 ///
 /// # Errors
 /// A log rejects the write.
+#[runtime::boxed(?Send)]
 pub async fn store_offsets(replica: &Replica, offsets: Vec<ImportedOffset>) -> Result<(), Error> {
     let mut by_core: Vec<Vec<ImportedOffset>> = (0..replica.map.cores()).map(|_replica| Vec::new()).collect();
     let mut slice = runtime::TimeSlice::start();

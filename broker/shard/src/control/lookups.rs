@@ -94,6 +94,7 @@ impl MessageStore {
         self.create_topic_of(request).await
     }
 
+    #[runtime::boxed(?Send)]
     pub async fn create_topic_of(&self, request: &Request) -> Result<(), Error> {
         let header = SendHeader::decode(request.frame.ext())?;
         let (topic, template) = (header.topic.to_string(), header.default_topic.to_string());
