@@ -120,7 +120,7 @@ impl Consumer {
 
     async fn request(&self, master: &str, code: RequestCode, header: &dyn Header) -> Option<()> {
         let response = self.link.client.invoke(master, code, header, Bytes::new()).await;
-        tracing::debug!(group = self.group.name(), %code, succeeded = response.is_ok(), "request");
+        tracing::info!(group = self.group.name(), %code, succeeded = response.is_ok(), "request");
         self.link.accept(master, response).map(drop)
     }
 
@@ -212,7 +212,7 @@ impl Consumer {
         let progress = !popped.is_empty();
         for (message, receipt) in popped {
             let id = self.link.receive(stream, &message)?;
-            tracing::debug!(id, group = self.group.name(), %receipt, "popped");
+            tracing::info!(id, group = self.group.name(), %receipt, "popped");
             self.link.ledger.borrow_mut().note_pop((stream, id), self.group, began);
             if !self.draining && random_below(4) == 0 {
                 if self.group == Group::Fifo {
@@ -235,7 +235,7 @@ impl Consumer {
         }
         if progress && !self.draining {
             for old in self.receipts.iter().take(12).filter(|_old| random_below(3) == 0) {
-                tracing::debug!(group = old.consumer_group, receipt = old.extra_info, "repeated");
+                tracing::info!(group = old.consumer_group, receipt = old.extra_info, "repeated");
                 // The broker may refuse an old receipt, but must not apply it to another message.
                 let _refused = self
                     .link

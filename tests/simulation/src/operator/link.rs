@@ -160,7 +160,7 @@ impl Link {
         let mut ledger = self.ledger.borrow_mut();
         let place = (message.queue_id, message.queue_offset);
         let id = ledger::id_of(&message.body).filter(|id| *id < ledger.origins.len());
-        tracing::debug!(id, topic = message.topic, ?place, "delivered");
+        tracing::info!(id, topic = message.topic, ?place, "delivered");
         match id {
             Some(id) => ledger.deliver(stream, id, place, runtime::Instant::now()),
             None => ledger
@@ -199,7 +199,7 @@ impl Handler for TransactionChecks {
             && let Some(decision) = self.decision(&request)
             && let Ok(check) = CheckTransactionStateRequest::decode(request.ext())
         {
-            tracing::debug!(offset = check.tran_state_table_offset, ?decision, "transaction check");
+            tracing::info!(offset = check.tran_state_table_offset, ?decision, "transaction check");
             let end = self.producer.answer_to(check, decision);
             // The broker repeats the check if this is lost.
             let _sent = connection.notify(RequestCode::END_TRANSACTION, |out| end.encode(out), Bytes::new());

@@ -51,11 +51,7 @@ impl Logs {
 
 impl Subscriber for Logs {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        let level = match self.print {
-            true if metadata.target().starts_with(env!("CARGO_CRATE_NAME")) => Level::DEBUG,
-            true => Level::INFO,
-            false => Level::WARN,
-        };
+        let level = if self.print { Level::INFO } else { Level::WARN };
         // The programs do not log openraft's events either.
         metadata.is_event() && *metadata.level() <= level && !metadata.target().starts_with("openraft")
     }

@@ -130,7 +130,7 @@ pub(super) async fn send(
     if result.status != SendStatus::Ok {
         return None;
     }
-    tracing::debug!(id, topic, queue_id, offset = result.queue_offset, ?kind, "acknowledged");
+    tracing::info!(id, topic, queue_id, offset = result.queue_offset, ?kind, "acknowledged");
     link.ledger.borrow_mut().acknowledge(stream, id);
     match kind {
         Kind::Plain | Kind::Keyed(_) => {
