@@ -8,6 +8,8 @@ use std::time::Duration;
 const TOPIC: &str = "ringmq-up";
 /// The producer and consumer group of the test message.
 const GROUP: &str = "ringmq-up";
+/// The remark of a master with fewer than `minInSyncReplicas`. As in RocketMQ, it has no response code of its own.
+const TOO_FEW_REPLICAS: &str = "in-sync replicas not enough";
 /// Timeout of the whole check.
 pub(crate) const LIMIT: Duration = Duration::from_secs(10);
 
@@ -20,9 +22,19 @@ pub(crate) async fn send(
     broker_name: &str,
     credentials: Option<Credentials>,
 ) -> Result<(), String> {
-    let sent = runtime::timeout(LIMIT, send_and_read(name_servers, broker_name, credentials)).await;
-    sent.map_err(|_late| format!("timed out after {} s", LIMIT.as_secs()))
-        .flatten()
+    let mut failure = format!("timed out after {} s", LIMIT.as_secs());
+    let attempts = async {
+        loop {
+            match send_and_read(name_servers, broker_name, credentials.clone()).await {
+                // A slave that has just started is not yet in the SyncStateSet.
+                Err(problem) if problem.contains(TOO_FEW_REPLICAS) => failure = problem,
+                outcome => return outcome,
+            }
+            runtime::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let sent = runtime::timeout(LIMIT, attempts).await;
+    sent.unwrap_or(Err(failure))
 }
 
 async fn send_and_read(name_servers: &str, broker_name: &str, credentials: Option<Credentials>) -> Result<(), String> {

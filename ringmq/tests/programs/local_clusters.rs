@@ -55,3 +55,24 @@ fn a_secured_cluster_starts_its_proxy_once_the_port_is_free() {
     assert_eq!(running["proxies"][0]["address"], "127.0.0.1:21759");
     assert_eq!(running["services"].as_array().unwrap().len(), 2);
 }
+
+#[test]
+fn a_cluster_that_needs_two_copies_is_ready_once_its_slave_is_in_sync() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = path(&folder, "data");
+    let _down = Down(data.clone());
+    let up = || {
+        let options = "1m1s --name-servers 3 --namesrv-port 21801 --port 21845 --http-port 21871 --grpc-port 21875";
+        let options: Vec<&str> = options.split(' ').collect();
+        let output = run(&[&["up", "--detach", "--data", &data], &options[..]].concat());
+        assert!(output.status.success(), "{}", text(&output.stderr));
+    };
+    up();
+    assert!(run(&["down", "--data", &data]).status.success());
+    for broker in ["broker-a", "broker-a-s"] {
+        let file = format!("{data}/{broker}/broker.conf");
+        let keys = std::fs::read_to_string(&file).unwrap();
+        std::fs::write(&file, keys + "minInSyncReplicas=2\n").unwrap();
+    }
+    up();
+}
