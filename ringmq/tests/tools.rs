@@ -209,6 +209,28 @@ fn repair_plans_and_applies_and_refuses_an_open_store() {
 }
 
 #[test]
+fn a_store_that_an_interrupted_command_left_is_not_clean() {
+    let folder = tempfile::tempdir().unwrap();
+    let options = StoreOptions {
+        segment_size: 1 << 20,
+        ..StoreOptions::for_import(folder.path(), 1)
+    };
+    let interrupted = async {
+        let layout = prepare_store(&options).await.unwrap();
+        let writer = engine::ImportWriter::open(&layout, ShardId::ZERO, Hooks::default());
+        writer.await.unwrap().shard().close().await.unwrap();
+    };
+    let blocking = IoPath::Blocking(Refusal::Configured);
+    runtime::core::run_here(&blocking, interrupted).unwrap();
+    let output = run(MQSTORE, &["verify", folder.path().to_str().unwrap()]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(
+        text(&output.stderr).contains("holds an unfinished import"),
+        "{output:?}"
+    );
+}
+
+#[test]
 fn verify_exit_codes_distinguish_clean_corrupt_and_usage() {
     with_open_store(|root| {
         let output = run(MQSTORE, &["verify", root.to_str().unwrap()]);

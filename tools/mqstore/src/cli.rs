@@ -114,7 +114,10 @@ fn verify(arguments: &VerifyArgs, out: &mut dyn Write) -> Result<bool, RunError>
     let mut screen = Screen::new(out, arguments.output, arguments.quiet, is_apache);
     let mut findings = 0;
     let all = match &store {
-        Store::RingMq(files) => verify_all(files, &shards, &mut screen)?,
+        Store::RingMq(files) => {
+            files.check_finished()?;
+            verify_all(files, &shards, &mut screen)?
+        }
         Store::Apache(store) => vec![verify_apache(store, &mut screen)?],
     };
     for counts in all {

@@ -35,6 +35,9 @@ pub enum Error {
     /// The broker was killed, and the tail of its log is still in shared memory.
     #[error("a killed broker left {bytes} acknowledged bytes of {} in shared memory, not yet written to any file; start the broker once, then stop it", directory.display())]
     LeftInMemory { directory: PathBuf, bytes: u64 },
+    /// The engine's refusal of a store that an interrupted command has left.
+    #[error("{}", engine::Error::UnfinishedImport { directory: directory.clone() })]
+    Unfinished { directory: PathBuf },
     /// Two RingMQ stores are not replicas of each other.
     #[error("the stores are not replicas: their IDs are {:016x} and {:016x}; pass two copies of the same store", found.0, found.1)]
     NotReplicas {
@@ -124,6 +127,18 @@ impl StoreFiles {
         } else {
             Err(Error::LeftInMemory { directory, bytes })
         }
+    }
+
+    /// Checks that no import, reshard or restore was interrupted. Its files would be intact, but lack messages.
+    ///
+    /// # Errors
+    /// [`Error::Unfinished`], [`Error::Io`].
+    pub fn check_finished(&self) -> Result<(), Error> {
+        if exists(&self.root.join("import-unfinished"))? {
+            let directory = self.root.clone();
+            return Err(Error::Unfinished { directory });
+        }
+        Ok(())
     }
 
     #[must_use]

@@ -99,7 +99,7 @@ pub enum Error {
     #[error("{} is not empty, and is not the result of this command; choose a new or empty directory", directory.display())]
     NotEmpty { directory: PathBuf },
     /// The directory holds the work of another command.
-    #[error("{} was begun with other arguments or another source, or the source has changed since; fix: repeat the first command, or delete that directory", directory.display())]
+    #[error("{} was begun with other arguments or another source, or by another version of mqstore, or the source has changed since; fix: repeat the first command, or delete that directory", directory.display())]
     OtherRun { directory: PathBuf },
     #[error("shard {} of the new store rejected a write: {}; fix that, then run the same command again", .0.shard, .0.cause)]
     Refused(#[from] engine::WriteRejected),

@@ -50,11 +50,9 @@ type QueueSize = (u64, i64);
 
 /// Returns the plan for exporting the store in `root`.
 pub(crate) fn plan(root: &Path, commitlog: Option<&Path>, progress: Progress<'_>) -> Result<Plan, RunError> {
-    let store = Store::RingMq(StoreFiles::find(root, commitlog)?);
-    if files::exists(&root.join("import-unfinished"))? {
-        let directory = root.to_owned();
-        return Err(import::Error::from(engine::Error::UnfinishedImport { directory }).into());
-    }
+    let store = StoreFiles::find(root, commitlog)?;
+    store.check_finished()?;
+    let store = Store::RingMq(store);
     let (mut plan, mut unrecognized) = (Plan::default(), Unrecognized::default());
     let tables = tables(root)?;
     tables.report(&mut plan, &mut unrecognized);
