@@ -43,7 +43,8 @@ class PullResult(ctypes.Structure):
 LISTENER = ctypes.CFUNCTYPE(c_int, c_void_p, c_void_p)
 DECIDER = ctypes.CFUNCTYPE(c_int, c_void_p, c_void_p, c_void_p)
 COMMIT, ROLLBACK, UNKNOWN = 0, 1, 2
-FOUND, CONSUMED, CONSUME_LATER = 0, 0, 1
+FOUND, NO_NEW_MSG = 0, 1
+CONSUMED, CONSUME_LATER = 0, 1
 
 
 def sign(kind, client):
@@ -119,10 +120,11 @@ class World:
         for ending in reversed(self.endings):
             ending()
 
-    def producer(self, check=None):
+    def producer(self, check=None, own_instance=True):
         producer = LIB.CreateTransactionProducer(self.name("_p"), check, None) if check else LIB.CreateProducer(self.name("_p"))
         LIB.SetProducerNameServerAddress(producer, self.namesrv)
-        LIB.SetProducerInstanceName(producer, self.name("_p"))
+        if own_instance:
+            LIB.SetProducerInstanceName(producer, self.name("_p"))
         LIB.SetProducerSendMsgTimeout(producer, 10_000)
         LIB.SetProducerLogPath(producer, LOGS)
         sign("Producer", producer)
@@ -233,7 +235,9 @@ def tags(world):
 
 
 def pull(world):
-    producer = world.producer()
+    # The library fails a request while its first heartbeat is connecting. The pull consumer uses the default instance,
+    # so it shares this producer's established connection.
+    producer = world.producer(own_instance=False)
     for body in numbered("m", 20):
         world.send(producer, body)
     consumer = LIB.CreatePullConsumer(world.name("_g"))
@@ -251,8 +255,10 @@ def pull(world):
         offset = 0
         while True:
             result = LIB.Pull(consumer, ctypes.byref(queues[i]), b"*", offset, 8)
-            if result.status != FOUND:
+            if result.status == NO_NEW_MSG:
                 break
+            if result.status != FOUND:
+                raise Failed(f"pull of queue {queues[i].queue_id} at {offset}: status {result.status}")
             got += [LIB.GetMessageBody(result.messages[n]).decode() for n in range(result.size)]
             offset = result.next
             LIB.ReleasePullResult(result)
