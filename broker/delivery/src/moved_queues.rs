@@ -15,7 +15,7 @@ use crate::long_polling::LongPolling;
 use bytes::Bytes;
 use forwarding::MovedShard;
 use metadata::error::Error;
-use metadata::meta::{Meta, OffsetChanges};
+use metadata::meta::Meta;
 use protocol::body::route::{LogicQueueItem, QueueMapping};
 use protocol::header_writer::HeaderWriter;
 use protocol::model::QueueId;
@@ -198,8 +198,8 @@ async fn end_of(moves: &Rc<MovedQueues>, topic: &str, queue_id: QueueId) -> Resu
     let shard = moves.home_shard(topic, queue_id)?;
     let end = shard.engine.next_queue_offset(shard.queue(topic, queue_id)?).0;
     let failed = |error: engine::AppendError| Error::NotAvailable(format!("failed to move the queue: {error}"));
-    // An empty record as a barrier: it commits after all earlier messages.
-    let record = Meta::ConsumerOffsets(OffsetChanges::default()).to_record();
+    // It commits after all earlier messages.
+    let record = Meta::barrier().to_record();
     let batch = shard
         .engine
         .append_metadata(record.kind, &record.payload)

@@ -265,6 +265,12 @@ pub struct ColdReadLimit {
 }
 
 impl Meta {
+    /// A record without effect, which every release can read. It only advances the log.
+    #[must_use]
+    pub fn barrier() -> Meta {
+        Meta::ConsumerOffsets(OffsetChanges::default())
+    }
+
     /// Whether the record belongs to the control tables, which are stored only in shard 0's log.
     #[must_use]
     pub fn is_control(&self) -> bool {

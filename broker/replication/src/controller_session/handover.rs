@@ -12,6 +12,7 @@ use crate::controller_session::ControllerSession;
 use crate::replica::{Replica, demote, promote_shard};
 use crate::{in_flight, registration, slave};
 use bytes::Bytes;
+use metadata::meta::Meta;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use runtime::Instant;
@@ -209,6 +210,12 @@ async fn stop_writing(replica: Rc<Replica>) {
         // The checkpoint that records the role can be slow, so it runs during the election.
         runtime::spawn(async move {
             shard.log_consumer_offsets();
+            // Otherwise a hung slave of an idle master would have the whole log, and be elected.
+            let barrier = Meta::barrier().to_record();
+            if let Err(error) = shard.engine.append_metadata(barrier.kind, &barrier.payload) {
+                // A master that cannot write needs a successor in any case.
+                tracing::warn!(shard = shard.id.get(), %error, "failed to probe the slaves during the handover");
+            }
             if let Err(error) = shard.engine.follow().await {
                 tracing::warn!(shard = shard.id.get(), %error, "failed to write a checkpoint during the handover");
             }

@@ -260,6 +260,20 @@ fn a_master_resumes_without_failing_a_send_if_no_election_takes_place() {
 }
 
 #[test]
+fn an_idle_master_does_not_hand_over_to_a_hung_slave() {
+    let (group, master, slave) = Group::pair("");
+    group.send_ok(master, 3);
+    group.run_for(1);
+    group.simulation.pause(slave.node);
+    assert_ne!(request_handover(&group, master).code(), ResponseCode::SUCCESS);
+    group.simulation.kill(slave.node);
+    group.await_that("the slave has left", || group.state().in_sync == 1);
+    assert_eq!(group.state().master, Some(master.address()));
+    group.send_ok(master, 1);
+    assert_eq!(group.messages(master), 4);
+}
+
+#[test]
 #[ignore = "ci: four groups with a restart each"]
 fn killing_either_broker_during_a_handover_loses_no_message() {
     for (kills_master, millis) in [(true, 4), (true, 20), (false, 4), (false, 20)] {
