@@ -1,7 +1,8 @@
 //! Types shared by all crates: topics, groups, queues, offsets and shards, and the mapping of queues to home shards.
 //!
 //! The home shard of a queue is (XXH3-64 of the topic's bytes with seed 0, mod shards + queue ID mod shards) mod
-//! shards. Existing stores depend on this formula, so it must never change. `tests/fixtures/golden/data/home_shard.txt` pins it.
+//! shards. Existing stores depend on this formula, so it must never change. `tests/fixtures/golden/data/home_shard.txt`
+//! pins it.
 
 use core::fmt;
 use core::num::NonZeroU8;

@@ -1,5 +1,5 @@
-//! Decodes and re-encodes data written by Apache's classes. `tests/fixtures/golden/README.md` explains how the files are
-//! generated.
+//! Decodes and re-encodes data written by Apache's classes. `tests/fixtures/golden/README.md` explains how the files
+//! are generated.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test reports failure by panicking")]
 

@@ -1,4 +1,5 @@
-//! The corpus of invalid configurations in `tests/fixtures/preflight`, with the finding that a broker must report for each.
+//! The corpus of invalid configurations in `tests/fixtures/preflight`, with the finding that a broker must report for
+//! each.
 //!
 //! A case is a file with these fields: `issue` (the original report), `machine` (the host condition to prepare),
 //! `expect` (stop, warning or notice), `where` (file and line, or `-`), and `says` and `fix` (parts of the finding).

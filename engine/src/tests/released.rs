@@ -1,5 +1,5 @@
-//! Stores written by earlier releases (see `tests/fixtures/stores`) open without loss, accept messages, and resolve every
-//! message id.
+//! Stores written by earlier releases (see `tests/fixtures/stores`) open without loss, accept messages, and resolve
+//! every message id.
 
 use super::*;
 use protocol::message::id::OffsetMessageId;

@@ -1,5 +1,5 @@
-//! Runs the table of mqadmin test cases (`tests/clients/mqadmin/commands.txt`) with RingMQ's mqadmin. The same table tests
-//! Apache's mqadmin.
+//! Runs the table of mqadmin test cases (`tests/clients/mqadmin/commands.txt`) with RingMQ's mqadmin. The same table
+//! tests Apache's mqadmin.
 
 use regex::{Captures, Regex};
 use std::collections::BTreeMap;

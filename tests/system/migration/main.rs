@@ -1,7 +1,7 @@
 //! Migration from real Apache RocketMQ brokers and back.
 //!
-//! The Java driver in `tests/apache/migration` fills a broker with every kind of state. After the migration it consumes from the
-//! old broker and the new one, and compares what it receives.
+//! The Java driver in `tests/apache/migration` fills a broker with every kind of state. After the migration it consumes
+//! from the old broker and the new one, and compares what it receives.
 
 #![expect(
     clippy::print_stdout,

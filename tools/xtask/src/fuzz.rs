@@ -33,7 +33,8 @@ pub(crate) struct Options {
     /// Print the targets.
     #[arg(long)]
     list: bool,
-    /// Merge inputs that add coverage into the checked-in corpus (`tests/fuzz/corpus`), and remove redundant ones from it.
+    /// Merge inputs that add coverage into the checked-in corpus (`tests/fuzz/corpus`), and remove redundant ones from
+    /// it.
     #[arg(long)]
     merge: bool,
 }

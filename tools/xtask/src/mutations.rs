@@ -1,9 +1,9 @@
 //! Mutation tests: patches known bugs into a copy of the sources, and verifies that the checks detect each one.
 //!
-//! The bugs are listed in `tests/mutations`. `## NAME: description` starts a mutation and `@ PATH` selects a file. Lines
-//! with `-` give text that must occur exactly once in that file, whatever its indentation, and the following lines with
-//! `+` replace it. In a replacement, `MUTATED` is true while the environment selects this mutation, so one build contains
-//! all of them.
+//! The bugs are listed in `tests/mutations`. `## NAME: description` starts a mutation and `@ PATH` selects a file.
+//! Lines with `-` give text that must occur exactly once in that file, whatever its indentation, and the following
+//! lines with `+` replace it. In a replacement, `MUTATED` is true while the environment selects this mutation, so one
+//! build contains all of them.
 //!
 //! `? PATH::FUNCTION` names a scripted test, which must pass without the mutation and fail with it. Only `--scripted`
 //! runs such a mutation. The storage checks must detect the others in `storage.txt`, and the simulator those in

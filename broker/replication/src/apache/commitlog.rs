@@ -412,8 +412,8 @@ async fn append(replica: &Replica, parts: &[Part]) -> Result<Vec<(ShardId, Batch
     Ok(batches)
 }
 
-/// Appends the records from a range of the master's log. Unlike [`engine::ImportWriter`], this also waits while the disk
-/// is full, because the retention of a running broker can free space.
+/// Appends the records from a range of the master's log. Unlike [`engine::ImportWriter`], this also waits while the
+/// disk is full, because the retention of a running broker can free space.
 pub(super) async fn append_when_ready(
     engine: &engine::Shard,
     records: &[Bytes],

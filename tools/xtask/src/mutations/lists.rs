@@ -1,4 +1,5 @@
-//! Reads the lists in `tests/mutations`, and applies their edits to source text. The parent module describes the format.
+//! Reads the lists in `tests/mutations`, and applies their edits to source text. The parent module describes the
+//! format.
 
 use super::scripted::ScriptedTest;
 use super::{Suite, VARIABLE};
