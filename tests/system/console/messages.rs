@@ -1,7 +1,7 @@
 //! The message pages, and the commands behind them when brokers fail or permissions apply.
 
 use super::browse_without_authentication;
-use client::{Client, Message, Producer};
+use client::{Admin, Client, Message, Producer};
 use runtime::probe::{IoPath, Refusal};
 use serde_json::Value;
 use std::process::Command;
@@ -90,6 +90,18 @@ fn a_slave_serves_the_messages_of_its_dead_master() {
         &format!("queryCq -t shop -q 0 -i 0 -b {slave_address}"),
         |entries| entries.contains("physicOffset"),
     );
+    // The topic's configuration is in another shard, which replicates independently.
+    let has_topic = async {
+        let admin = Admin::new(&Client::new(&namesrv).unwrap());
+        while admin.topic_stats(&slave_address, "shop").await.is_err() {
+            runtime::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let in_time = runtime::core::run_here(
+        &IoPath::Blocking(Refusal::Configured),
+        runtime::timeout(LIMIT, has_topic),
+    );
+    in_time.unwrap().expect("the slave replicates the topic");
     let before = json(run("message search -t shop"))["messages"].clone();
     assert_eq!(before.as_array().unwrap().len(), 2);
 
