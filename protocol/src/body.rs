@@ -5,6 +5,7 @@
 //! relay, such as a client's running info or a message to consume directly.
 
 pub mod access;
+pub mod ack_receipts;
 pub mod assignment;
 pub mod controller;
 pub mod group;

@@ -209,4 +209,6 @@ codes! {
     FIND_SUBSCRIPTION_GROUP = 19_470;
     /// Returns the rates of one statistic over the last hour and day. Has the header of `VIEW_BROKER_STATS_DATA`.
     GET_RATE_HISTORY = 19_471;
+    /// Acknowledges several popped messages, with a result for each. See [`crate::body::ack_receipts`].
+    ACK_RECEIPTS = 19_480;
 }

@@ -51,6 +51,13 @@ headers! {
         lite_topic "liteTopic": Option<String>,
     }
 
+    /// 19480: acknowledge the messages in the body.
+    AckReceiptsRequest {
+        consumer_group "consumerGroup": String,
+        /// The topic that was popped from, also for retried messages and lite topics.
+        topic "topic": String,
+    }
+
     /// 200053: change the invisible time of an in-flight message.
     ChangeInvisibleTimeRequest {
         consumer_group "consumerGroup": String,

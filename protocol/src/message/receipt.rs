@@ -88,27 +88,21 @@ impl FromStr for ReceiptHandle {
     type Err = BadReceiptHandle;
 
     fn from_str(text: &str) -> Result<ReceiptHandle, BadReceiptHandle> {
-        let parts: Vec<&str> = text.splitn(10, ' ').collect();
         let read = || {
-            if !(8..=9).contains(&parts.len()) {
-                return None;
-            }
-            let long = |index: usize| parts.get(index)?.parse::<i64>().ok();
-            let int = |index: usize| parts.get(index)?.parse::<i32>().ok();
-            Some(ReceiptHandle {
-                start_offset: long(0)?,
-                pop_time: long(1)?,
-                invisible_time: long(2)?,
-                revive_queue_id: int(3)?,
-                topic: PopTopic::of_flag(parts.get(4)?)?,
-                broker_name: (*parts.get(5)?).to_owned(),
-                queue_id: int(6)?,
-                queue_offset: long(7)?,
-                physical_offset: match parts.len() {
-                    9 => Some(long(8)?),
-                    _ => None,
-                },
-            })
+            // The fields are too short to gain from the vectorized search for a single character.
+            let mut parts = text.split([' ']);
+            let handle = ReceiptHandle {
+                start_offset: parts.next()?.parse().ok()?,
+                pop_time: parts.next()?.parse().ok()?,
+                invisible_time: parts.next()?.parse().ok()?,
+                revive_queue_id: parts.next()?.parse().ok()?,
+                topic: PopTopic::of_flag(parts.next()?)?,
+                broker_name: parts.next()?.to_owned(),
+                queue_id: parts.next()?.parse().ok()?,
+                queue_offset: parts.next()?.parse().ok()?,
+                physical_offset: parts.next().map(str::parse).transpose().ok()?,
+            };
+            parts.next().is_none().then_some(handle)
         };
         read().ok_or_else(|| BadReceiptHandle(text.chars().take(128).collect()))
     }

@@ -6,6 +6,8 @@
 //! An orderly group differs in both: only the current receipt is accepted, and a message is delivered again if an
 //! earlier one times out.
 
+mod list;
+
 use crate::pop::pop_ledger::{Claim, QueueLedger};
 use crate::pop::popping::log_and_apply;
 use crate::pop::requests::invisible_ms;
@@ -40,7 +42,7 @@ struct ReceiptQueue<'a> {
 }
 
 /// The fields that all receipts of one pop share.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Popped {
     at_ms: i64,
     ordered: bool,
@@ -74,7 +76,7 @@ fn take_lmq(lite_topic: &mut Option<String>, parent: &str) -> Result<Option<Stri
 async fn acknowledge_here(pops: &Rc<Pops>, header: &AckMessageRequest) -> Result<(), Error> {
     let target = ReceiptQueue::find(pops, &header.topic, &header.consumer_group, header.queue_id)?;
     let popped = Popped::of(&read(&header.extra_info)?);
-    if target.done(&[header.offset], popped).await? == 0 {
+    if !target.done(&[header.offset], popped).await?.is_empty() {
         return Err(target.no_message(header.offset));
     }
     target.await_durable().await
@@ -112,7 +114,8 @@ async fn done_here(pops: &Rc<Pops>, topic: &str, ack: &BatchAck) -> Result<usize
         at_ms: ack.pop_time,
         ordered: ack.revive_queue_id == ORDER_REVIVE_QUEUE,
     };
-    let done = target.done(&queue_offsets.collect::<Vec<_>>(), popped).await?;
+    let queue_offsets: Vec<i64> = queue_offsets.collect();
+    let done = queue_offsets.len() - target.done(&queue_offsets, popped).await?.len();
     if done > 0 {
         target.await_durable().await?;
     }
@@ -264,24 +267,23 @@ impl<'a> ReceiptQueue<'a> {
         self.queue(|queue| queue.claim(queue_offset, popped.at_ms, known_since_ms))
     }
 
-    /// Acknowledges messages. Returns the number of receipts that were recognized.
-    async fn done(&self, queue_offsets: &[i64], popped: Popped) -> Result<usize, Error> {
-        let (mut done, mut known) = (Vec::new(), 0);
+    /// Acknowledges messages. Returns the offsets whose receipts were rejected.
+    async fn done(&self, queue_offsets: &[i64], popped: Popped) -> Result<Vec<i64>, Error> {
+        let (mut done, mut rejected) = (Vec::new(), Vec::new());
         for &queue_offset in queue_offsets {
             match self.verified_claim(queue_offset, popped).await? {
                 Claim::InFlight => done.push(queue_offset),
                 // Another orderly consumer is processing the message now, and later messages must wait for that
                 // consumer.
-                Claim::Redelivered if popped.ordered => continue,
+                Claim::Redelivered if popped.ordered => rejected.push(queue_offset),
                 Claim::Redelivered => done.push(queue_offset),
                 Claim::PossiblyLost => {
                     self.log_and_apply(self.queue(|queue| queue.restore(queue_offset, popped.ordered)))?;
                     done.push(queue_offset);
                 }
                 Claim::Done | Claim::BeforeReset => {}
-                Claim::Unknown => continue,
+                Claim::Unknown => rejected.push(queue_offset),
             }
-            known += 1;
         }
         if !done.is_empty() {
             self.log_and_apply(PopEvent::Acked { queue_offsets: done })?;
@@ -290,7 +292,7 @@ impl<'a> ReceiptQueue<'a> {
                 super::wake_held_pops(self.pops, self.key);
             }
         }
-        Ok(known)
+        Ok(rejected)
     }
 
     fn log_and_apply(&self, event: PopEvent) -> Result<(), Error> {
