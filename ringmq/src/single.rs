@@ -10,7 +10,7 @@ use crate::secure::{self, Accounts};
 use crate::services::Cluster;
 use crate::up::Options;
 use crate::{Failure, first_message};
-use broker::config::{BrokerConfig, Machine, access};
+use broker::config::{BrokerConfig, Machine, access, plan};
 use broker::metrics::Monitor;
 use broker::startup::program::{self, BAD_ARGUMENTS, BAD_CONFIGURATION, Preflight, START_FAILED};
 use broker::startup::start::{self, print_error, print_output};
@@ -183,7 +183,7 @@ fn name_server(options: &Options, accounts: Option<&Accounts>) -> Result<Backgro
 fn proxy(options: &Options, config: &BrokerConfig) -> Option<BackgroundService> {
     let guard = access::guard(config).map_err(|error| error.to_string());
     let started = guard.and_then(|guard| {
-        proxy::start_in_background(proxy::Options {
+        let options = proxy::Options {
             name_servers: SocketAddr::new(options.host, options.namesrv_port).to_string(),
             address_server: None,
             listen: SocketAddr::new(options.host, options.grpc_port),
@@ -195,8 +195,9 @@ fn proxy(options: &Options, config: &BrokerConfig) -> Option<BackgroundService> 
             allow_anonymous: false,
             guard,
             tls: config.tls(),
-        })
-        .map_err(|error| error.to_string())
+        };
+        let cores = plan::cores(config, runtime::machine::cpus());
+        proxy::start_in_background(options, cores).map_err(|error| error.to_string())
     });
     match started {
         Ok(proxy) => Some(proxy),

@@ -3,9 +3,10 @@
 //! Users are fetched from the brokers: see [`remoting::access::UserCache`].
 
 use crate::brokers::Brokers;
+use crate::caller::Caller;
 use crate::refusal::{Outcome, Refusal};
 use crate::wire::{self, Code, PubSub, Resource};
-use auth::{AclTable, Caller, Guard, Need};
+use auth::{AclTable, Guard, Need};
 use protocol::access::Action;
 use remoting::access::{Denied, Refusals, UserCache};
 
@@ -42,10 +43,9 @@ impl Access {
     }
 
     /// Checks the caller's signature and permissions.
-    pub(crate) async fn admit(&self, brokers: &Brokers, caller: Caller<'_>, needs: &[Need<'_>]) -> Outcome<()> {
-        if self.guard.is_open() {
-            return Ok(());
-        }
+    #[runtime::boxed(?Send)]
+    pub(crate) async fn admit(&self, brokers: &Brokers, caller: &Caller, request: &dyn Needs) -> Outcome<()> {
+        let (caller, needs) = (caller.signed(), &request.needs());
         let decide = |rights: &AclTable, _cluster: &str| self.guard.admit_call(rights, caller, needs).map(drop);
         let decided = match caller.username() {
             Some(username) => self.users.decide(brokers, username, decide).await,

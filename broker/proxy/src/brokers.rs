@@ -1,10 +1,10 @@
 //! The proxy's access to the cluster: routes, cached topic and group configuration, and requests to brokers.
 
 use crate::cache::{Cache, is_absence};
-use crate::cluster::Cluster;
-use crate::name_servers::NameServers;
+use crate::cluster::{Cluster, ClusterView};
 use crate::options::Options;
 use crate::refusal::{Outcome, Refusal};
+use crate::threads::Threads;
 use crate::topic_route::Member;
 use crate::wire::{Code, Resource};
 use bytes::Bytes;
@@ -22,10 +22,14 @@ use protocol::quota::QUOTA_USER;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::access::UserSource;
-use remoting::{Connections, Handler, Limits, NoRequests, RequestError, RpcClient};
+use remoting::{Connection, Connections, Handler, Limits, NoRequests, RequestError, RpcClient};
+use runtime::Instant;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long the master list is cached before it is refreshed.
@@ -41,11 +45,18 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Master addresses by broker name.
 type Masters = BTreeMap<String, String>;
 
+/// One thread's access to the brokers.
 pub(crate) struct Brokers {
     /// Cluster state. Its connections carry the requests of clients.
     cluster: Rc<Cluster>,
     /// RPC client for the proxy's own requests, which look up users.
     own: RpcClient,
+    caches: Arc<Caches>,
+}
+
+/// The cluster metadata that all threads share.
+pub(crate) struct Caches {
+    view: Arc<ClusterView>,
     topics: Cache<TopicConfig>,
     topic_age_max: Duration,
     groups: Cache<SubscriptionGroupConfig>,
@@ -53,25 +64,28 @@ pub(crate) struct Brokers {
     masters: Cache<Masters>,
 }
 
-impl Brokers {
-    /// `handler` serves the requests that brokers send.
-    pub(crate) fn new(options: &Options, handler: Rc<dyn Handler>) -> Result<Brokers, client::Error> {
-        let (limits, credentials) = (&options.limits, &options.credentials);
-        let name_servers = NameServers::new(
-            &options.name_servers,
-            options.address_server.clone(),
-            credentials.clone(),
-        )?;
-        let own = Connections::new(Limits::default()).signing(credentials.clone());
-        Ok(Brokers {
-            own: RpcClient::new(own, Rc::new(NoRequests)),
-            cluster: Cluster::new(name_servers, handler, limits),
+impl Caches {
+    pub(crate) fn new(limits: &crate::Limits) -> Caches {
+        Caches {
+            view: Arc::new(ClusterView::new(limits)),
             topics: Cache::new(limits.topics.entries_max),
             topic_age_max: limits.topics.age_max,
             groups: Cache::new(limits.groups.entries_max),
             group_age_max: limits.groups.age_max,
             masters: Cache::new(1),
-        })
+        }
+    }
+}
+
+impl Brokers {
+    /// `handler` serves the requests that brokers send.
+    pub(crate) fn new(options: &Options, caches: Arc<Caches>, threads: Threads, handler: Rc<dyn Handler>) -> Brokers {
+        let own = Connections::new(Limits::default()).signing(options.credentials.clone());
+        Brokers {
+            own: RpcClient::new(own, Rc::new(NoRequests)),
+            cluster: Cluster::new(Arc::clone(&caches.view), threads, handler),
+            caches,
+        }
     }
 
     pub(crate) fn cluster(&self) -> &Rc<Cluster> {
@@ -108,7 +122,7 @@ impl Brokers {
         header: &dyn Header,
         body: Bytes,
         limit: Duration,
-    ) -> Outcome<Frame> {
+    ) -> Outcome<Box<Frame>> {
         self.invoke_with(address, code, |out| header.encode(out), body, limit)
             .await
     }
@@ -121,13 +135,18 @@ impl Brokers {
         header: impl FnOnce(&mut HeaderWriter<'_>),
         body: Bytes,
         limit: Duration,
-    ) -> Outcome<Frame> {
+    ) -> Outcome<Box<Frame>> {
         let result = request(&self.cluster, address, code, header, body, limit).await;
         result.map_err(|error| no_response(address, &error))
     }
 
     /// Sends a request to a broker and fails unless the response code is `SUCCESS`.
-    pub(crate) async fn invoke_checked(&self, address: &str, code: RequestCode, header: &dyn Header) -> Outcome<Frame> {
+    pub(crate) async fn invoke_checked(
+        &self,
+        address: &str,
+        code: RequestCode,
+        header: &dyn Header,
+    ) -> Outcome<Box<Frame>> {
         check_success(
             self.invoke(address, code, header, Bytes::new(), REQUEST_TIMEOUT)
                 .await?,
@@ -135,7 +154,7 @@ impl Brokers {
     }
 
     /// Returns the configuration of a topic, from the cache or from one of its brokers.
-    pub(crate) async fn topic(&self, topic: &str) -> Outcome<Rc<TopicConfig>> {
+    pub(crate) async fn topic(&self, topic: &str) -> Outcome<Arc<TopicConfig>> {
         let fetch = |_previous| {
             let header = GetTopicConfigRequest {
                 topic: topic.to_owned(),
@@ -148,12 +167,15 @@ impl Brokers {
                 header,
             )
         };
-        self.topics.get(topic, |_config| self.topic_age_max, fetch).await
+        self.caches
+            .topics
+            .get(topic, |_config| self.caches.topic_age_max, fetch)
+            .await
     }
 
     /// Returns the configuration of a consumer group, from the cache or from a broker that has `topic`. That broker
     /// creates the group if auto-creation is enabled.
-    pub(crate) async fn group(&self, group: &str, topic: &str) -> Outcome<Rc<SubscriptionGroupConfig>> {
+    pub(crate) async fn group(&self, group: &str, topic: &str) -> Outcome<Arc<SubscriptionGroupConfig>> {
         let fetch = |_previous| {
             let header = GetSubscriptionGroupConfigRequest {
                 group: group.to_owned(),
@@ -165,13 +187,16 @@ impl Brokers {
                 header,
             )
         };
-        self.groups.get(group, |_config| self.group_age_max, fetch).await
+        self.caches
+            .groups
+            .get(group, |_config| self.caches.group_age_max, fetch)
+            .await
     }
 
     /// The masters of the cluster, by broker name.
     pub(crate) async fn masters(&self) -> Outcome<Masters> {
         let fetch = |_previous| fetch_masters(Rc::clone(&self.cluster));
-        let mut masters = Masters::clone(&*self.masters.get("", |_masters| MASTERS_AGE_MAX, fetch).await?);
+        let mut masters = Masters::clone(&*self.caches.masters.get("", |_masters| MASTERS_AGE_MAX, fetch).await?);
         for (name, address) in &mut masters {
             if let Some(latest) = self.cluster.master_address(name) {
                 *address = latest;
@@ -183,7 +208,7 @@ impl Brokers {
     /// Returns the master address of the replica group with this name.
     pub(crate) async fn master_by_name(&self, broker_name: &str) -> Outcome<String> {
         self.masters().await?.remove(broker_name).ok_or_else(|| {
-            self.masters.expire_all();
+            self.caches.masters.expire_all();
             let text = format!("broker {broker_name} is not registered or has no master");
             Refusal::new(Code::BadRequest, text)
         })
@@ -191,8 +216,8 @@ impl Brokers {
 }
 
 async fn fetch_masters(cluster: Rc<Cluster>) -> Outcome<Masters> {
-    let client = cluster.name_servers.client()?;
-    let groups = Admin::new(&client).cluster_info().await?.broker_addr_table.into_iter();
+    let info = cluster.query_name_server(|client| async move { Admin::new(&client).cluster_info().await });
+    let groups = info.await?.broker_addr_table.into_iter();
     let masters: Masters = groups
         .filter_map(|(name, mut group)| Some((name, group.broker_addrs.remove(&0)?)))
         .collect();
@@ -206,7 +231,8 @@ async fn fetch_masters(cluster: Rc<Cluster>) -> Outcome<Masters> {
     Ok(masters)
 }
 
-/// Sends a request to a broker, and records whether the broker responds.
+/// Sends a request to a broker, and records whether the broker responds. The response is boxed, because each
+/// future that returns it would otherwise copy 500 bytes.
 pub(crate) async fn request(
     cluster: &Cluster,
     address: &str,
@@ -214,25 +240,48 @@ pub(crate) async fn request(
     header: impl FnOnce(&mut HeaderWriter<'_>),
     body: Bytes,
     limit: Duration,
-) -> Result<Frame, RequestError> {
+) -> Result<Box<Frame>, RequestError> {
     // The proxy's own heartbeats continue while its clients are idle.
     if code != RequestCode::HEART_BEAT {
         cluster.note_use(limit);
     }
+    let failed = |error: &RequestError| match error {
+        RequestError::Connect { .. } | RequestError::Closed { .. } => cluster.note_response(address, false),
+        RequestError::TimedOut { limit } if *limit >= LOOKUP_TIMEOUT => cluster.note_response(address, false),
+        _not_the_brokers_fault => {}
+    };
+    let (connection, remaining) = match cluster.rpc_for(code).open_connection(address) {
+        Some(connection) if !cluster.is_suspect(address) => (connection, limit),
+        _ => connect(cluster, address, code, limit).await.inspect_err(failed)?,
+    };
+    let mut pending = connection.request(code, header, body).inspect_err(failed)?;
+    let response = poll_fn(|cx| Pin::new(&mut pending).poll(cx).map_ok(Box::new));
+    let result = runtime::timeout(remaining, response).await;
+    let response = result
+        .unwrap_or(Err(RequestError::TimedOut { limit }))
+        .inspect_err(failed)?;
+    cluster.note_response(address, true);
+    Ok(response)
+}
+
+/// Returns the connection for requests with this code, and the time that remains of `limit`.
+#[runtime::boxed(?Send)]
+async fn connect(
+    cluster: &Cluster,
+    address: &str,
+    code: RequestCode,
+    limit: Duration,
+) -> Result<(Rc<Connection>, Duration), RequestError> {
     if cluster.is_suspect(address) {
         // Connecting to a host that is off takes until a timeout, by which time the group may have a new master.
         let limit = limit.min(SUSPECT_CONNECT_TIMEOUT);
         let connected = runtime::timeout(limit, cluster.rpc.connection(address)).await;
         connected.map_err(|_elapsed| RequestError::TimedOut { limit })??;
     }
-    let result = cluster.rpc_for(code).invoke(address, code, header, body, limit).await;
-    match &result {
-        Ok(_response) => cluster.note_response(address, true),
-        Err(RequestError::Connect { .. } | RequestError::Closed { .. }) => cluster.note_response(address, false),
-        Err(RequestError::TimedOut { .. }) if limit >= LOOKUP_TIMEOUT => cluster.note_response(address, false),
-        Err(_not_the_brokers_fault) => {}
-    }
-    result
+    let began = Instant::now();
+    let connected = runtime::timeout(limit, cluster.rpc_for(code).connection(address)).await;
+    let connection = connected.map_err(|_elapsed| RequestError::TimedOut { limit })??;
+    Ok((connection, limit.saturating_sub(began.elapsed())))
 }
 
 /// Names the user of a call in its request to a broker, which sees only the proxy's signature.
@@ -306,7 +355,7 @@ impl UserSource for Brokers {
         let is_reachable = |address: &String| self.own.open_connection(address).is_some();
         if !masters.values().any(is_reachable) {
             // The masters may have changed.
-            self.masters.expire_all();
+            self.caches.masters.expire_all();
         }
         // A proxy serves one cluster.
         Ok(masters.into_values().map(|address| (String::new(), address)).collect())
@@ -314,7 +363,7 @@ impl UserSource for Brokers {
 }
 
 /// Converts any response code other than `SUCCESS` to an error.
-pub(crate) fn check_success(response: Frame) -> Outcome<Frame> {
+pub(crate) fn check_success(response: Box<Frame>) -> Outcome<Box<Frame>> {
     match response.response_code() {
         ResponseCode::SUCCESS => Ok(response),
         code => Err(Refusal::of_broker(code, &response.remark().unwrap_or_default())),

@@ -1,4 +1,4 @@
-//! A bounded cache of cluster metadata that outlives its source.
+//! A bounded cache of cluster metadata that outlives its source. All threads share it.
 //!
 //! An old entry is fetched again by one task, however many callers need it. If that lookup fails or is slow, callers
 //! get the last known value. Only a response that the object does not exist removes an entry, and a name that was never
@@ -6,13 +6,13 @@
 
 use crate::refusal::{Outcome, Refusal};
 use crate::wire::Code;
+use parking_lot::RwLock;
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use runtime::sync::Notify;
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::rc::Rc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The default bound of a cache. It exceeds the topics that a broker supports plus one retry topic per group.
@@ -22,35 +22,44 @@ const STALE_WAIT: Duration = Duration::from_millis(500);
 /// Pause after a failed lookup.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-pub(crate) struct Cache<T> {
-    entries: Rc<RefCell<HashMap<String, Rc<Entry<T>>>>>,
+pub(crate) struct Cache<T>(Arc<RwLock<Table<T>>>);
+
+struct Table<T> {
+    entries: HashMap<String, Entry<T>>,
     entries_max: usize,
     /// Entries from earlier generations are treated as stale.
-    generation: Cell<u64>,
+    generation: u64,
 }
 
 struct Entry<T> {
-    value: RefCell<Option<Rc<T>>>,
-    /// The completion time of the last lookup, and the cache generation at its start.
-    checked: Cell<(Instant, u64)>,
-    /// Why the last lookup failed.
-    failure: RefCell<Option<Refusal>>,
-    fetching_since: Cell<Option<Instant>>,
-    fetched: Notify,
+    value: Option<Arc<T>>,
+    /// The completion time of the last lookup.
+    checked: Instant,
+    /// The cache generation at the start of the last lookup.
+    generation: u64,
+    /// Whether the last lookup failed.
+    is_failing: bool,
+    running: Option<Arc<Lookup<T>>>,
 }
 
-impl<T: 'static> Cache<T> {
+struct Lookup<T> {
+    since: Instant,
+    outcome: OnceLock<Outcome<Arc<T>>>,
+    finished: Notify,
+}
+
+impl<T: Send + Sync + 'static> Cache<T> {
     pub(crate) fn new(entries_max: usize) -> Cache<T> {
-        Cache {
-            entries: Rc::new(RefCell::new(hash_map())),
+        Cache(Arc::new(RwLock::new(Table {
+            entries: hash_map(),
             entries_max,
-            generation: Cell::new(0),
-        }
+            generation: 0,
+        })))
     }
 
     /// Marks all entries as stale, so that each is refreshed on its next use. The stale values are kept as a fallback.
     pub(crate) fn expire_all(&self) {
-        self.generation.set(self.generation.get() + 1);
+        self.0.write().generation += 1;
     }
 
     /// Returns the cached value for `name`. If it is older than `age_max`, refreshes it by calling `fetch` with the
@@ -59,39 +68,20 @@ impl<T: 'static> Cache<T> {
         &self,
         name: &str,
         age_max: impl FnOnce(&T) -> Duration,
-        fetch: impl FnOnce(Option<Rc<T>>) -> F,
-    ) -> Outcome<Rc<T>>
+        fetch: impl FnOnce(Option<Arc<T>>) -> F,
+    ) -> Outcome<Arc<T>>
     where
         F: Future<Output = Outcome<T>> + 'static,
     {
-        let entry = self.entry(name);
-        let known = entry.value.borrow().clone();
-        let is_failing = entry.failure.borrow().is_some();
-        if let Some(known) = &known {
-            let (checked, generation) = entry.checked.get();
-            let is_current = match is_failing {
-                true => checked.elapsed() < RETRY_PAUSE,
-                false => generation == self.generation.get() && checked.elapsed() < age_max(known),
-            };
-            if is_current {
-                return Ok(Rc::clone(known));
-            }
+        if let Some(value) = self.recent(name, age_max, RETRY_PAUSE) {
+            return Ok(value);
         }
-        let fetched = entry.fetched.notified();
-        let since = match entry.fetching_since.get() {
-            Some(since) => since,
-            None => self.start(name, &entry, fetch(known.clone())),
-        };
+        let (lookup, known, is_failing) = self.refresh(name, fetch);
         match known {
-            None => fetched.await,
-            Some(known) if is_failing => return Ok(known),
-            Some(_known) => drop(runtime::timeout(STALE_WAIT.saturating_sub(since.elapsed()), fetched).await),
+            Some(known) if is_failing => Ok(known),
+            // Waiting is rare, and its state would enlarge the future of every call.
+            known => Box::pin(lookup.outcome_or(known)).await,
         }
-        let value = entry.value.borrow().clone();
-        value.ok_or_else(|| {
-            let failure = entry.failure.borrow().clone();
-            failure.expect("a lookup that leaves no value records its failure")
-        })
     }
 
     /// Like [`Cache::get`], but waits for a refresh to finish, and fails if the refresh fails.
@@ -100,67 +90,109 @@ impl<T: 'static> Cache<T> {
         name: &str,
         age_max: Duration,
         fetch: impl FnOnce() -> F,
-    ) -> Outcome<Rc<T>>
+    ) -> Outcome<Arc<T>>
     where
         F: Future<Output = Outcome<T>> + 'static,
     {
-        let entry = self.entry(name);
-        let (checked, generation) = entry.checked.get();
-        let is_recent = generation == self.generation.get() && checked.elapsed() < age_max;
-        if !is_recent || entry.value.borrow().is_none() || entry.failure.borrow().is_some() {
-            let fetched = entry.fetched.notified();
-            if entry.fetching_since.get().is_none() {
-                self.start(name, &entry, fetch());
-            }
-            fetched.await;
+        match self.recent(name, |_value| age_max, Duration::ZERO) {
+            Some(value) => Ok(value),
+            None => self.refresh(name, |_previous| fetch()).0.outcome().await,
         }
-        let (failure, value) = (entry.failure.borrow().clone(), entry.value.borrow().clone());
-        failure.map_or_else(|| Ok(value.expect("a lookup that did not fail leaves its value")), Err)
     }
 
-    /// Spawns a lookup as a separate task, so that it continues if its callers time out or are cancelled.
-    fn start(&self, name: &str, entry: &Rc<Entry<T>>, lookup: impl Future<Output = Outcome<T>> + 'static) -> Instant {
-        let (now, generation) = (Instant::now(), self.generation.get());
-        entry.fetching_since.set(Some(now));
-        let (name, entry, entries) = (name.to_owned(), Rc::clone(entry), Rc::clone(&self.entries));
-        runtime::spawn(async move {
-            let outcome = lookup.await;
-            entry.failure.replace(outcome.as_ref().err().cloned());
-            match outcome {
-                Ok(value) => drop(entry.value.replace(Some(Rc::new(value)))),
-                Err(refusal) if is_absence(&refusal) => drop(entry.value.take()),
-                Err(refusal) => tracing::debug!(name, cause = refusal.text, "lookup failed; keeping any cached value"),
-            }
-            if entry.value.borrow().is_none() {
-                entries.borrow_mut().remove(&name);
-            }
-            entry.checked.set((Instant::now(), generation));
-            entry.fetching_since.set(None);
-            entry.fetched.notify_waiters();
+    /// Returns a value that needs no lookup yet. After a failed lookup, that holds for `retry_pause`.
+    fn recent(&self, name: &str, age_max: impl FnOnce(&T) -> Duration, retry_pause: Duration) -> Option<Arc<T>> {
+        let table = self.0.read();
+        let entry = table.entries.get(name)?;
+        let (value, age) = (entry.value.as_ref()?, entry.checked.elapsed());
+        let is_recent = match entry.is_failing {
+            true => age < retry_pause,
+            false => entry.generation == table.generation && age < age_max(value),
+        };
+        is_recent.then(|| Arc::clone(value))
+    }
+
+    /// Starts a lookup unless one is running. Also returns the last known value, and whether the last lookup failed.
+    fn refresh<F>(&self, name: &str, fetch: impl FnOnce(Option<Arc<T>>) -> F) -> (Arc<Lookup<T>>, Option<Arc<T>>, bool)
+    where
+        F: Future<Output = Outcome<T>> + 'static,
+    {
+        let mut table = self.0.write();
+        let (generation, entry) = (table.generation, table.entry(name));
+        let lookup = entry.running.get_or_insert_with(|| {
+            let (table, name, fetched) = (Arc::clone(&self.0), name.to_owned(), fetch(entry.value.clone()));
+            // A separate task continues if its callers time out or are cancelled.
+            runtime::spawn(async move {
+                let outcome = fetched.await.map(Arc::new);
+                table.write().finish(&name, generation, outcome);
+            });
+            Arc::new(Lookup {
+                since: Instant::now(),
+                outcome: OnceLock::new(),
+                finished: Notify::new(),
+            })
         });
-        now
+        (Arc::clone(lookup), entry.value.clone(), entry.is_failing)
     }
+}
 
-    fn entry(&self, name: &str) -> Rc<Entry<T>> {
-        let mut entries = self.entries.borrow_mut();
-        if let Some(entry) = entries.get(name) {
-            return Rc::clone(entry);
-        }
-        if entries.len() >= self.entries_max {
+impl<T> Table<T> {
+    fn entry(&mut self, name: &str) -> &mut Entry<T> {
+        let entries = &mut self.entries;
+        if entries.len() >= self.entries_max && !entries.contains_key(name) {
             // Entries in use are refreshed regularly, so those checked longest ago are the idle ones.
-            let newest_evicted = eviction_threshold(entries.values().map(|entry| entry.checked.get().0).collect());
-            entries
-                .retain(|_name, entry| entry.checked.get().0 > newest_evicted || entry.fetching_since.get().is_some());
+            let newest_evicted = eviction_threshold(entries.values().map(|entry| entry.checked).collect());
+            entries.retain(|_name, entry| entry.checked > newest_evicted || entry.running.is_some());
         }
-        let entry = Rc::new(Entry {
-            value: RefCell::new(None),
-            checked: Cell::new((Instant::now(), 0)),
-            failure: RefCell::new(None),
-            fetching_since: Cell::new(None),
-            fetched: Notify::new(),
-        });
-        entries.insert(name.to_owned(), Rc::clone(&entry));
-        entry
+        entries.entry(name.to_owned()).or_insert_with(|| Entry {
+            value: None,
+            checked: Instant::now(),
+            generation: 0,
+            is_failing: false,
+            running: None,
+        })
+    }
+
+    fn finish(&mut self, name: &str, generation: u64, outcome: Outcome<Arc<T>>) {
+        let entry = self.entries.get_mut(name).expect("an entry is kept during its lookup");
+        (entry.checked, entry.generation, entry.is_failing) = (Instant::now(), generation, outcome.is_err());
+        match &outcome {
+            Ok(value) => entry.value = Some(Arc::clone(value)),
+            Err(refusal) if is_absence(refusal) => entry.value = None,
+            Err(refusal) => tracing::debug!(name, cause = refusal.text, "lookup failed; keeping any cached value"),
+        }
+        if let Some(lookup) = entry.running.take() {
+            lookup.outcome.get_or_init(|| outcome);
+            lookup.finished.notify_waiters();
+        }
+        if entry.value.is_none() {
+            self.entries.remove(name);
+        }
+    }
+}
+
+impl<T> Lookup<T> {
+    async fn outcome(&self) -> Outcome<Arc<T>> {
+        loop {
+            // Another thread can finish the lookup at any time, so the wait must begin before the check.
+            let finished = self.finished.notified();
+            match self.outcome.get() {
+                Some(outcome) => return outcome.clone(),
+                None => finished.await,
+            }
+        }
+    }
+
+    /// Like [`Lookup::outcome`], but returns the `known` value if the lookup fails or is slow.
+    async fn outcome_or(&self, known: Option<Arc<T>>) -> Outcome<Arc<T>> {
+        let Some(known) = known else {
+            return self.outcome().await;
+        };
+        match runtime::timeout(STALE_WAIT.saturating_sub(self.since.elapsed()), self.outcome()).await {
+            Ok(Ok(value)) => Ok(value),
+            Ok(Err(refusal)) if is_absence(&refusal) => Err(refusal),
+            _ => Ok(known),
+        }
     }
 }
 

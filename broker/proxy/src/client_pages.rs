@@ -2,7 +2,7 @@
 
 use runtime::sync::Notify;
 use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// Maximum clients per page.
 const PAGE_SIZE: usize = 128;
@@ -10,19 +10,19 @@ const PAGE_SIZE: usize = 128;
 /// The client IDs of each page. A client stays on its page until it is removed.
 #[derive(Default)]
 pub(crate) struct Pages {
-    ids: Vec<BTreeSet<Rc<str>>>,
+    ids: Vec<BTreeSet<Arc<str>>>,
     with_room: BTreeSet<usize>,
     changed: BTreeSet<usize>,
-    on_change: Rc<Notify>,
+    on_change: Arc<Notify>,
 }
 
 impl Pages {
     /// Adds a client to the first page with room, and returns that page.
-    pub(crate) fn add(&mut self, id: &Rc<str>) -> usize {
+    pub(crate) fn add(&mut self, id: &Arc<str>) -> usize {
         let page = self.with_room.pop_first().unwrap_or(self.ids.len());
         self.ids.resize_with(self.ids.len().max(page + 1), BTreeSet::new);
         if let Some(ids) = self.ids.get_mut(page) {
-            ids.insert(Rc::clone(id));
+            ids.insert(Arc::clone(id));
             self.with_room.extend((ids.len() < PAGE_SIZE).then_some(page));
         }
         self.mark_changed(page);
@@ -36,7 +36,7 @@ impl Pages {
         }
     }
 
-    pub(crate) fn ids(&self, page: usize) -> impl Iterator<Item = &Rc<str>> {
+    pub(crate) fn ids(&self, page: usize) -> impl Iterator<Item = &Arc<str>> {
         self.ids.get(page).into_iter().flatten()
     }
 
@@ -55,7 +55,7 @@ impl Pages {
     }
 
     /// Returns the notifier of changes. It supports one waiter.
-    pub(crate) fn on_change(&self) -> Rc<Notify> {
-        Rc::clone(&self.on_change)
+    pub(crate) fn on_change(&self) -> Arc<Notify> {
+        Arc::clone(&self.on_change)
     }
 }

@@ -5,9 +5,8 @@
 
 use crate::refusal::Refusal;
 use crate::wire::{Code, MessageType};
-use http::HeaderMap;
 
-type Release = [u32; 3];
+pub(crate) type Release = [u32; 3];
 
 /// The client library and version that made a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,14 +21,8 @@ pub(crate) enum ClientVersion {
 }
 
 impl ClientVersion {
-    pub(crate) fn of(headers: &HeaderMap) -> ClientVersion {
-        let text = |name| {
-            headers
-                .get(name)
-                .and_then(|value| value.to_str().ok())
-                .unwrap_or_default()
-        };
-        match (text("x-mq-language"), release_of(text("x-mq-client-version"))) {
+    pub(crate) fn of(language: &str, release: Option<Release>) -> ClientVersion {
+        match (language, release) {
             ("JAVA", Some(release)) => ClientVersion::Java(release),
             ("RUST", Some([5, 0, 0])) => ClientVersion::FirstRust,
             // The Node.js client reports HTTP.
@@ -86,10 +79,7 @@ mod tests {
     use super::*;
 
     fn client(language: &str, version: &str) -> ClientVersion {
-        let mut headers = HeaderMap::new();
-        headers.insert("x-mq-language", language.parse().unwrap());
-        headers.insert("x-mq-client-version", version.parse().unwrap());
-        ClientVersion::of(&headers)
+        ClientVersion::of(language, release_of(version))
     }
 
     #[test]

@@ -4,13 +4,12 @@
 //! settings again after a proxy restart. Every client whose messages are renewed has an entry, which expires when its
 //! calls stop.
 
+use crate::caller::Caller;
 use crate::client_pages::Pages;
-use crate::client_version::release_of;
-use crate::service::Caller;
+use crate::client_version::Release;
 use crate::wire::{PubSub, Settings, TelemetryCommand};
 use crate::work;
 use bytes::Bytes;
-use http::HeaderMap;
 use protocol::body::group::Connection;
 use protocol::body::heartbeat::{ConsumeType, ConsumerData};
 use protocol::body::proxied_clients::ProxiedClient;
@@ -21,7 +20,7 @@ use runtime::Instant;
 use runtime::sync::{Notify, mpsc};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a client may be inactive once its stream has closed. Clients reconnect or send a heartbeat within 10 s.
@@ -38,11 +37,11 @@ const SUBSCRIPTIONS_MAX: usize = 1024;
 const CANDIDATES_MAX: usize = 16;
 
 pub(crate) struct Clients {
-    by_id: BTreeMap<Rc<str>, Client>,
+    by_id: BTreeMap<Arc<str>, Client>,
     /// By topic: the producers that declared the topic in their settings.
     producers: BTreeMap<String, Producers>,
     /// The earliest time at which each client can expire. Activity does not update it, so that calls stay cheap.
-    expiries: BTreeSet<(Instant, Rc<str>)>,
+    expiries: BTreeSet<(Instant, Arc<str>)>,
     pages: Pages,
     /// `channelExpiredTimeout`.
     idle_max: Duration,
@@ -50,14 +49,14 @@ pub(crate) struct Clients {
 
 #[derive(Default)]
 struct Producers {
-    ids: BTreeSet<Rc<str>>,
+    ids: BTreeSet<Arc<str>>,
     /// The recipient of the last transaction check.
-    last: Rc<str>,
+    last: Arc<str>,
 }
 
 pub(crate) struct Client {
     /// The effective settings, as last sent to the client.
-    settings: Option<Rc<Settings>>,
+    settings: Option<Arc<Settings>>,
     /// The client has been told that its group is not FIFO.
     began_unordered: bool,
     /// The client description shown by admin tools.
@@ -77,7 +76,7 @@ pub(crate) struct Client {
 pub(crate) struct Stream {
     pub(crate) commands: mpsc::Sender<Bytes>,
     /// Notified to end the stream.
-    pub(crate) close: Rc<Notify>,
+    pub(crate) close: Arc<Notify>,
 }
 
 /// A client's lite topic subscriptions, which must be kept in sync with the brokers.
@@ -130,7 +129,7 @@ impl Clients {
             Some(PubSub::Publishing(publishing)) => {
                 for topic in &publishing.topics {
                     let producers = self.producers.entry(topic.name.clone()).or_default();
-                    if producers.ids.insert(Rc::clone(id)) {
+                    if producers.ids.insert(Arc::clone(id)) {
                         client.description.producer_groups.push(topic.name.clone());
                     }
                 }
@@ -138,7 +137,7 @@ impl Clients {
             Some(PubSub::Subscription(subscription)) => client.began_unordered |= subscription.fifo != Some(true),
             None => {}
         }
-        (client.settings, client.stream) = (Some(Rc::new(settings)), Some(stream.clone()));
+        (client.settings, client.stream) = (Some(Arc::new(settings)), Some(stream.clone()));
         if !had_stream || before != client.description {
             self.pages.mark_changed(client.page);
         }
@@ -147,7 +146,7 @@ impl Clients {
     fn add(&mut self, caller: &Caller) {
         let id = &caller.client_id;
         self.by_id
-            .insert(Rc::clone(id), Client::new(caller, self.pages.add(id)));
+            .insert(Arc::clone(id), Client::new(caller, self.pages.add(id)));
         self.schedule_expiry(id);
     }
 
@@ -266,7 +265,7 @@ impl Clients {
     }
 
     /// Detaches a closed stream from its client. Returns false if the client is gone or has a newer stream.
-    pub(crate) fn stream_ended(&mut self, id: &Rc<str>, stream: &Stream) -> bool {
+    pub(crate) fn stream_ended(&mut self, id: &Arc<str>, stream: &Stream) -> bool {
         let Some(client) = self.by_id.get_mut(id) else {
             return false;
         };
@@ -282,11 +281,11 @@ impl Clients {
         ended.is_some()
     }
 
-    fn schedule_expiry(&mut self, id: &Rc<str>) {
+    fn schedule_expiry(&mut self, id: &Arc<str>) {
         let Some(client) = self.by_id.get_mut(id) else { return };
-        self.expiries.remove(&(client.expiry_check, Rc::clone(id)));
+        self.expiries.remove(&(client.expiry_check, Arc::clone(id)));
         client.expiry_check = client.expires_at(self.idle_max);
-        self.expiries.insert((client.expiry_check, Rc::clone(id)));
+        self.expiries.insert((client.expiry_check, Arc::clone(id)));
     }
 
     /// Whether [`Clients::check_next_expiry`] has a client to check.
@@ -296,7 +295,7 @@ impl Clients {
 
     /// Checks the client that can expire first, and removes and returns it if it has been inactive for too long. Its
     /// stream is closed, so that a client that was only paused sends its settings again.
-    pub(crate) fn check_next_expiry(&mut self, now: Instant) -> Option<(Rc<str>, Client)> {
+    pub(crate) fn check_next_expiry(&mut self, now: Instant) -> Option<(Arc<str>, Client)> {
         let (_check, id) = self.expiries.pop_first()?;
         if self.by_id.get(&id)?.expires_at(self.idle_max) >= now {
             self.schedule_expiry(&id);
@@ -364,7 +363,7 @@ impl Clients {
             .filter_map(|id| Some((id, self.commands_of(id)?)));
         let with_room = streams.clone().find(|(_id, commands)| commands.capacity() > 0);
         let (id, commands) = with_room.or_else(|| streams.next())?;
-        let (id, commands) = (Rc::clone(id), commands.clone());
+        let (id, commands) = (Arc::clone(id), commands.clone());
         self.producers.get_mut(topic)?.last = id;
         Some(commands)
     }
@@ -399,7 +398,7 @@ impl Client {
         self.last_seen + limit
     }
 
-    pub(crate) fn settings(&self) -> Option<Rc<Settings>> {
+    pub(crate) fn settings(&self) -> Option<Arc<Settings>> {
         self.settings.clone()
     }
 
@@ -431,19 +430,13 @@ pub(crate) struct Library {
 }
 
 impl Library {
-    pub(crate) fn of(headers: &HeaderMap) -> Library {
-        let text = |name| {
-            headers
-                .get(name)
-                .and_then(|value| value.to_str().ok())
-                .unwrap_or_default()
-        };
-        let language = match text("x-mq-language") {
+    pub(crate) fn of(language: &str, release: Option<Release>) -> Library {
+        let language = match language {
             "GOLANG" => Language::Go,
             name => Language::from_name(name),
         };
         // Each release has two ordinals. One that has no ordinal is listed with the proxy's version.
-        let ordinal = match release_of(text("x-mq-client-version")) {
+        let ordinal = match release {
             Some([5, minor @ 0..10, patch @ 0..10]) => i32::try_from(2 * (10 * minor + patch)).ok(),
             _ => None,
         };

@@ -3,13 +3,18 @@
 //! While clients use the brokers, [`Cluster::monitor`] polls one route per broker group. When a group has a new master,
 //! all routes expire. Requests to the old master fail as soon as it misses a probe, so clients resume without waiting
 //! for a timeout. A broker that did not respond is *suspect*: sends avoid it until it responds to a probe.
+//!
+//! All threads share one [`ClusterView`]. A route depends on the routes before it, so separate views could send one
+//! message group to different queues.
 
 use crate::cache::{Cache, is_absence};
 use crate::limits::Limits;
-use crate::name_servers::NameServers;
 use crate::refusal::{Outcome, Refusal};
+use crate::threads::Threads;
 use crate::topic_route::{Member, TopicRoute, are_keys_moved};
 use bytes::Bytes;
+use client::Client;
+use parking_lot::{Mutex, RwLock};
 use protocol::body::from_slice;
 use protocol::body::route::TopicRouteData;
 use protocol::header::Header as _;
@@ -18,12 +23,13 @@ use protocol::header::topic::GetTopicConfigRequest;
 use protocol::model::names::AUTO_CREATE_TOPIC;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use remoting::{Connections, Handler, NoRequests, RpcClient};
+use remoting::{Connection, Connections, Handler, NoRequests, RpcClient};
 use runtime::Instant;
 use runtime::sync::{Notify, join_all};
-use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 const MONITOR_INTERVAL: Duration = Duration::from_millis(400);
@@ -39,27 +45,33 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Probing of a suspect broker stops after this long without a request for it.
 const SUSPECT_IDLE_MAX: Duration = Duration::from_secs(60);
 
+/// One thread's access to the cluster.
 pub(crate) struct Cluster {
-    pub(crate) name_servers: NameServers,
+    view: Arc<ClusterView>,
+    threads: Threads,
     /// Connections to brokers, for all requests except reads of messages.
     pub(crate) rpc: RpcClient,
     /// Connections for pops and pulls. On a shared connection, the response to a send would wait behind their messages,
     /// and held pops could use up the limit on requests in flight.
     reads: RpcClient,
+}
+
+/// The known state of the cluster.
+pub(crate) struct ClusterView {
     routes: Cache<TopicRoute>,
     route_age_max: Duration,
     absence_max: Duration,
     /// The latest known masters, keyed by broker name.
-    masters: RefCell<BTreeMap<String, Master>>,
+    masters: Mutex<BTreeMap<String, Master>>,
     /// The names of the groups whose keys a drain has moved. This covers topics that are not used during the drain.
-    retiring: RefCell<BTreeSet<String>>,
+    retiring: Mutex<BTreeSet<String>>,
     /// Brokers that failed to respond, keyed by address.
-    suspects: RefCell<BTreeMap<String, Suspect>>,
-    are_name_servers_down: Cell<bool>,
+    suspects: RwLock<BTreeMap<String, Suspect>>,
+    are_name_servers_down: AtomicBool,
     /// Notified when a group has a new master, or a suspect broker responds again.
     master_available: Notify,
-    /// The monitor is idle after this time.
-    monitor_until: Cell<Instant>,
+    /// The monitor is idle from this value of [`seconds_of`] on. With whole seconds, few requests write it.
+    monitor_until_s: AtomicU64,
     monitor_needed: Notify,
 }
 
@@ -83,24 +95,49 @@ struct Suspect {
     is_probed: bool,
 }
 
-impl Cluster {
-    pub(crate) fn new(name_servers: NameServers, handler: Rc<dyn Handler>, limits: &Limits) -> Rc<Cluster> {
-        let connections = Connections::new(remoting::Limits::default());
-        Rc::new(Cluster {
-            name_servers,
-            rpc: RpcClient::new(connections.clone(), handler),
-            reads: RpcClient::new(connections, Rc::new(NoRequests)),
+impl ClusterView {
+    pub(crate) fn new(limits: &Limits) -> ClusterView {
+        ClusterView {
             routes: Cache::new(limits.routes.entries_max),
             route_age_max: limits.routes.age_max,
             absence_max: limits.broker_absence_max,
-            masters: RefCell::default(),
-            retiring: RefCell::default(),
-            suspects: RefCell::default(),
-            are_name_servers_down: Cell::new(false),
+            masters: Mutex::default(),
+            retiring: Mutex::default(),
+            suspects: RwLock::default(),
+            are_name_servers_down: AtomicBool::new(false),
             master_available: Notify::new(),
-            monitor_until: Cell::new(Instant::now()),
+            monitor_until_s: AtomicU64::new(0),
             monitor_needed: Notify::new(),
+        }
+    }
+}
+
+impl Cluster {
+    pub(crate) fn new(view: Arc<ClusterView>, threads: Threads, handler: Rc<dyn Handler>) -> Rc<Cluster> {
+        let mut limits = remoting::Limits::default();
+        limits.large_frames_max /= threads.count();
+        let connections = Connections::new(limits);
+        Rc::new(Cluster {
+            view,
+            threads,
+            rpc: RpcClient::new(connections.clone(), handler),
+            reads: RpcClient::new(connections, Rc::new(NoRequests)),
         })
+    }
+
+    /// Runs `query` with the main thread's client, so that all threads follow the same name server.
+    pub(crate) async fn query_name_server<T, F>(
+        &self,
+        query: impl FnOnce(Client) -> F + Send + 'static,
+    ) -> Result<T, client::Error>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, client::Error>> + 'static,
+    {
+        let result = self
+            .threads
+            .call_main(|proxy| async move { query(proxy.main().name_servers.client()?).await });
+        result.await.unwrap_or(Err(client::Error::NoNameServer))
     }
 
     /// Returns the connections that carry requests with this code.
@@ -122,7 +159,7 @@ impl Cluster {
     /// Waits until a broker group of the topic has a master that is not suspect, or no longer hosts the topic.
     pub(crate) async fn await_master(self: &Rc<Self>, topic: &str, broker_name: &str) {
         loop {
-            let available = self.master_available.notified();
+            let available = self.view.master_available.notified();
             self.note_use(Duration::ZERO);
             let Ok(route) = self.route(topic).await else { return };
             let is_served = |member: &Member| member.master().is_some_and(|address| !self.is_suspect(address));
@@ -133,25 +170,25 @@ impl Cluster {
         }
     }
 
-    pub(crate) async fn route(self: &Rc<Self>, topic: &str) -> Outcome<Rc<TopicRoute>> {
-        self.route_within(topic, self.route_age_max).await
+    pub(crate) async fn route(self: &Rc<Self>, topic: &str) -> Outcome<Arc<TopicRoute>> {
+        self.route_within(topic, self.view.route_age_max).await
     }
 
     /// Like [`Cluster::route`], but for use after a request has indicated that the cached route may be stale.
-    pub(crate) async fn fresh_route(self: &Rc<Self>, topic: &str) -> Outcome<Rc<TopicRoute>> {
+    pub(crate) async fn fresh_route(self: &Rc<Self>, topic: &str) -> Outcome<Arc<TopicRoute>> {
         self.route_within(topic, REFRESH_PAUSE).await
     }
 
-    async fn route_within(self: &Rc<Self>, topic: &str, age_max: Duration) -> Outcome<Rc<TopicRoute>> {
+    async fn route_within(self: &Rc<Self>, topic: &str, age_max: Duration) -> Outcome<Arc<TopicRoute>> {
         let age_max = |route: &TopicRoute| match route.is_complete() {
             true => age_max,
             false => age_max.min(INCOMPLETE_AGE_MAX),
         };
         let fetch = |previous| Rc::clone(self).fetch_route(topic.to_owned(), previous);
-        self.routes.get(topic, age_max, fetch).await
+        self.view.routes.get(topic, age_max, fetch).await
     }
 
-    async fn fetch_route(self: Rc<Self>, topic: String, previous: Option<Rc<TopicRoute>>) -> Outcome<TopicRoute> {
+    async fn fetch_route(self: Rc<Self>, topic: String, previous: Option<Arc<TopicRoute>>) -> Outcome<TopicRoute> {
         let requested = Instant::now();
         let (Listing { data, deleted_ago }, not_found) = match self.listing(&topic).await.map_err(Refusal::from) {
             Ok(listing) => (listing, None),
@@ -173,8 +210,9 @@ impl Cluster {
             }
         }
         let is_member = |name: &str| members.iter().any(|member| member.name() == name);
-        self.masters
-            .borrow_mut()
+        self.view
+            .masters
+            .lock()
             .retain(|name, master| master.topic != topic || is_member(name));
         let order_conf = match not_found {
             Some(refusal) if members.is_empty() => return Err(refusal),
@@ -200,10 +238,10 @@ impl Cluster {
         let absent_since = match response {
             Some(ResponseCode::TOPIC_NOT_EXIST) => return None,
             Some(_alive) => None,
-            None if self.retiring.borrow().contains(member.name()) => return None,
+            None if self.view.retiring.lock().contains(member.name()) => return None,
             None => Some(member.absent_since.unwrap_or_else(Instant::now)),
         };
-        if absent_since.is_some_and(|since| since.elapsed() >= self.absence_max) {
+        if absent_since.is_some_and(|since| since.elapsed() >= self.view.absence_max) {
             let broker = member.name();
             tracing::warn!(
                 topic,
@@ -233,15 +271,19 @@ impl Cluster {
     }
 
     async fn listing(self: &Rc<Self>, topic: &str) -> Result<Listing, client::Error> {
-        let client = self.name_servers.client()?;
         let header = GetRouteInfoRequest {
             topic: topic.to_owned(),
             accept_standard_json_only: Some(true),
         };
         let request = RequestCode::GET_ROUTEINFO_BY_TOPIC;
-        let result = client.invoke_name_server(request, &header, Bytes::new()).await;
+        let query =
+            move |client: Client| async move { client.invoke_name_server(request, &header, Bytes::new()).await };
+        let result = self.query_name_server(query).await;
         let is_down = matches!(result, Err(client::Error::NoAnswer { .. }));
-        match (self.are_name_servers_down.replace(is_down), &result) {
+        match (
+            self.view.are_name_servers_down.swap(is_down, Ordering::Relaxed),
+            &result,
+        ) {
             (false, Err(error)) if is_down => tracing::warn!(%error, "no name server responds; serving cached routes"),
             (true, _) if !is_down => tracing::info!("a name server responds again"),
             _ => {}
@@ -259,9 +301,9 @@ impl Cluster {
         }
         for queues in &data.queue_datas {
             if are_keys_moved(queues) {
-                self.retiring.borrow_mut().insert(queues.broker_name.clone());
+                self.view.retiring.lock().insert(queues.broker_name.clone());
             } else {
-                self.retiring.borrow_mut().remove(&queues.broker_name);
+                self.view.retiring.lock().remove(&queues.broker_name);
             }
         }
         let header = GetRouteInfoResponse::decode(response.ext()).ok();
@@ -271,7 +313,7 @@ impl Cluster {
     }
 
     fn note_master(self: &Rc<Self>, broker_name: &str, address: &str, topic: &str) {
-        let mut masters = self.masters.borrow_mut();
+        let mut masters = self.view.masters.lock();
         let master = masters.entry(broker_name.to_owned()).or_insert_with(|| Master {
             address: address.to_owned(),
             topic: topic.to_owned(),
@@ -285,9 +327,12 @@ impl Cluster {
                 new = address,
                 "a broker group has a new master"
             );
-            self.routes.expire_all();
-            runtime::spawn(Rc::clone(self).watch_former_master(broker_name.to_owned(), old));
-            self.master_available.notify_waiters();
+            self.view.routes.expire_all();
+            let broker_name = broker_name.to_owned();
+            self.threads.run_on_all(move |proxy| {
+                runtime::spawn(Rc::clone(proxy.brokers.cluster()).watch_former_master(broker_name, old));
+            });
+            self.view.master_available.notify_waiters();
         }
     }
 
@@ -301,8 +346,11 @@ impl Cluster {
                 .into_iter()
                 .filter_map(|client| client.open_connection(&address))
         };
-        while connections().next().is_some() && self.master_address(&broker_name).as_ref() != Some(&address) {
-            if self.is_suspect(&address) || self.probe(&address, AUTO_CREATE_TOPIC).await.is_none() {
+        // A thread may have only its connection for reads, and opening another would take longer to fail.
+        while let Some(open) = connections().next()
+            && self.master_address(&broker_name).as_ref() != Some(&address)
+        {
+            if self.is_suspect(&address) || self.probe_on(&open, &address, AUTO_CREATE_TOPIC).await.is_none() {
                 clients.into_iter().for_each(|client| client.disconnect(&address));
                 return;
             }
@@ -315,24 +363,31 @@ impl Cluster {
 
     /// The latest known master of a broker group.
     pub(crate) fn master_address(&self, broker_name: &str) -> Option<String> {
-        self.masters
-            .borrow()
+        self.view
+            .masters
+            .lock()
             .get(broker_name)
             .map(|master| master.address.clone())
     }
 
     pub(crate) fn is_suspect(&self, address: &str) -> bool {
-        let mut suspects = self.suspects.borrow_mut();
+        if !self.view.suspects.read().contains_key(address) {
+            return false;
+        }
+        let mut suspects = self.view.suspects.write();
         let suspect = suspects.get_mut(address);
         suspect.map(|suspect| suspect.needed = Instant::now()).is_some()
     }
 
     /// Records whether the broker at `address` responded to a request.
     pub(crate) fn note_response(&self, address: &str, has_responded: bool) {
-        let mut suspects = self.suspects.borrow_mut();
+        if has_responded && !self.view.suspects.read().contains_key(address) {
+            return;
+        }
+        let mut suspects = self.view.suspects.write();
         if has_responded {
             if suspects.remove(address).is_some() {
-                self.master_available.notify_waiters();
+                self.view.master_available.notify_waiters();
             }
         } else {
             suspects.entry(address.to_owned()).or_insert(Suspect {
@@ -344,30 +399,33 @@ impl Cluster {
 
     /// Requests a topic's configuration from a broker. Returns the response code, if the broker responds.
     async fn probe(&self, address: &str, topic: &str) -> Option<ResponseCode> {
+        // The connection attempt has its own, longer timeout, which a distant broker may need.
+        let Ok(connection) = self.rpc.connection(address).await else {
+            self.note_response(address, false);
+            return None;
+        };
+        self.probe_on(&connection, address, topic).await
+    }
+
+    async fn probe_on(&self, connection: &Rc<Connection>, address: &str, topic: &str) -> Option<ResponseCode> {
         let header = GetTopicConfigRequest {
             topic: topic.to_owned(),
             logical: None,
         };
-        let (rpc, code) = (&self.rpc, RequestCode::GET_TOPIC_CONFIG);
-        // The connection attempt has its own, longer timeout, which a distant broker may need.
-        let response = match rpc.connection(address).await {
-            Ok(connection) => {
-                connection
-                    .invoke(code, |out| header.encode(out), Bytes::new(), PROBE_TIMEOUT)
-                    .await
-            }
-            Err(error) => Err(error),
-        };
+        let code = RequestCode::GET_TOPIC_CONFIG;
+        let response = connection
+            .invoke(code, |out| header.encode(out), Bytes::new(), PROBE_TIMEOUT)
+            .await;
         self.note_response(address, response.is_ok());
         response.ok().map(|response| response.response_code())
     }
 
     /// Keeps the monitor running for a client's request that may take up to `limit`.
     pub(crate) fn note_use(&self, limit: Duration) {
-        let (now, until) = (Instant::now(), self.monitor_until.get());
-        self.monitor_until.set(until.max(now + limit + MONITOR_LINGER));
-        if until <= now {
-            self.monitor_needed.notify_one();
+        let until_s = seconds_of(Instant::now() + limit + MONITOR_LINGER);
+        if self.view.monitor_until_s.load(Ordering::Relaxed) < until_s {
+            self.view.monitor_until_s.fetch_max(until_s, Ordering::Relaxed);
+            self.view.monitor_needed.notify_one();
         }
     }
 
@@ -375,8 +433,8 @@ impl Cluster {
     pub(crate) async fn monitor(self: Rc<Self>) {
         let mut next_round = Instant::now();
         loop {
-            while self.monitor_until.get() <= Instant::now() {
-                self.monitor_needed.notified().await;
+            while self.view.monitor_until_s.load(Ordering::Relaxed) <= seconds_of(Instant::now()) {
+                self.view.monitor_needed.notified().await;
             }
             let is_full_round = next_round <= Instant::now();
             if is_full_round {
@@ -384,7 +442,7 @@ impl Cluster {
                 self.probe_suspects();
             }
             let topics: BTreeSet<String> = {
-                let (masters, suspects) = (self.masters.borrow(), self.suspects.borrow());
+                let (masters, suspects) = (self.view.masters.lock(), self.view.suspects.read());
                 let polled = masters
                     .values()
                     .filter(|master| is_full_round || suspects.contains_key(&master.address));
@@ -396,17 +454,21 @@ impl Cluster {
     }
 
     fn probe_suspects(self: &Rc<Self>) {
-        let mut suspects = self.suspects.borrow_mut();
+        let mut suspects = self.view.suspects.write();
         suspects.retain(|_address, suspect| suspect.needed.elapsed() < SUSPECT_IDLE_MAX);
         for (address, suspect) in suspects.iter_mut().filter(|(_address, suspect)| !suspect.is_probed) {
             suspect.is_probed = true;
             let (cluster, address) = (Rc::clone(self), address.clone());
             runtime::spawn(async move {
                 cluster.probe(&address, AUTO_CREATE_TOPIC).await;
-                if let Some(suspect) = cluster.suspects.borrow_mut().get_mut(&address) {
+                if let Some(suspect) = cluster.view.suspects.write().get_mut(&address) {
                     suspect.is_probed = false;
                 }
             });
         }
     }
+}
+
+fn seconds_of(instant: Instant) -> u64 {
+    Duration::from_nanos(instant.as_nanos()).as_secs()
 }

@@ -15,6 +15,8 @@ pub enum Error {
     ParseFile { path: PathBuf, source: json5::Error },
     #[error("failed to create an event loop: {0}")]
     EventLoop(#[source] io::Error),
+    #[error("{0}; fix: lower grpcThreads")]
+    Thread(#[from] runtime::background::StartError),
     #[error("no name server is configured; fix: pass -n HOST:9876, or set namesrvAddr in the file")]
     NoNameServer,
     #[error("proxyMode {value} is invalid; fix: use cluster or local")]

@@ -11,6 +11,7 @@ use protocol::body::group::SubscriptionGroupConfig;
 use protocol::header::group::GetSubscriptionGroupConfigRequest;
 use protocol::request_code::RequestCode;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum cache age. Group configuration changes take effect within this time.
@@ -30,7 +31,7 @@ impl GroupConfigs {
         brokers: &Brokers,
         address: &str,
         group: &str,
-    ) -> Outcome<Rc<SubscriptionGroupConfig>> {
+    ) -> Outcome<Arc<SubscriptionGroupConfig>> {
         let fetch = || {
             let (cluster, address, group) = (Rc::clone(brokers.cluster()), address.to_owned(), group.to_owned());
             let (code, header) = (
@@ -49,7 +50,7 @@ impl GroupConfigs {
         brokers: &Brokers,
         topic: Option<&str>,
         group: &str,
-    ) -> Outcome<Option<Rc<SubscriptionGroupConfig>>> {
+    ) -> Outcome<Option<Arc<SubscriptionGroupConfig>>> {
         let masters = candidates(brokers, topic).await?;
         if masters.is_empty() {
             let text = format!("no master is available to read the configuration of group {group}");

@@ -1,33 +1,32 @@
 //! A minimal gRPC server over HTTP/2, with unary and streaming calls.
 //!
 //! Each connection belongs to one core and its handlers are not `Send`, which tonic requires. This module therefore
-//! frames messages itself, on top of hyper's HTTP/2.
+//! frames messages itself, on top of `h2`.
+
+mod connection;
+mod responder;
+mod transport;
+
+pub(crate) use connection::serve_connection;
+pub(crate) use responder::Responder;
 
 use crate::request_limits::{self, Reservation};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::bufread::MultiGzDecoder;
-use http::{HeaderMap, HeaderValue, Request, Response};
-use http_body::{Body, Frame};
-use hyper::body::Incoming;
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use runtime::sync::{Either, mpsc, oneshot, race};
-use std::collections::VecDeque;
-use std::convert::Infallible;
-use std::future::{Future, poll_fn};
+use h2::RecvStream;
 use std::io::Read as _;
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll};
 
+/// Maximum size of a request, excluding message bodies.
+pub(crate) const OVERHEAD_MAX: usize = 1 << 20;
 /// Size of the prefix of each message: a compression flag and the length.
 pub const PREFIX: usize = 5;
 const GZIP_MAGIC: [u8; 2] = [0x1F, 0x8B];
 /// Number of bytes to decompress between limit checks.
 const INFLATE_STEP: u64 = 64 << 10;
 
-/// Transport-level gRPC status. The application-level result is in the response message.
+/// Transport-level gRPC error status. The application-level result is in the response message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GrpcStatus {
-    Ok = 0,
     InvalidArgument = 3,
     ResourceExhausted = 8,
     Unimplemented = 12,
@@ -56,7 +55,7 @@ impl GrpcError {
 /// Reads the messages of a request body in order.
 #[derive(Debug)]
 pub(crate) struct Messages {
-    body: Incoming,
+    body: RecvStream,
     read: BytesMut,
     size_max: usize,
     /// The known size of a message that was rejected for exceeding `size_max`. The full size may be larger.
@@ -67,7 +66,7 @@ pub(crate) struct Messages {
 
 impl Messages {
     /// A message larger than `size_max` is rejected before it is read.
-    pub(crate) fn new(body: Incoming, size_max: usize, memory: Reservation) -> Messages {
+    pub(crate) fn new(body: RecvStream, size_max: usize, memory: Reservation) -> Messages {
         Messages {
             body,
             read: BytesMut::new(),
@@ -82,24 +81,31 @@ impl Messages {
     /// # Errors
     /// The message is too large or malformed, or the connection failed.
     pub(crate) async fn next<M: prost::Message + Default>(&mut self) -> Result<Option<M>, GrpcError> {
-        loop {
+        let message = loop {
             if let Some(message) = self.take()? {
-                let (decoded, memory) = request_limits::decode(message)?;
-                self.memory.resize(memory)?;
-                return Ok(Some(decoded));
+                break message;
             }
-            let frame = poll_fn(|cx| Pin::new(&mut self.body).poll_frame(cx)).await;
-            match frame {
-                Some(Ok(frame)) => {
-                    if let Ok(data) = frame.into_data() {
-                        self.read.extend_from_slice(&data);
-                    }
+            match self.next_data().await {
+                Some(Ok(mut data)) if self.read.is_empty() && is_one_plain_message(&data) => {
+                    data.advance(PREFIX);
+                    self.check_size(data.len())?;
+                    break data;
                 }
+                Some(Ok(data)) => self.read.extend_from_slice(&data),
                 Some(Err(error)) => return Err(GrpcError::new(GrpcStatus::Internal, error.to_string())),
                 None if self.read.is_empty() => return Ok(None),
                 None => return Err(GrpcError::new(GrpcStatus::Internal, "the request is truncated")),
             }
-        }
+        };
+        let (decoded, memory) = request_limits::decode(message)?;
+        self.memory.resize(memory)?;
+        Ok(Some(decoded))
+    }
+
+    /// Returns the next part of the body, and lets the client send as much again.
+    async fn next_data(&mut self) -> Option<Result<Bytes, h2::Error>> {
+        let data = self.body.data().await?;
+        Some(data.and_then(|data| self.body.flow_control().release_capacity(data.len()).map(|()| data)))
     }
 
     /// Call after [`Messages::next`] fails. Returns true if the message was rejected as too large but does not exceed
@@ -111,9 +117,9 @@ impl Messages {
         }
         let mut skipped = 0;
         while skipped <= size_max
-            && let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut self.body).poll_frame(cx)).await
+            && let Some(Ok(data)) = self.next_data().await
         {
-            skipped += frame.data_ref().map_or(0, Bytes::len);
+            skipped += data.len();
         }
         true
     }
@@ -177,177 +183,28 @@ impl Messages {
     }
 }
 
+/// Whether `data` is exactly one uncompressed message, which can be decoded without a copy.
+fn is_one_plain_message(data: &[u8]) -> bool {
+    matches!(data.split_first_chunk::<PREFIX>(), Some(([0, size @ ..], rest))
+        if usize::try_from(u32::from_be_bytes(*size)) == Ok(rest.len()))
+}
+
 /// Encodes a message with its gRPC prefix.
 #[must_use]
 pub fn framed(message: &impl prost::Message) -> Bytes {
-    let size = message.encoded_len();
-    let mut out = BytesMut::with_capacity(PREFIX + size);
-    out.put_u8(0);
-    out.put_u32(u32::try_from(size).unwrap_or(u32::MAX));
-    // The buffer grows as needed, so encoding cannot fail.
-    let _written = message.encode(&mut out);
-    out.freeze()
+    framed_all(std::slice::from_ref(message))
 }
 
-/// A response body: the messages, followed by the gRPC status in the trailers.
-pub(crate) struct Reply {
-    ready: VecDeque<Bytes>,
-    /// Receives the remaining messages of a streaming response.
-    streaming: Option<mpsc::Receiver<Bytes>>,
-    /// Receives the error if a streaming response ends abnormally.
-    failure: Option<oneshot::Receiver<GrpcError>>,
-    /// Ends a streaming response when the proxy stops.
-    stopping: Option<Pin<Box<dyn Future<Output = ()>>>>,
-    trailers: Option<HeaderMap>,
+/// Encodes messages with their prefixes into one buffer.
+pub(crate) fn framed_all(messages: &[impl prost::Message]) -> Bytes {
+    let mut out = Vec::with_capacity(messages.iter().map(|message| PREFIX + message.encoded_len()).sum());
+    for message in messages {
+        out.put_slice(&[0; PREFIX]);
+        let start = out.len();
+        // `encode` would compute the length again.
+        message.encode_raw(&mut out);
+        let size = u32::try_from(out.len() - start).unwrap_or(u32::MAX).to_be_bytes();
+        out[start - size.len()..start].copy_from_slice(&size);
+    }
+    out.into()
 }
-
-impl Reply {
-    /// Creates a complete response.
-    pub(crate) fn of(messages: impl IntoIterator<Item = Bytes>) -> Reply {
-        Reply {
-            ready: messages.into_iter().collect(),
-            streaming: None,
-            failure: None,
-            stopping: None,
-            trailers: Some(trailers(GrpcStatus::Ok, "")),
-        }
-    }
-
-    /// Creates a streaming response, which ends when the sender is dropped.
-    pub(crate) fn streaming(messages: mpsc::Receiver<Bytes>) -> Reply {
-        Reply {
-            streaming: Some(messages),
-            ..Reply::of([])
-        }
-    }
-
-    /// Ends a streaming response with the error status from `failure`, if one has been sent by the time the stream
-    /// ends.
-    pub(crate) fn or_failure(self, failure: oneshot::Receiver<GrpcError>) -> Reply {
-        Reply {
-            failure: Some(failure),
-            ..self
-        }
-    }
-
-    /// Ends a streaming response with `UNAVAILABLE` once `stopping` completes. That status makes clients reconnect.
-    pub(crate) fn until<F: Future<Output = ()> + 'static>(mut self, stopping: impl FnOnce() -> F) -> Reply {
-        if self.streaming.is_some() {
-            self.stopping = Some(Box::pin(stopping()));
-        }
-        self
-    }
-
-    /// Creates a response with an error status and no message.
-    pub(crate) fn failure(failure: &GrpcError) -> Reply {
-        Reply {
-            trailers: Some(trailers(failure.status, &failure.text)),
-            ..Reply::of([])
-        }
-    }
-
-    /// Adds the gRPC response headers.
-    pub(crate) fn into_response(self) -> Response<Reply> {
-        let mut response = Response::new(self);
-        let grpc = HeaderValue::from_static("application/grpc");
-        response.headers_mut().insert(http::header::CONTENT_TYPE, grpc);
-        let encodings = HeaderValue::from_static("gzip");
-        response.headers_mut().insert("grpc-accept-encoding", encodings);
-        response
-    }
-}
-
-fn trailers(status: GrpcStatus, text: &str) -> HeaderMap {
-    let mut trailers = HeaderMap::new();
-    trailers.insert("grpc-status", HeaderValue::from(status as i32));
-    if !text.is_empty() {
-        trailers.insert("grpc-message", percent_encoded(text));
-    }
-    trailers
-}
-
-/// Percent-encodes text for the `grpc-message` trailer.
-fn percent_encoded(text: &str) -> HeaderValue {
-    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
-    HeaderValue::try_from(utf8_percent_encode(text, ESCAPED).to_string()).expect("the encoded text is printable ASCII")
-}
-
-impl Body for Reply {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        if let Some(message) = self.ready.pop_front() {
-            return Poll::Ready(Some(Ok(Frame::data(message))));
-        }
-        if let Some(streaming) = &mut self.streaming {
-            let failure = match streaming.poll_recv(cx) {
-                Poll::Ready(Some(message)) => return Poll::Ready(Some(Ok(Frame::data(message)))),
-                Poll::Ready(None) => self.failure.take().and_then(|mut failure| failure.try_recv().ok()),
-                Poll::Pending => match self.stopping.as_mut().map(|stopping| stopping.as_mut().poll(cx)) {
-                    Some(Poll::Ready(())) => Some(GrpcError::stopping()),
-                    _ => return Poll::Pending,
-                },
-            };
-            self.streaming = None;
-            if let Some(failure) = failure {
-                self.trailers = Some(trailers(failure.status, &failure.text));
-            }
-        }
-        Poll::Ready(self.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.ready.is_empty() && self.streaming.is_none() && self.trailers.is_none()
-    }
-}
-
-/// Serves a connection until it closes, passing each request to `handler`. Sends GOAWAY once `stopping` is ready.
-pub(crate) async fn serve_connection<A, F>(
-    stream: runtime::TcpStream,
-    calls_max: u32,
-    stopping: impl Future<Output = ()>,
-    handler: A,
-) where
-    A: Fn(Request<Incoming>) -> F,
-    F: Future<Output = Reply> + 'static,
-{
-    let peer = stream.peer_address();
-    let mut stopping = pin!(stopping);
-    let stream = match race(remoting::HttpStream::begin(stream), stopping.as_mut()).await {
-        Either::First(Ok(stream)) => stream,
-        Either::First(Err(error)) => {
-            return tracing::debug!(?peer, %error, "gRPC connection closed before its first call");
-        }
-        Either::Second(()) => return,
-    };
-    let service = hyper::service::service_fn(|request| {
-        let pending = handler(request);
-        async move { Ok::<_, Infallible>(pending.await.into_response()) }
-    });
-    let connection = hyper::server::conn::http2::Builder::new(remoting::HttpTasks)
-        .max_header_list_size(HEADERS_MAX)
-        .max_concurrent_streams(calls_max)
-        .initial_stream_window_size(WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
-        .serve_connection(stream, service);
-    let mut connection = pin!(connection);
-    let served = match race(stopping, connection.as_mut()).await {
-        Either::First(()) => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
-        }
-        Either::Second(served) => served,
-    };
-    if let Err(error) = served {
-        tracing::debug!(?peer, %error, "gRPC connection failed");
-    }
-}
-
-const HEADERS_MAX: u32 = 16 << 10;
-/// HTTP/2 flow control windows in bytes, per call and per connection.
-const WINDOW: u32 = 1 << 20;
-const CONNECTION_WINDOW: u32 = 4 << 20;
-
-/// Maximum size of a request, excluding message bodies.
-pub(crate) const OVERHEAD_MAX: usize = 1 << 20;

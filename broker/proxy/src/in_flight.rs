@@ -9,7 +9,7 @@ use crate::work;
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum tracked messages. Further messages are not renewed, and are redelivered when their invisible time expires.
@@ -18,17 +18,21 @@ const IN_FLIGHT_MAX: usize = 1_000_000;
 /// An in-flight message's owning client and the data needed to renew its invisible time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct InFlightMessage {
-    pub(crate) client_id: Rc<str>,
+    pub(crate) client_id: Arc<str>,
     pub(crate) source: Source,
     /// The latest receipt handle.
     pub(crate) handle: String,
 }
 
 /// The group, the topic, and the handle that the client received. Handles of different groups can be equal.
-pub(crate) type Key = (Rc<str>, Rc<str>, String);
+pub(crate) type Key = (Arc<str>, Arc<str>, String);
 
 fn key(source: &Source, original: &str) -> Key {
-    (Rc::clone(&source.group), Rc::clone(&source.topic), original.to_owned())
+    (
+        Arc::clone(&source.group),
+        Arc::clone(&source.topic),
+        original.to_owned(),
+    )
 }
 
 struct Entry {
@@ -40,9 +44,9 @@ struct Entry {
 }
 
 pub(crate) struct InFlight {
-    entries: HashMap<Rc<Key>, Entry>,
-    by_expiry: BTreeMap<(Instant, u64), Rc<Key>>,
-    by_client: BTreeMap<(Rc<str>, u64), Rc<Key>>,
+    entries: HashMap<Arc<Key>, Entry>,
+    by_expiry: BTreeMap<(Instant, u64), Arc<Key>>,
+    by_client: BTreeMap<(Arc<str>, u64), Arc<Key>>,
     next_serial: u64,
 }
 
@@ -60,16 +64,16 @@ impl Default for InFlight {
 impl InFlight {
     /// Starts tracking a message whose invisible time expires at `until`.
     pub(crate) fn add(&mut self, held: InFlightMessage, since: Instant, until: Instant) {
-        let original = Rc::new(key(&held.source, &held.handle));
+        let original = Arc::new(key(&held.source, &held.handle));
         self.remove(&original);
         if self.entries.len() >= IN_FLIGHT_MAX {
             return;
         }
         let serial = self.next_serial;
         self.next_serial += 1;
-        self.by_expiry.insert((until, serial), Rc::clone(&original));
+        self.by_expiry.insert((until, serial), Arc::clone(&original));
         self.by_client
-            .insert((Rc::clone(&held.client_id), serial), Rc::clone(&original));
+            .insert((Arc::clone(&held.client_id), serial), Arc::clone(&original));
         self.entries.insert(
             original,
             Entry {
@@ -89,20 +93,24 @@ impl InFlight {
         work::visit();
         let entry = self.entries.remove(original)?;
         self.by_expiry.remove(&(entry.until, entry.serial));
-        self.by_client.remove(&(Rc::clone(&entry.held.client_id), entry.serial));
+        self.by_client
+            .remove(&(Arc::clone(&entry.held.client_id), entry.serial));
         Some(entry.held)
     }
 
     /// Stops renewing the message and returns its latest receipt handle.
     pub(crate) fn take(&mut self, source: &Source, original: &str) -> Option<String> {
+        if self.entries.is_empty() {
+            return None;
+        }
         self.remove(&key(source, original)).map(|held| held.handle)
     }
 
     /// Returns the messages that become visible within `margin`, and drops those among them older than `age_max`.
-    pub(crate) fn due_for_renewal(&mut self, now: Instant, margin: Duration, age_max: Duration) -> Vec<Rc<Key>> {
+    pub(crate) fn due_for_renewal(&mut self, now: Instant, margin: Duration, age_max: Duration) -> Vec<Arc<Key>> {
         let due = self.by_expiry.range(..=(now + margin, u64::MAX));
         let (renewed, too_old): (Vec<_>, Vec<_>) =
-            due.map(|(_expiry, original)| Rc::clone(original))
+            due.map(|(_expiry, original)| Arc::clone(original))
                 .partition(|original| {
                     work::visit();
                     self.entries
@@ -131,9 +139,11 @@ impl InFlight {
 
     /// Removes and returns all messages of a disconnected client.
     pub(crate) fn release(&mut self, client_id: &str) -> Vec<InFlightMessage> {
-        let client_id: Rc<str> = client_id.into();
-        let theirs = self.by_client.range((Rc::clone(&client_id), 0)..=(client_id, u64::MAX));
-        let theirs: Vec<Rc<Key>> = theirs.map(|(_client, original)| Rc::clone(original)).collect();
+        let client_id: Arc<str> = client_id.into();
+        let theirs = self
+            .by_client
+            .range((Arc::clone(&client_id), 0)..=(client_id, u64::MAX));
+        let theirs: Vec<Arc<Key>> = theirs.map(|(_client, original)| Arc::clone(original)).collect();
         theirs.iter().filter_map(|original| self.remove(original)).collect()
     }
 }
@@ -170,7 +180,7 @@ mod tests {
         let late = start + (INVISIBLE_TIME - MARGIN);
         assert_eq!(
             in_flight.due_for_renewal(late, MARGIN, AGE_MAX),
-            [Rc::new(key(&source(), "1"))]
+            [Arc::new(key(&source(), "1"))]
         );
         in_flight.renewed(&key(&source(), "1"), Some("2".to_owned()), late + INVISIBLE_TIME);
         assert!(in_flight.due_for_renewal(late, MARGIN, AGE_MAX).is_empty());

@@ -1,13 +1,16 @@
 //! The gRPC service for RocketMQ 5.x clients. It translates each call into remoting requests to the brokers.
 //!
-//! The proxy runs on one event loop: `server` accepts connections, `grpc` frames messages, `service` dispatches each
-//! call to its handler, `cluster` tracks routes, and `brokers` sends requests. Receipt handles and transaction
-//! IDs are self-contained, so a client can continue on another proxy. The exception is messages whose invisible time
-//! this proxy renews (`in_flight`).
+//! `server` accepts connections and spreads them over `threads`, `grpc` frames messages, `calls` dispatches each call to
+//! its handler, `cluster` tracks routes, and `brokers` sends requests. Receipt handles and transaction IDs are
+//! self-contained, so a client can continue on another proxy. The exception is messages whose invisible time this proxy
+//! renews (`in_flight`).
 
 mod access;
+mod acks;
 mod brokers;
 mod cache;
+mod caller;
+mod calls;
 mod client_locks;
 mod client_pages;
 mod client_version;
@@ -20,6 +23,7 @@ mod error;
 mod group_configs;
 pub mod grpc;
 mod in_flight;
+mod launch;
 mod limits;
 mod lite;
 mod messages;
@@ -50,13 +54,15 @@ mod shutdown;
 mod simulation_tests;
 pub mod status;
 mod subscription;
+mod threads;
 mod topic_route;
 mod transactions;
 mod wire;
 mod work;
 
 pub use error::Error;
+pub use launch::start_in_background;
 pub use limits::Limits;
 pub use name_servers::AddressServer;
 pub use options::Options;
-pub use service::{Proxy, start_in_background};
+pub use service::{Proxy, Worker};

@@ -10,6 +10,8 @@ const HOUR_MS: i64 = 3_600_000;
 /// maximum value of its type.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Limits {
+    /// `grpcThreads`. With 0, the number follows from the host.
+    pub(crate) threads: usize,
     /// `grpcMaxInboundMessageSize`.
     pub(crate) request_size_max: usize,
     /// `grpcMaxConcurrentCallsPerConnection`.
@@ -95,6 +97,7 @@ impl Default for Limits {
             entries_max: crate::cache::ENTRIES_MAX,
         };
         Limits {
+            threads: 0,
             request_size_max: 130 << 20,
             calls_per_connection_max: 1024,
             shutdown_time: Duration::from_secs(30),

@@ -1,9 +1,13 @@
 //! Lite topic subscriptions. Each is sent to every broker of the parent topic, which uses it for the client's pops.
+//!
+//! Only the main thread sends them. A broker notifies the connection that subscribed, and heartbeats keep only that
+//! thread's connections open.
 
 use crate::brokers::{REQUEST_TIMEOUT, check_success, group_of, topic_of};
+use crate::caller::Caller;
 use crate::clients::LiteTopics;
 use crate::refusal::{Outcome, Refusal, ok};
-use crate::service::{Caller, Proxy};
+use crate::service::Proxy;
 use crate::wire::{
     Code, Command, LiteSubscriptionAction, NotifyUnsubscribeLiteCommand, OffsetType, SyncLiteSubscriptionRequest,
     SyncLiteSubscriptionResponse, TelemetryCommand,
@@ -18,11 +22,25 @@ use protocol::request_code::RequestCode;
 use runtime::sync::join_all;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// Handles `SyncLiteSubscription`.
 pub(crate) async fn synchronize(
-    proxy: Rc<Proxy>,
-    caller: Caller,
+    proxy: &Rc<Proxy>,
+    caller: &Caller,
+    request: SyncLiteSubscriptionRequest,
+) -> Outcome<SyncLiteSubscriptionResponse> {
+    let caller = caller.clone();
+    let synchronized = proxy
+        .shared
+        .threads
+        .call_main(|proxy| async move { synchronize_on_main(&proxy, &caller, request).await });
+    synchronized.await.ok_or_else(Refusal::stopping)?
+}
+
+async fn synchronize_on_main(
+    proxy: &Rc<Proxy>,
+    caller: &Caller,
     request: SyncLiteSubscriptionRequest,
 ) -> Outcome<SyncLiteSubscriptionResponse> {
     let (topic, group) = (topic_of(request.topic.as_ref())?, group_of(request.group.as_ref())?);
@@ -54,12 +72,12 @@ pub(crate) async fn synchronize(
         LiteAction::CompleteAdd | LiteAction::CompleteRemove => *known = names,
     };
     let apply = async {
-        sync_to_brokers(&proxy, subscription).await?;
-        let mut clients = proxy.clients.borrow_mut();
-        clients.change_lite_topics(&caller, (group, topic), change);
+        sync_to_brokers(proxy, subscription).await?;
+        let mut clients = proxy.clients();
+        clients.change_lite_topics(caller, (group, topic), change);
         Ok(SyncLiteSubscriptionResponse { status: ok() })
     };
-    proxy.lite_changes.run(&caller.client_id, apply).await
+    proxy.main().lite_changes.run(&caller.client_id, apply).await
 }
 
 fn offset_option(from: OffsetType) -> OffsetOption {
@@ -94,15 +112,23 @@ async fn sync_to_brokers(proxy: &Proxy, subscription: LiteSubscription) -> Outco
 }
 
 /// Before a pop, sends the client's subscriptions again if a broker may have lost them.
-pub(crate) async fn renew(proxy: &Proxy, client_id: &str) -> Outcome<()> {
-    if !proxy.clients.borrow().needs_resync(client_id) {
+pub(crate) async fn renew(proxy: &Proxy, client_id: &Arc<str>) -> Outcome<()> {
+    if !proxy.clients().needs_resync(client_id) {
         return Ok(());
     }
-    proxy.lite_changes.run(client_id, resync(proxy, client_id)).await
+    let client_id = Arc::clone(client_id);
+    let renewed = proxy.shared.threads.call_main(|proxy| async move {
+        proxy
+            .main()
+            .lite_changes
+            .run(&client_id, resync(&proxy, &client_id))
+            .await
+    });
+    renewed.await.ok_or_else(Refusal::stopping)?
 }
 
 async fn resync(proxy: &Proxy, client_id: &str) -> Outcome<()> {
-    let marked = proxy.clients.borrow_mut().take_for_resync(client_id);
+    let marked = proxy.clients().take_for_resync(client_id);
     let Some(lite_topics) = marked else { return Ok(()) };
     let synced = sync_to_brokers(
         proxy,
@@ -117,7 +143,7 @@ async fn resync(proxy: &Proxy, client_id: &str) -> Outcome<()> {
     );
     let synced = synced.await;
     if synced.is_err() {
-        proxy.clients.borrow_mut().mark_for_resync(client_id);
+        proxy.clients().mark_for_resync(client_id);
     }
     synced
 }
@@ -131,20 +157,25 @@ pub(crate) fn leave(proxy: &Rc<Proxy>, client_id: &str, lite_topics: LiteTopics)
         topic: lite_topics.topic,
         ..LiteSubscription::default()
     };
-    let (proxy, client_id) = (Rc::clone(proxy), client_id.to_owned());
-    runtime::spawn(async move {
-        let unsubscribe = async {
-            // The client may be back, and have had its subscriptions renewed while this waited for the lock.
-            proxy.clients.borrow_mut().mark_for_resync(&client_id);
-            sync_to_brokers(&proxy, subscription).await
-        };
-        if let Err(refusal) = proxy.lite_changes.run(&client_id, unsubscribe).await {
-            tracing::debug!(
-                cause = refusal.text,
-                "failed to unsubscribe a disconnected client; the broker will expire it"
-            );
-        }
-    });
+    proxy
+        .shared
+        .threads
+        .run_on_main(|proxy| drop(runtime::spawn(leave_on_main(Rc::clone(proxy), subscription))));
+}
+
+async fn leave_on_main(proxy: Rc<Proxy>, subscription: LiteSubscription) {
+    let client_id = subscription.client_id.clone();
+    let unsubscribe = async {
+        // The client may be back, and have had its subscriptions renewed while this waited for the lock.
+        proxy.clients().mark_for_resync(&client_id);
+        sync_to_brokers(&proxy, subscription).await
+    };
+    if let Err(refusal) = proxy.main().lite_changes.run(&client_id, unsubscribe).await {
+        tracing::debug!(
+            cause = refusal.text,
+            "failed to unsubscribe a disconnected client; the broker will expire it"
+        );
+    }
 }
 
 /// Handles a broker's notification that another client of the group has taken over a lite topic.
@@ -152,7 +183,7 @@ pub(crate) fn on_taken_over(proxy: &Proxy, request: &Frame) {
     let Ok(header) = NotifyUnsubscribeLiteRequest::decode(request.ext()) else {
         return;
     };
-    let mut clients = proxy.clients.borrow_mut();
+    let mut clients = proxy.clients();
     clients.lose_lite_topic(&header.client_id, &header.lite_topic);
     let command = TelemetryCommand {
         status: ok(),

@@ -8,7 +8,7 @@ use md5::{Digest as _, Md5};
 use protocol::message::properties::{self, names};
 use protocol::message::record::RecordView;
 use protocol::message::sys_flag;
-use std::fmt::Write as _;
+use std::collections::HashMap;
 
 /// System properties that are exposed to clients as user properties, because the gRPC message has no field for them.
 const TRANSACTION_PROPERTIES: [&str; 2] = [names::TRANSACTION_ID, names::TRANSACTION_CHECK_TIMES];
@@ -20,88 +20,131 @@ pub(crate) struct Delivery {
     pub(crate) delivered_before: i32,
 }
 
-/// Converts a stored record to a gRPC message for a consumer of `topic`.
-pub(crate) fn of_record(record: &RecordView<'_>, topic: &str, delivery: Delivery) -> Message {
-    // Protobuf strings must be UTF-8.
-    let properties = String::from_utf8_lossy(record.properties);
-    let mut user_properties = std::collections::HashMap::new();
-    for (name, value) in properties::iter(&properties) {
-        if !names::ALL.contains(&name) || TRANSACTION_PROPERTIES.contains(&name) {
-            user_properties.insert(name.to_owned(), value.to_owned());
-        }
-    }
-    let property = |name| record.property(name).map(str::to_owned);
-    let due = record.property(names::TIMER_DELIVER_MS).and_then(|ms| ms.parse().ok());
-    let dead_letter_queue = match (
-        property(names::DLQ_ORIGIN_TOPIC),
-        property(names::DLQ_ORIGIN_MESSAGE_ID),
-    ) {
-        (Some(topic), Some(message_id)) => Some(DeadLetterQueue { topic, message_id }),
-        _ => None,
-    };
-    let message_id = property(names::UNIQ_KEY).unwrap_or_default();
+/// The properties of a record, read in one pass. The last duplicate wins.
+#[derive(Default)]
+struct Properties<'a> {
+    user: HashMap<String, String>,
+    tag: Option<&'a str>,
+    keys: Option<&'a str>,
+    message_id: Option<&'a str>,
+    born_host: Option<&'a str>,
+    due_ms: Option<&'a str>,
+    delay: Option<&'a str>,
+    is_half: Option<&'a str>,
+    message_group: Option<&'a str>,
+    trace_context: Option<&'a str>,
+    lite_topic: Option<&'a str>,
+    priority: Option<&'a str>,
+    origin_topic: Option<&'a str>,
+    origin_message_id: Option<&'a str>,
+}
+
+/// Converts a stored record to a gRPC message for a consumer of `topic`. The record must lie within `buffer`.
+pub(crate) fn of_record(record: &RecordView<'_>, buffer: &Bytes, topic: &str, delivery: Delivery) -> Message {
+    // Protobuf strings must be UTF-8. The strict check is the faster one.
+    let text = str::from_utf8(record.properties)
+        .map_or_else(|_invalid| String::from_utf8_lossy(record.properties), Into::into);
+    let found = Properties::read(&text);
+    let keys = found
+        .keys
+        .into_iter()
+        .flat_map(|keys| keys.split(properties::KEY_SEPARATOR));
+    let origin = found.origin_topic.zip(found.origin_message_id);
     let compressed = record.sys_flag & sys_flag::COMPRESSED != 0;
     let system = SystemProperties {
-        tag: property(names::TAGS),
-        keys: properties::keys(&properties).map(str::to_owned).collect(),
-        message_id,
+        tag: found.tag.map(str::to_owned),
+        keys: keys.filter(|key| !key.is_empty()).map(str::to_owned).collect(),
+        message_id: found.message_id.unwrap_or_default().to_owned(),
         body_digest: Some(Digest {
             kind: DigestType::Md5 as i32,
             checksum: upper_hex(&Md5::digest(record.body)),
         }),
         body_encoding: if compressed { Encoding::Gzip } else { Encoding::Identity } as i32,
-        message_type: kind_of(record) as i32,
+        message_type: found.kind() as i32,
         born_timestamp: Some(Timestamp::of_millis(record.born_timestamp)),
-        born_host: property(names::BORN_HOST).unwrap_or_else(|| record.born_host.ip().to_string()),
+        born_host: found
+            .born_host
+            .map_or_else(|| record.born_host.ip().to_string(), str::to_owned),
         store_timestamp: Some(Timestamp::of_millis(record.store_timestamp)),
         store_host: record.store_host.to_string(),
-        delivery_timestamp: due.map(Timestamp::of_millis),
+        delivery_timestamp: found.due_ms.and_then(|ms| ms.parse().ok()).map(Timestamp::of_millis),
         receipt_handle: delivery.receipt_handle,
         queue_id: record.queue_id.to_wire(),
         queue_offset: Some(record.queue_offset.0),
+        invisible_duration: None,
         delivery_attempt: Some(delivery.delivered_before.saturating_add(1)),
-        message_group: property(names::SHARDING_KEY),
-        trace_context: property(names::TRACE_CONTEXT),
-        lite_topic: property(names::LITE_TOPIC),
-        dead_letter_queue,
-        priority: record
-            .property(names::PRIORITY)
-            .and_then(|priority| priority.parse().ok()),
-        ..SystemProperties::default()
+        message_group: found.message_group.map(str::to_owned),
+        trace_context: found.trace_context.map(str::to_owned),
+        orphaned_transaction_recovery_duration: None,
+        lite_topic: found.lite_topic.map(str::to_owned),
+        dead_letter_queue: origin.map(|(topic, message_id)| DeadLetterQueue {
+            topic: topic.to_owned(),
+            message_id: message_id.to_owned(),
+        }),
+        priority: found.priority.and_then(|priority| priority.parse().ok()),
     };
     Message {
         topic: Some(Resource {
             resource_namespace: String::new(),
             name: topic.to_owned(),
         }),
-        user_properties,
+        user_properties: found.user,
         system_properties: Some(system),
-        body: Bytes::copy_from_slice(record.body),
+        body: buffer.slice_ref(record.body),
     }
 }
 
-fn kind_of(record: &RecordView<'_>) -> MessageType {
-    let has = |name| record.property(name).is_some();
-    if record.property(names::TRAN_MSG) == Some("true") {
-        MessageType::Transaction
-    } else if has(names::DELAY) || has(names::TIMER_DELIVER_MS) || has(names::TIMER_DELAY_SEC) {
-        MessageType::Delay
-    } else if has(names::SHARDING_KEY) {
-        MessageType::Fifo
-    } else if has(names::LITE_TOPIC) {
-        MessageType::Lite
-    } else if has(names::PRIORITY) {
-        MessageType::Priority
-    } else {
-        MessageType::Normal
+impl Properties<'_> {
+    fn read(text: &str) -> Properties<'_> {
+        let mut found = Properties::default();
+        for (name, value) in properties::iter(text) {
+            let field = match name {
+                names::TAGS => &mut found.tag,
+                names::KEYS => &mut found.keys,
+                names::UNIQ_KEY => &mut found.message_id,
+                names::BORN_HOST => &mut found.born_host,
+                names::TIMER_DELIVER_MS => &mut found.due_ms,
+                names::DELAY | names::TIMER_DELAY_SEC => &mut found.delay,
+                names::TRAN_MSG => &mut found.is_half,
+                names::SHARDING_KEY => &mut found.message_group,
+                names::TRACE_CONTEXT => &mut found.trace_context,
+                names::LITE_TOPIC => &mut found.lite_topic,
+                names::PRIORITY => &mut found.priority,
+                names::DLQ_ORIGIN_TOPIC => &mut found.origin_topic,
+                names::DLQ_ORIGIN_MESSAGE_ID => &mut found.origin_message_id,
+                _ => {
+                    if !names::ALL.contains(&name) || TRANSACTION_PROPERTIES.contains(&name) {
+                        found.user.insert(name.to_owned(), value.to_owned());
+                    }
+                    continue;
+                }
+            };
+            *field = Some(value);
+        }
+        found
+    }
+
+    fn kind(&self) -> MessageType {
+        if self.is_half == Some("true") {
+            MessageType::Transaction
+        } else if self.delay.or(self.due_ms).is_some() {
+            MessageType::Delay
+        } else if self.message_group.is_some() {
+            MessageType::Fifo
+        } else if self.lite_topic.is_some() {
+            MessageType::Lite
+        } else if self.priority.is_some() {
+            MessageType::Priority
+        } else {
+            MessageType::Normal
+        }
     }
 }
 
 fn upper_hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        // Writing to a string cannot fail.
-        let _written = write!(text, "{byte:02X}");
-    }
-    text
+    const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
+    let digits = bytes
+        .iter()
+        .flat_map(|byte| [byte >> 4, byte & 0xF].map(|half| DIGITS[usize::from(half)]));
+    String::from_utf8(digits.collect()).expect("the digits are ASCII")
 }

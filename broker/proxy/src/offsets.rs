@@ -1,10 +1,11 @@
 //! Calls of pull consumers: pulling from a queue, and reading and updating offsets.
 
 use crate::brokers::{REQUEST_TIMEOUT, group_of, topic_of};
+use crate::caller::Caller;
 use crate::messages::{Delivery, of_record};
 use crate::receiving::batch_of;
 use crate::refusal::{Outcome, Refusal, ok};
-use crate::service::{Caller, Proxy};
+use crate::service::Proxy;
 use crate::subscription::{has_wanted_tag, subscription_of};
 use crate::wire::{
     Code, GetOffsetRequest, GetOffsetResponse, MessageQueue, PullMessageRequest, PullMessageResponse, Pulled,
@@ -50,21 +51,20 @@ async fn queue_of(proxy: &Proxy, queue: Option<&MessageQueue>) -> Outcome<Queue>
 
 /// Handles `PullMessage`.
 pub(crate) async fn pull(
-    proxy: Rc<Proxy>,
-    caller: Caller,
-    request: PullMessageRequest,
+    proxy: &Rc<Proxy>,
+    caller: &Caller,
+    request: &PullMessageRequest,
 ) -> Outcome<Vec<PullMessageResponse>> {
     let group = group_of(request.group.as_ref())?;
-    let queue = queue_of(&proxy, request.message_queue.as_ref()).await?;
+    let queue = queue_of(proxy, request.message_queue.as_ref()).await?;
     let requested = request.long_polling_timeout.map_or(0, |timeout| timeout.millis());
     let polling = Duration::from_millis(u64::try_from(requested).unwrap_or(0))
         .min(proxy.options.limits.polling_max)
         .min(caller.remaining().saturating_sub(proxy.options.limits.polling_reserve));
     let subscription = subscription_of(&queue.topic, request.filter_expression.as_ref())?;
     proxy
-        .clients
-        .borrow_mut()
-        .on_consume(&caller, group, ConsumeType::Actively, &subscription);
+        .clients()
+        .on_consume(caller, group, ConsumeType::Actively, &subscription);
     let header = PullHeader {
         consumer_group: group.into(),
         topic: queue.topic.as_str().into(),
@@ -85,7 +85,7 @@ pub(crate) async fn pull(
     };
     let write = |out: &mut protocol::header_writer::HeaderWriter<'_>| {
         header.encode(out);
-        crate::brokers::put_quota_user(out, proxy.quota_user(&caller).as_deref());
+        crate::brokers::put_quota_user(out, proxy.quota_user(caller));
     };
     let limit = polling + REQUEST_TIMEOUT;
     let code = RequestCode::PULL_MESSAGE;
@@ -117,7 +117,12 @@ pub(crate) async fn pull(
             receipt_handle: None,
             delivered_before: record.reconsume_times,
         };
-        parts.push(Pulled::Message(of_record(&record, &queue.topic, delivery)));
+        parts.push(Pulled::Message(of_record(
+            &record,
+            response.body(),
+            &queue.topic,
+            delivery,
+        )));
     }
     parts.push(Pulled::NextOffset(fields.next_begin_offset));
     Ok(parts
@@ -128,11 +133,11 @@ pub(crate) async fn pull(
 
 /// Handles `UpdateOffset`.
 pub(crate) async fn update(
-    proxy: Rc<Proxy>,
-    _caller: Caller,
+    proxy: &Rc<Proxy>,
+    _caller: &Caller,
     request: UpdateOffsetRequest,
 ) -> Outcome<UpdateOffsetResponse> {
-    let queue = queue_of(&proxy, request.message_queue.as_ref()).await?;
+    let queue = queue_of(proxy, request.message_queue.as_ref()).await?;
     let header = UpdateConsumerOffsetRequest {
         consumer_group: group_of(request.group.as_ref())?.to_owned(),
         topic: queue.topic,
@@ -145,8 +150,8 @@ pub(crate) async fn update(
 }
 
 /// Handles `GetOffset`.
-pub(crate) async fn get(proxy: Rc<Proxy>, _caller: Caller, request: GetOffsetRequest) -> Outcome<GetOffsetResponse> {
-    let queue = queue_of(&proxy, request.message_queue.as_ref()).await?;
+pub(crate) async fn get(proxy: &Rc<Proxy>, _caller: &Caller, request: GetOffsetRequest) -> Outcome<GetOffsetResponse> {
+    let queue = queue_of(proxy, request.message_queue.as_ref()).await?;
     let header = QueryConsumerOffsetRequest {
         consumer_group: group_of(request.group.as_ref())?.to_owned(),
         topic: queue.topic,
@@ -154,7 +159,7 @@ pub(crate) async fn get(proxy: Rc<Proxy>, _caller: Caller, request: GetOffsetReq
         set_zero_if_not_found: Some(false),
     };
     let code = RequestCode::QUERY_CONSUMER_OFFSET;
-    let found: QueryConsumerOffsetResponse = fields(&proxy, &queue.address, code, &header).await?;
+    let found: QueryConsumerOffsetResponse = fields(proxy, &queue.address, code, &header).await?;
     Ok(GetOffsetResponse {
         status: ok(),
         offset: found.offset,
@@ -163,19 +168,19 @@ pub(crate) async fn get(proxy: Rc<Proxy>, _caller: Caller, request: GetOffsetReq
 
 /// Handles `QueryOffset`: returns a queue's minimum offset, maximum offset, or offset at a timestamp.
 pub(crate) async fn query(
-    proxy: Rc<Proxy>,
-    _caller: Caller,
+    proxy: &Rc<Proxy>,
+    _caller: &Caller,
     request: QueryOffsetRequest,
 ) -> Outcome<QueryOffsetResponse> {
     let Queue {
         topic,
         queue_id,
         address,
-    } = queue_of(&proxy, request.message_queue.as_ref()).await?;
+    } = queue_of(proxy, request.message_queue.as_ref()).await?;
     let offset = match request.query_offset_policy {
         0 => {
             let header = GetMinOffsetRequest { topic, queue_id };
-            let found: GetMinOffsetResponse = fields(&proxy, &address, RequestCode::GET_MIN_OFFSET, &header).await?;
+            let found: GetMinOffsetResponse = fields(proxy, &address, RequestCode::GET_MIN_OFFSET, &header).await?;
             found.offset
         }
         1 => {
@@ -184,7 +189,7 @@ pub(crate) async fn query(
                 queue_id,
                 committed: true,
             };
-            let found: GetMaxOffsetResponse = fields(&proxy, &address, RequestCode::GET_MAX_OFFSET, &header).await?;
+            let found: GetMaxOffsetResponse = fields(proxy, &address, RequestCode::GET_MAX_OFFSET, &header).await?;
             found.offset
         }
         2 => {
@@ -198,7 +203,7 @@ pub(crate) async fn query(
                 boundary_type: None,
             };
             let code = RequestCode::SEARCH_OFFSET_BY_TIMESTAMP;
-            let found: SearchOffsetResponse = fields(&proxy, &address, code, &header).await?;
+            let found: SearchOffsetResponse = fields(proxy, &address, code, &header).await?;
             found.offset
         }
         other => {

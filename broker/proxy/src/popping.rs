@@ -19,20 +19,26 @@ use protocol::message::receipt::{BadPopText, PopTexts, PopTopic, PoppedQueue, Re
 use protocol::message::record::{RecordView, Records};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
+use std::fmt::Write as _;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
+
+const MESSAGES_EXPECTED_MAX: usize = 32;
+/// Room for a typical receipt handle, in bytes.
+const HANDLE_CAPACITY: usize = 80;
 
 /// Parameters of a pop.
 pub(crate) struct PopRequest {
     pub(crate) broker_name: String,
     pub(crate) address: String,
-    pub(crate) group: Rc<str>,
-    pub(crate) topic: Rc<str>,
+    pub(crate) group: Arc<str>,
+    pub(crate) topic: Arc<str>,
     pub(crate) subscription: SubscriptionData,
     pub(crate) attempts_max: i32,
     pub(crate) header: PopHeader,
     pub(crate) limit: Duration,
-    pub(crate) user: Option<Rc<str>>,
+    pub(crate) user: Option<Arc<str>>,
 }
 
 pub(crate) enum PopHeader {
@@ -70,7 +76,7 @@ pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest) -> Outcome<
         Refusal::new(Code::InternalServerError, text)
     };
     let all_metadata = PopMetadata::read(&response, pop_request).map_err(|error| internal_error(error.to_string()))?;
-    let (mut popped, mut slice) = (Vec::new(), runtime::TimeSlice::start());
+    let (mut popped, mut slice) = (Vec::with_capacity(all_metadata.count()), runtime::TimeSlice::start());
     for (number, record) in Records::new(response.body()).enumerate() {
         // Each message is hashed and copied, which must not delay other clients.
         slice.step().await;
@@ -79,25 +85,26 @@ pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest) -> Outcome<
         let mut metadata = metadata.ok_or_else(|| internal_error("a message has no queue information".to_owned()))?;
         metadata.receipt.broker_name.clone_from(&pop_request.broker_name);
         let source = Source {
-            group: Rc::clone(&pop_request.group),
-            topic: Rc::clone(&pop_request.topic),
+            group: Arc::clone(&pop_request.group),
+            topic: Arc::clone(&pop_request.topic),
             lite_topic: metadata.lite_topic,
         };
-        let receipt_handle = metadata.receipt.to_string();
+        let mut receipt_handle = String::with_capacity(HANDLE_CAPACITY);
+        write!(receipt_handle, "{}", metadata.receipt).expect("writing to a string cannot fail");
         if source.lite_topic.is_none() && !has_wanted_tag(&pop_request.subscription, &record) {
             // If this fails, the message is redelivered and filtered again.
             let _acknowledged = acknowledge_one(proxy, &source, &receipt_handle).await;
             continue;
         }
         if metadata.delivered_before >= pop_request.attempts_max {
-            move_to_dlq(proxy, address, &source, &record, &receipt_handle).await;
+            Box::pin(move_to_dlq(proxy, address, &source, &record, &receipt_handle)).await;
             continue;
         }
         let delivery = Delivery {
             receipt_handle: Some(receipt_handle.clone()),
             delivered_before: metadata.delivered_before,
         };
-        let message = of_record(&record, &pop_request.topic, delivery);
+        let message = of_record(&record, response.body(), &pop_request.topic, delivery);
         popped.push(Popped {
             message,
             source,
@@ -126,7 +133,7 @@ enum PopMetadataError {
 struct MessageMetadata {
     /// The receipt handle, with the broker name not yet set.
     receipt: ReceiptHandle,
-    lite_topic: Option<Rc<str>>,
+    lite_topic: Option<Arc<str>>,
     delivered_before: i32,
 }
 
@@ -146,6 +153,15 @@ impl PopMetadata {
         };
         let queues = texts.read()?;
         Ok(PopMetadata::Queues(fields, queues))
+    }
+
+    /// Estimates the number of messages.
+    fn count(&self) -> usize {
+        let listed = match self {
+            PopMetadata::Queues(_fields, queues) => queues.iter().map(|queue| queue.messages.len()).sum(),
+            PopMetadata::Lite(_fields, counts) => counts.len(),
+        };
+        listed.min(MESSAGES_EXPECTED_MAX)
     }
 
     /// Returns the metadata of the record at index `number` in a pop response for `topic`.

@@ -1,10 +1,10 @@
 //! Property tests with a fixed seed: parsers return a value or an error for any input, and encodings round-trip.
 
+use crate::caller::timeout_of;
 use crate::receipts::checked_time;
 use crate::receiving::batch_of;
 use crate::send_properties::properties_of;
 use crate::sending::broker_of;
-use crate::service::timeout_of;
 use crate::subscription::subscription_of;
 use crate::transactions::TransactionId;
 use crate::wire::{

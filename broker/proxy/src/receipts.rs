@@ -1,17 +1,19 @@
 //! Operations on receipt handles: acknowledge, change the invisible time, and forward to the dead-letter queue.
 
-use crate::brokers::{REQUEST_TIMEOUT, check_success, group_of, topic_of};
+use crate::acks;
+use crate::brokers::{REQUEST_TIMEOUT, group_of, topic_of};
+use crate::caller::Caller;
 use crate::refusal::{Outcome, Refusal, ok};
-use crate::service::{Caller, Proxy};
+use crate::service::Proxy;
 use crate::wire::{
-    AckMessageRequest, AckMessageResponse, AckMessageResultEntry, ChangeInvisibleDurationRequest,
+    AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry, ChangeInvisibleDurationRequest,
     ChangeInvisibleDurationResponse, Code, ForwardMessageToDeadLetterQueueRequest,
     ForwardMessageToDeadLetterQueueResponse, Resource,
 };
 use bytes::Bytes;
 use protocol::frame::Frame;
 use protocol::header::Header;
-use protocol::header::pop::{AckMessageRequest as AckHeader, ChangeInvisibleTimeRequest, ChangeInvisibleTimeResponse};
+use protocol::header::pop::{ChangeInvisibleTimeRequest, ChangeInvisibleTimeResponse};
 use protocol::header::query::ViewMessageRequest;
 use protocol::header::send::SendBackRequest;
 use protocol::lite_topic;
@@ -20,14 +22,15 @@ use protocol::message::record::RecordView;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// The consumer group and topic of a delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Source {
-    pub(crate) group: Rc<str>,
-    pub(crate) topic: Rc<str>,
+    pub(crate) group: Arc<str>,
+    pub(crate) topic: Arc<str>,
     /// The lite topic, if any. When set, `topic` is its parent topic.
-    pub(crate) lite_topic: Option<Rc<str>>,
+    pub(crate) lite_topic: Option<Arc<str>>,
 }
 
 impl Source {
@@ -36,7 +39,7 @@ impl Source {
         Ok(Source {
             topic: topic_of(topic)?.into(),
             group: group_of(group)?.into(),
-            lite_topic: lite_topic.filter(|name| !name.is_empty()).map(checked).transpose()?,
+            lite_topic: checked(lite_topic)?,
         })
     }
 
@@ -48,14 +51,17 @@ impl Source {
         }
     }
 
-    fn lite_topic(&self) -> Option<String> {
+    pub(crate) fn lite_topic(&self) -> Option<String> {
         self.lite_topic.as_deref().map(str::to_owned)
     }
 }
 
-fn checked(lite_topic: &str) -> Outcome<Rc<str>> {
+fn checked(lite_topic: Option<&str>) -> Outcome<Option<Arc<str>>> {
+    let Some(lite_topic) = lite_topic.filter(|name| !name.is_empty()) else {
+        return Ok(None);
+    };
     match lite_topic::check(lite_topic) {
-        Ok(()) => Ok(lite_topic.into()),
+        Ok(()) => Ok(Some(lite_topic.into())),
         Err(error) => Err(Refusal::new(Code::IllegalLiteTopic, error.to_string())),
     }
 }
@@ -73,7 +79,7 @@ pub(crate) fn checked_time(ms: i64, range: &std::ops::RangeInclusive<i64>) -> Ou
     Err(Refusal::new(Code::IllegalInvisibleTime, text))
 }
 
-fn parsed(handle: &str) -> Outcome<ReceiptHandle> {
+pub(crate) fn parsed(handle: &str) -> Outcome<ReceiptHandle> {
     handle
         .parse()
         .map_err(|error: BadReceiptHandle| Refusal::new(Code::InvalidReceiptHandle, error.to_string()))
@@ -81,20 +87,26 @@ fn parsed(handle: &str) -> Outcome<ReceiptHandle> {
 
 /// Handles `AckMessage`.
 pub(crate) async fn acknowledge(
-    proxy: Rc<Proxy>,
-    caller: Caller,
+    proxy: &Rc<Proxy>,
+    caller: &Caller,
     request: AckMessageRequest,
 ) -> Outcome<AckMessageResponse> {
-    proxy.clients.borrow_mut().touch(&caller.client_id);
-    let (topic, group) = (request.topic.as_ref(), request.group.as_ref());
-    let parent = Source::of(topic, group, None)?;
-    let mut entries = Vec::with_capacity(request.entries.len());
+    proxy.clients().touch(&caller.client_id);
+    let parent = Source::of(request.topic.as_ref(), request.group.as_ref(), None)?;
+    let start = |entry: &AckMessageEntry| {
+        let newest = proxy.in_flight().take(&parent, &entry.receipt_handle);
+        let source = Source {
+            lite_topic: checked(entry.lite_topic.as_deref())?,
+            ..parent.clone()
+        };
+        acks::start(proxy, source, newest.unwrap_or_else(|| entry.receipt_handle.clone()))
+    };
+    let started: Vec<_> = request.entries.iter().map(start).collect();
+    let mut entries = Vec::with_capacity(started.len());
     let (mut first, mut mixed) = (None, false);
-    for entry in &request.entries {
-        let newest = proxy.in_flight.borrow_mut().take(&parent, &entry.receipt_handle);
-        let handle = newest.as_deref().unwrap_or(&entry.receipt_handle);
-        let done = match Source::of(topic, group, entry.lite_topic.as_deref()) {
-            Ok(source) => acknowledge_one(&proxy, &source, handle).await,
+    for (entry, started) in request.entries.into_iter().zip(started) {
+        let done = match started {
+            Ok(pending) => pending.outcome().await,
             Err(refusal) => Err(refusal),
         };
         let status = match done {
@@ -103,8 +115,8 @@ pub(crate) async fn acknowledge(
         };
         mixed |= *first.get_or_insert(status.code) != status.code;
         entries.push(AckMessageResultEntry {
-            message_id: entry.message_id.clone(),
-            receipt_handle: entry.receipt_handle.clone(),
+            message_id: entry.message_id,
+            receipt_handle: entry.receipt_handle,
             status: Some(status),
         });
     }
@@ -120,44 +132,31 @@ pub(crate) async fn acknowledge(
 }
 
 pub(crate) async fn acknowledge_one(proxy: &Rc<Proxy>, source: &Source, handle: &str) -> Outcome<()> {
-    let receipt = parsed(handle)?;
-    let address = proxy.brokers.master(&source.topic, &receipt.broker_name).await?;
-    let header = AckHeader {
-        consumer_group: source.group.to_string(),
-        topic: receipt.topic.name(&source.topic, &source.group),
-        queue_id: receipt.queue_id,
-        extra_info: handle.to_owned(),
-        offset: receipt.queue_offset,
-        lite_topic: source.lite_topic(),
-    };
-    let pending = proxy.brokers.invoke(
-        &address,
-        RequestCode::ACK_MESSAGE,
-        &header,
-        Bytes::new(),
-        REQUEST_TIMEOUT,
-    );
-    check_receipt_response(pending.await?).map(drop)
+    acks::start(proxy, source.clone(), handle.to_owned())?.outcome().await
 }
 
-/// Checks a broker's response, mapping a rejected handle to `InvalidReceiptHandle`.
-fn check_receipt_response(response: Frame) -> Outcome<Frame> {
+pub(crate) fn check_receipt_response(response: Box<Frame>) -> Outcome<Box<Frame>> {
     match response.response_code() {
-        ResponseCode::NO_MESSAGE | ResponseCode::MESSAGE_ILLEGAL => {
-            let remark = response.remark().unwrap_or_default().into_owned();
-            Err(Refusal::new(Code::InvalidReceiptHandle, remark))
-        }
-        _ => check_success(response),
+        ResponseCode::SUCCESS => Ok(response),
+        code => Err(receipt_refusal(code, &response.remark().unwrap_or_default())),
+    }
+}
+
+/// Converts a broker's error, mapping a rejected handle to `InvalidReceiptHandle`.
+pub(crate) fn receipt_refusal(code: ResponseCode, remark: &str) -> Refusal {
+    match code {
+        ResponseCode::NO_MESSAGE | ResponseCode::MESSAGE_ILLEGAL => Refusal::new(Code::InvalidReceiptHandle, remark),
+        _ => Refusal::of_broker(code, remark),
     }
 }
 
 /// Handles `ChangeInvisibleDuration`: sets when the message is redelivered, and stops renewing it.
 pub(crate) async fn change_invisible_duration(
-    proxy: Rc<Proxy>,
-    caller: Caller,
+    proxy: &Rc<Proxy>,
+    caller: &Caller,
     request: ChangeInvisibleDurationRequest,
 ) -> Outcome<ChangeInvisibleDurationResponse> {
-    proxy.clients.borrow_mut().touch(&caller.client_id);
+    proxy.clients().touch(&caller.client_id);
     let source = Source::of(
         request.topic.as_ref(),
         request.group.as_ref(),
@@ -165,10 +164,10 @@ pub(crate) async fn change_invisible_duration(
     )?;
     let requested = request.invisible_duration.map_or(0, |duration| duration.millis());
     let invisible_ms = checked_time(requested, &(0..=proxy.options.limits.invisible_max_ms))?;
-    let newest = proxy.in_flight.borrow_mut().take(&source, &request.receipt_handle);
+    let newest = proxy.in_flight().take(&source, &request.receipt_handle);
     let handle = newest.as_deref().unwrap_or(&request.receipt_handle);
     let suspend = request.suspend.unwrap_or(false);
-    let receipt_handle = change(&proxy, &source, handle, (invisible_ms, suspend)).await?;
+    let receipt_handle = change(proxy, &source, handle, (invisible_ms, suspend)).await?;
     Ok(ChangeInvisibleDurationResponse {
         status: ok(),
         receipt_handle,
@@ -214,22 +213,22 @@ pub(crate) async fn change(
 
 /// Handles `ForwardMessageToDeadLetterQueue`.
 pub(crate) async fn forward_to_dead_letters(
-    proxy: Rc<Proxy>,
-    caller: Caller,
+    proxy: &Rc<Proxy>,
+    caller: &Caller,
     request: ForwardMessageToDeadLetterQueueRequest,
 ) -> Outcome<ForwardMessageToDeadLetterQueueResponse> {
-    proxy.clients.borrow_mut().touch(&caller.client_id);
+    proxy.clients().touch(&caller.client_id);
     let source = Source::of(
         request.topic.as_ref(),
         request.group.as_ref(),
         request.lite_topic.as_deref(),
     )?;
-    let newest = proxy.in_flight.borrow_mut().take(&source, &request.receipt_handle);
+    let newest = proxy.in_flight().take(&source, &request.receipt_handle);
     let handle = newest.as_deref().unwrap_or(&request.receipt_handle);
     let receipt = parsed(handle)?;
     let address = proxy.brokers.master(&source.topic, &receipt.broker_name).await?;
-    check_physical_offset(&proxy, &address, &source, &receipt).await?;
-    to_dead_letters(&proxy, &address, &source, &request.message_id, handle).await?;
+    check_physical_offset(proxy, &address, &source, &receipt).await?;
+    to_dead_letters(proxy, &address, &source, &request.message_id, handle).await?;
     Ok(ForwardMessageToDeadLetterQueueResponse { status: ok() })
 }
 

@@ -4,13 +4,14 @@
 //! missing after a proxy restart. A push consumer's receive waits for a new master if its broker fails.
 
 use crate::brokers::{REQUEST_TIMEOUT, group_of, topic_of};
+use crate::caller::Caller;
 use crate::clients::Client;
 use crate::in_flight::InFlightMessage;
 use crate::limits::Limits;
 use crate::popping::{PopHeader, PopRequest, Popped, pop};
 use crate::receipts::checked_time;
 use crate::refusal::{Outcome, Refusal, ok};
-use crate::service::{Caller, Proxy};
+use crate::service::Proxy;
 use crate::settings::{attempts_max, is_lite, is_push};
 use crate::subscription::subscription_of;
 use crate::wire::{self, Code, ReceiveMessageRequest, ReceiveMessageResponse, Received, Settings, Status, Timestamp};
@@ -21,6 +22,7 @@ use protocol::header::pop::PopMessageRequest;
 use runtime::Instant;
 use runtime::sync::oneshot;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 const BATCH_MAX: i32 = 32;
@@ -33,29 +35,31 @@ const LITE_BIND_TOPIC: &str = "lite.bind.topic";
 
 /// Handles `ReceiveMessage`.
 pub(crate) async fn receive(
-    proxy: Rc<Proxy>,
-    caller: Caller,
-    request: ReceiveMessageRequest,
+    proxy: &Rc<Proxy>,
+    caller: &Caller,
+    request: &ReceiveMessageRequest,
 ) -> Outcome<Vec<ReceiveMessageResponse>> {
     let is_renewed = request.auto_renew && proxy.options.limits.auto_renew;
-    let is_known = || proxy.clients.borrow().get(&caller.client_id).is_some();
-    let (mut popped, was_known) = pop_across_failovers(&proxy, &caller, &request, is_renewed).await?;
-    if was_known && !is_known() {
+    let (mut popped, was_known) = pop_across_failovers(proxy, caller, request, is_renewed).await?;
+    // While the clients are locked, no other thread can remove this one and miss its new messages.
+    let clients = proxy.clients();
+    if was_known && clients.get(&caller.client_id).is_none() {
         // The client terminated while the pop was held.
-        release(&proxy, std::mem::take(&mut popped));
+        release(proxy, std::mem::take(&mut popped));
     }
     // Renewal ends when the client's entry expires, so it must not begin without one.
     if is_renewed && was_known {
-        let (mut in_flight, now) = (proxy.in_flight.borrow_mut(), Instant::now());
+        let (mut in_flight, now) = (proxy.in_flight(), Instant::now());
         for one in &popped {
             let held = InFlightMessage {
-                client_id: Rc::clone(&caller.client_id),
+                client_id: Arc::clone(&caller.client_id),
                 source: one.source.clone(),
                 handle: one.receipt_handle.clone(),
             };
             in_flight.add(held, now, now + proxy.options.limits.invisible_default);
         }
     }
+    drop(clients);
     Ok(responses_of(popped))
 }
 
@@ -74,11 +78,7 @@ async fn pop_across_failovers(
     let group = group_of(request.group.as_ref())?;
     let named = queue.and_then(|queue| queue.broker.as_ref());
     let named = named.map_or("", |broker| broker.name.as_str());
-    let settings = proxy
-        .clients
-        .borrow_mut()
-        .touch(&caller.client_id)
-        .and_then(Client::settings);
+    let settings = proxy.clients().touch(&caller.client_id).and_then(Client::settings);
     let (limits, requested) = (&proxy.options.limits, request.long_polling_timeout);
     let polling = polling_of(limits, caller.remaining(), requested, settings.as_deref());
     let waiting_end = Instant::now() + polling.clone().unwrap_or_default() + REQUEST_TIMEOUT;
@@ -96,7 +96,7 @@ async fn pop_across_failovers(
         let tried = broker.as_ref().ok().map(|(_name, address)| address.clone());
         let attempt = async {
             let pop_request = prepare(proxy, &receive, broker?).await?;
-            let was_known = proxy.clients.borrow().get(&caller.client_id).is_some();
+            let was_known = proxy.clients().get(&caller.client_id).is_some();
             Ok::<_, Refusal>((pop_or_release(proxy, pop_request).await?, was_known))
         };
         let refusal = match attempt.await {
@@ -126,8 +126,7 @@ async fn pop_or_release(proxy: &Rc<Proxy>, request: PopRequest) -> Outcome<Vec<P
             release(&proxy, undelivered);
         }
     });
-    let stopping = |_ended| Refusal::new(Code::InternalServerError, "the proxy is stopping");
-    receiver.await.map_err(stopping)?
+    receiver.await.map_err(|_ended| Refusal::stopping())?
 }
 
 /// The parts of a call that stay the same for each of its pops.
@@ -136,7 +135,7 @@ struct Receive<'a> {
     request: &'a ReceiveMessageRequest,
     topic: &'a str,
     group: &'a str,
-    settings: Option<Rc<Settings>>,
+    settings: Option<Arc<Settings>>,
     is_renewed: bool,
     /// An invalid polling time is reported after a missing topic or broker, as in RocketMQ's proxy.
     polling_end: Outcome<Instant>,
@@ -166,16 +165,13 @@ async fn prepare(
     };
     let batch_size = batch_of(request.batch_size)?;
     let subscription = subscription_of(topic, request.filter_expression.as_ref())?;
-    let config = proxy.group_configs.at(&proxy.brokers, &address, group).await?;
+    let config = proxy.shared.group_configs.at(&proxy.brokers, &address, group).await?;
     let consume_type = if request.auto_renew {
         ConsumeType::Passively
     } else {
         ConsumeType::Actively
     };
-    proxy
-        .clients
-        .borrow_mut()
-        .on_consume(caller, group, consume_type, &subscription);
+    proxy.clients().on_consume(caller, group, consume_type, &subscription);
     let is_bound = || {
         config
             .attributes
@@ -231,7 +227,7 @@ async fn prepare(
         attempts_max: attempts_max(&config),
         header,
         limit: polling + REQUEST_TIMEOUT,
-        user: proxy.quota_user(caller),
+        user: proxy.quota_user(caller).map(Arc::from),
     })
 }
 
@@ -240,7 +236,7 @@ async fn prepare(
 /// started after their groups became FIFO.
 fn may_reorder_a_batch(proxy: &Proxy, receive: &Receive<'_>) -> bool {
     let is_push = receive.request.auto_renew || receive.settings.as_deref().is_some_and(is_push);
-    let clients = proxy.clients.borrow();
+    let clients = proxy.clients();
     let is_told_only_fifo = clients
         .get(&receive.caller.client_id)
         .is_some_and(Client::is_told_only_fifo);
@@ -253,13 +249,14 @@ async fn pop_in_order(proxy: &Rc<Proxy>, request: &PopRequest) -> Outcome<Vec<Po
     let popped = pop(proxy, request).await;
     if let (Err(_gone), PopHeader::Lite(header)) = (&popped, &request.header) {
         // A broker that was down or unreachable has lost its clients' subscriptions.
-        proxy.clients.borrow_mut().mark_for_resync(&header.client_id);
+        proxy.clients().mark_for_resync(&header.client_id);
     }
     let popped = popped?;
     if popped.is_empty() || !matches!(&request.header, PopHeader::Topic(header) if !header.order) {
         return Ok(popped);
     }
     let config = proxy
+        .shared
         .group_configs
         .at(&proxy.brokers, &request.address, &request.group)
         .await;

@@ -20,6 +20,10 @@ impl Refusal {
         Refusal { code, text }
     }
 
+    pub(crate) fn stopping() -> Refusal {
+        Refusal::new(Code::InternalServerError, "the proxy is stopping")
+    }
+
     /// Maps a broker's error response to a gRPC status code.
     pub(crate) fn of_broker(code: ResponseCode, remark: &str) -> Refusal {
         let code = match code {
@@ -45,7 +49,7 @@ impl From<Refusal> for Status {
     fn from(refusal: Refusal) -> Status {
         Status {
             code: refusal.code as i32,
-            message: refusal.text,
+            message: refusal.text.into(),
         }
     }
 }
@@ -67,6 +71,6 @@ impl From<client::Error> for Refusal {
 pub(crate) fn ok() -> Option<Status> {
     Some(Status {
         code: Code::Ok as i32,
-        message: Code::Ok.name().to_owned(),
+        message: Code::Ok.name().into(),
     })
 }

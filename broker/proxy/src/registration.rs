@@ -49,16 +49,16 @@ struct Failures {
 
 /// Reports all pages periodically, and a page when it changes. Never returns.
 pub(crate) async fn stay_registered(proxy: Rc<Proxy>) {
-    let on_change = proxy.clients.borrow_mut().pages().on_change();
+    let on_change = proxy.clients().pages().on_change();
     let proxy_id = format!("proxy@{:016x}", runtime::rng::random_below(u64::MAX));
     // By page: the brokers that were sent its clients.
     let mut recipients: BTreeMap<usize, BTreeSet<String>> = BTreeMap::new();
     let mut next_refresh = Instant::now();
     loop {
-        let mut pages = proxy.clients.borrow_mut().pages().take_changed();
+        let mut pages = proxy.clients().pages().take_changed();
         if Instant::now() >= next_refresh {
             next_refresh = Instant::now() + INTERVAL;
-            pages.extend(0..proxy.clients.borrow_mut().pages().count());
+            pages.extend(0..proxy.clients().pages().count());
         }
         let (mut failures, mut slice) = (Failures::default(), TimeSlice::start());
         for page in pages {
@@ -109,7 +109,7 @@ fn topics_of(client: &ProxiedClient) -> impl Iterator<Item = &String> {
 /// Returns the master addresses of a page's topics. A topic without a route is retried in the next round.
 async fn masters_by_topic(proxy: &Proxy, page: usize) -> BTreeMap<String, Vec<String>> {
     let topics: Vec<String> = {
-        let clients = proxy.clients.borrow();
+        let clients = proxy.clients();
         let topics: BTreeSet<&String> = clients.descriptions(page).flat_map(topics_of).collect();
         topics.into_iter().cloned().collect()
     };
@@ -129,7 +129,7 @@ async fn masters_by_topic(proxy: &Proxy, page: usize) -> BTreeMap<String, Vec<St
 
 /// Builds a page's report for each master address.
 fn reports(proxy: &Proxy, page: usize, masters: &BTreeMap<String, Vec<String>>) -> BTreeMap<String, Report> {
-    let clients = proxy.clients.borrow();
+    let clients = proxy.clients();
     let masters_of = |topic: &String| masters.get(topic).into_iter().flatten();
     let mut reports: BTreeMap<String, Report> = BTreeMap::new();
     for client in clients.descriptions(page) {
@@ -154,7 +154,7 @@ fn reports(proxy: &Proxy, page: usize, masters: &BTreeMap<String, Vec<String>>) 
 }
 
 /// Sends a report, and returns the broker's last response.
-async fn send(proxy: &Proxy, proxy_id: &str, address: &str, page: usize, report: Report) -> Outcome<Frame> {
+async fn send(proxy: &Proxy, proxy_id: &str, address: &str, page: usize, report: Report) -> Outcome<Box<Frame>> {
     let mut groups = report
         .producer_groups
         .into_iter()

@@ -9,6 +9,7 @@ use runtime::sync::join_all;
 use runtime::{Instant, TimeSlice};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
@@ -30,10 +31,10 @@ pub(crate) async fn renew(proxy: Rc<Proxy>) {
     loop {
         runtime::sleep(interval).await;
         let due = {
-            let mut in_flight = proxy.in_flight.borrow_mut();
+            let mut in_flight = proxy.in_flight();
             in_flight.due_for_renewal(Instant::now(), limits.renew_ahead, limits.renew_max)
         };
-        let mut by_broker: BTreeMap<String, Vec<Rc<Key>>> = BTreeMap::new();
+        let mut by_broker: BTreeMap<String, Vec<Arc<Key>>> = BTreeMap::new();
         let mut slice = TimeSlice::start();
         for key in due {
             slice.step().await;
@@ -46,7 +47,7 @@ pub(crate) async fn renew(proxy: Rc<Proxy>) {
 
 /// Renews messages on one broker. Stops early if the broker does not respond, to avoid delaying the next renewal round
 /// for other brokers.
-async fn renew_at_broker(proxy: &Rc<Proxy>, keys: &[Rc<Key>]) {
+async fn renew_at_broker(proxy: &Rc<Proxy>, keys: &[Arc<Key>]) {
     for keys in keys.chunks(REQUESTS_AT_ONCE) {
         let failures = join_all(keys.iter().map(|key| renew_one(proxy, key))).await;
         if failures.iter().all(|&code| code == Some(Code::ProxyTimeout)) {
@@ -59,20 +60,20 @@ async fn renew_at_broker(proxy: &Rc<Proxy>, keys: &[Rc<Key>]) {
 /// may recover before the invisible time expires.
 async fn renew_one(proxy: &Rc<Proxy>, key: &Key) -> Option<Code> {
     // The client may have finished with the message since the round began.
-    let held = proxy.in_flight.borrow_mut().get(key)?.clone();
+    let held = proxy.in_flight().get(key)?.clone();
     let until = Instant::now() + proxy.options.limits.invisible_default;
     let handle = match change(proxy, &held.source, &held.handle, (invisible_ms(proxy), false)).await {
         Ok(handle) => Some(handle),
         Err(refusal) if refusal.code == Code::InvalidReceiptHandle => None,
         Err(refusal) => return Some(refusal.code),
     };
-    proxy.in_flight.borrow_mut().renewed(key, handle, until);
+    proxy.in_flight().renewed(key, handle, until);
     None
 }
 
 /// Releases the in-flight messages of a removed client.
 pub(crate) fn release(proxy: &Rc<Proxy>, client_id: &str) {
-    let theirs = proxy.in_flight.borrow_mut().release(client_id);
+    let theirs = proxy.in_flight().release(client_id);
     let theirs = theirs
         .into_iter()
         .map(|held: InFlightMessage| (held.source, held.handle));

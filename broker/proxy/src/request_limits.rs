@@ -6,6 +6,8 @@ use bytes::{Buf, Bytes};
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Maximum top-level fields in a request, such as the messages of a batch or the entries of an acknowledgement.
 const ELEMENTS_MAX: usize = 10_000;
@@ -19,45 +21,55 @@ const TOTAL_BYTES_MAX: usize = 256 << 20;
 /// cannot block them.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
+/// Memory used by the in-flight requests of all threads.
+#[derive(Debug, Default)]
+pub(crate) struct TotalBudget(Arc<AtomicUsize>);
+
 /// Memory used by in-flight requests, on one connection and in total.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Budget {
-    connection: Rc<Cell<usize>>,
-    total: Rc<Cell<usize>>,
+    connection: Cell<usize>,
+    total: Arc<AtomicUsize>,
 }
 
 /// Memory reserved for one request, released on drop.
 #[derive(Debug)]
 pub(crate) struct Reservation {
-    budget: Budget,
+    budget: Rc<Budget>,
     bytes: usize,
 }
 
-impl Budget {
-    /// Creates the budget for a new connection. The proxy-wide total is shared with `self`.
-    pub(crate) fn for_connection(&self) -> Budget {
-        Budget {
-            connection: Rc::default(),
-            total: Rc::clone(&self.total),
-        }
+impl TotalBudget {
+    /// Creates the budget for a new connection.
+    pub(crate) fn for_connection(&self) -> Rc<Budget> {
+        Rc::new(Budget {
+            connection: Cell::new(0),
+            total: Arc::clone(&self.0),
+        })
     }
+}
 
-    pub(crate) fn reservation(&self) -> Reservation {
-        let budget = self.clone();
+impl Budget {
+    pub(crate) fn reservation(self: &Rc<Self>) -> Reservation {
+        let budget = Rc::clone(self);
         Reservation { budget, bytes: 0 }
     }
 }
 
 impl Reservation {
     pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), GrpcError> {
-        let Budget { connection, total } = &self.budget;
-        let (of_connection, of_all) = (connection.get() - self.bytes + bytes, total.get() - self.bytes + bytes);
+        let Budget { connection, total } = &*self.budget;
+        let of_connection = connection.get() - self.bytes + bytes;
         // One request is always allowed, whatever maxMessageSize is.
         let is_over = |used: usize, max: usize| bytes > self.bytes && used > max && used > bytes;
+        let new_total = |old: usize| {
+            Some(old - self.bytes + bytes).filter(|new| bytes <= SMALL_BYTES_MAX || !is_over(*new, TOTAL_BYTES_MAX))
+        };
         let exceeded = if is_over(of_connection, CONNECTION_BYTES_MAX) {
             Some(("this connection", CONNECTION_BYTES_MAX))
         } else {
-            (bytes > SMALL_BYTES_MAX && is_over(of_all, TOTAL_BYTES_MAX)).then_some(("this proxy", TOTAL_BYTES_MAX))
+            let updated = total.try_update(Ordering::Relaxed, Ordering::Relaxed, new_total);
+            updated.is_err().then_some(("this proxy", TOTAL_BYTES_MAX))
         };
         if let Some((holder, max)) = exceeded {
             let text = format!(
@@ -67,7 +79,6 @@ impl Reservation {
             return Err(GrpcError::new(GrpcStatus::ResourceExhausted, text));
         }
         connection.set(of_connection);
-        total.set(of_all);
         self.bytes = bytes;
         Ok(())
     }
@@ -165,7 +176,7 @@ mod tests {
     #[test]
     fn a_connection_at_its_limit_blocks_no_other_and_a_full_proxy_no_small_request() {
         let budgets = [(); 3].map({
-            let proxy = Budget::default();
+            let proxy = TotalBudget::default();
             move |()| proxy.for_connection()
         });
         let [mut first, mut second, mut third] = budgets.each_ref().map(Budget::reservation);

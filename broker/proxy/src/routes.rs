@@ -1,9 +1,10 @@
 //! Routes and assignments. Every queue is advertised at the address that the client used to reach this proxy.
 
 use crate::brokers::{group_of, topic_of};
+use crate::caller::Caller;
 use crate::client_version::ClientVersion;
 use crate::refusal::{Outcome, Refusal, ok};
-use crate::service::{Caller, Proxy};
+use crate::service::Proxy;
 use crate::topic_route::{Member, TopicRoute};
 use crate::wire::{
     Assignment, Broker, Code, Endpoints, MessageQueue, MessageType, Permission, QueryAssignmentRequest,
@@ -23,8 +24,8 @@ const ABSENT_ASSIGNMENT_MAX: Duration = Duration::from_secs(300);
 
 /// Handles `QueryRoute`.
 pub(crate) async fn query_route(
-    proxy: Rc<Proxy>,
-    caller: Caller,
+    proxy: &Rc<Proxy>,
+    caller: &Caller,
     request: QueryRouteRequest,
 ) -> Outcome<QueryRouteResponse> {
     let topic = topic_of(request.topic.as_ref())?;
@@ -50,8 +51,8 @@ pub(crate) async fn query_route(
 
 /// Handles `QueryAssignment`. A FIFO group gets one assignment per queue, any other group one per broker.
 pub(crate) async fn query_assignment(
-    proxy: Rc<Proxy>,
-    _caller: Caller,
+    proxy: &Rc<Proxy>,
+    _caller: &Caller,
     request: QueryAssignmentRequest,
 ) -> Outcome<QueryAssignmentResponse> {
     let (topic, group) = (topic_of(request.topic.as_ref())?, group_of(request.group.as_ref())?);

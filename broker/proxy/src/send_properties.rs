@@ -6,11 +6,21 @@ use crate::limits::Limits;
 use crate::refusal::{Outcome, Refusal};
 use crate::wire::{Code, Encoding, Message, MessageType, SystemProperties};
 use protocol::lite_topic;
-use protocol::message::properties::{self, names};
+use protocol::message::properties::{self, NAME_VALUE_SEPARATOR, PROPERTY_SEPARATOR, names};
 use protocol::message::sys_flag;
+use std::borrow::Cow;
+use std::fmt::{Display, Write as _};
+
+/// Room for the properties of a typical message, in bytes.
+const TYPICAL_SIZE: usize = 256;
 
 /// Validates and encodes the properties to store with a message. Transaction checks go to `producer_group`.
-pub(crate) fn properties_of(message: &Message, producer_group: &str, peer: &str, limits: &Limits) -> Outcome<String> {
+pub(crate) fn properties_of(
+    message: &Message,
+    producer_group: &str,
+    peer: impl Display,
+    limits: &Limits,
+) -> Outcome<String> {
     let system = message.system_properties.as_ref();
     let system = system.ok_or_else(|| Refusal::new(Code::MessageCorrupted, "the message has no system properties"))?;
     let mut text = user_properties(message, system, limits)?;
@@ -23,16 +33,18 @@ pub(crate) fn properties_of(message: &Message, producer_group: &str, peer: &str,
     push_timing(&mut text, system, limits)?;
     push_ordering(&mut text, system, limits)?;
     let born_host = if system.born_host.trim().is_empty() {
-        peer
+        peer.to_string().into()
     } else {
-        &system.born_host
+        one_line(&system.born_host)
     };
-    properties::push(&mut text, names::BORN_HOST, &one_line(born_host));
+    properties::push(&mut text, names::BORN_HOST, &born_host);
     if let Some(context) = system.trace_context.as_deref().filter(|context| !context.is_empty()) {
         properties::push(&mut text, names::TRACE_CONTEXT, &one_line(context));
     }
     if let Some(born) = system.born_timestamp {
-        properties::push(&mut text, names::BORN_TIMESTAMP, &born.millis().to_string());
+        let (name, millis) = (names::BORN_TIMESTAMP, born.millis());
+        write!(text, "{name}{NAME_VALUE_SEPARATOR}{millis}{PROPERTY_SEPARATOR}")
+            .expect("writing to a string cannot fail");
     }
     Ok(text)
 }
@@ -43,7 +55,7 @@ fn user_properties(message: &Message, system: &SystemProperties, limits: &Limits
         let text = format!("too many user properties, max is {}", limits.user_properties_max);
         return Err(Refusal::new(Code::MessagePropertiesTooLarge, text));
     }
-    let (mut text, mut size) = (String::new(), 0);
+    let (mut text, mut size) = (String::with_capacity(TYPICAL_SIZE), 0);
     for (name, value) in &message.user_properties {
         // Consumers receive these as user properties, and may forward them with the others.
         let is_of_transaction = [names::TRANSACTION_CHECK_TIMES, names::TRANSACTION_ID].contains(&name.as_str());
@@ -178,8 +190,11 @@ fn check_no_control_characters(text: &str, code: Code, what: &str) -> Outcome<()
     Ok(())
 }
 
-fn one_line(text: &str) -> String {
-    text.replace(char::is_control, "")
+fn one_line(text: &str) -> Cow<'_, str> {
+    match text.contains(char::is_control) {
+        true => text.replace(char::is_control, "").into(),
+        false => text.into(),
+    }
 }
 
 /// Returns the `sysFlag` for a send request.

@@ -3,17 +3,19 @@
 //! A message with a key (its message group or lite topic) has exactly one queue. Others go to any healthy broker. Only
 //! a send that a broker rejected or never received is repeated; one with an unknown outcome is left to the client.
 
-use crate::brokers::{Brokers, no_response};
+use crate::brokers::{Brokers, no_response, request};
 use crate::refusal::{Outcome, Refusal};
 use crate::shutdown::Shutdown;
 use crate::topic_route::{Member, TopicRoute};
 use crate::wire::Code;
+use bytes::Bytes;
 use client::SendStatus;
 use protocol::frame::Frame;
+use protocol::header_writer::HeaderWriter;
+use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::RequestError;
 use runtime::Instant;
-use std::future::Future;
 use std::time::Duration;
 
 /// Maximum time to wait for a master. Clients retry immediately and only twice, so failing early would exhaust their
@@ -29,9 +31,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A queue, with the address of its master.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Target {
-    pub(crate) broker_name: String,
-    pub(crate) address: String,
+pub(crate) struct Target<'r> {
+    pub(crate) broker_name: &'r str,
+    pub(crate) address: &'r str,
     pub(crate) queue_id: i32,
 }
 
@@ -52,11 +54,15 @@ enum Obstacle {
 }
 
 impl Placement<'_> {
-    /// Calls `attempt` with a queue and a timeout until a broker has stored the message.
-    pub(crate) async fn send<F>(&self, attempt: impl Fn(&Target, Duration) -> F) -> Outcome<(Target, SendStatus, Frame)>
-    where
-        F: Future<Output = Result<Frame, RequestError>>,
-    {
+    /// Sends a request until a broker has stored the message, and passes that broker's response to `stored`. `header`
+    /// writes the header for a queue ID.
+    pub(crate) async fn send<T>(
+        &self,
+        code: RequestCode,
+        header: &dyn Fn(i32, &mut HeaderWriter<'_>),
+        body: &Bytes,
+        stored: impl FnOnce(&Target<'_>, SendStatus, &Frame) -> Outcome<T>,
+    ) -> Outcome<T> {
         let (began, cluster) = (Instant::now(), self.brokers.cluster());
         // Only the monitor probes a suspect broker, and this send may not reach any broker until then.
         cluster.note_use(Duration::ZERO);
@@ -73,24 +79,29 @@ impl Placement<'_> {
                     refusal
                 }
                 Ok(target) => {
-                    match attempt(
-                        &target,
-                        self.time.saturating_sub(began.elapsed()).min(RESPONSE_WAIT_MAX),
+                    let limit = self.time.saturating_sub(began.elapsed()).min(RESPONSE_WAIT_MAX);
+                    match request(
+                        cluster,
+                        target.address,
+                        code,
+                        |out| header(target.queue_id, out),
+                        body.clone(),
+                        limit,
                     )
                     .await
                     {
-                        Err(error @ RequestError::Connect { .. }) => no_response(&target.address, &error),
-                        Err(error) => return Err(no_response(&target.address, &error)),
+                        Err(error @ RequestError::Connect { .. }) => no_response(target.address, &error),
+                        Err(error) => return Err(no_response(target.address, &error)),
                         Ok(response) => {
                             let code = response.response_code();
                             if let Some(status) = SendStatus::of(code) {
-                                return Ok((target, status, response));
+                                return stored(&target, status, &response);
                             }
                             let refusal = Refusal::of_broker(code, &response.remark().unwrap_or_default());
                             if !self.is_worth_repeating(code, &target, &mut unavailable_since).await {
                                 return Err(refusal);
                             }
-                            rejecting.push(target.address);
+                            rejecting.push(target.address.to_owned());
                             refusal
                         }
                     }
@@ -105,16 +116,21 @@ impl Placement<'_> {
     }
 
     /// Whether a rejected send should be retried because a broker role change or route change may have caused it.
-    async fn is_worth_repeating(&self, code: ResponseCode, target: &Target, unavailable: &mut Option<Instant>) -> bool {
+    async fn is_worth_repeating(
+        &self,
+        code: ResponseCode,
+        target: &Target<'_>,
+        unavailable: &mut Option<Instant>,
+    ) -> bool {
         match code {
             ResponseCode::SERVICE_NOT_AVAILABLE => {
                 unavailable.get_or_insert_with(Instant::now).elapsed() < UNAVAILABLE_WAIT_MAX
             }
             ResponseCode::MESSAGE_ILLEGAL | ResponseCode::SYSTEM_BUSY | ResponseCode::FLOW_CONTROL => false,
             _ => self.brokers.cluster().fresh_route(self.topic).await.is_ok_and(|route| {
-                !route.member(&target.broker_name).is_some_and(|member| {
+                !route.member(target.broker_name).is_some_and(|member| {
                     member.may_be_writable()
-                        && member.master() == Some(&target.address)
+                        && member.master() == Some(target.address)
                         && target.queue_id < member.queues.write_queue_nums
                 })
             }),
@@ -122,7 +138,7 @@ impl Placement<'_> {
     }
 
     /// Selects the target queue. `rejecting` lists the broker addresses that have already rejected this send request.
-    fn choose(&self, route: &TopicRoute, rejecting: &[String]) -> Result<Target, Obstacle> {
+    fn choose<'r>(&self, route: &'r TopicRoute, rejecting: &[String]) -> Result<Target<'r>, Obstacle> {
         let topic = self.topic;
         let no_queue = || {
             Obstacle::Permanent(Refusal::new(
@@ -164,7 +180,7 @@ impl Placement<'_> {
     }
 
     /// Picks a random queue among those that are currently writable.
-    fn any_queue(&self, route: &TopicRoute, excluded: &[String]) -> Option<Target> {
+    fn any_queue<'r>(&self, route: &'r TopicRoute, excluded: &[String]) -> Option<Target<'r>> {
         let candidates = route
             .members
             .iter()
@@ -186,10 +202,10 @@ impl Placement<'_> {
     }
 }
 
-fn target(member: &Member, address: &str, queue_id: i32) -> Target {
+fn target<'r>(member: &'r Member, address: &'r str, queue_id: i32) -> Target<'r> {
     Target {
-        broker_name: member.name().to_owned(),
-        address: address.to_owned(),
+        broker_name: member.name(),
+        address,
         queue_id,
     }
 }

@@ -1,11 +1,12 @@
 //! `SendMessage` and `RecallMessage`. A call sends one message or one batch to a single queue.
 
 use crate::brokers::{self, topic_of};
+use crate::caller::Caller;
 use crate::refusal::{Outcome, Refusal, ok};
 use crate::routes::accepted_types;
 use crate::send_properties::{properties_of, sys_flag_of};
 use crate::send_target::{Placement, Target};
-use crate::service::{Caller, Proxy};
+use crate::service::Proxy;
 use crate::transactions::TransactionId;
 use crate::wire::{
     Code, Message, MessageType, RecallMessageRequest, RecallMessageResponse, SendMessageRequest, SendMessageResponse,
@@ -16,6 +17,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as URL_SAFE;
 use bytes::{Bytes, BytesMut};
 use client::SendStatus;
 use protocol::ext::ExtText;
+use protocol::frame::Frame;
 use protocol::header::Header as _;
 use protocol::header::send::{SendHeader, SendResponse};
 use protocol::header::transaction::{RecallMessageRequest as RecallHeader, RecallMessageResponse as RecalledHeader};
@@ -32,38 +34,35 @@ const RESPONSE_MARGIN: Duration = Duration::from_millis(20);
 
 /// Handles `SendMessage`.
 pub(crate) async fn send(
-    proxy: Rc<Proxy>,
-    caller: Caller,
+    proxy: &Rc<Proxy>,
+    caller: &Caller,
     request: SendMessageRequest,
 ) -> Outcome<SendMessageResponse> {
     let first = request.messages.first();
     let first = first.ok_or_else(|| Refusal::new(Code::MessageCorrupted, "no message to send"))?;
     let topic = topic_of(first.topic.as_ref())?;
-    let properties = validate(&proxy, &caller, topic, &request.messages).await?;
-    let (body, batch) = match request.messages.as_slice() {
-        [one] => (one.body.clone(), false),
-        messages => (batch_of(messages, &properties)?, true),
+    let (code, body, properties) = match request.messages.as_slice() {
+        [one] => (
+            RequestCode::SEND_MESSAGE_V2,
+            one.body.clone(),
+            Some(validate(proxy, caller, topic, one)?),
+        ),
+        all => {
+            let properties = all.iter().map(|message| validate(proxy, caller, topic, message));
+            let body = batch_of(all, &properties.collect::<Outcome<Vec<_>>>()?)?;
+            (RequestCode::SEND_BATCH_MESSAGE, body, None)
+        }
     };
-    let header = |queue_id| SendHeader {
-        producer_group: topic.into(),
-        topic: topic.into(),
-        default_topic: AUTO_CREATE_TOPIC.into(),
-        default_topic_queue_nums: 4,
-        queue_id,
-        sys_flag: sys_flag_of(first.system_properties.as_ref()),
-        born_timestamp: born_of(first),
-        flag: 0,
-        properties: (!batch).then(|| ExtText::Plain(properties.first().map_or("", String::as_str))),
-        reconsume_times: 0,
-        unit_mode: false,
-        max_reconsume_times: None,
-        batch,
-        broker_name: None,
-    };
-    let code = if batch {
-        RequestCode::SEND_BATCH_MESSAGE
-    } else {
-        RequestCode::SEND_MESSAGE_V2
+    if proxy.options.limits.checks_message_type {
+        let accepted = accepted_types(&*proxy.brokers.topic(topic).await?);
+        request
+            .messages
+            .iter()
+            .try_for_each(|message| check_kind(message, accepted))?;
+    }
+    let header = |queue_id, out: &mut HeaderWriter<'_>| {
+        header_of(topic, queue_id, first, properties.as_deref()).encode_v2(out);
+        brokers::put_quota_user(out, proxy.quota_user(caller));
     };
     let placement = Placement {
         brokers: &proxy.brokers,
@@ -72,31 +71,45 @@ pub(crate) async fn send(
         key: ordering_key(&request.messages)?,
         time: caller.remaining().saturating_sub(RESPONSE_MARGIN),
     };
-    let attempt = |target: &Target, limit| {
-        let (cluster, address, header, body) = (
-            proxy.brokers.cluster(),
-            target.address.clone(),
-            header(target.queue_id),
-            body.clone(),
-        );
-        let user = proxy.quota_user(&caller);
-        let write = move |out: &mut HeaderWriter<'_>| {
-            header.encode_v2(out);
-            brokers::put_quota_user(out, user.as_deref());
-        };
-        async move { brokers::request(cluster, &address, code, write, body, limit).await }
-    };
-    let (target, status, response) = placement.send(attempt).await?;
-    let address = &target.address;
+    let stored =
+        |target: &Target<'_>, status, response: &Frame| response_of(&request.messages, target, status, response);
+    placement.send(code, &header, &body, stored).await
+}
+
+/// A batch has no `properties` in its header.
+fn header_of<'a>(topic: &'a str, queue_id: i32, first: &Message, properties: Option<&'a str>) -> SendHeader<'a> {
+    SendHeader {
+        producer_group: topic.into(),
+        topic: topic.into(),
+        default_topic: AUTO_CREATE_TOPIC.into(),
+        default_topic_queue_nums: 4,
+        queue_id,
+        sys_flag: sys_flag_of(first.system_properties.as_ref()),
+        born_timestamp: born_of(first),
+        flag: 0,
+        properties: properties.map(ExtText::Plain),
+        reconsume_times: 0,
+        unit_mode: false,
+        max_reconsume_times: None,
+        batch: properties.is_none(),
+        broker_name: None,
+    }
+}
+
+fn response_of(
+    messages: &[Message],
+    target: &Target<'_>,
+    status: SendStatus,
+    response: &Frame,
+) -> Outcome<SendMessageResponse> {
     let stored = SendResponse::decode(response.ext())
-        .map_err(|error| Refusal::new(Code::InternalServerError, format!("broker {address}: {error}")))?;
+        .map_err(|error| Refusal::new(Code::InternalServerError, format!("broker {}: {error}", target.address)))?;
     let status = status_of(status);
-    let entries = request
-        .messages
+    let entries = messages
         .iter()
         .zip(stored.msg_id.split(','))
         .zip(stored.queue_offset..)
-        .map(|((message, offset_id), offset)| entry(message, &target.broker_name, offset_id, offset, &stored, &status))
+        .map(|((message, offset_id), offset)| entry(message, target.broker_name, offset_id, offset, &stored, &status))
         .collect();
     Ok(SendMessageResponse {
         status: Some(status),
@@ -104,34 +117,27 @@ pub(crate) async fn send(
     })
 }
 
-/// Checks the messages of a call and returns their encoded properties.
-async fn validate(proxy: &Proxy, caller: &Caller, topic: &str, messages: &[Message]) -> Outcome<Vec<String>> {
-    let (limits, peer) = (&proxy.options.limits, caller.peer.ip().to_string());
-    let mut properties = Vec::with_capacity(messages.len());
-    for message in messages {
-        if topic_of(message.topic.as_ref())? != topic {
-            return Err(Refusal::new(Code::MessageCorrupted, "topic in message is not same"));
-        }
-        if message.body.is_empty() && limits.rejects_empty_body {
-            return Err(Refusal::new(Code::MessageBodyEmpty, "message body cannot be empty"));
-        }
-        if message.body.len() > proxy.options.max_message_size {
-            return Err(body_too_large(proxy.options.max_message_size));
-        }
-        // The topic serves as the producer group, so any producer of the topic can resolve a transaction check.
-        properties.push(properties_of(message, topic, &peer, limits)?);
+/// Checks a message and returns its encoded properties.
+fn validate(proxy: &Proxy, caller: &Caller, topic: &str, message: &Message) -> Outcome<String> {
+    let limits = &proxy.options.limits;
+    if message.topic.as_ref().is_none_or(|named| named.name != topic) {
+        topic_of(message.topic.as_ref())?;
+        return Err(Refusal::new(Code::MessageCorrupted, "topic in message is not same"));
     }
-    if limits.checks_message_type {
-        let accepted = accepted_types(&*proxy.brokers.topic(topic).await?);
-        messages.iter().try_for_each(|message| check_kind(message, accepted))?;
+    if message.body.is_empty() && limits.rejects_empty_body {
+        return Err(Refusal::new(Code::MessageBodyEmpty, "message body cannot be empty"));
     }
-    Ok(properties)
+    if message.body.len() > proxy.options.max_message_size {
+        return Err(body_too_large(proxy.options.max_message_size));
+    }
+    // The topic serves as the producer group, so any producer of the topic can resolve a transaction check.
+    properties_of(message, topic, caller.peer.ip(), limits)
 }
 
 /// Handles `RecallMessage`: cancels a pending timer message. The recall handle names its broker.
 pub(crate) async fn recall(
-    proxy: Rc<Proxy>,
-    _caller: Caller,
+    proxy: &Rc<Proxy>,
+    _caller: &Caller,
     request: RecallMessageRequest,
 ) -> Outcome<RecallMessageResponse> {
     let topic = topic_of(request.topic.as_ref())?;
@@ -174,10 +180,10 @@ fn entry(
     let system = message.system_properties.as_ref();
     let message_id = system.map(|system| system.message_id.clone()).unwrap_or_default();
     let is_half = system.is_some_and(|system| system.message_type() == MessageType::Transaction);
-    let transaction_id = match TransactionId::new(broker_name, offset, offset_id, &message_id) {
-        Some(id) if is_half => id.to_string(),
-        _ => message_id.clone(),
-    };
+    let transaction_id = is_half
+        .then(|| TransactionId::new(broker_name, offset, offset_id, &message_id))
+        .flatten();
+    let transaction_id = transaction_id.map_or_else(|| message_id.clone(), |id| id.to_string());
     SendResultEntry {
         status: Some(status.clone()),
         message_id,

@@ -1,22 +1,18 @@
-//! The proxy's ports: accepts connections, and drains them at shutdown.
+//! The proxy's ports: accepts connections, spreads those for gRPC over the threads, and drains them at shutdown.
 //!
 //! A shutdown closes the ports and sends GOAWAY, so that clients make new calls elsewhere. Calls in flight finish.
 //! Telemetry streams and long polls would outlast any grace period, so they end at once.
 
+use crate::calls::{Origin, dispatch};
 use crate::error::Error;
-use crate::grpc::{GrpcError, Reply, framed, serve_connection};
+use crate::grpc::serve_connection;
 use crate::options::Options;
-use crate::refusal::Refusal;
 use crate::remoting_port::{self, RemotingPort};
-use crate::request_limits::Budget;
-use crate::service::{Origin, Proxy, dispatch};
+use crate::service::Proxy;
 use crate::shutdown::{Counted, Counter};
-use crate::wire::{Code, ReceiveMessageResponse, Status};
-use http::Request;
-use hyper::body::Incoming;
 use remoting::{Connections, Limits};
-use runtime::sync::{Either, race};
-use runtime::{TcpListener, TcpStream};
+use runtime::sync::{Either, join_all, race};
+use runtime::{Detached, TcpListener};
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
@@ -59,8 +55,10 @@ impl Ports {
 /// Serves both ports until `stopped` is ready, then drains their connections.
 pub(crate) async fn serve(proxy: &Rc<Proxy>, stopped: impl Future<Output = ()>) {
     let monitor = runtime::spawn(Rc::clone(proxy.brokers.cluster()).monitor());
-    let (grpc_connections, remoting_connections) = (Counter::default(), Connections::new(Limits::default()));
-    let remoting = proxy.ports.remoting.take().map(|listener| {
+    let threads = &proxy.shared.threads;
+    let grpc_connections: Vec<Counter> = (0..threads.count()).map(|_thread| Counter::default()).collect();
+    let remoting_connections = Connections::new(Limits::default());
+    let remoting = proxy.main().ports.remoting.take().map(|listener| {
         let clients = RemotingPort::new(proxy, proxy.options.remoting_name.clone());
         runtime::spawn(remoting::serve(
             listener,
@@ -68,11 +66,12 @@ pub(crate) async fn serve(proxy: &Rc<Proxy>, stopped: impl Future<Output = ()>) 
             Rc::new(clients),
         ))
     });
-    if let Some(listener) = proxy.ports.grpc.take() {
+    if let Some(listener) = proxy.main().ports.grpc.take() {
         race(stopped, accept(proxy, listener, &grpc_connections)).await;
     }
     remoting.into_iter().for_each(|task| task.abort());
     proxy.shutdown.begin();
+    threads.run_on_all(|proxy| proxy.shutdown.begin());
     let (work, limit) = (proxy.shutdown.work(), proxy.options.limits.shutdown_time);
     tracing::info!(calls = work.count(), "stopping the proxy");
     let drained = async {
@@ -80,7 +79,8 @@ pub(crate) async fn serve(proxy: &Rc<Proxy>, stopped: impl Future<Output = ()>) 
         loop {
             work.idle().await;
             // Until a client has acknowledged GOAWAY, it may start more calls.
-            let _unresponsive = runtime::timeout(CLOSE_GRACE, grpc_connections.idle()).await;
+            let _unresponsive =
+                runtime::timeout(CLOSE_GRACE, join_all(grpc_connections.iter().map(Counter::idle))).await;
             if work.count() == 0 {
                 break;
             }
@@ -95,16 +95,25 @@ pub(crate) async fn serve(proxy: &Rc<Proxy>, stopped: impl Future<Output = ()>) 
     monitor.abort();
 }
 
-async fn accept(proxy: &Rc<Proxy>, listener: TcpListener, connections: &Counter) {
-    let budget = Budget::default();
+/// Passes each connection to the thread that has the fewest. Threads with equal numbers take turns.
+async fn accept(proxy: &Proxy, listener: TcpListener, by_thread: &[Counter]) {
+    let mut next = 0;
     loop {
-        match listener.accept().await {
+        match listener
+            .accept()
+            .await
+            .and_then(|(stream, peer)| Ok((stream.detach()?, peer)))
+        {
             Ok((stream, peer)) => {
-                let origin = Origin {
-                    peer,
-                    budget: budget.for_connection(),
-                };
-                runtime::spawn(serve_client(Rc::clone(proxy), stream, origin, connections.add()));
+                let in_turn = (next..by_thread.len()).chain(0..next);
+                let thread = in_turn
+                    .min_by_key(|thread| by_thread[*thread].count())
+                    .expect("a proxy has a thread");
+                let open = by_thread[thread].add();
+                next = thread + 1;
+                proxy.shared.threads.run_on(thread, move |proxy| {
+                    runtime::spawn(serve_client(Rc::clone(proxy), stream, peer, open));
+                });
             }
             Err(error) => {
                 tracing::warn!(%error, "failed to accept a gRPC connection; will retry");
@@ -115,39 +124,24 @@ async fn accept(proxy: &Rc<Proxy>, listener: TcpListener, connections: &Counter)
 }
 
 /// Serves a connection until it closes. Drops it if no call arrives within [`FIRST_CALL_TIMEOUT`].
-async fn serve_client(proxy: Rc<Proxy>, stream: TcpStream, origin: Origin, _open: Counted) {
+async fn serve_client(proxy: Rc<Proxy>, stream: Detached, peer: SocketAddr, _open: Counted) {
+    let stream = match stream.attach() {
+        Ok(stream) => stream,
+        Err(error) => return tracing::warn!(%peer, %error, "rejected an incoming connection"),
+    };
+    let budget = proxy.shared.request_memory.for_connection();
+    let origin = Origin { peer, budget };
     let has_called = Cell::new(false);
     let (calls_max, stopping) = (
         proxy.options.limits.calls_per_connection_max,
         proxy.shutdown.clone().begun(),
     );
-    let mut served = pin!(serve_connection(stream, calls_max, stopping, |request| {
+    let mut served = pin!(serve_connection(stream, calls_max, stopping, |request, responder| {
         has_called.set(true);
-        serve_call(Rc::clone(&proxy), origin.clone(), request)
+        dispatch(&proxy, &origin, request, responder);
     }));
     let ended = race(served.as_mut(), runtime::sleep(FIRST_CALL_TIMEOUT)).await;
     if matches!(ended, Either::Second(())) && has_called.get() {
         served.await;
-    }
-}
-
-async fn serve_call(proxy: Rc<Proxy>, origin: Origin, request: Request<Incoming>) -> Reply {
-    let shutdown = proxy.shutdown.clone();
-    let _in_flight = shutdown.track();
-    proxy.calls.set(proxy.calls.get() + 1);
-    let interrupted: fn() -> Reply = match request.uri().path().rsplit('/').next() {
-        Some("ReceiveMessage") => || {
-            let status = Status::from(Refusal::new(Code::MessageNotFound, "no new message"));
-            Reply::of([framed(&ReceiveMessageResponse::from(status))])
-        },
-        Some("PullMessage") => || Reply::failure(&GrpcError::stopping()),
-        _ => return dispatch(proxy, origin, request).await.until(|| shutdown.begun()),
-    };
-    if shutdown.has_begun() {
-        return interrupted();
-    }
-    match race(dispatch(proxy, origin, request), shutdown.begun()).await {
-        Either::First(reply) => reply,
-        Either::Second(()) => interrupted(),
     }
 }

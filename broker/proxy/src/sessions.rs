@@ -1,9 +1,10 @@
 //! Client sessions: the telemetry stream, heartbeats, termination and expiry.
 
+use crate::caller::Caller;
 use crate::clients::{Client, Stream};
-use crate::grpc::{GrpcError, GrpcStatus, Messages, Reply, framed};
+use crate::grpc::{GrpcError, GrpcStatus, Messages, Responder, framed};
 use crate::refusal::{Outcome, Refusal, ok};
-use crate::service::{Caller, Proxy};
+use crate::service::Proxy;
 use crate::wire::{
     Code, Command, HeartbeatRequest, HeartbeatResponse, NotifyClientTerminationRequest,
     NotifyClientTerminationResponse, Settings, TelemetryCommand,
@@ -12,6 +13,7 @@ use crate::{lite, renewal, settings};
 use runtime::sync::{Either, mpsc, oneshot, race};
 use runtime::{Instant, TimeSlice};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum commands queued for a client that is not reading.
@@ -22,11 +24,12 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Handles `Telemetry`: the client sends its settings and receives the effective ones. The proxy later sends its
 /// commands on the same stream.
-pub(crate) fn telemetry(proxy: Rc<Proxy>, caller: Caller, mut incoming: Messages) -> Reply {
+pub(crate) async fn telemetry(proxy: Rc<Proxy>, caller: Caller, mut incoming: Messages, responder: Responder) {
+    let stopping = proxy.shutdown.clone().begun();
     let (commands, messages) = mpsc::channel(UNREAD_MAX);
     let (fail, failure) = oneshot::channel();
     runtime::spawn(async move {
-        let close = Rc::default();
+        let close = Arc::default();
         let stream = Stream { commands, close };
         let served = serve_stream(&proxy, &caller, &mut incoming, &stream);
         // Clients wait for their settings for as long as the stream is open, so a rejection must end it.
@@ -39,7 +42,7 @@ pub(crate) fn telemetry(proxy: Rc<Proxy>, caller: Caller, mut incoming: Messages
         }
         on_stream_end(&proxy, &caller.client_id, &stream);
     });
-    Reply::streaming(messages).or_failure(failure)
+    responder.stream(messages, failure, stopping).await;
 }
 
 /// Responds to the client's settings until the stream ends or they are rejected.
@@ -65,10 +68,7 @@ async fn negotiate(proxy: &Rc<Proxy>, caller: &Caller, requested: Settings, stre
     proxy.admit(caller, &requested).await?;
     let consumer = settings::consumer_of(&requested)?;
     let settings = settings::effective(proxy, requested).await?;
-    proxy
-        .clients
-        .borrow_mut()
-        .set(caller, settings.clone(), consumer, stream);
+    proxy.clients().set(caller, settings.clone(), consumer, stream);
     let command = TelemetryCommand {
         status: ok(),
         command: Some(Command::Settings(settings)),
@@ -96,8 +96,8 @@ fn stream_error(refusal: &Refusal) -> Option<GrpcError> {
 
 /// Handles the end of a telemetry stream. The client's in-flight messages stay invisible until the client expires,
 /// because it may still be alive and processing them.
-fn on_stream_end(proxy: &Rc<Proxy>, client_id: &Rc<str>, stream: &Stream) {
-    let mut clients = proxy.clients.borrow_mut();
+fn on_stream_end(proxy: &Rc<Proxy>, client_id: &Arc<str>, stream: &Stream) {
+    let mut clients = proxy.clients();
     if !clients.stream_ended(client_id, stream) || proxy.shutdown.has_begun() {
         return;
     }
@@ -108,31 +108,28 @@ fn on_stream_end(proxy: &Rc<Proxy>, client_id: &Rc<str>, stream: &Stream) {
 
 /// Handles `Heartbeat`.
 pub(crate) async fn heartbeat(
-    proxy: Rc<Proxy>,
-    caller: Caller,
+    proxy: &Rc<Proxy>,
+    caller: &Caller,
     _request: HeartbeatRequest,
 ) -> Outcome<HeartbeatResponse> {
-    let settings = proxy
-        .clients
-        .borrow_mut()
-        .touch(&caller.client_id)
-        .and_then(Client::settings);
-    let admitted = proxy.admit(&caller, &*settings.ok_or_else(unknown_client)?).await;
+    let settings = proxy.clients().touch(&caller.client_id).and_then(Client::settings);
+    let admitted = proxy.admit(caller, &*settings.ok_or_else(unknown_client)?).await;
     // A registered producer receives half messages in transaction checks, which must stop if it loses permission.
     if admitted.is_err_and(|refusal| refusal.code == Code::Unauthorized) {
-        proxy.clients.borrow_mut().stop_checks(&caller.client_id);
+        proxy.clients().stop_checks(&caller.client_id);
     }
     Ok(HeartbeatResponse { status: ok() })
 }
 
 /// Handles `NotifyClientTermination`: removes the client and releases its in-flight messages immediately.
 pub(crate) async fn terminate(
-    proxy: Rc<Proxy>,
-    caller: Caller,
+    proxy: &Rc<Proxy>,
+    caller: &Caller,
     _request: NotifyClientTerminationRequest,
 ) -> Outcome<NotifyClientTerminationResponse> {
-    let known = proxy.clients.borrow_mut().remove(&caller.client_id);
-    on_removed(&proxy, &caller.client_id, known.ok_or_else(unknown_client)?);
+    let mut clients = proxy.clients();
+    let known = clients.remove(&caller.client_id);
+    on_removed(proxy, &caller.client_id, known.ok_or_else(unknown_client)?);
     Ok(NotifyClientTerminationResponse { status: ok() })
 }
 
@@ -143,6 +140,7 @@ fn unknown_client() -> Refusal {
     )
 }
 
+/// The caller keeps the clients locked, so that the client cannot return on another thread and lose its new messages.
 fn on_removed(proxy: &Rc<Proxy>, client_id: &str, client: Client) {
     renewal::release(proxy, client_id);
     if let Some(lite_topics) = client.into_lite_topics() {
@@ -156,12 +154,16 @@ pub(crate) async fn expire(proxy: Rc<Proxy>) {
         runtime::sleep(EXPIRY_INTERVAL).await;
         let (now, mut slice) = (Instant::now(), TimeSlice::start());
         // During a shutdown, clients are silent because they have moved to another proxy.
-        while !proxy.shutdown.has_begun() && proxy.clients.borrow().has_due_expiry(now) {
-            let inactive = proxy.clients.borrow_mut().check_next_expiry(now);
-            if let Some((client_id, client)) = inactive {
-                on_removed(&proxy, &client_id, client);
-            }
+        while !proxy.shutdown.has_begun() && proxy.clients().has_due_expiry(now) {
+            expire_next(&proxy, now);
             slice.step().await;
         }
+    }
+}
+
+fn expire_next(proxy: &Rc<Proxy>, now: Instant) {
+    let mut clients = proxy.clients();
+    if let Some((client_id, client)) = clients.check_next_expiry(now) {
+        on_removed(proxy, &client_id, client);
     }
 }

@@ -41,7 +41,7 @@ pub(crate) async fn effective(proxy: &Proxy, mut settings: Settings) -> Outcome<
             let group = group_of(subscription.group.as_ref())?;
             let topic = subscription.subscriptions.first();
             let topic = topic.and_then(|entry| topic_of(entry.topic.as_ref()).ok());
-            let config = proxy.group_configs.find(&proxy.brokers, topic, group).await?;
+            let config = proxy.shared.group_configs.find(&proxy.brokers, topic, group).await?;
             // A client may start before its group is created. It receives nothing until then.
             let config = config.unwrap_or_default();
             settings.backoff_policy = Some(consume_backoff(&config));

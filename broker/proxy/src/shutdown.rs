@@ -3,9 +3,11 @@
 use runtime::sync::Notify;
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Graceful shutdown state, shared by all clones.
-#[derive(Clone, Debug, Default)]
+/// Graceful shutdown state of one thread, shared by all clones.
+#[derive(Clone, Debug)]
 pub(crate) struct Shutdown {
     has_begun: Rc<Cell<bool>>,
     beginning: Rc<Notify>,
@@ -13,6 +15,15 @@ pub(crate) struct Shutdown {
 }
 
 impl Shutdown {
+    /// `work` counts the work of all threads.
+    pub(crate) fn new(work: Counter) -> Shutdown {
+        Shutdown {
+            has_begun: Rc::default(),
+            beginning: Rc::default(),
+            work,
+        }
+    }
+
     pub(crate) fn begin(&self) {
         self.has_begun.set(true);
         self.beginning.notify_waiters();
@@ -41,7 +52,7 @@ impl Shutdown {
 
 /// Counts in-progress operations.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Counter(Rc<(Cell<usize>, Notify)>);
+pub(crate) struct Counter(Arc<(AtomicUsize, Notify)>);
 
 /// Guard for one in-progress operation. Decrements the counter on drop.
 #[derive(Debug)]
@@ -50,12 +61,12 @@ pub(crate) struct Counted(Counter);
 
 impl Counter {
     pub(crate) fn add(&self) -> Counted {
-        self.0.0.set(self.count() + 1);
+        self.0.0.fetch_add(1, Ordering::AcqRel);
         Counted(self.clone())
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.0.0.get()
+        self.0.0.load(Ordering::Acquire)
     }
 
     /// Waits until the count drops to zero. Supports only one waiter.
@@ -69,8 +80,7 @@ impl Counter {
 impl Drop for Counted {
     fn drop(&mut self) {
         let (count, idle) = &*self.0.0;
-        count.set(count.get() - 1);
-        if count.get() == 0 {
+        if count.fetch_sub(1, Ordering::AcqRel) == 1 {
             idle.notify_one();
         }
     }

@@ -1,7 +1,9 @@
 //! The proxy under failures of brokers and name servers, and its shutdown.
 
+mod call_costs;
 mod costs;
 mod drain;
+mod threads;
 mod world;
 
 use crate::grpc::{OVERHEAD_MAX, framed};

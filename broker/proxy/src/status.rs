@@ -6,6 +6,7 @@ use remoting::published::Published;
 use runtime::sync::{Either, race};
 use std::cell::RefCell;
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
@@ -27,8 +28,8 @@ pub(crate) async fn publish(proxy: &Proxy, published: &Published<Status>) -> Inf
     let status = async || {
         let stopping = proxy.shutdown.has_begun().then(|| "shutting down".to_owned());
         Status {
-            clients: proxy.clients.borrow().count(),
-            calls: proxy.calls.get(),
+            clients: proxy.clients().count(),
+            calls: proxy.shared.calls.load(Ordering::Relaxed),
             calls_in_flight: proxy.shutdown.work().count(),
             reaches_name_server: unreachable.borrow().is_none(),
             unready: stopping.into_iter().chain(unreachable.borrow().clone()).collect(),

@@ -6,10 +6,11 @@
 
 use crate::brokers::topic_of;
 use crate::brokers::{REQUEST_TIMEOUT, check_success};
+use crate::caller::Caller;
 use crate::grpc::framed;
 use crate::messages::{Delivery, of_record};
 use crate::refusal::{Outcome, Refusal, ok};
-use crate::service::{Caller, Proxy};
+use crate::service::Proxy;
 use crate::wire::{
     Code, Command, EndTransactionRequest, EndTransactionResponse, RecoverOrphanedTransactionCommand,
     SOURCE_SERVER_CHECK, TelemetryCommand, TransactionResolution,
@@ -80,8 +81,8 @@ impl fmt::Display for TransactionId {
 
 /// Handles `EndTransaction`.
 pub(crate) async fn end(
-    proxy: Rc<Proxy>,
-    _caller: Caller,
+    proxy: &Rc<Proxy>,
+    _caller: &Caller,
     request: EndTransactionRequest,
 ) -> Outcome<EndTransactionResponse> {
     let topic = topic_of(request.topic.as_ref())?;
@@ -122,7 +123,7 @@ pub(crate) async fn end(
 pub(crate) fn on_check(proxy: &Rc<Proxy>, broker: &Rc<Connection>, request: Frame) {
     let (proxy, broker) = (Rc::clone(proxy), Rc::clone(broker));
     runtime::spawn(async move {
-        let forwarded = match proxy.check_slots.try_acquire() {
+        let forwarded = match proxy.shared.check_slots.try_acquire() {
             Ok(_slot) => forward_check(&proxy, &broker, &request).await,
             Err(_full) => Err(Refusal::new(Code::TooManyRequests, "too many checks are waiting")),
         };
@@ -190,11 +191,11 @@ async fn forward_check(proxy: &Rc<Proxy>, broker: &Connection, request: &Frame) 
     let command = TelemetryCommand {
         status: ok(),
         command: Some(Command::RecoverOrphanedTransaction(RecoverOrphanedTransactionCommand {
-            message: Some(of_record(&record, &topic, delivery)),
+            message: Some(of_record(&record, request.body(), &topic, delivery)),
             transaction_id: id.to_string(),
         })),
     };
-    let producer = proxy.clients.borrow_mut().pick_producer(&topic);
+    let producer = proxy.clients().pick_producer(&topic);
     let producer =
         producer.ok_or_else(|| internal_error(format!("no producer of topic {topic} is connected to this proxy")))?;
     match runtime::timeout(STREAM_TIMEOUT, producer.send(framed(&command))).await {

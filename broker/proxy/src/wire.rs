@@ -180,9 +180,10 @@ macro_rules! messages {
 }
 
 messages! {
+    /// The message is a string. As bytes it has the same encoding, and a constant needs no allocation.
     Status {
         code (enumeration = "Code"): i32 = "1",
-        message (string): String = "2",
+        message (bytes = "bytes"): bytes::Bytes = "2",
     }
     /// A topic or a consumer group.
     Resource {

@@ -1,4 +1,5 @@
 //! Counts the table entries that an operation visits, so that tests can check that its cost does not grow with a table.
+//! An output buffer that is written to a socket also counts as an entry.
 
 #[cfg(test)]
 thread_local! {

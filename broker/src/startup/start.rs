@@ -76,7 +76,8 @@ fn serve(
         super::own_name::await_address(&mut config),
     )?;
     let prepared = prepare(config)?;
-    let proxy = EmbeddedProxy::new(proxy.map(proxy::start_in_background).transpose()?);
+    let proxy = proxy.map(|options| proxy::start_in_background(options, prepared.cores.cores));
+    let proxy = EmbeddedProxy::new(proxy.transpose()?);
     let in_front = proxy.clone();
     let ended = prepared.run(move |broker| {
         broker.serve_metrics(requests.clone());

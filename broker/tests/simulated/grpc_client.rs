@@ -102,9 +102,14 @@ impl Cluster {
 
     /// Like [`Cluster::new`], with the text of `rmq-proxy.json`.
     pub(crate) fn with_proxy_file(lines: &str, file: &str) -> Cluster {
+        Cluster::on_cores(1, lines, file)
+    }
+
+    /// Like [`Cluster::with_proxy_file`], with a broker that has `cores` cores.
+    pub(crate) fn on_cores(cores: usize, lines: &str, file: &str) -> Cluster {
         let options =
             proxy::Options::read(&proxy::config::File::parse(file).unwrap(), Some(NAME_SERVER.to_owned())).unwrap();
-        let world = World::new(&format!("namesrvAddr={NAME_SERVER}\n{lines}"), &[]);
+        let world = World::on_cores(cores, &format!("namesrvAddr={NAME_SERVER}\n{lines}"), &[]);
         let name_server = world.simulation.node("namesrv", [10, 0, 1, 1].into());
         world.simulation.start(name_server, || async {
             let mut settings = namesrv::config::TABLE.defaults();
@@ -121,7 +126,11 @@ impl Cluster {
             world.simulation.start(node, move || {
                 let options = options.clone();
                 async move {
-                    let proxy = proxy::Proxy::start(options).unwrap();
+                    // Each call has its own connection, so the calls of a client reach all threads.
+                    let (proxy, workers) = proxy::Proxy::start(options, 3).unwrap();
+                    for worker in workers {
+                        runtime::spawn(worker.serve());
+                    }
                     proxy.serve(std::future::pending()).await;
                 }
             });

@@ -15,6 +15,7 @@ mod disk_full;
 mod drain;
 mod filters;
 mod gaps;
+mod grpc_acks;
 mod grpc_client;
 mod grpc_consumers;
 mod imported_transactions;

@@ -46,6 +46,7 @@ impl Reserve {
 
 static INTERNAL: AtomicU64 = AtomicU64::new(Reserve::DEFAULT.internal);
 static CLUSTER: AtomicU64 = AtomicU64::new(Reserve::DEFAULT.cluster);
+static ADDED: AtomicU64 = AtomicU64::new(0);
 static REFUSED: AtomicU64 = AtomicU64::new(0);
 /// When a refused connection was last logged, in units of [`WARNING_INTERVAL_MS`] since 1970.
 static WARNED: AtomicU64 = AtomicU64::new(0);
@@ -55,6 +56,11 @@ const WARNING_INTERVAL_MS: u64 = 10_000;
 pub fn reserve(reserve: Reserve) {
     INTERNAL.store(reserve.internal, Ordering::Relaxed);
     CLUSTER.store(reserve.cluster, Ordering::Relaxed);
+}
+
+/// Reserves more descriptors for the outgoing connections of another service in this process. [`reserve`] keeps them.
+pub fn add_to_reserve(descriptors: u64) {
+    ADDED.fetch_add(descriptors, Ordering::Relaxed);
 }
 
 /// Connections closed to protect the reserve since the process started.
@@ -68,7 +74,7 @@ fn limit_and_ceiling(peers: Peers) -> (u64, u64) {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     let limit = limit.current.unwrap_or(u64::MAX);
     let reserve = Reserve {
-        internal: INTERNAL.load(Ordering::Relaxed),
+        internal: INTERNAL.load(Ordering::Relaxed) + ADDED.load(Ordering::Relaxed),
         cluster: CLUSTER.load(Ordering::Relaxed),
     };
     (limit, reserve.ceiling(limit, peers))

@@ -22,7 +22,7 @@ pub(super) const LIMITS: &str = "\
     enableProxyAutoRenew renewAheadTimeMillis renewMaxTimeMillis metricCollectorMode metricCollectorAddress \
     topicRouteServiceCacheRefreshSeconds topicRouteServiceCacheMaxNum topicConfigCacheRefreshSeconds \
     topicConfigCacheMaxNum subscriptionGroupConfigCacheRefreshSeconds subscriptionGroupConfigCacheMaxNum \
-    absentBrokerExpiredSeconds enableFifoBatchDelivery";
+    absentBrokerExpiredSeconds enableFifoBatchDelivery grpcThreads";
 
 /// Keys of the address server. Like the next list, they apply only to a standalone proxy.
 pub(super) const ADDRESS_SERVER: &str = "namesrvDomain namesrvDomainSubgroup";

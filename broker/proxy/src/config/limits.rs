@@ -94,6 +94,7 @@ impl File {
     }
 
     fn read_server_limits(&self, limits: &mut Limits) {
+        self.set_number("grpcThreads", 0..=64, &mut limits.threads);
         self.set_number("grpcMaxInboundMessageSize", COUNT, &mut limits.request_size_max);
         self.set_number(
             "grpcMaxConcurrentCallsPerConnection",

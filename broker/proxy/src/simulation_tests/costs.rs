@@ -1,14 +1,15 @@
 //! The work of the proxy's periodic tasks and tables, at N and 10 N clients and topics.
 
 use super::world::World;
+use crate::caller::Caller;
 use crate::clients::{Clients, Stream};
 use crate::config::File;
-use crate::service::Caller;
 use crate::wire::{PubSub, Publishing, Resource, Settings};
 use crate::{Options, Proxy, work};
 use runtime::Instant;
 use runtime::sync::mpsc;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 const IDLE_MAX: Duration = Duration::from_secs(120);
@@ -28,7 +29,7 @@ fn add_producer(clients: &mut Clients, number: usize, topic: &str) -> (Caller, S
         })),
         ..Settings::default()
     };
-    let (commands, close) = (mpsc::channel(1).0, Rc::default());
+    let (commands, close) = (mpsc::channel(1).0, Arc::default());
     let stream = Stream { commands, close };
     clients.set(&caller, settings, None, &stream);
     (caller, stream)
@@ -41,14 +42,8 @@ fn a_new_client_and_the_monitor_cost_the_same_with_ten_times_the_clients_and_top
         let script = Rc::clone(&world.script);
         world.run(async move {
             let options = Options::read(&File::default(), Some("10.0.1.9:1000".to_owned())).unwrap();
-            let proxy = Proxy::start(options).unwrap();
-            let add = |number| {
-                drop(add_producer(
-                    &mut proxy.clients.borrow_mut(),
-                    number,
-                    &format!("T{number:04}"),
-                ))
-            };
+            let (proxy, _no_workers) = Proxy::start(options, 1).unwrap();
+            let add = |number| drop(add_producer(&mut proxy.clients(), number, &format!("T{number:04}")));
             (0..count).for_each(add);
             let serving = Rc::clone(&proxy);
             runtime::spawn(async move { serving.serve(std::future::pending()).await });

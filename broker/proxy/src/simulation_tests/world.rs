@@ -32,7 +32,11 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+/// The threads of each proxy. Successive connections go to different ones.
+pub(super) const THREADS: usize = 3;
 pub(super) const BODY_MAX: usize = 100_000;
+/// The queue offset whose acknowledgement fails.
+pub(super) const UNKNOWN_OFFSET: usize = 7;
 /// How long a response waits behind popped messages on the same connection.
 const POPPED_BYTES_TIME: Duration = Duration::from_secs(10);
 
@@ -50,6 +54,8 @@ pub(super) struct Script {
     pub(super) deleted_at: Option<Instant>,
     /// Whether groups consume the lite topics of `T`. Their pops then fail, and subscribing takes a second.
     pub(super) is_lite: bool,
+    /// Replaces the addresses of all brokers, for a test with real sockets.
+    pub(super) real_address: Option<SocketAddr>,
     pub(super) received: Received,
 }
 
@@ -58,6 +64,10 @@ pub(super) struct Script {
 pub(super) struct Received {
     pub(super) route_queries: usize,
     pub(super) reported_clients: usize,
+    /// The number of `ACK_RECEIPTS` requests, which the brokers do not support.
+    pub(super) ack_lists: usize,
+    /// The sender of each send request.
+    pub(super) senders: Vec<SocketAddr>,
     /// The broker and attempt ID of each pop.
     pub(super) pops: Vec<(u8, Option<String>)>,
     /// The subscription changes that broker 0 has received.
@@ -65,6 +75,10 @@ pub(super) struct Received {
 }
 
 impl Script {
+    fn address_of(&self, broker: u8) -> SocketAddr {
+        self.real_address.unwrap_or(([10, 0, 1, broker], 1000).into())
+    }
+
     pub(super) fn take_received(&mut self) -> Received {
         std::mem::take(&mut self.received)
     }
@@ -100,16 +114,7 @@ impl World {
             let script = Rc::clone(&script);
             simulation.start(node, move || {
                 let listener = TcpListener::bind(([10, 0, 1, number], 1000).into(), false).unwrap();
-                let script = Rc::clone(&script);
-                remoting::serve(
-                    listener,
-                    Connections::new(Limits::default()),
-                    Rc::new(Server {
-                        number,
-                        script,
-                        with_pops: RefCell::default(),
-                    }),
-                )
+                serve_script(listener, number, Rc::clone(&script))
             });
             node
         };
@@ -120,7 +125,11 @@ impl World {
                 let mut options = Options::read(&File::parse(file).unwrap(), None).unwrap();
                 options.max_message_size = BODY_MAX;
                 let stopped = async { drop(runtime::signal::terminated().await) };
-                Proxy::start(options).unwrap().serve(stopped).await;
+                let (proxy, workers) = Proxy::start(options, THREADS).unwrap();
+                for worker in workers {
+                    runtime::spawn(worker.serve());
+                }
+                proxy.serve(stopped).await;
             });
             node
         });
@@ -191,6 +200,16 @@ pub(super) fn send_request(key: &str, size: usize) -> SendMessageRequest {
     }
 }
 
+/// Runs the mock server with this number.
+pub(super) async fn serve_script(listener: TcpListener, number: u8, script: Rc<RefCell<Script>>) {
+    let server = Server {
+        number,
+        script,
+        with_pops: RefCell::default(),
+    };
+    remoting::serve(listener, Connections::new(Limits::default()), Rc::new(server)).await;
+}
+
 struct Server {
     number: u8,
     script: Rc<RefCell<Script>>,
@@ -203,6 +222,8 @@ impl Server {
         let received = &mut self.script.borrow_mut().received;
         match request.request_code() {
             RequestCode::GET_ROUTEINFO_BY_TOPIC => received.route_queries += 1,
+            RequestCode::ACK_RECEIPTS => received.ack_lists += 1,
+            RequestCode::SEND_MESSAGE_V2 => received.senders.push(connection.peer()),
             RequestCode::HEART_BEAT => {
                 received.reported_clients += from_slice::<ProxyHeartbeat>(request.body())
                     .unwrap()
@@ -235,7 +256,7 @@ impl Server {
                 broker_name: (*name).to_owned(),
                 broker_addrs: brokers
                     .iter()
-                    .map(|(id, number)| (*id, format!("10.0.1.{number}:1000")))
+                    .map(|(id, number)| (*id, self.script.borrow().address_of(*number).to_string()))
                     .collect(),
                 ..BrokerData::default()
             });
@@ -297,6 +318,12 @@ impl Handler for Server {
             RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG => success(to_standard_json(&self.group())),
             RequestCode::SEND_MESSAGE_V2 => return self.store(connection, request),
             RequestCode::POP_MESSAGE => return connection.finish_request(),
+            RequestCode::ACK_RECEIPTS => (ResponseCode::REQUEST_CODE_NOT_SUPPORTED, Vec::new()),
+            RequestCode::ACK_MESSAGE
+                if request.ext().get("offset").unwrap().into_cow() == UNKNOWN_OFFSET.to_string() =>
+            {
+                (ResponseCode::NO_MESSAGE, Vec::new())
+            }
             RequestCode::POP_LITE_MESSAGE => (ResponseCode::SYSTEM_ERROR, Vec::new()),
             RequestCode::LITE_SUBSCRIPTION_CTL => return succeed_later(connection, &request),
             _ => success(vec![self.number]),
@@ -349,7 +376,11 @@ pub(super) struct Channel(SendRequest<RequestBody>);
 
 impl Channel {
     pub(super) async fn open(proxy: u8) -> Channel {
-        let stream = TcpStream::connect(proxy_address(proxy, 8081)).await.unwrap();
+        Channel::connect(proxy_address(proxy, 8081)).await
+    }
+
+    pub(super) async fn connect(address: SocketAddr) -> Channel {
+        let stream = TcpStream::connect(address).await.unwrap();
         let (sender, connection) = handshake(HttpTasks, HttpStream::new(stream)).await.unwrap();
         runtime::spawn(connection);
         Channel(sender)
@@ -370,12 +401,17 @@ impl Channel {
     /// Returns the first message of the response, if any, and its `grpc-status`.
     pub(super) async fn call<A: prost::Message + Default>(&self, method: &str, message: Bytes) -> (Option<A>, String) {
         let mut body = self.start(method, message).await.unwrap().into_body();
-        let mut first = None;
+        let mut read = Vec::new();
         loop {
             let frame = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await.unwrap().unwrap();
             match frame.into_trailers() {
-                Ok(trailers) => return (first, trailers["grpc-status"].to_str().unwrap().to_owned()),
-                Err(data) => first = first.or_else(|| A::decode(&data.data_ref()?[PREFIX..]).ok()),
+                Ok(trailers) => {
+                    return (
+                        first_message(&read),
+                        trailers["grpc-status"].to_str().unwrap().to_owned(),
+                    );
+                }
+                Err(data) => read.extend(data.into_data().unwrap()),
             }
         }
     }
@@ -391,4 +427,9 @@ impl Channel {
             (code, _entry) => Err(code),
         }
     }
+}
+
+fn first_message<A: prost::Message + Default>(body: &[u8]) -> Option<A> {
+    let ([_compressed, size @ ..], rest) = body.split_first_chunk::<PREFIX>()?;
+    A::decode(&rest[..usize::try_from(u32::from_be_bytes(*size)).unwrap()]).ok()
 }

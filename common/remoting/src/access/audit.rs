@@ -1,7 +1,7 @@
 //! Logs denied requests without letting a client fill the log.
 
 use auth::Refusal;
-use std::cell::RefCell;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ const KINDS_MAX: usize = 1000;
 
 /// Counts denied requests by user and resource, or by address for unknown senders.
 #[derive(Debug, Default)]
-pub struct Refusals(RefCell<BTreeMap<(String, String), u64>>);
+pub struct Refusals(Mutex<BTreeMap<(String, String), u64>>);
 
 impl Refusals {
     /// Counts a denied request. Logs it when its counter reaches a power of ten (1, 10, 100, ...).
@@ -21,7 +21,7 @@ impl Refusals {
             Refusal::Signature { user } => (user.clone(), "signature".to_owned()),
             Refusal::Unsigned | Refusal::Malformed(_) => (peer.to_string(), "signature".to_owned()),
         };
-        let mut counts = self.0.borrow_mut();
+        let mut counts = self.0.lock();
         if counts.len() >= KINDS_MAX && !counts.contains_key(&kind) {
             kind = ("others".to_owned(), String::new());
         }

@@ -6,6 +6,7 @@
 use crate::{RequestError, RpcClient};
 use auth::{Account, AclTable, Invalid, Refusal};
 use bytes::Bytes;
+use parking_lot::RwLock;
 use protocol::body::access::{AclInfo, UserInfo};
 use protocol::body::{BodyError, from_slice};
 use protocol::frame::Frame;
@@ -14,7 +15,6 @@ use protocol::response_code::ResponseCode;
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use runtime::sync::Semaphore;
-use std::cell::RefCell;
 use std::error::Error;
 use std::time::Duration;
 
@@ -99,11 +99,12 @@ impl Denied {
     }
 }
 
-/// A cache of recently used accounts.
+/// A cache of recently used accounts, which threads can share.
 #[derive(Debug)]
 pub struct UserCache {
-    acl_table: RefCell<AclTable>,
-    fetched: RefCell<HashMap<String, Fetched>>,
+    /// Locked after `fetched`.
+    acl_table: RwLock<AclTable>,
+    fetched: RwLock<HashMap<String, Fetched>>,
     fetches: Semaphore,
 }
 
@@ -118,8 +119,8 @@ struct Fetched {
 impl Default for UserCache {
     fn default() -> UserCache {
         UserCache {
-            acl_table: RefCell::default(),
-            fetched: RefCell::new(hash_map()),
+            acl_table: RwLock::default(),
+            fetched: RwLock::new(hash_map()),
             fetches: Semaphore::new(FETCHES_MAX),
         }
     }
@@ -137,9 +138,9 @@ impl UserCache {
         decide: impl Fn(&AclTable, &str) -> Result<T, Refusal>,
     ) -> Result<T, Denied> {
         let decide = || {
-            let fetched = self.fetched.borrow();
+            let fetched = self.fetched.read();
             let cluster = fetched.get(username).map_or("", |fetched| &fetched.cluster);
-            decide(&self.acl_table.borrow(), cluster)
+            decide(&self.acl_table.read(), cluster)
         };
         if username.len() <= NAME_MAX {
             self.refresh(source, username, AGE_MAX).await?;
@@ -153,7 +154,7 @@ impl UserCache {
 
     async fn refresh(&self, source: &impl UserSource, username: &str, age_max: Duration) -> Result<(), Denied> {
         let is_fresh = || {
-            let fetched = self.fetched.borrow();
+            let fetched = self.fetched.read();
             fetched
                 .get(username)
                 .is_some_and(|fetched| fetched.tried.elapsed() < age_max)
@@ -166,8 +167,7 @@ impl UserCache {
             return Ok(());
         }
         let found = find(source, username).await;
-        let (mut acl_table, mut fetched, now) =
-            (self.acl_table.borrow_mut(), self.fetched.borrow_mut(), Instant::now());
+        let (mut fetched, mut acl_table, now) = (self.fetched.write(), self.acl_table.write(), Instant::now());
         let found = match (found, fetched.get_mut(username)) {
             (Ok(found), _) => found,
             (Err(cause), Some(known)) if now - known.at < AGE_WITHOUT_BROKERS => {

@@ -1,0 +1,253 @@
+//! Runs each gRPC call as a task: authenticates it, reads its request, calls its handler and sends the response.
+//!
+//! Spawning a task copies its future. Each method therefore has its own, large futures are pinned before they are passed
+//! on, and rare waits are boxed.
+
+use crate::access::{AuthenticationOnly, Needs};
+use crate::caller::Caller;
+use crate::grpc::{GrpcError, GrpcStatus, Messages, OVERHEAD_MAX, Responder, framed, framed_all};
+use crate::refusal::{Outcome, Refusal};
+use crate::request_limits::Budget;
+use crate::service::Proxy;
+use crate::shutdown::Counted;
+use crate::wire::{self, Code, Status};
+use crate::{lite, offsets, receipts, receiving, routes, sending, sessions, transactions};
+use bytes::Bytes;
+use h2::RecvStream;
+use http::Request;
+use runtime::sync::{Either, race};
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+
+const SERVICE: &str = "/apache.rocketmq.v2.MessagingService/";
+
+/// The connection on which a call arrived.
+pub(crate) struct Origin {
+    pub(crate) peer: SocketAddr,
+    pub(crate) budget: Rc<Budget>,
+}
+
+/// A call whose request has not been read yet.
+struct Call {
+    proxy: Rc<Proxy>,
+    caller: Outcome<Caller>,
+    messages: Messages,
+    is_send: bool,
+    in_flight: Counted,
+}
+
+/// Why a call has no response from its handler.
+enum Failure {
+    /// Reported in a response message.
+    Refused(Refusal),
+    Transport(GrpcError),
+}
+
+/// Starts the task of a call.
+pub(crate) fn dispatch(proxy: &Rc<Proxy>, origin: &Origin, request: Request<RecvStream>, mut responder: Responder) {
+    proxy.shared.calls.fetch_add(1, Ordering::Relaxed);
+    let (parts, body) = request.into_parts();
+    let (path, options) = (parts.uri.path(), &proxy.options);
+    let method = path.strip_prefix(SERVICE).unwrap_or_default();
+    let size_max = match method {
+        "Telemetry" => OVERHEAD_MAX,
+        // A batch has the same size limit as a single message.
+        _ => options
+            .max_message_size
+            .saturating_add(OVERHEAD_MAX)
+            .min(options.limits.request_size_max),
+    };
+    let call = Call {
+        proxy: Rc::clone(proxy),
+        caller: Caller::of(&parts.headers, origin.peer),
+        messages: Messages::new(body, size_max, origin.budget.reservation()),
+        is_send: method == "SendMessage",
+        in_flight: proxy.shutdown.track(),
+    };
+    let no_message = || Failure::Refused(Refusal::new(Code::MessageNotFound, "no new message"));
+    let unavailable = || Failure::Transport(GrpcError::stopping());
+    match method {
+        "QueryRoute" => unary(call, responder, routes::query_route),
+        "Heartbeat" => unary(call, responder, sessions::heartbeat),
+        "SendMessage" => unary(call, responder, sending::send),
+        "QueryAssignment" => unary(call, responder, routes::query_assignment),
+        "ReceiveMessage" => long_poll(call, responder, receiving::receive, no_message),
+        "AckMessage" => unary(call, responder, receipts::acknowledge),
+        "ForwardMessageToDeadLetterQueue" => unary(call, responder, receipts::forward_to_dead_letters),
+        "PullMessage" => long_poll(call, responder, offsets::pull, unavailable),
+        "UpdateOffset" => unary(call, responder, offsets::update),
+        "GetOffset" => unary(call, responder, offsets::get),
+        "QueryOffset" => unary(call, responder, offsets::query),
+        "SyncLiteSubscription" => unary(call, responder, lite::synchronize),
+        "RecallMessage" => unary(call, responder, sending::recall),
+        "EndTransaction" => unary(call, responder, transactions::end),
+        "Telemetry" => drop(runtime::spawn(telemetry(call, responder))),
+        "NotifyClientTermination" => unary(call, responder, sessions::terminate),
+        "ChangeInvisibleDuration" => unary(call, responder, receipts::change_invisible_duration),
+        _ => {
+            let text = format!("{path} is not implemented");
+            responder.send(Err(GrpcError::new(GrpcStatus::Unimplemented, text)));
+        }
+    }
+}
+
+/// Serves a call that has one response message.
+fn unary<Q, A>(
+    mut call: Call,
+    mut responder: Responder,
+    handler: impl AsyncFnOnce(&Rc<Proxy>, &Caller, Q) -> Outcome<A> + 'static,
+) where
+    Q: prost::Message + Default + Needs + 'static,
+    A: prost::Message + From<Status> + 'static,
+{
+    runtime::spawn(async move {
+        let handled = pin!(call.run(handler));
+        if let Some(result) = responder.unless_cancelled(handled).await {
+            responder.send(result.map_or_else(Failure::into_response::<A>, |response| Ok(framed(&response))));
+        }
+    });
+}
+
+/// Serves a call that waits for messages and returns them as a stream. A shutdown ends it with `interrupted`.
+fn long_poll<Q, A>(
+    mut call: Call,
+    mut responder: Responder,
+    handler: impl AsyncFnOnce(&Rc<Proxy>, &Caller, &Q) -> Outcome<Vec<A>> + 'static,
+    interrupted: fn() -> Failure,
+) where
+    Q: prost::Message + Default + Needs + 'static,
+    A: prost::Message + From<Status> + 'static,
+{
+    let shutdown = call.proxy.shutdown.clone();
+    if shutdown.has_begun() {
+        return responder.send(interrupted().into_response::<A>());
+    }
+    let handler = async move |proxy: &Rc<Proxy>, caller: &Caller, request: Q| {
+        let response = handler(proxy, caller, &request).await?;
+        // The user may have lost the permission while the request was held.
+        proxy.admit(caller, &request).await.map(|()| framed_all(&response))
+    };
+    runtime::spawn(async move {
+        let handled = pin!(call.run(handler));
+        let result = match race(responder.unless_cancelled(handled), shutdown.begun()).await {
+            Either::First(Some(result)) => result,
+            Either::First(None) => return,
+            Either::Second(()) => Err(interrupted()),
+        };
+        responder.send(result.or_else(Failure::into_response::<A>));
+    });
+}
+
+async fn telemetry(call: Call, mut responder: Responder) {
+    let Call {
+        proxy,
+        caller,
+        messages,
+        ..
+    } = call;
+    let caller = match caller {
+        Ok(caller) => caller,
+        Err(refusal) => return responder.send(Err(GrpcError::new(GrpcStatus::InvalidArgument, refusal.text))),
+    };
+    let admitted = responder
+        .unless_cancelled(pin!(proxy.admit(&caller, &AuthenticationOnly)))
+        .await;
+    // An open stream is not a call in flight.
+    drop(call.in_flight);
+    match admitted {
+        Some(Ok(())) => sessions::telemetry(proxy, caller, messages, responder).await,
+        Some(Err(refusal)) => responder.send(Failure::Refused(refusal).into_response::<wire::TelemetryCommand>()),
+        None => {}
+    }
+}
+
+impl Call {
+    /// Reads and authorizes the request, and passes it to `handler`.
+    async fn run<Q, A>(&mut self, handler: impl AsyncFnOnce(&Rc<Proxy>, &Caller, Q) -> Outcome<A>) -> Result<A, Failure>
+    where
+        Q: prost::Message + Default + Needs,
+    {
+        let (proxy, messages) = (&self.proxy, &mut self.messages);
+        let caller = self
+            .caller
+            .as_ref()
+            .map_err(|refusal| Failure::Refused(refusal.clone()))?;
+        // Authenticate before reading the request body.
+        proxy
+            .admit(caller, &AuthenticationOnly)
+            .await
+            .map_err(Failure::Refused)?;
+        let request = match messages.next::<Q>().await {
+            Ok(Some(request)) => request,
+            Ok(None) => {
+                let error = GrpcError::new(GrpcStatus::InvalidArgument, "the request has no message");
+                return Err(Failure::Transport(error));
+            }
+            Err(_too_large) if self.is_send && messages.skip_oversized(proxy.options.limits.request_size_max).await => {
+                return Err(Failure::Refused(sending::body_too_large(
+                    proxy.options.max_message_size,
+                )));
+            }
+            Err(error) => return Err(Failure::Transport(error)),
+        };
+        proxy.admit(caller, &request).await.map_err(Failure::Refused)?;
+        let outcome = handler(proxy, caller, request).await;
+        outcome.map_err(|refusal| Failure::Refused(caller.version.decodable(refusal)))
+    }
+}
+
+impl Failure {
+    fn into_response<A: prost::Message + From<Status>>(self) -> Result<Bytes, GrpcError> {
+        match self {
+            Failure::Refused(refusal) => Ok(framed(&A::from(refusal.into()))),
+            Failure::Transport(error) => Err(error),
+        }
+    }
+}
+
+/// Implements `From<Status>` for response types, so that an error becomes a response with only a status.
+macro_rules! impl_from_status {
+    ($($response:ident),*) => { $(
+        impl From<Status> for wire::$response {
+            fn from(status: Status) -> wire::$response {
+                let mut response = wire::$response::default();
+                response.status = Some(status);
+                response
+            }
+        }
+    )* };
+}
+
+impl_from_status!(
+    TelemetryCommand,
+    QueryRouteResponse,
+    HeartbeatResponse,
+    SendMessageResponse,
+    RecallMessageResponse,
+    SyncLiteSubscriptionResponse,
+    QueryAssignmentResponse,
+    AckMessageResponse,
+    ForwardMessageToDeadLetterQueueResponse,
+    UpdateOffsetResponse,
+    GetOffsetResponse,
+    QueryOffsetResponse,
+    EndTransactionResponse,
+    NotifyClientTerminationResponse,
+    ChangeInvisibleDurationResponse
+);
+
+impl From<Status> for wire::ReceiveMessageResponse {
+    fn from(status: Status) -> wire::ReceiveMessageResponse {
+        let content = Some(wire::Received::Status(status));
+        wire::ReceiveMessageResponse { content }
+    }
+}
+
+impl From<Status> for wire::PullMessageResponse {
+    fn from(status: Status) -> wire::PullMessageResponse {
+        let content = Some(wire::Pulled::Status(status));
+        wire::PullMessageResponse { content }
+    }
+}

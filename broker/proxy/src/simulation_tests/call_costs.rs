@@ -1,0 +1,121 @@
+//! The allocations, writes and broker requests of one call.
+
+use super::world::{Channel, Script, UNKNOWN_OFFSET, World, send_request, serve_script, topic};
+use crate::config::File;
+use crate::grpc::{framed, framed_all, serve_connection};
+use crate::wire::{self, Code};
+use crate::{Options, Proxy, work};
+use allocation_counter::AllocationInfo;
+use runtime::TcpListener;
+use std::cell::{Cell, RefCell};
+use std::future::{pending, poll_fn};
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::rc::Rc;
+use tokio::task::LocalSet;
+
+/// Runs a proxy with one mock server on a real event loop, because the simulator's tasks and sockets allocate
+/// differently. Returns the proxy's allocations for each of some sends.
+fn allocations_per_send() -> Vec<AllocationInfo> {
+    let (server, listen) = (loopback::private_address(), loopback::private_address());
+    let mut options = Options::read(&File::default(), Some(server.to_string())).unwrap();
+    (options.listen, options.remoting) = (listen, None);
+    let script = Script {
+        groups: [("a", (6, [(0, 0)].into()))].into(),
+        real_address: Some(server),
+        ..Script::default()
+    };
+    let event_loop = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let (proxy_tasks, other_tasks, counted) = (LocalSet::new(), LocalSet::new(), Cell::new(AllocationInfo::default()));
+    let mut proxy = pin!(proxy_tasks.run_until(async { Proxy::start(options, 1).unwrap().0.serve(pending()).await }));
+    let mut others = pin!(other_tasks.run_until(async {
+        runtime::spawn(serve_script(
+            TcpListener::bind(server, false).unwrap(),
+            0,
+            Rc::new(RefCell::new(script)),
+        ));
+        let (channel, mut all) = (Channel::connect(listen).await, Vec::new());
+        let mut request = send_request("", 1024);
+        request.messages[0].system_properties.as_mut().unwrap().born_host = "host".to_owned();
+        for _send in 0..101 {
+            channel.send(framed(&request)).await.unwrap();
+            all.push(counted.take());
+        }
+        all
+    }));
+    event_loop.block_on(poll_fn(|cx| {
+        let mut sum = counted.get();
+        sum += allocation_counter::measure(|| assert!(proxy.as_mut().poll(cx).is_pending()));
+        counted.set(sum);
+        others.as_mut().poll(cx)
+    }))
+}
+
+/// The bytes include the future of the call, which is the largest value that a send copies.
+#[test]
+fn a_send_allocates_few_times_and_little() {
+    let mut all = allocations_per_send();
+    // The median leaves out the first lookups and the periodic tasks.
+    all.sort_by_key(|send| (send.count_total, send.bytes_total));
+    let median = all[all.len() / 2];
+    assert!(median.count_total <= 20 && median.bytes_total <= 8000, "{median:?}");
+}
+
+#[test]
+fn a_response_of_32_messages_is_one_write() {
+    let (world, address) = (World::new(), SocketAddr::from(([10, 0, 3, 1], 8081)));
+    let channel = Rc::new(world.run(async move {
+        let listener = TcpListener::bind(address, false).unwrap();
+        runtime::spawn(async move {
+            let messages = framed_all(&vec![send_request("", 1024); 32]);
+            let stream = listener.accept().await.unwrap().0;
+            serve_connection(stream, 1, pending(), |mut request, mut responder| {
+                let messages = messages.clone();
+                runtime::spawn(async move {
+                    while request.body_mut().data().await.is_some() {}
+                    responder.send(Ok(messages));
+                });
+            })
+            .await;
+        });
+        Channel::connect(address).await
+    }));
+    world.wait(1);
+    let writes = work::visited_by(|| {
+        let channel = Rc::clone(&channel);
+        let response = world.run(async move { channel.call("ReceiveMessage", framed(&())).await });
+        assert_eq!(response, (Some(send_request("", 1024)), "0".to_owned()));
+    });
+    assert_eq!(writes, 1);
+}
+
+#[test]
+fn brokers_without_acknowledgement_lists_are_offered_one_each_and_return_a_result_per_entry() {
+    let world = World::new();
+    let entry = |offset: usize| wire::AckMessageEntry {
+        receipt_handle: format!("0 1 1000 0 0 {} 0 {offset}", ["a", "b"][offset % 2]),
+        ..wire::AckMessageEntry::default()
+    };
+    let request = framed(&wire::AckMessageRequest {
+        group: Some(topic()),
+        topic: Some(topic()),
+        entries: (0..300).map(entry).collect(),
+    });
+    world.run(async move {
+        let channel = Channel::open(0).await;
+        for _call in 0..2 {
+            let response: wire::AckMessageResponse = channel.call("AckMessage", request.clone()).await.0.unwrap();
+            assert_eq!(
+                (response.status.unwrap().code(), response.entries.len()),
+                (Code::MultipleResults, 300)
+            );
+            let codes = response.entries.into_iter().map(|entry| entry.status.unwrap().code());
+            let failed: Vec<_> = codes.enumerate().filter(|(_offset, code)| *code != Code::Ok).collect();
+            assert_eq!(failed, [(UNKNOWN_OFFSET, Code::InvalidReceiptHandle)]);
+        }
+    });
+    assert_eq!(world.script.borrow().received.ack_lists, 2);
+}
