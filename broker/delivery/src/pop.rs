@@ -5,6 +5,7 @@
 
 #[cfg(test)]
 mod counted_map;
+mod drained;
 pub mod held_pops;
 mod imported;
 mod lite_expiration;
@@ -16,6 +17,7 @@ mod relocation;
 pub mod requests;
 
 use crate::lmq::LmqCount;
+use drained::{DrainedQueues, QueueVersions};
 use engine::BatchId;
 use held_pops::{HeldPops, Interests};
 use lite_topics::LiteTopics;
@@ -53,6 +55,8 @@ pub struct Pops {
     held_pops_changed: Notify,
     /// The cores to notify when one of this core's queues gets a message.
     interests: RefCell<Interests>,
+    /// The queues on other cores that the pops of this core need not visit.
+    drained: RefCell<DrainedQueues>,
     /// The (queue, group) pairs with a read in progress. The value is true if another pop of the group skipped the
     /// queue during the read.
     reading: RefCell<HashMap<(QueueKey, Arc<str>), bool>>,
@@ -69,6 +73,7 @@ impl Pops {
             held_pops: RefCell::default(),
             held_pops_changed: Notify::new(),
             interests: RefCell::default(),
+            drained: RefCell::default(),
             reading: RefCell::new(hash_map()),
             lite_topics: RefCell::default(),
             lmq_count: LmqCount::new(store),
@@ -85,6 +90,7 @@ impl Pops {
                 pops: Rc::downgrade(self),
                 pop_ledger: RefCell::new(ledger),
                 pop_batch: Cell::default(),
+                versions: Arc::new(QueueVersions::new(shard.consumer_offsets.borrow().rewinds())),
                 watermark: Watermark::new(HOLDER),
             })
         };
@@ -134,6 +140,7 @@ pub struct PopShard {
     pub pop_ledger: RefCell<PopLedger>,
     /// The group commit batch that contains the ledger's latest record.
     pop_batch: Cell<BatchId>,
+    versions: Arc<QueueVersions>,
     watermark: Watermark,
 }
 
@@ -192,9 +199,12 @@ impl Feature for PopShard {
         Some(self)
     }
 
-    fn on_slave(&self) {}
+    fn on_slave(&self) {
+        self.versions.raise_all();
+    }
 
     fn on_master(self: Rc<Self>) {
+        self.versions.raise_all();
         // The previous master may have delivered messages until now without replicating that.
         self.pop_ledger.borrow_mut().set_known_since(runtime::wall_clock_ms());
         progress_repair::repair_consumers(&self);
@@ -202,6 +212,7 @@ impl Feature for PopShard {
     }
 
     fn on_deleted(&self, deleted: Deleted<'_>) {
+        self.versions.raise_all();
         let Some(pops) = self.pops.upgrade() else { return };
         match deleted {
             Deleted::Progress(removed) => {

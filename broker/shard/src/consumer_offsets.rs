@@ -19,6 +19,8 @@ use protocol::lite_topic;
 use protocol::model::{GROUP_TOPIC_LENGTH_MAX, QueueId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Maximum offsets per metadata record. Keeps a record far below the size limit of a batch.
 const CHANGES_MAX: usize = 2048;
@@ -32,9 +34,20 @@ pub struct ConsumerOffsets {
     /// The distinct (topic, group) pairs that have unlogged changes.
     changed: BTreeSet<(String, String)>,
     counters: OffsetCounters,
+    rewinds: Arc<AtomicU64>,
 }
 
 impl ConsumerOffsets {
+    /// A counter of the changes that may make a master deliver messages again. Other cores can read it.
+    #[must_use]
+    pub fn rewinds(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.rewinds)
+    }
+
+    fn note_rewind(&self) {
+        self.rewinds.fetch_add(1, Ordering::Release);
+    }
+
     /// Commits an offset. The caller must check that the topic, group and queue exist.
     pub fn commit(&mut self, topic: &str, consumer_group: &str, queue_id: QueueId, queue_offset: i64) -> Committed {
         if !is_storable(topic, consumer_group) {
@@ -56,6 +69,7 @@ impl ConsumerOffsets {
         match before {
             Some(queue) if queue_offset < queue.queue_offset => {
                 self.counters.backward += 1;
+                self.note_rewind();
                 Committed::Backward {
                     from: queue.queue_offset,
                 }
@@ -92,6 +106,7 @@ impl ConsumerOffsets {
             return false;
         }
         self.counters.changes += 1;
+        self.note_rewind();
         let progress = self.pairs.get_or_default(topic, consumer_group);
         if progress.set(queue_id, target, true) {
             self.changed.insert((topic.to_owned(), consumer_group.to_owned()));
@@ -158,6 +173,7 @@ impl ConsumerOffsets {
             self.changed.remove(&key);
         }
         self.counters.changes += u64::from(any);
+        self.note_rewind();
         any
     }
 
@@ -167,6 +183,7 @@ impl ConsumerOffsets {
             return false;
         };
         let queues = from.queues.clone();
+        self.note_rewind();
         self.counters.changes += 1;
         let to = self.pairs.get_or_default(topic, to_group);
         let mut first_change = false;
@@ -281,6 +298,7 @@ impl ConsumerOffsets {
 
     /// Replays a logged record at startup.
     pub fn apply(&mut self, changes: &OffsetChanges) {
+        self.note_rewind();
         for group in &changes.groups {
             let progress = self.pairs.get_or_default(&group.topic, &group.consumer_group);
             for change in &group.offsets {

@@ -6,6 +6,7 @@
 
 mod redelivery;
 
+use crate::pop::drained::{Drained, PopQueue};
 use crate::pop::held_pops::PopKey;
 use crate::pop::pop_ledger::{QueueLedger, logged_attempt};
 use crate::pop::{PopShard, Pops, requests};
@@ -55,6 +56,8 @@ pub(super) struct PollRequest {
     pub in_flight_max: usize,
     /// The core and held pops to notify when more messages are available.
     pub waits: Option<(usize, PopKey)>,
+    /// Whether to fill in [`PollResult::drained`].
+    pub reports_drained: bool,
 }
 
 /// The messages that a poll found.
@@ -73,6 +76,7 @@ pub(super) struct PollResult {
     pub first_deadline_ms: Option<i64>,
     /// Whether the poll initialized the group's consumer offset in a queue that the group had never consumed.
     pub is_first_visit: bool,
+    pub drained: Vec<(PopQueue, Drained)>,
 }
 
 impl PollResult {
@@ -105,7 +109,7 @@ impl PollResult {
         }
     }
 
-    fn note_deadline(&mut self, end_ms: Option<i64>) {
+    pub(super) fn note_deadline(&mut self, end_ms: Option<i64>) {
         self.first_deadline_ms = [self.first_deadline_ms, end_ms].into_iter().flatten().min();
     }
 
@@ -193,6 +197,10 @@ pub(super) async fn poll_local(pops: &Rc<Pops>, poll: &PollRequest) -> Result<Po
             requests::wake_held_pops(pops, key);
         }
         match outcome {
+            Ok(()) if poll.reports_drained && !queue_poll.is_stale() => {
+                let drained = Drained::of(&shard, poll, (&topic, queue_id, slot));
+                found.drained.extend(drained.map(|drained| ((kind, queue_id), drained)));
+            }
             Ok(()) => {}
             // Messages from earlier queues are in flight already and must reach the consumer.
             Err(_) if found.count > 0 => break,
@@ -562,6 +570,13 @@ pub(super) fn apply_appended(shard: &PopShard, change: &PopChange, batch: BatchI
     assert_eq!(home, shard.id, "queue {queue_id} of {topic} has another home shard");
     shard.pop_batch.set(batch);
     shard.delivery_batch.set(batch);
+    let only_acknowledges = change
+        .events
+        .iter()
+        .all(|event| matches!(event, PopEvent::Acked { .. }));
+    if !only_acknowledges && let Some(slot) = shard.engine.find_queue(topic, queue_id.get()) {
+        shard.versions.raise(slot.index());
+    }
     let mut ledger = shard.pop_ledger.borrow_mut();
     // Deadlines set from here on follow the current clock, and must not be moved for an earlier step.
     ledger.observe_clock(runtime::wall_clock_ms(), Instant::now());

@@ -177,6 +177,7 @@ fn default_poll(pops: &Pops, topic: Permit<Arc<str>>, consumer_group: &str) -> P
             usize::MAX
         },
         waits: None,
+        reports_drained: false,
     }
 }
 
@@ -374,7 +375,7 @@ fn instant_of(time_ms: i64) -> Instant {
     Instant::now() + Duration::from_millis(wait_ms)
 }
 
-/// Polls the home cores of the queues in turn until the response is full.
+/// Polls the home cores of the queues in turn until the response is full. Skips those that are known to be drained.
 async fn poll_queues(pops: &Rc<Pops>, pop: &mut Pop) -> Result<PollResult, Error> {
     pop.poll.now_ms = runtime::wall_clock_ms();
     if pop.key.lite_client.is_some() {
@@ -382,14 +383,25 @@ async fn poll_queues(pops: &Rc<Pops>, pop: &mut Pop) -> Result<PollResult, Error
     }
     let mut found = PollResult::default();
     for (home, queues) in by_core(pops, pop) {
+        let may_skip = home != pops.index && pop.poll.invisible_ms.is_some();
+        if may_skip && let Some(until_ms) = pops.drained.borrow().until_ms(&pop.key, &pop.poll, &queues) {
+            found.note_deadline((until_ms < i64::MAX).then_some(until_ms));
+            continue;
+        }
         let poll = PollRequest {
             queues,
+            reports_drained: may_skip,
             messages_max: pop.poll.messages_max.saturating_sub(found.count),
             bytes_max: pop.poll.bytes_max.saturating_sub(found.size),
             ..pop.poll.clone()
         };
         match poll_core(pops, home, poll).await {
-            Ok(more) => found.join(more),
+            Ok(mut more) => {
+                pops.drained
+                    .borrow_mut()
+                    .note(&pop.key, std::mem::take(&mut more.drained));
+                found.join(more);
+            }
             // Messages from other cores are in flight already and must reach the consumer.
             Err(_) if found.count > 0 => break,
             Err(error) => return Err(error),
@@ -408,6 +420,7 @@ async fn poll_core(pops: &Rc<Pops>, home: usize, poll: PollRequest) -> Result<Po
     if home == pops.index {
         return popping::poll_local(pops, &poll).await;
     }
+    runtime::mark!("pop polls another core");
     let result = pops.call(home, move |pops| async move { popping::poll_local(&pops, &poll).await });
     result.await.unwrap_or_else(|| Err(Error::stopping()))
 }
@@ -622,6 +635,9 @@ pub async fn roll_back(_pops: Rc<Pops>, _call: Call<Nothing>) -> Outcome {
 
 /// Wakes the held pops on all cores that wait for this local queue.
 pub fn wake_held_pops(pops: &Rc<Pops>, queue: QueueKey) {
+    if let Some(shard) = pops.pop_shard(queue.shard) {
+        shard.versions.raise(queue.slot);
+    }
     let interested = pops.interests.borrow().of(queue);
     for (home, key) in interested {
         if home == pops.index {

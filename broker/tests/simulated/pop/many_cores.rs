@@ -1,0 +1,152 @@
+//! A pop visits only the cores that may have messages for it, and misses none because of that.
+
+use super::*;
+
+const QUEUES: i32 = 8;
+
+fn ok(world: &World, code: RequestCode, fields: &[(&str, &str)]) {
+    let response = world.request(code, fields, b"");
+    assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
+}
+
+fn set_queues(world: &World, queues: i32) {
+    let queues = queues.to_string();
+    let fields = [
+        ("topic", "T"),
+        ("defaultTopic", "TBW102"),
+        ("readQueueNums", &queues),
+        ("writeQueueNums", &queues),
+        ("perm", "6"),
+        ("topicFilterType", "SINGLE_TAG"),
+        ("order", "false"),
+    ];
+    ok(world, RequestCode::UPDATE_AND_CREATE_TOPIC, &fields);
+}
+
+fn drained_world() -> World {
+    let world = World::on_cores(8, "cores=8\nshards=8\n", &[]);
+    set_queues(&world, QUEUES);
+    assert!(pop(&world, &[]).1.is_empty());
+    assert_eq!(visits(&world), 7);
+    world
+}
+
+fn visits(world: &World) -> u64 {
+    world.simulation.report().marks["pop polls another core"]
+}
+
+/// Pops one message, and checks that the next pop finds none without a visit.
+#[track_caller]
+fn pop_one(world: &World, more: &[(&str, &str)]) -> Popped {
+    let mut popped = pop(world, more).1;
+    let before = visits(world);
+    assert_eq!((popped.len(), pop(world, &[]).1.len(), visits(world)), (1, 0, before));
+    popped.remove(0)
+}
+
+#[test]
+fn a_message_costs_one_visit() {
+    let world = drained_world();
+    for number in 0..10 * QUEUES {
+        world.send("T", number % QUEUES, b"m");
+        acknowledge(&world, &pop_one(&world, &[]));
+    }
+    assert_eq!(visits(&world), 7 + 70, "one queue is on the pop's own core");
+}
+
+#[test]
+fn a_drained_queue_redelivers() {
+    let world = drained_world();
+    for queue_id in 0..QUEUES {
+        world.send("T", queue_id, b"m");
+        change_time(&world, &pop_one(&world, &[]), 0);
+        pop_one(&world, &[("invisibleTime", "1000")]);
+        world.run_for(1);
+        pop_one(&world, &[("invisibleTime", "1000")]);
+        pop_one(&world, &[("invisibleTime", "1000"), ("pollTime", "2000")]);
+        world.simulation.shift_wall_clock(world.broker, -3_600_000);
+        pop_one(&world, &[("pollTime", "2000")]);
+        world.simulation.shift_wall_clock(world.broker, 3_600_000);
+        acknowledge(&world, &pop_one(&world, &[]));
+    }
+}
+
+#[test]
+fn a_drained_queue_follows_every_change_of_the_consumer_offset() {
+    let world = drained_world();
+    for queue_id in 0..QUEUES {
+        let consume = || acknowledge(&world, &pop_one(&world, &[]));
+        world.send("T", queue_id, b"m");
+        consume();
+        world.commit("g", "T", queue_id, 0);
+        consume();
+        let (queue, other) = (queue_id.to_string(), format!("other{queue_id}"));
+        let reset = [
+            ("topic", "T"),
+            ("group", "g"),
+            ("queueId", &queue),
+            ("offset", "0"),
+            ("timestamp", "0"),
+            ("isForce", "true"),
+        ];
+        ok(&world, RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &reset);
+        consume();
+        assert_eq!(
+            pop(&world, &[("consumerGroup", &other), ("queueId", &queue)]).1.len(),
+            1
+        );
+        let clone = [
+            ("topic", "T"),
+            ("srcGroup", &other),
+            ("destGroup", "g"),
+            ("offline", "true"),
+        ];
+        ok(&world, RequestCode::CLONE_GROUP_OFFSET, &clone);
+        consume();
+    }
+}
+
+#[test]
+fn a_retried_orderly_pop_receives_its_messages_from_a_drained_queue() {
+    let world = drained_world();
+    for queue_id in 0..QUEUES {
+        world.send("T", queue_id, b"m");
+        let attempt = [("order", "true"), ("attemptId", &format!("attempt{queue_id}"))];
+        pop_one(&world, &attempt);
+        acknowledge(&world, &pop_one(&world, &attempt));
+    }
+}
+
+#[test]
+fn a_pop_that_is_held_on_drained_queues_is_woken_also_after_the_topic_changed() {
+    let world = drained_world();
+    let held = [
+        ("consumerGroup", "g"),
+        ("topic", "T"),
+        ("queueId", "-1"),
+        ("maxMsgNums", "32"),
+        ("invisibleTime", "600000"),
+        ("pollTime", "20000"),
+        ("bornTime", "1"),
+        ("initMode", "0"),
+    ];
+    let wakes = |queue_id| {
+        let response = world.start_request(RequestCode::POP_MESSAGE, &held);
+        world.simulation.run_for(Duration::from_millis(100));
+        world.send("T", queue_id, b"held");
+        world.simulation.run_for(Duration::from_millis(100));
+        assert_eq!(response.take().expect("the pop is woken").code(), ResponseCode::SUCCESS);
+    };
+    for queue_id in 0..QUEUES {
+        wakes(queue_id);
+        // Without a held pop, this message ends the registration.
+        world.send("T", queue_id, b"not held");
+        acknowledge(&world, &pop_one(&world, &[]));
+        wakes(queue_id);
+    }
+    set_queues(&world, 2 * QUEUES);
+    (QUEUES..2 * QUEUES).for_each(wakes);
+    ok(&world, RequestCode::DELETE_TOPIC_IN_BROKER, &[("topic", "T")]);
+    set_queues(&world, QUEUES);
+    (0..QUEUES).for_each(wakes);
+}
