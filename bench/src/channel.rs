@@ -12,7 +12,7 @@ use std::time::Duration;
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// The pause between reconnection attempts.
-const PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 
 /// Returns high limits, so that requests to a stalled server queue up in the client and are included in the latency.
 fn limits() -> Limits {

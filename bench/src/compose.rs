@@ -106,7 +106,20 @@ impl Composer {
         })
     }
 
-    fn queue<'a>(&self, topics: &'a [Vec<RouteQueue>], context: SendContext) -> Option<&'a RouteQueue> {
+    /// Builds one message for `queue` and returns its body. Its properties are available from [`Composer::properties`].
+    pub(crate) fn next_message(&mut self, queue: &RouteQueue, context: SendContext) -> Bytes {
+        let size = self.size();
+        self.write_properties(context);
+        let [head, tail] = self.body(size, context, queue);
+        if head.is_empty() {
+            tail
+        } else {
+            [head, tail].concat().into()
+        }
+    }
+
+    /// Chooses the topic and queue of a request.
+    pub(crate) fn queue<'a>(&self, topics: &'a [Vec<RouteQueue>], context: SendContext) -> Option<&'a RouteQueue> {
         let position = context.sender + context.number;
         let count = topics.len() as u64;
         let topic = match (&self.zipf, context.key) {
@@ -139,14 +152,7 @@ impl Composer {
         let mut all = BytesMut::with_capacity(self.batch_size);
         let mut bytes = 0;
         for _message in 0..count {
-            let size = self.size();
-            self.write_properties(context);
-            let [head, tail] = self.body(size, context, queue);
-            let body = if head.is_empty() {
-                tail
-            } else {
-                [head, tail].concat().into()
-            };
+            let body = self.next_message(queue, context);
             bytes += body.len() as u64;
             let item = BatchItem {
                 flag: 0,

@@ -23,6 +23,8 @@ pub enum Error {
     BadAddress { address: String, error: AddrParseError },
     #[error("failed to connect to the broker at {address}: {why}; check that it is running and reachable")]
     NoConnection { address: String, why: String },
+    #[error("failed to connect to the proxy at {address}: {why}; check --grpc, --topic, TLS and the credentials")]
+    NoSession { address: String, why: String },
     #[error("topic {topic} has no {wanted} queue; add queues, or choose another --topic")]
     NoQueue {
         topic: String,

@@ -10,6 +10,7 @@ pub mod compose;
 pub mod consume;
 pub mod error;
 pub mod filler;
+mod grpc;
 pub mod machine;
 pub mod measure;
 pub mod mix;

@@ -94,6 +94,7 @@ impl MixOptions {
         let options = &self.options;
         let unsupported = [
             ("--pop", options.popping.pop),
+            ("--grpc", options.grpc.proxy.is_some()),
             ("--sql", options.sql.is_some()),
             ("--quantity", options.quantity > 0),
             ("--timer", options.messages.timer.is_some()),

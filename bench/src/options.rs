@@ -4,6 +4,7 @@ use crate::error::Error;
 use crate::sizes::Sizes;
 use crate::slo::Slo;
 use clap::Args;
+use clap::builder::ArgPredicate;
 use std::num::ParseIntError;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -22,8 +23,10 @@ pub struct Options {
     /// Name servers, separated by ';'.
     #[arg(short, long, env = "NAMESRV_ADDR", default_value = "127.0.0.1:9876")]
     pub namesrv: String,
-    /// Topic to use; created if it does not exist.
+    /// Topic to use; created if it does not exist. With --grpc, the default is BenchmarkGrpc.
     #[arg(short, long, default_value = "BenchmarkTest")]
+    // BenchmarkTest is a system topic, which proxies refuse.
+    #[arg(default_value_if("proxy", ArgPredicate::IsPresent, "BenchmarkGrpc"))]
     pub topic: String,
     /// Number of queues of a newly created topic.
     #[arg(long, default_value_t = 8)]
@@ -67,6 +70,8 @@ pub struct Options {
     #[command(flatten)]
     pub popping: Popping,
     #[command(flatten)]
+    pub grpc: Grpc,
+    #[command(flatten)]
     pub messages: Messages,
     #[command(flatten)]
     pub pace: Pace,
@@ -81,14 +86,27 @@ pub struct Options {
 #[command(next_help_heading = "Pop")]
 pub struct Popping {
     /// Consume with pop and acknowledge each message. Starts at the group's offset, not at the start or end of a queue.
-    #[arg(long)]
+    #[arg(long, group = "receipts")]
     pub pop: bool,
     /// Keep this many popped messages in flight and acknowledge the oldest beyond that. The rest stay unacknowledged.
     #[arg(long, default_value_t = 0, requires = "pop")]
     pub in_hand: u64,
     /// Invisible time of popped messages. Messages left by an interrupted run are redelivered after it.
-    #[arg(long, default_value_t = 30, value_name = "SECONDS", requires = "pop")]
+    #[arg(long, default_value_t = 30, value_name = "SECONDS", requires = "receipts")]
     pub invisible: u64,
+}
+
+/// Options for load through a proxy.
+#[derive(Args, Clone, Debug)]
+#[command(next_help_heading = "gRPC")]
+pub struct Grpc {
+    /// Send, receive and acknowledge through this proxy, like a 5.x client. Consuming resets the settings and offsets of
+    /// --group. Setup and --verify still use --namesrv.
+    #[arg(long = "grpc", value_name = "HOST:PORT", group = "receipts")]
+    pub proxy: Option<String>,
+    /// Maximum messages per acknowledgement, from 1 to 32. The Java client acknowledges each message separately.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=32), requires = "proxy", conflicts_with = "pop")]
+    pub ack_batch: u8,
 }
 
 /// Options for the content of messages.
@@ -411,7 +429,25 @@ impl Options {
                 messages.property_size
             ));
         }
-        Ok(())
+        self.check_grpc()
+    }
+
+    fn check_grpc(&self) -> Result<(), Error> {
+        let unsupported = [
+            ("--ordered-keys", self.messages.ordered_keys > 0),
+            ("--delay-level", self.messages.delay_level > 0),
+            ("--timer", self.messages.timer.is_some()),
+            ("--transactions", self.messages.transactions),
+            ("--sql", self.sql.is_some()),
+            ("--in-hand", self.popping.in_hand > 0),
+            ("--against", !self.output.against.is_empty()),
+        ];
+        match unsupported.iter().find(|(_name, given)| *given) {
+            Some((name, _given)) if self.grpc.proxy.is_some() => Err(Error::Arguments(format!(
+                "--grpc does not support {name}; remove one of them"
+            ))),
+            _ => Ok(()),
+        }
     }
 }
 

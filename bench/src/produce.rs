@@ -9,15 +9,17 @@ mod transaction;
 use crate::channel::{self, Channel};
 use crate::compose::{Composer, SendContext};
 use crate::error::Error;
+use crate::grpc::{self, CallError, sending};
 use crate::measure::Recorder;
 use crate::pace::Schedule;
 use crate::run::{Clock, GRACE_PERIOD, Shared, schedule};
 use crate::verify::{Ledger, MessageRange, Stamps};
 use client::{Admin, Client, Prepared, Producer, RouteQueue, SendStatus};
+use protocol::frame::Frame;
 use protocol::message::sys_flag::TRANSACTION_PREPARED;
 use remoting::{Connections, Invocation, RequestError};
 use runtime::Instant;
-use runtime::sync::Notify;
+use runtime::sync::{Notify, join_all};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -48,13 +50,47 @@ pub struct Senders {
 /// A connection, and its broker's queues for each topic.
 #[derive(Debug)]
 struct Route {
-    channel: Channel,
+    channel: Transport,
     topics: Rc<Vec<Vec<RouteQueue>>>,
+}
+
+/// A channel to a broker, or to the proxy.
+#[derive(Debug)]
+enum Transport {
+    Remoting(Channel),
+    Grpc(grpc::Channel),
+}
+
+impl Transport {
+    fn is_closed(&self) -> bool {
+        match self {
+            Transport::Remoting(channel) => channel.is_closed(),
+            Transport::Grpc(channel) => channel.is_closed(),
+        }
+    }
+
+    async fn reopen(&self, until: Instant) -> bool {
+        match self {
+            Transport::Remoting(channel) => channel.reopen(until).await,
+            Transport::Grpc(channel) => channel.reopen(until).await,
+        }
+    }
+
+    async fn end_session(&self) {
+        if let Transport::Grpc(channel) = self {
+            channel.close().await;
+        }
+    }
+}
+
+/// The pending response to a request.
+enum Response {
+    Remoting(Invocation),
+    Grpc(sending::Call),
 }
 
 /// An in-flight request.
 struct Request {
-    response: Invocation,
     due: Instant,
     sent: Instant,
     messages: u64,
@@ -87,7 +123,10 @@ impl Senders {
                     wanted: "writable",
                 })?;
             channels.push(Rc::new(Route {
-                channel: Channel::open(&connections, address).await?,
+                channel: match &options.grpc.proxy {
+                    None => Transport::Remoting(Channel::open(&connections, address).await?),
+                    Some(proxy) => Transport::Grpc(sending::open(proxy, options).await?),
+                },
                 topics: Rc::clone(topics),
             }));
         }
@@ -141,6 +180,7 @@ impl Senders {
             // Commits are one-way requests, so the last ones may still be buffered.
             self.connections.close_all("the run has ended", GRACE_PERIOD).await;
         }
+        join_all(self.channels.iter().map(|route| route.channel.end_session())).await;
         let stamps = self.composer.borrow_mut().stamps.take();
         (ended, stamps.map(Stamps::into_ledger))
     }
@@ -329,8 +369,12 @@ impl SendState {
         }
     }
 
-    fn start(&self, route: &Route, context: SendContext) -> Option<Request> {
-        match self.try_start(route, context) {
+    fn start(&self, route: &Route, context: SendContext) -> Option<(Request, Response)> {
+        let started = match &route.channel {
+            Transport::Remoting(channel) => self.start_remoting(channel, route, context),
+            Transport::Grpc(channel) => Ok(self.start_grpc(channel, route, context)),
+        };
+        match started {
             Ok(request) => {
                 self.senders.in_flight.set(self.senders.in_flight.get() + 1);
                 Some(request)
@@ -342,8 +386,31 @@ impl SendState {
         }
     }
 
-    fn try_start(&self, route: &Route, context: SendContext) -> Result<Request, RequestError> {
-        let connection = route.channel.connection();
+    fn start_grpc(&self, channel: &grpc::Channel, route: &Route, context: SendContext) -> (Request, Response) {
+        let mut composer = self.senders.composer.borrow_mut();
+        let queue = composer
+            .queue(&route.topics, context)
+            .expect("every topic of a channel has a queue");
+        let count = self.senders.shared.plan.options.messages.batch.max(1);
+        let (call, bytes) = sending::compose(channel, &mut composer, queue, context, count);
+        let request = Request {
+            due: context.due,
+            sent: context.now,
+            messages: count as u64,
+            bytes,
+            range: composer.stamps.as_mut().map(Stamps::sent),
+            transaction: None,
+        };
+        (request, Response::Grpc(call))
+    }
+
+    fn start_remoting(
+        &self,
+        channel: &Channel,
+        route: &Route,
+        context: SendContext,
+    ) -> Result<(Request, Response), RequestError> {
+        let connection = channel.connection();
         let mut composer = self.senders.composer.borrow_mut();
         let composed = composer
             .compose(&route.topics, context)
@@ -366,20 +433,44 @@ impl SendState {
             .start_prepared(&connection, composed.queue, message, size, composed.body);
         // Mark the messages even if the send failed. Otherwise they would be attributed to the next request.
         let range = composer.stamps.as_mut().map(Stamps::sent);
-        let response = started?;
-        Ok(Request {
-            response,
+        let request = Request {
             due: context.due,
             sent: context.now,
             messages: composed.messages,
             bytes: composed.bytes,
             range,
             transaction,
-        })
+        };
+        Ok((request, Response::Remoting(started?)))
     }
 
-    async fn finish(&self, request: Request) {
-        let result = request.response.await;
+    async fn finish(&self, (request, response): (Request, Response)) {
+        match response {
+            Response::Remoting(invocation) => self.record_remoting(request, invocation.await),
+            Response::Grpc(call) => self.record_grpc(&request, call.await),
+        }
+        self.senders.in_flight.set(self.senders.in_flight.get() - 1);
+        self.senders.freed.notify_one();
+    }
+
+    fn record_grpc(&self, request: &Request, result: Result<u64, CallError>) {
+        let (now, mut recorder) = (Instant::now(), self.recorder.borrow_mut());
+        match result {
+            Ok(first_offset) => {
+                recorder.sent_ok(now, request.due, request.sent, request.messages, request.bytes);
+                self.senders.acknowledged.update(|count| count + request.messages);
+                if let (Some(range), Some(stamps)) = (request.range, &mut self.senders.composer.borrow_mut().stamps) {
+                    stamps.on_stored(range, now, first_offset);
+                }
+            }
+            Err(error) => match sending::degraded_status(&error) {
+                Some(status) => recorder.sent_degraded(now, request.due, request.sent, request.messages, status.name()),
+                None => recorder.failed(request.due, &error.to_string()),
+            },
+        }
+    }
+
+    fn record_remoting(&self, request: Request, result: Result<Frame, RequestError>) {
         let now = Instant::now();
         let mut recorder = self.recorder.borrow_mut();
         let status = match &result {
@@ -409,8 +500,6 @@ impl SendState {
         if let (Some(range), Some(stamps)) = (request.range, &mut self.senders.composer.borrow_mut().stamps) {
             stamps.on_response(range, now, result.as_ref().ok());
         }
-        self.senders.in_flight.set(self.senders.in_flight.get() - 1);
-        self.senders.freed.notify_one();
     }
 }
 

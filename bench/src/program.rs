@@ -1,4 +1,4 @@
-//! The `mqbench` command line: a load generator for any broker that supports RocketMQ's remoting protocol.
+//! The `mqbench` command line: a load generator for any broker that supports RocketMQ's remoting or gRPC protocol.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -27,6 +27,7 @@ const EXAMPLES: &str = "Examples:
   mqbench sweep --slo 'p99<10ms' --from 10000
           the highest rate with p99 below 10 ms
   mqbench e2e --rate 1000 --open-loop            latency from the scheduled send time to arrival at a consumer
+  mqbench e2e --grpc 127.0.0.1:8081 -q 100000    send, receive and acknowledge through a proxy, like a 5.x client
   mqbench catch-up --backlog 1000000 --rate 5000 speed of reading a backlog, and its effect on sends
   mqbench mix --rate 5000                        200 topics and 3 consumer groups, of which one lags
   mqbench mix --search                           the highest rate of that mix with an end-to-end p99 below 50 ms

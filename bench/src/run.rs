@@ -8,6 +8,7 @@
 use crate::account::Usage;
 use crate::consume::{ReadFrom, Readers};
 use crate::error::Error;
+use crate::grpc::receiving::{self, Receivers};
 use crate::measure::{Measured, Recorder, Report, Window};
 use crate::mix::Lag;
 use crate::mix::groups::{Groups, Totals};
@@ -69,12 +70,15 @@ pub struct Shared {
     pub reading: AtomicUsize,
     /// Messages acknowledged and received in the mixed workload.
     pub totals: Totals,
+    /// The number of messages consumed with `--grpc`. A run that also sends counts only its own.
+    pub consumed_over_grpc: AtomicU64,
     /// The number of messages consumed.
     read: AtomicU64,
     /// Set when the work is done, which can be before the time limit.
     stop: AtomicBool,
     failed: AtomicBool,
     ready: Barrier,
+    usage_end: Sender<()>,
     clock: OnceLock<Clock>,
 }
 
@@ -115,6 +119,12 @@ impl Shared {
         if !self.plan.sends && wanted > 0 && read >= wanted {
             self.stop();
         }
+    }
+
+    /// Ends the measurement of resource usage.
+    pub fn end_usage(&self) {
+        // The watcher may already have taken its last sample.
+        let _sent = self.usage_end.send(());
     }
 
     /// Stops the run early.
@@ -161,6 +171,7 @@ struct Outcome {
 pub fn run(plan: Plan, progress: Progress) -> Result<Measured, Error> {
     plan.options.check()?;
     let loops = plan.options.loops();
+    let (usage_end, end) = channel();
     let shared = Arc::new(Shared {
         number: runtime::rng::random_u64(),
         ends_before: OnceLock::new(),
@@ -168,16 +179,17 @@ pub fn run(plan: Plan, progress: Progress) -> Result<Measured, Error> {
         sending: AtomicUsize::new(if plan.sends { loops } else { 0 }),
         reading: AtomicUsize::new(if plan.reads.is_some() { loops } else { 0 }),
         totals: Totals::default(),
+        consumed_over_grpc: AtomicU64::new(0),
         read: AtomicU64::new(0),
         stop: AtomicBool::new(false),
         failed: AtomicBool::new(false),
         // The event loops, plus the usage watcher, the pacer and the aggregator.
         ready: Barrier::new(loops + 3),
+        usage_end,
         clock: OnceLock::new(),
         plan,
     });
     let (reports, incoming) = channel();
-    let (ended, end) = channel();
     let aggregator = spawn_aggregator(&shared, incoming, progress);
     let watcher = spawn_watcher(&shared, end);
     let pacer = spawn_pacer(&shared);
@@ -189,7 +201,7 @@ pub fn run(plan: Plan, progress: Progress) -> Result<Measured, Error> {
     };
     let outcomes = run_cores(&cores, move |index| one_loop(Arc::clone(&work), index, reports.clone()));
     shared.stop();
-    drop(ended);
+    shared.end_usage();
     let joined = (aggregator.join(), watcher.join(), pacer.join());
     let outcomes = first_cause(outcomes.map_err(Error::Loops)?)?;
     let (Ok(Ok(mut measured)), Ok((server, own)), Ok(())) = joined else {
@@ -338,8 +350,12 @@ async fn one_loop(shared: Arc<Shared>, index: usize, reports: Sender<Report>) ->
     let reading = readers.map(|readers| {
         let (shared, recorder) = (Arc::clone(&shared), Rc::clone(&recorder));
         runtime::spawn(async move {
-            let done = readers.read(clock, recorder).await;
-            if shared.reading.fetch_sub(1, Ordering::AcqRel) == 1 && shared.plan.reads == Some(ReadFrom::Backlog) {
+            let done = readers.read(clock, Rc::clone(&recorder)).await;
+            let is_last = shared.reading.fetch_sub(1, Ordering::AcqRel) == 1;
+            if is_last && shared.plan.options.grpc.proxy.is_some() {
+                receiving::report_missing(&shared, &mut recorder.borrow_mut());
+            }
+            if is_last && shared.plan.reads == Some(ReadFrom::Backlog) {
                 shared.stop();
             }
             done
@@ -373,10 +389,15 @@ async fn optional<F: Future>(work: Option<F>) -> Option<F::Output> {
 enum Consumers {
     OneGroup(Rc<Readers>),
     Mix(Rc<Groups>),
+    Grpc(Rc<Receivers>),
 }
 
 impl Consumers {
     async fn prepare(shared: Arc<Shared>, index: usize, from: ReadFrom) -> Result<Consumers, Error> {
+        if let Some(proxy) = &shared.plan.options.grpc.proxy {
+            let receivers = Receivers::prepare(Arc::clone(&shared), proxy, index, from).await?;
+            return Ok(Consumers::Grpc(Rc::new(receivers)));
+        }
         Ok(match shared.plan.lag {
             None => Consumers::OneGroup(Rc::new(Readers::prepare(shared, index, from).await?)),
             Some(lag) => Consumers::Mix(Rc::new(Groups::prepare(shared, index, lag).await?)),
@@ -387,6 +408,7 @@ impl Consumers {
         match self {
             Consumers::OneGroup(readers) => readers.read(clock, recorder).await,
             Consumers::Mix(groups) => groups.read(clock, recorder).await,
+            Consumers::Grpc(receivers) => receivers.read(clock, recorder).await,
         }
     }
 }

@@ -156,6 +156,11 @@ fn one(mode: Mode, options: &Options, name: &str) -> Result<Entry, Error> {
     }
     let progress = Progress::of(&options.output, name);
     if let Mode::CatchUp { backlog } = mode {
+        if options.grpc.proxy.is_some() {
+            return Err(Error::Arguments(
+                "catch-up does not support --grpc; use consume --from-first --quantity N".to_owned(),
+            ));
+        }
         fill_backlog(options, backlog, &progress)?;
     }
     let plan = Plan {

@@ -239,10 +239,16 @@ impl Stamps {
         let stored = response.filter(|response| SendStatus::of(response.response_code()) == Some(SendStatus::Ok));
         // Decoding the whole header would cost as much as the checksum, and only this field is needed.
         let offset = stored.and_then(|response| response.ext().number::<u64>("queueOffset"));
-        let Some(first_offset) = offset else { return };
+        if let Some(first_offset) = offset {
+            self.on_stored(range, now, first_offset);
+        }
+    }
+
+    /// Records that the messages of a request were acknowledged, with consecutive queue offsets.
+    pub fn on_stored(&mut self, range: MessageRange, now: Instant, first_offset: u64) {
         for position in 0..range.count {
             if let Some(sent) = self.sent.get_mut(range.first + position) {
-                sent.queue_offset = first_offset + position as u64;
+                sent.queue_offset = first_offset.saturating_add(position as u64);
                 sent.ended_ns = now.as_nanos();
             }
         }
@@ -260,24 +266,32 @@ impl Stamps {
 }
 
 impl Ledger {
-    fn enter(self, history: &mut History) {
-        let queues: Vec<QueueIndex> = self
+    /// Adds the sends to a history that already has the reads.
+    ///
+    /// A proxy chooses among the `proxied` queues of a topic and reports only the offset. Such a message must have been
+    /// read at that offset in one of them. Otherwise it is reported as missing from an arbitrary one.
+    fn enter(self, history: &mut History, proxied: &BTreeMap<&str, Vec<QueueIndex>>) {
+        let queues: Vec<_> = self
             .queues
             .iter()
-            .map(|(name, _topic)| name.in_history(history))
+            .map(|(name, _topic)| (name.in_history(history), proxied.get_key_value(name.topic.as_str())))
             .collect();
         for (sequence, sent) in self.sent.0.into_iter().flatten().enumerate() {
             let id = MessageId {
                 producer: self.producer,
                 sequence: sequence as u64,
             };
-            let Some(&queue) = queues.get(sent.queue as usize) else {
+            let Some(&(queue, choices)) = queues.get(sent.queue as usize) else {
                 continue;
             };
             let key = (sent.sharding_key != NO_KEY).then_some(sent.sharding_key);
-            history.send_began(id, sent.began_ns, Target::Queue(queue), key);
+            let target = choices.map_or(Target::Queue(queue), |(topic, _queues)| Target::Topic(topic));
+            history.send_began(id, sent.began_ns, target, key);
             if sent.queue_offset != UNKNOWN {
                 let queue_offset = sent.queue_offset;
+                let mut choices = choices.into_iter().flat_map(|(_topic, queues)| queues).copied();
+                let found = choices.find(|&queue| history.was_read_at(id, queue, queue_offset));
+                let queue = found.unwrap_or(queue);
                 let outcome = Outcome::Acknowledged { queue, queue_offset };
                 history.send_ended(id, sent.ended_ns, outcome);
             }
@@ -382,12 +396,18 @@ pub async fn ends(options: &Options) -> Result<Ends, Error> {
 /// When the route lookup fails.
 pub fn check(options: &Options, ledgers: Vec<Ledger>, begins: &Ends) -> Result<Verdict, Error> {
     let began = Instant::now();
-    let mut history = History::new();
-    for ledger in ledgers {
-        ledger.enter(&mut history);
+    let read = runtime::core::run_here(&no_files(), read_back(options.clone(), begins.clone()));
+    let (mut history, unread) = read.map_err(Error::Loops)??;
+    let mut proxied: BTreeMap<&str, Vec<QueueIndex>> = BTreeMap::new();
+    if options.grpc.proxy.is_some() {
+        for (broker, topic, queue_id, _end) in begins {
+            let queue = history.queue(broker, topic, u32::try_from(*queue_id).unwrap_or(u32::MAX));
+            proxied.entry(topic).or_default().push(queue);
+        }
     }
-    let read = runtime::core::run_here(&no_files(), read_back(options.clone(), begins.clone(), history));
-    let (history, unread) = read.map_err(Error::Loops)??;
+    for ledger in ledgers {
+        ledger.enter(&mut history, &proxied);
+    }
     Ok(Verdict::of(&history.check(), unread, began))
 }
 
@@ -399,8 +419,9 @@ struct ReadBack {
     unread: RefCell<Vec<String>>,
 }
 
-async fn read_back(options: Options, begins: Ends, mut history: History) -> Result<(History, Vec<String>), Error> {
+async fn read_back(options: Options, begins: Ends) -> Result<(History, Vec<String>), Error> {
     let client = channel::client(&options.namesrv)?;
+    let mut history = History::new();
     let reader = history.reader(&options.group, true);
     history.drain_began();
     let read_back_state = Rc::new(ReadBack {
@@ -528,4 +549,58 @@ impl ReadBack {
 struct Pulled {
     next: i64,
     end: i64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Sends one message through a proxy that reports offset 0, and checks it after reading it in these queues.
+    fn is_good_when_read_in(holding: &[usize]) -> bool {
+        let (mut stamps, now) = (Stamps::new(7, 0), Instant::now());
+        let queue = RouteQueue {
+            topic: "T".into(),
+            broker_name: "b".into(),
+            queue_id: 0,
+        };
+        let context = SendContext {
+            number: 0,
+            sender: 0,
+            key: None,
+            due: now,
+            now,
+        };
+        let bytes = stamps.stamp(&queue, context, Tail::Bytes(&[]));
+        let range = stamps.sent();
+        stamps.on_stored(range, now, 0);
+
+        let mut history = History::new();
+        let (reader, queues) = (history.reader("g", true), [0, 1].map(|id| history.queue("b", "T", id)));
+        history.drain_began();
+        for (number, queue) in queues.into_iter().enumerate() {
+            let message = holding.contains(&number).then(|| (0, body::decode(&bytes)));
+            let (tick, end) = (now.as_nanos() + 1, u64::from(message.is_some()));
+            let poll = Poll {
+                began: tick,
+                ended: tick,
+                from: 0,
+                next: end,
+                queue_begin: 0,
+                queue_end: end,
+            };
+            history.polled(reader, queue, &poll, message);
+            history.drained(queue, end);
+        }
+        stamps
+            .into_ledger()
+            .enter(&mut history, &[("T", queues.to_vec())].into());
+        history.check().violations.is_empty()
+    }
+
+    #[test]
+    fn a_message_sent_through_a_proxy_must_be_in_exactly_one_queue() {
+        assert!(is_good_when_read_in(&[0]) && is_good_when_read_in(&[1]));
+        assert!(!is_good_when_read_in(&[]), "lost");
+        assert!(!is_good_when_read_in(&[0, 1]), "duplicated");
+    }
 }

@@ -180,6 +180,7 @@ pub struct Summary {
     pub name: String,
     pub label: String,
     pub mode: &'static str,
+    pub protocol: &'static str,
     pub topic: String,
     pub topics: usize,
     pub size: SizeText,
@@ -235,6 +236,7 @@ impl Summary {
             name: entry.name.clone(),
             label: options.output.label.clone(),
             mode: entry.mode,
+            protocol: options.grpc.proxy.as_ref().map_or("remoting", |_proxy| "grpc"),
             topic: options.topic.clone(),
             topics: options.topics,
             size: match &options.messages.size {

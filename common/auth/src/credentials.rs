@@ -218,6 +218,13 @@ impl Credentials {
     pub fn proof(&self, words: &[u8]) -> String {
         self.key.sign(ExtFields::Empty, &self.access_key, words)
     }
+
+    /// Returns the `authorization` header of a gRPC call whose `x-mq-date-time` header is `date_time`.
+    #[must_use]
+    pub fn call_authorization(&self, date_time: &str) -> String {
+        let (name, signature) = (&self.access_key, self.key.sign_hex(date_time.as_bytes()));
+        format!("MQv2-HMAC-SHA1 Credential={name}, SignedHeaders=x-mq-date-time, Signature={signature}")
+    }
 }
 
 #[cfg(test)]

@@ -77,6 +77,12 @@ impl Key {
         mac.verify_slice(&bytes).is_ok()
     }
 
+    /// Returns the hexadecimal HMAC of `words`.
+    pub(crate) fn sign_hex(&self, words: &[u8]) -> String {
+        let digest = self.0.clone().chain_update(words).finalize().into_bytes();
+        digest.iter().map(|byte| format!("{byte:02X}")).collect()
+    }
+
     /// Signs a request as if it already had the `AccessKey` field.
     pub(crate) fn sign(&self, ext: ExtFields<'_>, access_key: &str, body: &[u8]) -> String {
         let mac = self.mac_over(ext, Some(access_key), body, None);

@@ -66,7 +66,8 @@ pub enum Outgoing {
 
 impl Outgoing {
     /// The settings for connections to other servers of the cluster.
-    pub(crate) fn for_cluster(address: IpAddr) -> Outgoing {
+    #[must_use]
+    pub fn for_cluster(address: IpAddr) -> Outgoing {
         let client = tls_config().client;
         client.map_or(Outgoing::Plain, |client| {
             Outgoing::Secure(client, ServerName::from(address))

@@ -135,6 +135,12 @@ impl History {
         self.readers[reader.0].positions.insert(queue, next);
     }
 
+    /// Whether a poll returned this message at this position.
+    #[must_use]
+    pub fn was_read_at(&self, id: MessageId, queue: QueueIndex, queue_offset: u64) -> bool {
+        self.queues[queue.index()].slots.get(queue_offset).holds(id)
+    }
+
     /// Records the delivery of one message of a poll.
     fn record_delivery(
         &mut self,
