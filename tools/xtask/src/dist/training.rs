@@ -1,5 +1,5 @@
-//! The training load for profile-guided optimization: sends at several depths and sizes, tail and backlog reads, and
-//! replication to a slave, in both flush modes. It does not measure speed, so the machine may be busy.
+//! The training load for profile-guided optimization: sends at several depths and sizes, tail and backlog reads,
+//! gRPC calls, and replication to a slave, in both flush modes. It does not measure speed, so the machine may be busy.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -35,6 +35,13 @@ const STEPS: [&[&str]; 5] = [
     ],
     &["e2e", "--connections", "16", "--depth", "8", "--quantity", MESSAGES],
     &["consume", "--from-first", "--group", "training", "--quantity", MESSAGES],
+];
+
+/// The `mqbench` commands for the master's proxy. A gRPC message runs several times as much code, so fewer of them
+/// give the proxy a similar weight in the profile.
+const GRPC_STEPS: [&str; 2] = [
+    "e2e --connections 16 --depth 4 --quantity 50000",
+    "e2e --connections 4 --depth 16 --size 100..4000 --keys 1000 --tags 10 --ack-batch 32 --quantity 20000",
 ];
 
 /// A server that is stopped and awaited on drop. It writes its profile only when it exits.
@@ -76,7 +83,7 @@ impl Drop for Server {
 /// Runs the training load. The servers keep their stores in `data`, and write their profiles on exit.
 pub(super) fn run(programs: &Path, data: &Path) -> Result<(), String> {
     for flush in ["ASYNC_FLUSH", "SYNC_FLUSH"] {
-        let [name_server, master, slave] = free_ports()?;
+        let [name_server, master, slave, grpc, proxy_remoting] = free_ports()?;
         let address = format!("127.0.0.1:{name_server}");
         let folder = data.join(flush);
         fs::create_dir(&folder).map_err(|error| format!("cannot create {}: {error}", folder.display()))?;
@@ -99,14 +106,35 @@ pub(super) fn run(programs: &Path, data: &Path) -> Result<(), String> {
         let names = write("namesrv.properties", names)?;
         let first = write("master.properties", broker(0, "ASYNC_MASTER", master))?;
         let second = write("slave.properties", broker(1, "SLAVE", slave))?;
+        let proxy = write("rmq-proxy.json", proxy_config(grpc, proxy_remoting))?;
         let _names = Server::start(&programs.join("mqnamesrv"), &["-c", &names])?;
-        let _master = Server::start(&programs.join("mqbroker"), &["-c", &first])?;
+        let _master = Server::start(
+            &programs.join("mqbroker"),
+            &["-c", &first, "--enable-proxy", "-pc", &proxy],
+        )?;
         let _slave = Server::start(&programs.join("mqbroker"), &["-c", &second])?;
         for step in STEPS {
             load(&programs.join("mqbench"), step, &address, data)?;
         }
+        for step in GRPC_STEPS {
+            let line = format!("{step} --grpc 127.0.0.1:{grpc}");
+            load(
+                &programs.join("mqbench"),
+                &Vec::from_iter(line.split(' ')),
+                &address,
+                data,
+            )?;
+        }
     }
     Ok(())
+}
+
+/// The polling time is short, because a step ends when its last receives time out.
+fn proxy_config(grpc_port: u16, remoting_port: u16) -> String {
+    format!(
+        r#"{{"bindAddress": "127.0.0.1", "grpcServerPort": {grpc_port}, "remotingListenPort": {remoting_port},
+            "grpcClientConsumerMinLongPollingTimeoutMillis": 1000}}"#
+    )
 }
 
 fn load(generator: &Path, step: &[&str], address: &str, data: &Path) -> Result<(), String> {
@@ -129,11 +157,12 @@ fn load(generator: &Path, step: &[&str], address: &str, data: &Path) -> Result<(
     ))
 }
 
-/// Finds ports for a name server, a master and a slave. A broker also listens two ports below its own, and one above.
-fn free_ports() -> Result<[u16; 3], String> {
+/// Finds ports for a name server, a master, a slave and the proxy's two protocols. A broker also listens two ports
+/// below its own, and one above.
+fn free_ports() -> Result<[u16; 5], String> {
     let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     let mut bases = (20_000..30_000_u16).step_by(20);
-    let base = bases.find(|&base| [0, 8, 10, 11, 14, 16, 17].iter().all(|more| is_free(base + more)));
-    let base = base.ok_or("cannot find seven free ports between 20000 and 30000")?;
-    Ok([base, base + 10, base + 16])
+    let base = bases.find(|&base| [0, 2, 3, 8, 10, 11, 14, 16, 17].iter().all(|more| is_free(base + more)));
+    let base = base.ok_or("cannot find nine free ports between 20000 and 30000")?;
+    Ok([base, base + 10, base + 16, base + 2, base + 3])
 }
