@@ -54,7 +54,7 @@ impl Components {
         let checkpoint_signal = Rc::new(CheckpointSignal::default());
         let retention_signal = Rc::new(RetentionSignal::default());
         let indexes = Rc::new(Indexes::new(log.clone(), hooks.clone(), queues, keys));
-        let reader = Rc::new(Reader::new(log.clone(), indexes.clone(), checkpoint_signal.clone()));
+        let reader = Reader::new(log.clone(), indexes.clone(), checkpoint_signal.clone());
         let writer = Rc::new(Writer::new(
             log.clone(),
             indexes.clone(),

@@ -5,6 +5,7 @@
 //! [`Shard::read_hot`] and [`Shard::read`] read messages.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+mod admission;
 pub mod archive;
 pub mod backup;
 mod checkpoint;

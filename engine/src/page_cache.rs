@@ -41,6 +41,15 @@ impl<P: AsRef<[u8]> + Clone> PageCache<P> {
         Some(cached.page.clone())
     }
 
+    /// Returns a page without giving it a second chance.
+    pub(crate) fn peek(&self, key: u64) -> Option<&P> {
+        self.pages.get(&key).map(|cached| &cached.page)
+    }
+
+    pub(crate) fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
     /// Whether the page is cached. This does not count as a read.
     pub(crate) fn contains(&self, key: u64) -> bool {
         self.pages.contains_key(&key)

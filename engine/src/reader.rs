@@ -10,6 +10,8 @@ mod coverage;
 mod exact;
 mod gathering;
 mod lookup;
+mod ranges;
+mod read_ahead;
 pub(crate) mod scrub;
 
 use crate::QueueSlot;
@@ -27,13 +29,15 @@ use bytes::Bytes;
 use cold::Block;
 use cold::size::Rereads;
 use coverage::Coverage;
-use exact::{Exact, Route};
+use exact::Exact;
 use gathering::{Gathering, Limits};
 use protocol::message::record::RecordView;
 use protocol::model::QueueOffset;
+use ranges::Route;
 use runtime::sync::Notify;
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::collections::BTreeSet;
+use std::rc::{Rc, Weak};
 
 /// Serves all reads of a shard, and owns the block cache.
 pub(crate) struct Reader {
@@ -42,12 +46,14 @@ pub(crate) struct Reader {
     limits: Cell<(TransferLimit, TransferLimit)>,
     /// The block cache.
     cold: RefCell<PageCache<Block>>,
-    /// The blocks that are being read into the cache.
-    reading: RefCell<Vec<u64>>,
+    /// The blocks that are being read into the block cache or the page cache.
+    reading: RefCell<BTreeSet<u64>>,
     /// Notified when a block read completes.
     block_read: Notify,
     rereads: Rereads,
     coverage: RefCell<Coverage>,
+    /// The number of bytes that a lookup reads before it knows the size of its record.
+    lookup_size: Cell<usize>,
     /// Messages served from the tail cache.
     read_hot: Cell<u64>,
     /// Messages served from the block cache or the disk.
@@ -55,6 +61,7 @@ pub(crate) struct Reader {
     checkpoint_signal: Rc<CheckpointSignal>,
     indexes: Rc<Indexes>,
     log: Rc<CommitLog>,
+    this: Weak<Reader>,
 }
 
 /// Whether a read can take more records.
@@ -67,21 +74,28 @@ enum Step {
 }
 
 impl Reader {
-    pub(crate) fn new(log: Rc<CommitLog>, indexes: Rc<Indexes>, checkpoint_signal: Rc<CheckpointSignal>) -> Reader {
+    pub(crate) fn new(log: Rc<CommitLog>, indexes: Rc<Indexes>, checkpoint_signal: Rc<CheckpointSignal>) -> Rc<Reader> {
         let options = log.options();
-        Reader {
+        Rc::new_cyclic(|this| Reader {
             limits: Cell::new((options.limit_in_memory, options.limit_on_disk)),
             cold: RefCell::new(PageCache::new(options.cold_cache_bytes)),
             reading: RefCell::default(),
             block_read: Notify::new(),
             rereads: Rereads::default(),
             coverage: RefCell::default(),
+            lookup_size: Cell::default(),
             read_hot: Cell::default(),
             read_cold: Cell::default(),
             checkpoint_signal,
             indexes,
-            log,
-        }
+            log: Rc::clone(&log),
+            this: Weak::clone(this),
+        })
+    }
+
+    /// A handle for reads that outlive the request that starts them.
+    fn shared(&self) -> Rc<Reader> {
+        self.this.upgrade().expect("a reader is only reached through its Rc")
     }
 
     pub(crate) fn set_limits(&self, in_memory: TransferLimit, on_disk: TransferLimit) {
@@ -163,7 +177,7 @@ impl Reader {
             let from = gathering.result.next.0;
             let step = match self
                 .indexes
-                .stored_entries(request.queue, from, gathering.entries_wanted())
+                .stored_entries(request.queue, from, gathering.entries_to_plan(inspected))
                 .await
             {
                 Ok(entries) if entries.is_empty() => return Ok(self.vanished(request, gathering)),
@@ -236,6 +250,9 @@ impl Reader {
             (count, size) = (count + 1, size + entry.record_size as usize);
             if entry.position < tail_start {
                 old.push(*entry);
+            }
+            if count == gathering.entries_wanted() {
+                return (planned + 1, old);
             }
         }
         (entries.len(), old)

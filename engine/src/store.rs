@@ -10,6 +10,8 @@
 //! `lock` and a copy of `store.json`, so that directories of different stores cannot be mixed up. A store can have
 //! several such directories ([`crate::commitlog_paths`]).
 
+use crate::admission::commits::CommitAdmission;
+use crate::admission::reads::ReadAdmission;
 use crate::checkpoint::Checkpoint;
 use crate::commitlog_paths::{self, CommitlogPath};
 use crate::error::Error;
@@ -78,6 +80,8 @@ struct Layout {
     direct: bool,
     allocation_step: Option<u64>,
     shared_disk: SharedDisk,
+    read_admission: ReadAdmission,
+    commit_admission: CommitAdmission,
     _locks: Vec<DirectoryLock>,
 }
 
@@ -129,6 +133,14 @@ impl StoreLayout {
     #[must_use]
     pub fn allocation_step(&self) -> Option<u64> {
         self.0.allocation_step
+    }
+
+    pub(crate) fn read_admission(&self) -> &ReadAdmission {
+        &self.0.read_admission
+    }
+
+    pub(crate) fn commit_admission(&self) -> &CommitAdmission {
+        &self.0.commit_admission
     }
 
     pub(crate) fn shared_disk(&self) -> &SharedDisk {
@@ -305,6 +317,8 @@ pub async fn prepare_store_on_paths(
         direct,
         allocation_step,
         shared_disk: SharedDisk::new(description.shards),
+        read_admission: ReadAdmission::default(),
+        commit_admission: CommitAdmission::new(description.shards),
         _locks: locks,
     })))
 }

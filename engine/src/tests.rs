@@ -14,6 +14,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+mod backlogs;
 mod catching_up;
 mod copied_log;
 mod corruption;

@@ -2,7 +2,8 @@
 //!
 //! The first append after a pause wakes the writer, which runs after the tasks that are ready in that iteration of the
 //! event loop. Their appends form one batch, without a timer. The next batch fills while this one is written. Only one
-//! commit is in flight at a time, since two cost more than a single larger one.
+//! commit is in flight at a time, since two cost more than a single larger one. A durable write may also wait for
+//! those of other shards ([`crate::admission::commits`]).
 //!
 //! Async flush: write, commit; the flusher syncs in the background, once per interval or after [`SYNC_SIZE`], and only
 //! when there is something to sync. Sync flush: write, sync, commit. Where the log is written directly (see
@@ -21,6 +22,7 @@ pub(crate) mod throttle;
 pub(crate) mod writeback;
 pub(crate) mod zeros_ahead;
 
+use crate::admission::commits::LARGE_WRITE;
 use crate::error::{AppendError, FenceReason, INODES};
 use crate::indexes::Indexes;
 use crate::log::CommitLog;
@@ -119,22 +121,21 @@ struct WriteCounters {
 /// Writes appended batches until the shard closes or is fenced.
 pub(crate) async fn run_writer(writer: Rc<Writer>) {
     loop {
-        writer.woken.set(false);
-        let batches = writer.staging.borrow_mut().take(writer.marks());
-        if let Some(reason) = writer.log.fenced() {
-            return writer.fail(batches, &reason);
-        }
-        if batches.is_empty() {
-            if writer.log.is_closing() {
-                return;
+        let commit = writer.commit_staged();
+        let committed = if writer.waits_for_turn() {
+            writer.log.layout().commit_admission().run(commit).await
+        } else {
+            commit.await
+        };
+        match committed {
+            Ok(false) if writer.log.is_closing() => return,
+            Ok(false) => writer.log.writer_woken().await,
+            Ok(true) => {}
+            Err(reason) => {
+                // Batches that were appended in the meantime fail too, in order.
+                let rest = writer.staging.borrow_mut().take(writer.marks());
+                return writer.fail(rest, &reason);
             }
-            writer.log.writer_woken().await;
-            continue;
-        }
-        if let Err(reason) = writer.write_and_commit(batches).await {
-            // Batches that were appended in the meantime fail too, in order.
-            let rest = writer.staging.borrow_mut().take(writer.marks());
-            return writer.fail(rest, &reason);
         }
     }
 }
@@ -250,6 +251,23 @@ impl Writer {
         stats.commit_time_max = counters.commit_time_max.get();
         stats.commit_time_max_recent = counters.commit_time_max_recent.replace(Duration::ZERO);
         stats.disk_full = self.is_disk_full();
+    }
+
+    /// Whether the next commit is a small durable write that competes with those of other shards.
+    fn waits_for_turn(&self) -> bool {
+        let is_durable = self.log.options().flush == FlushMode::Sync || self.log_writer.is_direct();
+        let staged = self.end().saturating_sub(self.log.written());
+        is_durable && self.log.layout().shards().get() > 1 && (1..LARGE_WRITE).contains(&staged)
+    }
+
+    /// Writes and commits all appended batches. Returns false if there are none.
+    async fn commit_staged(&self) -> Result<bool, FenceReason> {
+        self.woken.set(false);
+        self.log.check_fence()?;
+        let batches = self.staging.borrow_mut().take(self.marks());
+        let has_batches = !batches.is_empty();
+        self.write_and_commit(batches).await?;
+        Ok(has_batches)
     }
 
     async fn write_and_commit(&self, mut batches: VecDeque<Batch>) -> Result<(), FenceReason> {

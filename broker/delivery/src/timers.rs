@@ -45,8 +45,8 @@ const WAITS_MS: [i64; LANES] = [i64::MIN, 600_000, 86_400_000, 30 * 86_400_000, 
 const DELIVERED_AT_ONCE: usize = 512;
 /// Maximum consume queue entries per read.
 const ENTRIES_AT_ONCE: usize = 4096;
-/// Messages read ahead before the task yields.
-const READS_PER_YIELD: usize = 16;
+/// The number of timers that are read ahead concurrently, before the task yields.
+const READS_AT_ONCE: usize = 16;
 /// Maximum sleep time while timers are pending. It bounds how late they fire if the wall clock steps forward.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
 /// Path of an Apache broker's timer checkpoint file, relative to its store. The first 8 bytes hold the time up to which
@@ -382,16 +382,15 @@ impl Timers {
         }
         let this = Rc::clone(self);
         self.shard.spawn_as_master(async move {
-            for (number, &entry) in entries.iter().enumerate() {
-                if number % READS_PER_YIELD == 0 {
-                    runtime::yield_now().await;
-                }
-                // Delivery reads the message again and reports the error.
-                let Ok(message) = this.shard.read_pending_message(entry.1).await else {
-                    continue;
-                };
-                if !this.ahead.borrow_mut().keep(entry, message) {
-                    break;
+            'entries: for together in entries.chunks(READS_AT_ONCE) {
+                runtime::yield_now().await;
+                let reads = together.iter().map(|entry| this.shard.read_pending_message(entry.1));
+                for (&entry, read) in together.iter().zip(runtime::sync::join_all(reads).await) {
+                    // Delivery reads the message again and reports the error.
+                    let Ok(message) = read else { continue };
+                    if !this.ahead.borrow_mut().keep(entry, message) {
+                        break 'entries;
+                    }
                 }
             }
             this.ahead.borrow_mut().end_reading();

@@ -90,7 +90,7 @@ impl Segment {
     pub(crate) async fn read(&self, position: u64, size: usize) -> io::Result<Bytes> {
         let at = position - self.base;
         #[cfg(test)]
-        faults::BYTES_READ.set(faults::BYTES_READ.get() + size as u64);
+        faults::on_read(&[(position, size)]).await;
         if self.files.direct.is_some() {
             self.direct_file(false).await?.read_at(at, size).await
         } else {
@@ -105,7 +105,7 @@ impl Segment {
             .map(|&(position, size)| (position - self.base, size))
             .collect();
         #[cfg(test)]
-        faults::BYTES_READ.set(faults::BYTES_READ.get() + ranges.iter().map(|range| range.1 as u64).sum::<u64>());
+        faults::on_read(ranges).await;
         if self.files.direct.is_some() {
             self.direct_file(false).await?.read_ranges(&within).await
         } else {
@@ -623,7 +623,22 @@ pub(crate) mod faults {
         /// A sync is currently blocked by `SYNCS_HANG`.
         pub(crate) static SYNC_HANGS: Cell<bool> = const { Cell::new(false) };
         pub(crate) static BYTES_READ: Cell<u64> = const { Cell::new(0) };
+        pub(crate) static READ_TIME: Cell<Option<std::time::Duration>> = const { Cell::new(None) };
+        pub(crate) static READS: Cell<u64> = const { Cell::new(0) };
+        /// Reads that are made together count once.
+        pub(crate) static SUBMISSIONS: Cell<u64> = const { Cell::new(0) };
+        /// The ranges of the exact reads that missed the page cache.
+        pub(crate) static MISSES: Cell<usize> = const { Cell::new(0) };
         pub(crate) static SYNCS: Cell<u64> = const { Cell::new(0) };
+    }
+
+    pub(super) async fn on_read(ranges: &[(u64, usize)]) {
+        BYTES_READ.set(BYTES_READ.get() + ranges.iter().map(|range| range.1 as u64).sum::<u64>());
+        READS.set(READS.get() + ranges.len() as u64);
+        SUBMISSIONS.set(SUBMISSIONS.get() + 1);
+        if let Some(each) = READ_TIME.get() {
+            runtime::sleep(each * u32::try_from(ranges.len()).unwrap()).await;
+        }
     }
 
     pub(super) fn on_write() -> io::Result<()> {

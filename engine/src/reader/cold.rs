@@ -1,11 +1,10 @@
 //! Reads the log in blocks, which are cached, and verifies records by the seal of their batch.
 //!
-//! This serves dense scans of a log that bypasses the page cache, and records that [`crate::reader`] cannot verify
-//! alone. The first access to a batch verifies all of it, and the following batches in the same block. The block
-//! records the verified range.
+//! This serves records that [`crate::reader`] cannot verify alone. The first access to a batch verifies all of it, and
+//! the following batches in the same block. The block records the verified range. If the log bypasses the page cache,
+//! the blocks also hold its read-ahead.
 //!
-//! Concurrent readers of a block share one read. A sequential reader gets several blocks at once, or the kernel's
-//! read-ahead.
+//! Concurrent readers of a block share one read.
 
 pub(crate) mod size;
 
@@ -15,17 +14,13 @@ use crate::log::control_record::{RecordKind, SEAL_SIZE, Seal, kind_and_size};
 use crate::log::health::Activity;
 use crate::reader::Reader;
 use bytes::{Bytes, BytesMut};
-use runtime::sync::join_all;
+use runtime::Instant;
 use std::cell::Cell;
 use std::ops::Range;
 use std::rc::Rc;
 
 /// The size of a block. Blocks are aligned to the start of their segment.
-const BLOCK_SIZE: u64 = 128 << 10;
-/// Blocks per direct read, chosen for the best disk throughput.
-const BLOCKS_AT_ONCE: u64 = 8;
-/// The granularity of kernel read-ahead requests.
-const AHEAD: u64 = 4 << 20;
+pub(super) const BLOCK_SIZE: u64 = 128 << 10;
 
 /// A part of the log in memory.
 #[derive(Clone, Debug)]
@@ -105,24 +100,23 @@ fn joined(blocks: &[Block], from: u64, to: u64) -> Bytes {
 }
 
 /// Marks blocks as being read, so that other readers wait. Dropping it wakes them, even if the read is cancelled.
-struct InFlight<'a> {
-    reader: &'a Reader,
-    blocks: &'a [u64],
+pub(super) struct InFlight {
+    reader: Rc<Reader>,
+    blocks: Vec<u64>,
 }
 
-impl<'a> InFlight<'a> {
-    fn begin(reader: &'a Reader, blocks: &'a [u64]) -> Self {
-        reader.reading.borrow_mut().extend(blocks);
+impl InFlight {
+    pub(super) fn begin(reader: Rc<Reader>, blocks: Vec<u64>) -> Self {
+        reader.reading.borrow_mut().extend(&blocks);
         InFlight { reader, blocks }
     }
 }
 
-impl Drop for InFlight<'_> {
+impl Drop for InFlight {
     fn drop(&mut self) {
-        self.reader
-            .reading
-            .borrow_mut()
-            .retain(|start| !self.blocks.contains(start));
+        for start in &self.blocks {
+            self.reader.reading.borrow_mut().remove(start);
+        }
         self.reader.block_read.notify_waiters();
     }
 }
@@ -279,12 +273,28 @@ impl Reader {
         Ok(Some(blocks))
     }
 
-    fn block_start(&self, position: u64) -> u64 {
+    /// A range of the log from the block cache, without verification. Its blocks get no second chance, or they would
+    /// displace those that were read ahead and are not used yet.
+    pub(super) fn cached(&self, position: u64, size: usize) -> Option<Bytes> {
+        let (cache, end) = (self.cold.borrow(), position + size as u64);
+        let (mut blocks, mut at) = (Vec::new(), position);
+        while at < end {
+            let block = cache.peek(self.block_start(at)).filter(|block| block.end() > at)?;
+            if at == position && end <= block.end() {
+                return Some(block.part(position, end));
+            }
+            at = block.end();
+            blocks.push(block.clone());
+        }
+        Some(joined(&blocks, position, end))
+    }
+
+    pub(super) fn block_start(&self, position: u64) -> u64 {
         position - (position - self.log.base_of(position)) % BLOCK_SIZE
     }
 
     /// The number of committed bytes in a block.
-    fn block_size(&self, start: u64) -> usize {
+    pub(super) fn block_size(&self, start: u64) -> usize {
         let end = (start + BLOCK_SIZE)
             .min(self.log.end_of(start))
             .min(self.log.confirmed());
@@ -301,86 +311,43 @@ impl Reader {
                 return Ok(cached);
             }
             if !self.reading.borrow().contains(&start) {
-                return self.read_block(start).await;
+                let _in_flight = InFlight::begin(self.shared(), vec![start]);
+                if start > 0 && self.cold.borrow().contains(self.block_start(start - 1)) {
+                    self.read_ahead(start..start, Instant::now());
+                }
+                let read = self.read_block(start).await;
+                match &read {
+                    Ok(None) => {}
+                    Ok(Some(_)) => self.log.note_success(Activity::Read),
+                    Err(error) => self.log.note_failure(Activity::Read, error),
+                }
+                return read;
             }
             read.await;
         }
     }
 
-    /// Reads the block at `start`, with read-ahead if the access is sequential.
-    async fn read_block(&self, start: u64) -> Result<Option<Block>, ReadError> {
+    /// Reads the block at `start` into the cache.
+    pub(super) async fn read_block(&self, start: u64) -> Result<Option<Block>, ReadError> {
+        let size = self.block_size(start);
+        let read = self.log.segments().read(start, size).await;
         let Some(segment) = self.log.segments().get(start) else {
-            return Ok(None);
-        };
-        let mut starts = vec![start];
-        if start > 0 && self.cold.borrow().contains(self.block_start(start - 1)) {
-            if self.log.segments().is_direct() {
-                starts.extend(self.following_blocks(start));
-            } else if (start - segment.base).is_multiple_of(AHEAD) {
-                self.read_ahead(start..start + 2 * AHEAD);
-            }
-        }
-        let in_flight = InFlight::begin(self, &starts);
-        let reads = starts
-            .iter()
-            .map(|start| self.log.segments().read(*start, self.block_size(*start)));
-        let reads = join_all(reads).await;
-        if self.log.segments().get(start).is_none() {
             // The segment was deleted in the meantime, so its file was missing or has been recycled.
             return Ok(None);
-        }
-        let mut wanted = None;
-        for (at, read) in starts.iter().zip(reads) {
-            match read {
-                Ok(bytes) => {
-                    if self.log.options().cold_cache_grows && !self.cold.borrow().contains(*at) {
-                        self.rereads.note(*at, bytes.len(), runtime::Instant::now());
-                    }
-                    let block = Block::new(*at, bytes);
-                    wanted.get_or_insert_with(|| block.clone());
-                    self.cold.borrow_mut().insert(*at, block);
-                    self.log.note_cached();
-                }
-                Err(error) if *at == start => {
-                    let error = ReadError::Io {
-                        physical_offset: self.log.physical(start),
-                        size: self.block_size(start),
-                        path: segment.path().to_owned(),
-                        reason: error.to_string(),
-                    };
-                    self.log.note_failure(Activity::Read, &error);
-                    return Err(error);
-                }
-                // The error is reported when a reader needs that block.
-                Err(_) => {}
-            }
-        }
-        drop(in_flight);
-        self.log.note_success(Activity::Read);
-        Ok(wanted)
-    }
-
-    /// The following blocks of the segment that are neither cached nor being read.
-    fn following_blocks(&self, start: u64) -> impl Iterator<Item = u64> {
-        let end = self.log.end_of(start).min(self.log.confirmed());
-        (1..BLOCKS_AT_ONCE)
-            .map(move |number| start + number * BLOCK_SIZE)
-            .take_while(move |next| {
-                *next < end && !self.cold.borrow().contains(*next) && !self.reading.borrow().contains(next)
-            })
-    }
-
-    /// Requests read-ahead of a range from the kernel.
-    pub(crate) fn read_ahead(&self, Range { start, end }: Range<u64>) {
-        let Some(segment) = self.log.segments().get(start) else {
-            return;
         };
-        let end = end.min(self.log.end_of(start)).min(self.log.confirmed());
-        runtime::spawn(async move {
-            if let Ok(file) = segment.file().await {
-                file.read_ahead(start - segment.base, end.saturating_sub(start)).await;
-            }
-        });
+        let bytes = read.map_err(|error| ReadError::Io {
+            physical_offset: self.log.physical(start),
+            size,
+            path: segment.path().to_owned(),
+            reason: error.to_string(),
+        })?;
+        if self.log.options().cold_cache_grows && !self.cold.borrow().contains(start) {
+            self.rereads.note(start, bytes.len(), Instant::now());
+        }
+        let block = Block::new(start, bytes);
+        self.cold.borrow_mut().insert(start, block.clone());
+        self.log.note_cached();
+        Ok(Some(block))
     }
 
     fn check_damage(&self, position: u64) -> Result<(), ReadError> {

@@ -1,121 +1,190 @@
-//! Distinguishes dense scans from sparse ones, by which pages of the log readers have requested recently.
+//! Tracks which parts of the log readers have recently needed from the disk, and what exact reads of them cost.
 //!
-//! The queues of a shard share its log. A consumer that reads most of them scans the log densely although each single
-//! pull is sparse, and is served from the disk much faster by large reads. For a consumer of a few queues such reads
-//! would be wasted.
+//! The queues of a shard share its log. Each single pull may be sparse while all readers together need so many records
+//! that reading everything is cheaper than one request for each. Such a part of the log is *dense*.
 
-use std::ops::Range;
+use super::cold::BLOCK_SIZE;
+use crate::admission::reads::REQUEST_COST;
+use runtime::Instant;
+use std::time::Duration;
 
-/// The log is tracked in regions of this size.
-pub(crate) const REGION_SIZE: u64 = 1 << 20;
+/// The log is tracked in regions of this size. A smaller one would often be dense by chance.
+pub(super) const REGION_SIZE: u64 = 4 << 20;
 const PAGE_SIZE: u64 = 4096;
 const PAGES: u64 = REGION_SIZE / PAGE_SIZE;
-/// A region is dense if at least this many of its pages were requested.
-const DENSE_PAGES: u64 = PAGES * 3 / 4;
 const REGIONS: u64 = 256;
-/// The distances, in regions, at which to check for an earlier dense region. A consumer's queues progress at different
-/// rates, so fully read regions lie some distance before the leading queue's position.
-const LOOK_BEHIND: [u64; 7] = [1, 2, 4, 8, 16, 32, 64];
+/// A region is forgotten after this time, because readers that are further apart are unlikely to share a read.
+const LIFETIME: Duration = Duration::from_secs(30);
+/// The distances, in regions, at which to check for a dense region. A consumer's queues progress at different rates,
+/// so fully read regions lie some distance before the leading queue's position.
+const DENSE_REACH: [u64; 8] = [0, 1, 2, 4, 8, 16, 32, 64];
+/// The distances at which to check for a miss of the page cache.
+const MISS_REACH: [u64; 4] = [0, 1, 2, 4];
 /// The number of interleaved sequences of single reads that are recognized.
 const SCANS: usize = 8;
 /// Single reads are a scan after this many in a row, each at most `SCAN_STEP_MAX` bytes after the previous one.
 const SCAN_LENGTH_MIN: u8 = 16;
-const SCAN_STEP_MAX: u64 = 16 << 10;
+const SCAN_STEP_MAX: u64 = 256 << 10;
+/// The step that may continue a shorter sequence after other reads. Unordered reads often match a larger one.
+const INTERLEAVED_STEP_MAX: u64 = 16 << 10;
 
 /// A direct-mapped table of recently read regions. A new region evicts the one in its slot.
 #[derive(Debug, Default)]
 pub(crate) struct Coverage {
-    regions: Vec<Region>,
+    regions: Vec<Option<Region>>,
     /// The last position of each recent sequence of single reads, and its length; the most recent first.
     scans: [(u64, u8); SCANS],
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 struct Region {
     number: u64,
-    /// One bit per page.
-    requested: [u64; 4],
-    is_read_ahead: bool,
+    expires: Instant,
+    /// One bit for each page in which a requested range starts.
+    requested: [u64; 16],
+    /// The number of those ranges, their total size, and the lowest and highest position.
+    requests: u64,
+    bytes: u64,
+    extent: (u64, u64),
+    /// One bit for each block that was read ahead.
+    read_ahead: u32,
+    has_missed: bool,
 }
 
-const _: () = assert!(PAGES == 4 * 64, "a region has one bit per page");
+const _: () = assert!(
+    PAGES == 16 * 64 && REGION_SIZE / BLOCK_SIZE == 32,
+    "the bitmaps fit a region"
+);
+
+impl Region {
+    fn is_dense(&self, request_cost: u64) -> bool {
+        let has_many = self.requests * REQUEST_COST >= REGION_SIZE;
+        // Large ranges are dense from three quarters on, because read-ahead also hides the disk's latency.
+        has_many && self.requests * request_cost >= self.extent.1 - self.extent.0 || self.bytes >= REGION_SIZE / 4 * 3
+    }
+}
 
 impl Coverage {
-    /// Records that a reader requested this range of the log.
-    pub(crate) fn note(&mut self, range: Range<u64>) {
-        for page in range.start / PAGE_SIZE..range.end.div_ceil(PAGE_SIZE) {
-            self.region(page / PAGES).requested[(page % PAGES / 64) as usize] |= 1 << (page % 64);
+    /// Records that a reader requested these (position, size) ranges. A repeated request costs nothing.
+    pub(super) fn note(&mut self, ranges: &[(u64, usize)], now: Instant) {
+        for &(position, size) in ranges {
+            let (region, page) = (self.region_mut(position, now), position / PAGE_SIZE);
+            let (word, bit) = (&mut region.requested[(page % PAGES / 64) as usize], 1 << (page % 64));
+            if *word & bit == 0 {
+                *word |= bit;
+                region.requests += 1;
+                region.bytes += size as u64;
+                region.extent = (region.extent.0.min(position), region.extent.1.max(position));
+            }
         }
     }
 
+    /// Records that `position` was not in the page cache.
+    pub(super) fn note_miss(&mut self, position: u64, now: Instant) {
+        self.region_mut(position, now).has_missed = true;
+    }
+
     /// Records a read of the single record at `position`. Returns whether it continues a scan in log order.
-    pub(crate) fn continues_scan(&mut self, position: u64) -> bool {
-        let is_next = |&(last, _): &(u64, u8)| position.checked_sub(last).is_some_and(|step| step <= SCAN_STEP_MAX);
-        let found = self.scans.iter().position(is_next);
+    pub(super) fn continues_scan(&mut self, position: u64) -> bool {
+        let found = self.scans.iter().enumerate().position(|(age, &(last, length))| {
+            let is_likely = age == 0 || length >= SCAN_LENGTH_MIN;
+            let step_max = if is_likely { SCAN_STEP_MAX } else { INTERLEAVED_STEP_MAX };
+            position.checked_sub(last).is_some_and(|step| step <= step_max)
+        });
         let length = found.map_or(0, |index| self.scans[index].1.saturating_add(1));
         self.scans[..=found.unwrap_or(SCANS - 1)].rotate_right(1);
         self.scans[0] = (position, length);
         length >= SCAN_LENGTH_MIN
     }
 
-    /// Whether the log before `position` was read densely.
-    pub(crate) fn is_dense(&self, position: u64) -> bool {
-        let before = LOOK_BEHIND
+    /// Whether the log at or before `position` is dense, on a disk where a request costs `request_cost` bytes.
+    pub(super) fn is_dense(&self, position: u64, request_cost: u64, now: Instant) -> bool {
+        self.any_before(position, &DENSE_REACH, now, |region| region.is_dense(request_cost))
+    }
+
+    /// Whether the log at or shortly before `position` had to be read from the disk.
+    pub(super) fn has_missed(&self, position: u64, now: Instant) -> bool {
+        self.any_before(position, &MISS_REACH, now, |region| region.has_missed)
+    }
+
+    /// Whether the block that starts at `block` was claimed.
+    pub(super) fn is_read_ahead(&self, block: u64, now: Instant) -> bool {
+        self.any_before(block, &[0], now, |region| region.read_ahead & block_bit(block) != 0)
+    }
+
+    /// Claims the read-ahead of a block. Returns true only on the first call for that block.
+    pub(super) fn claim_read_ahead(&mut self, block: u64, now: Instant) -> bool {
+        let claimed = &mut self.region_mut(block, now).read_ahead;
+        std::mem::replace(claimed, *claimed | block_bit(block)) & block_bit(block) == 0
+    }
+
+    /// Forgets the region that contains `position`, so that only later requests count.
+    pub(super) fn forget(&mut self, position: u64, now: Instant) {
+        self.region_mut(position, now).expires = now;
+    }
+
+    fn any_before(&self, position: u64, distances: &[u64], now: Instant, holds: impl Fn(&Region) -> bool) -> bool {
+        let mut numbers = distances
             .iter()
             .filter_map(|distance| (position / REGION_SIZE).checked_sub(*distance));
-        before.into_iter().any(|number| {
-            let region = self
-                .regions
-                .get((number % REGIONS) as usize)
-                .filter(|region| region.number == number);
-            let pages = region.iter().flat_map(|region| region.requested).map(u64::count_ones);
-            u64::from(pages.sum::<u32>()) >= DENSE_PAGES
+        numbers.any(|number| {
+            let region = self.regions.get((number % REGIONS) as usize).and_then(Option::as_ref);
+            region.is_some_and(|region| region.number == number && now < region.expires && holds(region))
         })
     }
 
-    /// Claims read-ahead for the region that contains `position`. Returns true only on the first call for that region.
-    pub(crate) fn claim_read_ahead(&mut self, position: u64) -> bool {
-        !std::mem::replace(&mut self.region(position / REGION_SIZE).is_read_ahead, true)
-    }
-
-    fn region(&mut self, number: u64) -> &mut Region {
+    fn region_mut(&mut self, position: u64, now: Instant) -> &mut Region {
         if self.regions.is_empty() {
-            self.regions = (0..REGIONS).map(|_place| Region::default()).collect();
+            self.regions = (0..REGIONS).map(|_slot| None).collect();
         }
-        let region = &mut self.regions[(number % REGIONS) as usize];
-        if region.number != number {
-            *region = Region {
-                number,
-                ..Region::default()
-            };
-        }
-        region
+        let number = position / REGION_SIZE;
+        let slot = &mut self.regions[(number % REGIONS) as usize];
+        slot.take_if(|region| region.number != number || now >= region.expires);
+        slot.get_or_insert_with(|| Region {
+            number,
+            expires: now + LIFETIME,
+            requested: [0; 16],
+            requests: 0,
+            bytes: 0,
+            extent: (u64::MAX, 0),
+            read_ahead: 0,
+            has_missed: false,
+        })
     }
+}
+
+fn block_bit(block: u64) -> u32 {
+    1 << (block % REGION_SIZE / BLOCK_SIZE)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Reads the first `read` of `queues` interleaved queues in the first 3 MiB, `passes` times.
-    fn after_reading(read: u64, queues: u64, passes: usize) -> Coverage {
+    /// Reads one of every `share` records in the first three regions, `passes` times.
+    fn after_reading(share: usize, passes: usize, now: Instant) -> Coverage {
         let mut coverage = Coverage::default();
-        let records = (0..3 * REGION_SIZE / 1200).filter(|record| record % queues < read);
-        for record in std::iter::repeat_n(records, passes).flatten() {
-            coverage.note(record * 1200..(record + 1) * 1200);
+        let records = (0..3 * REGION_SIZE).step_by(share * 1200);
+        for position in std::iter::repeat_n(records, passes).flatten() {
+            coverage.note(&[(position, 1200)], now);
         }
         coverage
     }
 
     #[test]
-    fn a_scan_is_dense_if_it_needs_most_pages_however_often_it_is_repeated() {
-        assert!(after_reading(8, 8, 1).is_dense(3 * REGION_SIZE));
+    fn a_scan_is_dense_if_its_requests_cost_more_than_the_gaps_however_often_it_is_repeated() {
+        let now = Instant::now();
+        let dense = after_reading(30, 1, now);
+        assert!(dense.is_dense(3 * REGION_SIZE, REQUEST_COST, now));
         assert!(
-            after_reading(8, 8, 1).is_dense(34 * REGION_SIZE),
+            dense.is_dense(34 * REGION_SIZE, REQUEST_COST, now),
             "a queue that runs ahead"
         );
-        assert!(!after_reading(8, 8, 1).is_dense((REGIONS + 3) * REGION_SIZE));
-        assert!(!after_reading(1, 8, 1).is_dense(3 * REGION_SIZE));
-        assert!(!after_reading(8, 256, 100).is_dense(3 * REGION_SIZE));
+        assert!(!dense.is_dense((REGIONS + 3) * REGION_SIZE, REQUEST_COST, now));
+        assert!(!dense.is_dense(3 * REGION_SIZE, REQUEST_COST, now + LIFETIME));
+        assert!(!dense.is_dense(3 * REGION_SIZE, 8192, now), "a fast disk");
+        assert!(after_reading(4, 1, now).is_dense(3 * REGION_SIZE, 8192, now));
+        assert!(!after_reading(40, 1, now).is_dense(3 * REGION_SIZE, REQUEST_COST, now));
+        assert!(!after_reading(40, 100, now).is_dense(3 * REGION_SIZE, REQUEST_COST, now));
     }
 }

@@ -4,28 +4,14 @@
 //! reads the record's batch instead ([`crate::reader::cold`]), which finds out what is wrong and reports it. Intact
 //! records of a corrupt batch are still served.
 
-use super::coverage::REGION_SIZE;
+use super::ranges::Route;
+use crate::admission::reads::REQUEST_COST;
 use crate::consume_queue::StoredEntry;
-use crate::log::control_record::{RecordKind, SEAL_SIZE, kind_and_size};
-use crate::log::health::Activity;
+use crate::log::control_record::{RecordKind, SEAL_SIZE, kind_and_size, own_offset};
 use crate::reader::Reader;
 use bytes::Bytes;
-use protocol::message::record::RecordView;
+use protocol::message::record::{PHYSICAL_OFFSET_AT, RecordView};
 use std::ops::Range;
-use std::pin::pin;
-use std::task::Poll;
-
-/// The number of regions to read ahead when a dense scan waits for the disk.
-const REGIONS_AHEAD: u64 = 8;
-
-/// Whether an exact (per-record) read may fall back to reading whole blocks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Route {
-    /// Read whole blocks if that is cheaper.
-    Cheapest,
-    /// Never read whole blocks: the neighbouring records are not wanted, or the batch is corrupt.
-    Exact,
-}
 
 /// Records that were read together, in one buffer.
 #[derive(Debug, Default)]
@@ -94,18 +80,7 @@ impl Reader {
     /// Reads the message at a position supplied by a client or the key index. The record is verified against its
     /// consume queue entry, which is looked up by the queue and offset stored in the record.
     pub(super) async fn exact_record_at(&self, position: u64, route: Route) -> Option<Bytes> {
-        let header = self
-            .read_ranges(&[(position, protocol::message::record::PHYSICAL_OFFSET_AT + 8)], route)
-            .await?;
-        let (kind, size) = kind_and_size(&header)?;
-        let own_offset = crate::log::control_record::own_offset(kind, &header);
-        if kind != RecordKind::Message
-            || own_offset != Some(self.log.physical(position))
-            || size > crate::inspect::RECORD_SIZE_MAX
-        {
-            return None;
-        }
-        let record = self.read_ranges(&[(position, size)], route).await?;
+        let record = self.unverified_record_at(position, route).await?;
         let view = RecordView::decode(&record).ok()?;
         let queue = self.indexes.queues().find(view.topic, view.queue_id.get())?;
         let mut entries = Vec::with_capacity(1);
@@ -118,46 +93,31 @@ impl Reader {
         is_intact(entry, &record).then_some(record)
     }
 
-    /// Reads the ranges. Returns `None` if reading whole blocks is cheaper, or if the read fails.
-    async fn read_ranges(&self, ranges: &[(u64, usize)], route: Route) -> Option<Bytes> {
-        let (&(start, _), &(last, last_size)) = (ranges.first()?, ranges.last()?);
-        let end = last + last_size as u64;
-        let segment = self.log.segments().get(start)?;
-        let is_readable = start >= self.log.min() && end <= self.log.confirmed().min(self.log.end_of(start));
-        if !is_readable {
+    /// Reads the message at `position`, with one request unless it is larger than recent ones.
+    async fn unverified_record_at(&self, position: u64, route: Route) -> Option<Bytes> {
+        let readable = self
+            .log
+            .confirmed()
+            .min(self.log.end_of(position))
+            .checked_sub(position)?;
+        let guess = self
+            .lookup_size
+            .get()
+            .min(usize::try_from(readable.min(REQUEST_COST)).ok()?);
+        let first = self
+            .read_ranges(&[(position, guess.max(PHYSICAL_OFFSET_AT + 8))], route)
+            .await?;
+        let (kind, size) = kind_and_size(&first)?;
+        let is_message = kind == RecordKind::Message && own_offset(kind, &first) == Some(self.log.physical(position));
+        if !is_message || size > crate::inspect::RECORD_SIZE_MAX {
             return None;
         }
-        if route == Route::Cheapest {
-            for &(position, size) in ranges {
-                self.coverage.borrow_mut().note(position..position + size as u64);
-            }
-            if self.log.segments().is_direct() && self.coverage.borrow().is_dense(start) {
-                return None;
-            }
-        }
-        let mut read = pin!(segment.read_ranges(ranges));
-        let read = match std::future::poll_fn(|context| Poll::Ready(read.as_mut().poll(context))).await {
-            Poll::Ready(cached) => cached,
-            Poll::Pending => {
-                if route == Route::Cheapest {
-                    self.read_ahead_of_dense_scan(start);
-                }
-                read.await
-            }
-        };
-        read.ok().inspect(|_bytes| self.log.note_success(Activity::Read))
-    }
-
-    fn read_ahead_of_dense_scan(&self, position: u64) {
-        let mut coverage = self.coverage.borrow_mut();
-        if self.log.segments().is_direct() || !coverage.is_dense(position) {
-            return;
-        }
-        let first = position - position % REGION_SIZE;
-        let mut regions = (0..REGIONS_AHEAD).map(|number| first + number * REGION_SIZE);
-        if let Some(start) = regions.find(|start| coverage.claim_read_ahead(*start)) {
-            let claimed = regions.take_while(|start| coverage.claim_read_ahead(*start)).count() as u64;
-            self.read_ahead(start..start + (1 + claimed) * REGION_SIZE);
+        self.lookup_size.set((size + size / 16).max(guess - guess / 16));
+        match first.get(..size) {
+            // The caller may keep the record, which must not hold a much larger buffer.
+            Some(record) if first.len() > 2 * size => Some(Bytes::copy_from_slice(record)),
+            Some(record) => Some(first.slice_ref(record)),
+            None => self.read_ranges(&[(position, size)], route).await,
         }
     }
 }

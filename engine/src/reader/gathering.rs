@@ -69,6 +69,15 @@ impl Gathering {
             .min(shown)
     }
 
+    /// Like [`Gathering::entries_wanted`], but more if a filter has rejected some of the `inspected` entries. The
+    /// remaining matches are then read from the disk together.
+    pub(super) fn entries_to_plan(&self, inspected: usize) -> usize {
+        let rejected = inspected.saturating_sub(self.result.count);
+        let visible = usize::try_from((self.result.max.0).saturating_sub(self.result.next.0)).unwrap_or(0);
+        let more = (8 * rejected).min(ENTRIES_MAX.saturating_sub(inspected)).min(visible);
+        self.entries_wanted().max(more)
+    }
+
     pub(super) fn skip(&mut self) {
         self.result.next.0 += 1;
     }

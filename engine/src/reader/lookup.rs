@@ -10,7 +10,7 @@ use crate::message::Arrival;
 use crate::read::{Boundary, KeyRequest, KeyResult};
 use crate::read_failure::ReadFailure;
 use crate::reader::Reader;
-use crate::reader::exact::Route;
+use crate::reader::ranges::Route;
 use bytes::Bytes;
 use protocol::message::record::{self, RecordView};
 

@@ -2,7 +2,7 @@
 //!
 //! Queues share the blocks of a log, and the queues of a lagging consumer drift apart. Once their distance exceeds the
 //! cache, each reads and verifies every block again. The cache therefore grows by the amount that was reread, if memory
-//! is free, and shrinks afterward. A single pass does not grow it.
+//! is free, and shrinks afterward. A single pass grows it only to hold the read-ahead of one pull.
 
 use crate::log::tail_size::size_max;
 use crate::reader::Reader;
@@ -33,10 +33,20 @@ pub(crate) struct Rereads {
     order: RefCell<VecDeque<(Instant, u64)>>,
     /// Bytes reread since the last size change.
     bytes: Cell<usize>,
+    /// The largest shortfall that read-ahead has reported since then.
+    wanted: Cell<u64>,
     noticed: Notify,
 }
 
 impl Rereads {
+    /// Records that the cache is `bytes` too small for read-ahead.
+    pub(crate) fn want(&self, bytes: u64) {
+        if bytes > self.wanted.get() {
+            self.wanted.set(bytes);
+            self.noticed.notify_one();
+        }
+    }
+
     /// Records a read of a block that was not cached.
     pub(super) fn note(&self, start: u64, size: usize, now: Instant) {
         let (mut starts, mut order) = (self.starts.borrow_mut(), self.order.borrow_mut());
@@ -66,7 +76,8 @@ pub(crate) async fn run_cold_sizer(reader: Rc<Reader>) {
         if size == least {
             race(reader.rereads.noticed.notified(), reader.log.stopped()).await;
         }
-        let again = reader.rereads.bytes.take();
+        let wanted = usize::try_from(reader.rereads.wanted.take()).unwrap_or(GROWTH_MAX);
+        let again = reader.rereads.bytes.take().max(wanted);
         if again > 0 {
             (size, wanted_at) = ((size + again).min(least + GROWTH_MAX), Instant::now());
         } else if wanted_at.elapsed() > REREAD_WINDOW {

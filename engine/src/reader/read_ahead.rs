@@ -1,0 +1,84 @@
+//! Reads dense parts of the log in large requests, before readers need them.
+//!
+//! The blocks go into the page cache, or into the block cache if the log bypasses the page cache. Errors are left to
+//! the reader that needs the block.
+
+use super::cold::{BLOCK_SIZE, InFlight};
+use crate::admission::reads::noting_wait;
+use crate::reader::Reader;
+use runtime::Instant;
+use runtime::sync::{join_all, race};
+use std::ops::Range;
+use std::rc::Rc;
+
+/// The distance to read beyond the requested records.
+const AHEAD: u64 = 4 << 20;
+/// The blocks in an aligned range of this size are read together.
+const STEP: u64 = 4 * BLOCK_SIZE;
+/// A pull whose records are further apart would wait too long for everything between them.
+const SPAN_MAX: u64 = 64 << 20;
+
+impl Reader {
+    /// Starts reading the blocks in and after `span` that have not been read ahead yet.
+    pub(super) fn read_ahead(&self, span: Range<u64>, now: Instant) {
+        if span.end - span.start > SPAN_MAX || self.log.stopping() {
+            return;
+        }
+        let mut end = (span.end + AHEAD).next_multiple_of(STEP);
+        if self.log.segments().is_direct() {
+            // The blocks must stay cached until they are used.
+            let fitting = span.start + self.cold.borrow().bytes_max() as u64 / 2;
+            self.rereads.want(end.saturating_sub(fitting));
+            end = end.min(fitting - fitting % BLOCK_SIZE);
+        }
+        end = end.min(self.log.tail().start().unwrap_or(self.log.confirmed()));
+        let next = |block: &u64| Some((block + BLOCK_SIZE).min(self.log.end_of(*block)));
+        let blocks: Vec<u64> = std::iter::successors(Some(self.block_start(span.start)), next)
+            .take_while(|block| *block < end)
+            .filter(|block| self.coverage.borrow_mut().claim_read_ahead(*block, now))
+            .filter(|block| !self.cold.borrow().contains(*block) && !self.reading.borrow().contains(block))
+            .collect();
+        let step = |block: u64| (block / STEP, self.log.base_of(block));
+        for together in blocks.chunk_by(|one, other| step(*one) == step(*other)) {
+            let (reader, blocks) = (self.shared(), together.to_vec());
+            let in_flight = InFlight::begin(Rc::clone(&reader), blocks.clone());
+            runtime::spawn(async move {
+                let sizes = blocks.iter().map(|block| reader.block_size(*block));
+                let load = reader.log.layout().read_admission().run(sizes, reader.load(&blocks));
+                race(reader.log.stopped(), load).await;
+                drop(in_flight);
+            });
+        }
+    }
+
+    /// Waits until no block of these ranges is being read.
+    pub(super) async fn await_read_ahead(&self, ranges: &[(u64, usize)]) {
+        for &(position, size) in ranges {
+            let blocks = self.block_start(position)..position + size as u64;
+            while self.reading.borrow().range(blocks.clone()).next().is_some() {
+                self.block_read.notified().await;
+            }
+        }
+    }
+
+    /// Reads blocks of one segment into their cache.
+    async fn load(&self, blocks: &[u64]) -> Option<()> {
+        runtime::mark!("log read ahead");
+        if self.log.segments().is_direct() {
+            join_all(blocks.iter().map(|block| self.read_block(*block))).await;
+            return Some(());
+        }
+        let last_byte = |block: &u64| (block + self.block_size(*block).saturating_sub(1) as u64, 1);
+        let last_bytes: Vec<(u64, usize)> = blocks.iter().map(last_byte).collect();
+        let (start, end) = (*blocks.first()?, last_bytes.last()?.0 + 1);
+        let segment = self.log.segments().get(start)?;
+        let file = segment.file().await.ok()?;
+        file.read_ahead(start - segment.base, end - start).await;
+        // The kernel does not report when read-ahead completes, but a read of its pages waits for that.
+        let missed = || self.coverage.borrow_mut().note_miss(start, Instant::now());
+        noting_wait(segment.read_ranges(&last_bytes), missed)
+            .await
+            .ok()
+            .map(drop)
+    }
+}
