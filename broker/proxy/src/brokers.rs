@@ -11,7 +11,7 @@ use bytes::Bytes;
 use client::Admin;
 use protocol::body::group::SubscriptionGroupConfig;
 use protocol::body::topic::TopicConfig;
-use protocol::frame::Frame;
+use protocol::frame::{Frame, Serialize};
 use protocol::header::Header;
 use protocol::header::group::GetSubscriptionGroupConfigRequest;
 use protocol::header::topic::GetTopicConfigRequest;
@@ -254,7 +254,15 @@ pub(crate) async fn request(
         Some(connection) if !cluster.is_suspect(address) => (connection, limit),
         _ => connect(cluster, address, code, limit).await.inspect_err(failed)?,
     };
-    let mut pending = connection.request(code, header, body).inspect_err(failed)?;
+    // JSON would escape each separator in the properties of a message.
+    let serialize = if code == RequestCode::SEND_MESSAGE_V2 {
+        Serialize::Binary
+    } else {
+        Serialize::Json
+    };
+    let mut pending = connection
+        .request_as(serialize, code, header, body)
+        .inspect_err(failed)?;
     let response = poll_fn(|cx| Pin::new(&mut pending).poll(cx).map_ok(Box::new));
     let result = runtime::timeout(remaining, response).await;
     let response = result

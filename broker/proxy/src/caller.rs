@@ -4,7 +4,6 @@ use crate::client_version::{ClientVersion, release_of};
 use crate::clients::Library;
 use crate::refusal::{Outcome, Refusal};
 use crate::wire::Code;
-use http::HeaderMap;
 use runtime::Instant;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,8 +26,7 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    pub(crate) fn of(headers: &HeaderMap, peer: SocketAddr) -> Outcome<Caller> {
-        // One pass costs less than hashing each name.
+    pub(crate) fn of<'h>(headers: impl IntoIterator<Item = (&'h [u8], &'h [u8])>, peer: SocketAddr) -> Outcome<Caller> {
         let [
             mut client_id,
             mut timeout,
@@ -36,31 +34,34 @@ impl Caller {
             mut version,
             mut authorization,
             mut date_time,
-        ] = [None::<&str>; 6];
+        ] = [None::<&[u8]>; 6];
         for (name, value) in headers {
-            let field = match name.as_str() {
-                "x-mq-client-id" => &mut client_id,
-                "grpc-timeout" => &mut timeout,
-                "x-mq-language" => &mut language,
-                "x-mq-client-version" => &mut version,
-                "authorization" => &mut authorization,
-                "x-mq-date-time" => &mut date_time,
+            let field = match name {
+                b"x-mq-client-id" => &mut client_id,
+                b"grpc-timeout" => &mut timeout,
+                b"x-mq-language" => &mut language,
+                b"x-mq-client-version" => &mut version,
+                b"authorization" => &mut authorization,
+                b"x-mq-date-time" => &mut date_time,
                 _ => continue,
             };
-            *field = field.or(value.to_str().ok());
+            field.get_or_insert(value);
         }
-        let (language, release) = (language.unwrap_or_default(), version.and_then(release_of));
-        let client_id = client_id.filter(|id| !id.trim().is_empty());
+        let (language, release) = (
+            printable(language).unwrap_or_default(),
+            printable(version).and_then(release_of),
+        );
+        let client_id = printable(client_id).filter(|id| !id.trim().is_empty());
         let client_id =
             client_id.ok_or_else(|| Refusal::new(Code::ClientIdRequired, "the header x-mq-client-id is missing"))?;
         let mut caller = Caller {
             client_id: client_id.into(),
             peer,
-            deadline: Instant::now() + timeout.and_then(timeout_of).unwrap_or(DEADLINE),
+            deadline: Instant::now() + printable(timeout).and_then(timeout_of).unwrap_or(DEADLINE),
             version: ClientVersion::of(language, release),
             library: Library::of(language, release),
-            authorization: authorization.map(Arc::from),
-            date_time: authorization.and(date_time).map(Arc::from),
+            authorization: printable(authorization).map(Arc::from),
+            date_time: printable(authorization.and(date_time)).map(Arc::from),
         };
         if let Some(username) = caller.signed().username() {
             caller.client_id = format!("{username}/{client_id}").into();
@@ -85,6 +86,12 @@ impl Caller {
             Duration::ZERO
         }
     }
+}
+
+fn printable(value: Option<&[u8]>) -> Option<&str> {
+    let value = value?;
+    let is_printable = value.iter().all(|byte| matches!(byte, b'\t' | b' '..=b'~'));
+    str::from_utf8(value).ok().filter(|_text| is_printable)
 }
 
 /// Parses a `grpc-timeout` value: up to eight digits and a unit.

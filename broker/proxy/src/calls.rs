@@ -6,6 +6,7 @@
 use crate::access::{AuthenticationOnly, Needs};
 use crate::caller::Caller;
 use crate::grpc::{GrpcError, GrpcStatus, Messages, OVERHEAD_MAX, Responder, framed, framed_all};
+use crate::http2::{Headers, Stream};
 use crate::refusal::{Outcome, Refusal};
 use crate::request_limits::Budget;
 use crate::service::Proxy;
@@ -13,8 +14,6 @@ use crate::shutdown::Counted;
 use crate::wire::{self, Code, Status};
 use crate::{lite, offsets, receipts, receiving, routes, sending, sessions, transactions};
 use bytes::Bytes;
-use h2::RecvStream;
-use http::Request;
 use runtime::sync::{Either, race};
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -46,10 +45,12 @@ enum Failure {
 }
 
 /// Starts the task of a call.
-pub(crate) fn dispatch(proxy: &Rc<Proxy>, origin: &Origin, request: Request<RecvStream>, mut responder: Responder) {
+pub(crate) fn dispatch(proxy: &Rc<Proxy>, origin: &Origin, headers: &Headers, body: Stream) {
     proxy.shared.calls.fetch_add(1, Ordering::Relaxed);
-    let (parts, body) = request.into_parts();
-    let (path, options) = (parts.uri.path(), &proxy.options);
+    let responder = Responder(body.clone());
+    let path = headers.iter().find(|(name, _value)| *name == b":path");
+    let path = path.and_then(|(_name, value)| str::from_utf8(value).ok());
+    let (path, options) = (path.unwrap_or_default(), &proxy.options);
     let method = path.strip_prefix(SERVICE).unwrap_or_default();
     let size_max = match method {
         "Telemetry" => OVERHEAD_MAX,
@@ -61,7 +62,7 @@ pub(crate) fn dispatch(proxy: &Rc<Proxy>, origin: &Origin, request: Request<Recv
     };
     let call = Call {
         proxy: Rc::clone(proxy),
-        caller: Caller::of(&parts.headers, origin.peer),
+        caller: Caller::of(headers.iter(), origin.peer),
         messages: Messages::new(body, size_max, origin.budget.reservation()),
         is_send: method == "SendMessage",
         in_flight: proxy.shutdown.track(),
@@ -96,7 +97,7 @@ pub(crate) fn dispatch(proxy: &Rc<Proxy>, origin: &Origin, request: Request<Recv
 /// Serves a call that has one response message.
 fn unary<Q, A>(
     mut call: Call,
-    mut responder: Responder,
+    responder: Responder,
     handler: impl AsyncFnOnce(&Rc<Proxy>, &Caller, Q) -> Outcome<A> + 'static,
 ) where
     Q: prost::Message + Default + Needs + 'static,
@@ -113,7 +114,7 @@ fn unary<Q, A>(
 /// Serves a call that waits for messages and returns them as a stream. A shutdown ends it with `interrupted`.
 fn long_poll<Q, A>(
     mut call: Call,
-    mut responder: Responder,
+    responder: Responder,
     handler: impl AsyncFnOnce(&Rc<Proxy>, &Caller, &Q) -> Outcome<Vec<A>> + 'static,
     interrupted: fn() -> Failure,
 ) where
@@ -140,7 +141,7 @@ fn long_poll<Q, A>(
     });
 }
 
-async fn telemetry(call: Call, mut responder: Responder) {
+async fn telemetry(call: Call, responder: Responder) {
     let Call {
         proxy,
         caller,

@@ -32,7 +32,13 @@ fn telemetry(bytes: Bytes) -> Option<usize> {
     }
 }
 
-/// One decoder per gRPC request. Each returns a count of messages or permissions, or `None` if decoding fails.
+fn connection(frames: Bytes) -> Option<usize> {
+    crate::http2::echo(&frames);
+    Some(0)
+}
+
+/// One decoder per gRPC request, and one for HTTP/2 frames. Each returns a count of messages or permissions, or `None` if
+/// decoding fails.
 pub const GRPC: &[fn(Bytes) -> Option<usize>] = &[
     send,
     telemetry,
@@ -51,6 +57,7 @@ pub const GRPC: &[fn(Bytes) -> Option<usize>] = &[
     needs::<wire::UpdateOffsetRequest>,
     needs::<wire::GetOffsetRequest>,
     needs::<wire::QueryOffsetRequest>,
+    connection,
 ];
 
 /// Fuzz entry point for the remoting port: routes a request and parses its body as a heartbeat.

@@ -1,19 +1,16 @@
 //! A minimal gRPC server over HTTP/2, with unary and streaming calls.
 //!
 //! Each connection belongs to one core and its handlers are not `Send`, which tonic requires. This module therefore
-//! frames messages itself, on top of `h2`.
+//! frames messages itself, on top of `http2`.
 
-mod connection;
 mod responder;
-mod transport;
 
-pub(crate) use connection::serve_connection;
 pub(crate) use responder::Responder;
 
+use crate::http2::Stream;
 use crate::request_limits::{self, Reservation};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::bufread::MultiGzDecoder;
-use h2::RecvStream;
 use std::io::Read as _;
 
 /// Maximum size of a request, excluding message bodies.
@@ -53,9 +50,8 @@ impl GrpcError {
 }
 
 /// Reads the messages of a request body in order.
-#[derive(Debug)]
 pub(crate) struct Messages {
-    body: RecvStream,
+    body: Stream,
     read: BytesMut,
     size_max: usize,
     /// The known size of a message that was rejected for exceeding `size_max`. The full size may be larger.
@@ -66,7 +62,7 @@ pub(crate) struct Messages {
 
 impl Messages {
     /// A message larger than `size_max` is rejected before it is read.
-    pub(crate) fn new(body: RecvStream, size_max: usize, memory: Reservation) -> Messages {
+    pub(crate) fn new(body: Stream, size_max: usize, memory: Reservation) -> Messages {
         Messages {
             body,
             read: BytesMut::new(),
@@ -85,7 +81,7 @@ impl Messages {
             if let Some(message) = self.take()? {
                 break message;
             }
-            match self.next_data().await {
+            match self.body.read().await.transpose() {
                 Some(Ok(mut data)) if self.read.is_empty() && is_one_plain_message(&data) => {
                     data.advance(PREFIX);
                     self.check_size(data.len())?;
@@ -102,12 +98,6 @@ impl Messages {
         Ok(Some(decoded))
     }
 
-    /// Returns the next part of the body, and lets the client send as much again.
-    async fn next_data(&mut self) -> Option<Result<Bytes, h2::Error>> {
-        let data = self.body.data().await?;
-        Some(data.and_then(|data| self.body.flow_control().release_capacity(data.len()).map(|()| data)))
-    }
-
     /// Call after [`Messages::next`] fails. Returns true if the message was rejected as too large but does not exceed
     /// the given `size_max`. In that case, drains the rest of the request, because some clients report a broken stream
     /// if the response interrupts their upload.
@@ -117,7 +107,7 @@ impl Messages {
         }
         let mut skipped = 0;
         while skipped <= size_max
-            && let Some(Ok(data)) = self.next_data().await
+            && let Some(Ok(data)) = self.body.read().await.transpose()
         {
             skipped += data.len();
         }

@@ -22,6 +22,7 @@ pub mod decoders;
 mod error;
 mod group_configs;
 pub mod grpc;
+mod http2;
 mod in_flight;
 mod launch;
 mod limits;

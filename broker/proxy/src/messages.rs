@@ -89,7 +89,7 @@ pub(crate) fn of_record(record: &RecordView<'_>, buffer: &Bytes, topic: &str, de
             name: topic.to_owned(),
         }),
         user_properties: found.user,
-        system_properties: Some(system),
+        system_properties: Some(Box::new(system)),
         body: buffer.slice_ref(record.body),
     }
 }
@@ -112,6 +112,10 @@ impl Properties<'_> {
                 names::PRIORITY => &mut found.priority,
                 names::DLQ_ORIGIN_TOPIC => &mut found.origin_topic,
                 names::DLQ_ORIGIN_MESSAGE_ID => &mut found.origin_message_id,
+                // Most messages have these, so they skip the search below.
+                names::PGROUP | names::BORN_TIMESTAMP | names::CLUSTER | names::MSG_REGION | names::TRACE_ON => {
+                    continue;
+                }
                 _ => {
                     if !names::ALL.contains(&name) || TRANSACTION_PROPERTIES.contains(&name) {
                         found.user.insert(name.to_owned(), value.to_owned());

@@ -18,7 +18,7 @@ use protocol::lite_topic;
 use protocol::message::properties::{self, names};
 use protocol::message::receipt::{PopTexts, PopTopic, ReceiptHandle};
 
-fn config() -> ProptestConfig {
+pub(crate) fn config() -> ProptestConfig {
     ProptestConfig {
         cases: 512,
         failure_persistence: None,
@@ -179,7 +179,7 @@ proptest! {
     ) {
         let message = Message {
             user_properties: user.clone(),
-            system_properties: Some(SystemProperties {
+            system_properties: Some(Box::new(SystemProperties {
                 tag: tag.clone(),
                 keys,
                 message_id: id.clone(),
@@ -187,7 +187,7 @@ proptest! {
                 lite_topic: lite_topic.clone(),
                 born_host,
                 ..SystemProperties::default()
-            }),
+            })),
             ..Message::default()
         };
         let Ok(stored) = properties_of(&message, "T", "10.0.0.9", &crate::Limits::default()) else { return Ok(()) };

@@ -158,7 +158,7 @@ mod tests {
             ..SystemProperties::default()
         };
         let message = Message {
-            system_properties: Some(system),
+            system_properties: Some(Box::new(system)),
             ..Message::default()
         };
         let messages = vec![message; messages];

@@ -21,7 +21,7 @@ pub(crate) fn properties_of(
     peer: impl Display,
     limits: &Limits,
 ) -> Outcome<String> {
-    let system = message.system_properties.as_ref();
+    let system = message.system_properties.as_deref();
     let system = system.ok_or_else(|| Refusal::new(Code::MessageCorrupted, "the message has no system properties"))?;
     let mut text = user_properties(message, system, limits)?;
     if system.message_id.trim().is_empty() {
@@ -217,10 +217,10 @@ mod tests {
 
     fn message(system: SystemProperties) -> Message {
         Message {
-            system_properties: Some(SystemProperties {
+            system_properties: Some(Box::new(SystemProperties {
                 message_id: "01ID".to_owned(),
                 ..system
-            }),
+            })),
             ..Message::default()
         }
     }

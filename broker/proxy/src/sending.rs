@@ -84,7 +84,7 @@ fn header_of<'a>(topic: &'a str, queue_id: i32, first: &Message, properties: Opt
         default_topic: AUTO_CREATE_TOPIC.into(),
         default_topic_queue_nums: 4,
         queue_id,
-        sys_flag: sys_flag_of(first.system_properties.as_ref()),
+        sys_flag: sys_flag_of(first.system_properties.as_deref()),
         born_timestamp: born_of(first),
         flag: 0,
         properties: properties.map(ExtText::Plain),
@@ -177,7 +177,7 @@ fn entry(
     stored: &SendResponse<'_>,
     status: &Status,
 ) -> SendResultEntry {
-    let system = message.system_properties.as_ref();
+    let system = message.system_properties.as_deref();
     let message_id = system.map(|system| system.message_id.clone()).unwrap_or_default();
     let is_half = system.is_some_and(|system| system.message_type() == MessageType::Transaction);
     let transaction_id = is_half
@@ -204,7 +204,7 @@ fn status_of(status: SendStatus) -> Status {
 }
 
 fn born_of(message: &Message) -> i64 {
-    let system = message.system_properties.as_ref();
+    let system = message.system_properties.as_deref();
     let born = system.and_then(|system| system.born_timestamp);
     born.map_or_else(runtime::wall_clock_ms, |born| born.millis())
 }
@@ -235,7 +235,10 @@ fn kind_of(system: &SystemProperties) -> MessageType {
 }
 
 fn check_kind(message: &Message, accepted: &[MessageType]) -> Outcome<()> {
-    let kind = message.system_properties.as_ref().map_or(MessageType::Normal, kind_of);
+    let kind = message
+        .system_properties
+        .as_deref()
+        .map_or(MessageType::Normal, kind_of);
     if accepted.contains(&kind) {
         return Ok(());
     }
@@ -257,7 +260,7 @@ fn check_kind(message: &Message, accepted: &[MessageType]) -> Outcome<()> {
 /// messages must have the same key.
 fn ordering_key(messages: &[Message]) -> Outcome<Option<&str>> {
     let mut keys = messages.iter().filter_map(|message| {
-        let system = message.system_properties.as_ref()?;
+        let system = message.system_properties.as_deref()?;
         [&system.message_group, &system.lite_topic]
             .into_iter()
             .flatten()
@@ -307,10 +310,10 @@ mod tests {
     #[test]
     fn a_batch_goes_to_the_queue_of_its_one_message_group() {
         let message = |group: &str| Message {
-            system_properties: Some(SystemProperties {
+            system_properties: Some(Box::new(SystemProperties {
                 message_group: Some(group.to_owned()),
                 ..Default::default()
-            }),
+            })),
             ..Message::default()
         };
         assert_eq!(ordering_key(&["", ""].map(message)), Ok(None));

@@ -5,7 +5,7 @@
 
 use crate::calls::{Origin, dispatch};
 use crate::error::Error;
-use crate::grpc::serve_connection;
+use crate::http2::serve_connection;
 use crate::options::Options;
 use crate::remoting_port::{self, RemotingPort};
 use crate::service::Proxy;
@@ -136,9 +136,9 @@ async fn serve_client(proxy: Rc<Proxy>, stream: Detached, peer: SocketAddr, _ope
         proxy.options.limits.calls_per_connection_max,
         proxy.shutdown.clone().begun(),
     );
-    let mut served = pin!(serve_connection(stream, calls_max, stopping, |request, responder| {
+    let mut served = pin!(serve_connection(stream, calls_max, stopping, |headers, stream| {
         has_called.set(true);
-        dispatch(&proxy, &origin, request, responder);
+        dispatch(&proxy, &origin, headers, stream);
     }));
     let ended = race(served.as_mut(), runtime::sleep(FIRST_CALL_TIMEOUT)).await;
     if matches!(ended, Either::Second(())) && has_called.get() {

@@ -267,10 +267,11 @@ messages! {
         lite_topic (string, optional): Option<String> = "21",
         priority (int32, optional): Option<i32> = "22",
     }
+    /// The system properties are boxed, because a message is moved several times.
     Message {
         topic (message, optional): Option<Resource> = "1",
         user_properties (map = "string, string"): HashMap<String, String> = "2",
-        system_properties (message, optional): Option<SystemProperties> = "3",
+        system_properties (message, optional, boxed): Option<Box<SystemProperties>> = "3",
         body (bytes = "bytes"): bytes::Bytes = "4",
     }
     /// A queue assigned to a consumer.
@@ -521,10 +522,6 @@ pub(crate) enum PubSub {
 
 /// One element of a `ReceiveMessage` response stream.
 #[derive(Clone, PartialEq, Oneof)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "most values are messages, and boxing would add an allocation to each"
-)]
 pub(crate) enum Received {
     #[prost(message, tag = "1")]
     Status(Status),
@@ -536,10 +533,6 @@ pub(crate) enum Received {
 
 /// One element of a `PullMessage` response stream.
 #[derive(Clone, PartialEq, Oneof)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "most values are messages, and boxing would add an allocation to each"
-)]
 pub(crate) enum Pulled {
     #[prost(message, tag = "1")]
     Status(Status),

@@ -384,11 +384,32 @@ impl Connection {
         body_size: usize,
         body: impl IntoIterator<Item = Bytes>,
     ) -> Result<Invocation, RequestError> {
-        self.start_request(code, &mut once(header), body_size, &mut body.into_iter())
+        self.start_request(
+            Serialize::Json,
+            code,
+            &mut once(header),
+            body_size,
+            &mut body.into_iter(),
+        )
+    }
+
+    /// Like [`Connection::request`], with a choice of the header format. A signed request always uses JSON.
+    ///
+    /// # Errors
+    /// Same as [`Connection::request`].
+    pub fn request_as(
+        self: &Rc<Self>,
+        serialize: Serialize,
+        code: RequestCode,
+        header: impl FnOnce(&mut HeaderWriter<'_>),
+        body: Bytes,
+    ) -> Result<Invocation, RequestError> {
+        self.start_request(serialize, code, &mut once(header), body.len(), &mut [body].into_iter())
     }
 
     pub(crate) fn start_request(
         self: &Rc<Self>,
+        serialize: Serialize,
         code: RequestCode,
         header: Fields<'_>,
         body_size: usize,
@@ -404,7 +425,7 @@ impl Connection {
             return Invocation::start(self, &mut write, &mut [whole].into_iter());
         }
         let mut write = |out: &mut BytesMut, opaque| {
-            let mut writer = HeaderWriter::request(out, Serialize::Json, code, opaque, 0);
+            let mut writer = HeaderWriter::request(out, serialize, code, opaque, 0);
             header(&mut writer);
             writer.finish(body_size)
         };

@@ -33,32 +33,6 @@ impl HttpStream {
             writable: None,
         }
     }
-
-    /// Waits for the client's first bytes, which are needed to detect TLS. In HTTP/2, hyper would otherwise write
-    /// first.
-    ///
-    /// # Errors
-    /// The connection closes before any bytes arrive.
-    pub async fn begin(stream: TcpStream) -> io::Result<HttpStream> {
-        let mut first = HttpStream::new(stream);
-        while first.read.is_empty() {
-            first.read.reserve(READ_SIZE);
-            if first.stream.read(&mut first.read).await? == 0 {
-                return Err(ErrorKind::UnexpectedEof.into());
-            }
-        }
-        Ok(first)
-    }
-
-    /// Reads up to `size_max` bytes. The result is empty if the peer has closed its side.
-    pub fn poll_take(&mut self, cx: &mut Context<'_>, size_max: usize) -> Poll<io::Result<BytesMut>> {
-        if self.read.is_empty() {
-            self.read.reserve(READ_SIZE);
-            // The read is cancel-safe: dropping it loses no bytes, and the socket still wakes this task.
-            ready!(pin!(self.stream.read(&mut self.read)).poll(cx))?;
-        }
-        Poll::Ready(Ok(self.read.split_to(self.read.len().min(size_max))))
-    }
 }
 
 impl fmt::Debug for HttpStream {
@@ -69,8 +43,14 @@ impl fmt::Debug for HttpStream {
 
 impl Read for HttpStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, mut into: ReadBufCursor<'_>) -> Poll<io::Result<()>> {
-        let taken = ready!(self.poll_take(cx, into.remaining()))?;
-        into.put_slice(&taken);
+        let this = &mut *self;
+        if this.read.is_empty() {
+            this.read.reserve(READ_SIZE);
+            // The read is cancel-safe: dropping it loses no bytes, and the socket still wakes this task.
+            ready!(pin!(this.stream.read(&mut this.read)).poll(cx))?;
+        }
+        let size = this.read.len().min(into.remaining());
+        into.put_slice(&this.read.split_to(size));
         Poll::Ready(Ok(()))
     }
 }

@@ -9,7 +9,7 @@ use crate::connection::{CloseReason, Connection, Fields, Handler, once};
 use crate::connections::Connections;
 use crate::pending::RequestError;
 use bytes::Bytes;
-use protocol::frame::Frame;
+use protocol::frame::{Frame, Serialize};
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use runtime::Instant;
@@ -147,7 +147,7 @@ impl RpcClient {
             let connection = self.connection(address).await?;
             let size = body.len();
             connection
-                .start_request(code, header, size, &mut [body].into_iter())?
+                .start_request(Serialize::Json, code, header, size, &mut [body].into_iter())?
                 .await
         };
         match runtime::timeout(limit, work).await {

@@ -2,7 +2,8 @@
 
 use super::world::{Channel, Script, UNKNOWN_OFFSET, World, send_request, serve_script, topic};
 use crate::config::File;
-use crate::grpc::{framed, framed_all, serve_connection};
+use crate::grpc::{Responder, framed, framed_all};
+use crate::http2::serve_connection;
 use crate::wire::{self, Code};
 use crate::{Options, Proxy, work};
 use allocation_counter::AllocationInfo;
@@ -61,7 +62,7 @@ fn a_send_allocates_few_times_and_little() {
     // The median leaves out the first lookups and the periodic tasks.
     all.sort_by_key(|send| (send.count_total, send.bytes_total));
     let median = all[all.len() / 2];
-    assert!(median.count_total <= 20 && median.bytes_total <= 8000, "{median:?}");
+    assert!(median.count_total <= 18 && median.bytes_total <= 5000, "{median:?}");
 }
 
 #[test]
@@ -72,11 +73,11 @@ fn a_response_of_32_messages_is_one_write() {
         runtime::spawn(async move {
             let messages = framed_all(&vec![send_request("", 1024); 32]);
             let stream = listener.accept().await.unwrap().0;
-            serve_connection(stream, 1, pending(), |mut request, mut responder| {
+            serve_connection(stream, 1, pending(), |_headers, stream| {
                 let messages = messages.clone();
                 runtime::spawn(async move {
-                    while request.body_mut().data().await.is_some() {}
-                    responder.send(Ok(messages));
+                    while stream.read().await.unwrap().is_some() {}
+                    Responder(stream).send(Ok(messages));
                 });
             })
             .await;

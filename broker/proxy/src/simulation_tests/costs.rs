@@ -15,9 +15,8 @@ use std::time::Duration;
 const IDLE_MAX: Duration = Duration::from_secs(120);
 
 fn add_producer(clients: &mut Clients, number: usize, topic: &str) -> (Caller, Stream) {
-    let mut headers = http::HeaderMap::new();
-    headers.insert("x-mq-client-id", format!("{number:04}").parse().unwrap());
-    let caller = Caller::of(&headers, ([10, 0, 3, 1], 1).into()).unwrap();
+    let id = format!("{number:04}");
+    let caller = Caller::of([(&b"x-mq-client-id"[..], id.as_bytes())], ([10, 0, 3, 1], 1).into()).unwrap();
     let topics = vec![Resource {
         name: topic.to_owned(),
         ..Resource::default()

@@ -187,11 +187,11 @@ pub(super) fn topic() -> Resource {
 pub(super) fn send_request(key: &str, size: usize) -> SendMessageRequest {
     let message = Message {
         topic: Some(topic()),
-        system_properties: Some(SystemProperties {
+        system_properties: Some(Box::new(SystemProperties {
             message_id: "01AB".to_owned(),
             message_group: Some(key.to_owned()),
             ..SystemProperties::default()
-        }),
+        })),
         body: vec![0; size].into(),
         ..Message::default()
     };
