@@ -272,7 +272,7 @@ pub const REQUESTS: &[Row] = &[
     row(Code::LIST_QUOTAS, Cluster(Get), CONTROL, control!(quotas::list)),
     row(Code::FIND_SUBSCRIPTION_GROUP, Group(Get, "group"), CONTROL, control!(group::find)),
     row(Code::GET_RATE_HISTORY, Cluster(Get), CONTROL, control!(rate_history::get)),
-    row(Code::ACK_RECEIPTS, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::Here, pop_task!(delivery::pop::Pops::acknowledge_list)).masters_only(),
+    row(Code::ACK_RECEIPTS, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::Here, pop_task!(pop::acknowledge_list)).masters_only(),
     row(Code::POP_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, POP).masters_only().held(),
     row(Code::ACK_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, pop_task!(pop::acknowledge)).masters_only(),
     row(Code::PEEK_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, pop_task!(pop::peek)).masters_only(),

@@ -1,6 +1,7 @@
 //! Lite topics, with the requests that RocketMQ's proxy sends.
 
 use crate::world::{Response, World};
+use protocol::body::ack_receipts::push_line;
 use protocol::body::from_slice;
 use protocol::body::lite::{GetLiteGroupInfoResponseBody, GetLiteTopicInfoResponseBody};
 use protocol::message::properties::{self, names};
@@ -293,4 +294,26 @@ fn exceeded_quotas_and_unbound_groups_get_distinct_response_codes() {
         .map(|lag| (&*lag.lite_topic, lag.lag_count))
         .collect();
     assert_eq!((info.total_lag_count, names), (1, vec![("a", 1)]));
+}
+
+#[test]
+fn one_list_acknowledges_the_messages_of_several_lite_topics() {
+    let world = world("", "", "");
+    assert_ok(&subscribe(&world, "c", "COMPLETE_ADD", r#""a","b""#));
+    for lite_topic in ["a", "b", "a"] {
+        assert_ok(&send(&world, lite_topic, "m"));
+    }
+    let mut body = String::new();
+    for message in pop(&world, "c", &[]).1 {
+        push_line(&mut body, Some(&message.lite_topic), &message.receipt);
+    }
+    assert_eq!(body.lines().count(), 3);
+    let response = world.request(
+        RequestCode::ACK_RECEIPTS,
+        &[("consumerGroup", "g"), ("topic", "P")],
+        body.as_bytes(),
+    );
+    assert_eq!(response.0.body(), "[]");
+    world.run_for(15);
+    assert!(pop(&world, "c", &[]).1.is_empty());
 }

@@ -8,7 +8,7 @@ pub mod lite;
 mod quotas;
 mod receipts;
 
-pub use receipts::{acknowledge, acknowledge_batch, change_invisible_time};
+pub use receipts::{acknowledge, acknowledge_batch, acknowledge_list, change_invisible_time};
 
 use crate::filters::allowed;
 use crate::lmq;

@@ -8,6 +8,8 @@
 
 mod list;
 
+pub use list::acknowledge_list;
+
 use crate::pop::pop_ledger::{Claim, QueueLedger};
 use crate::pop::popping::log_and_apply;
 use crate::pop::requests::invisible_ms;

@@ -28,34 +28,32 @@ struct Receipt {
     line: usize,
 }
 
-impl Pops {
-    /// ACK_RECEIPTS: acknowledges messages in queues on any core, and lists those that failed.
-    pub async fn acknowledge_list(pops: Rc<Pops>, call: Call<AckReceiptsRequest>) -> Outcome {
-        let (header, body) = (call.parameters, call.request.frame.body());
-        // The names are copied for each line, so their length must be bounded.
-        check_topic(&header.topic)?;
-        check_group(&header.consumer_group)?;
-        let body = str::from_utf8(body).map_err(|error| Error::MessageIllegal(format!("invalid receipts: {error}")))?;
-        let (mut by_core, mut failed) = (BTreeMap::<usize, Vec<Receipt>>::new(), Vec::new());
-        for (line, text) in body.lines().enumerate() {
-            if line == RECEIPTS_MAX {
-                let text = format!("the request has more than {RECEIPTS_MAX} receipts; fix: split it");
-                return Err(Error::MessageIllegal(text));
-            }
-            match locate(&pops, &header, line, text) {
-                Ok((core, receipt)) => by_core.entry(core).or_default().push(receipt),
-                Err(error) => failed.push(failure(line, &error)),
-            }
+/// ACK_RECEIPTS: acknowledges messages in queues on any core, and lists those that failed.
+pub async fn acknowledge_list(pops: Rc<Pops>, call: Call<AckReceiptsRequest>) -> Outcome {
+    let (header, body) = (call.parameters, call.request.frame.body());
+    // The names are copied for each line, so their length must be bounded.
+    check_topic(&header.topic)?;
+    check_group(&header.consumer_group)?;
+    let body = str::from_utf8(body).map_err(|error| Error::MessageIllegal(format!("invalid receipts: {error}")))?;
+    let (mut by_core, mut failed) = (BTreeMap::<usize, Vec<Receipt>>::new(), Vec::new());
+    for (line, text) in body.lines().enumerate() {
+        if line == RECEIPTS_MAX {
+            let text = format!("the request has more than {RECEIPTS_MAX} receipts; fix: split it");
+            return Err(Error::MessageIllegal(text));
         }
-        let calls = by_core.into_iter().map(|(core, receipts)| {
-            let consumer_group = header.consumer_group.clone();
-            pops.call(core, move |pops| acknowledge_here(pops, consumer_group, receipts))
-        });
-        for of_core in join_all(calls).await {
-            failed.extend(of_core.ok_or_else(Error::stopping)?);
+        match locate(&pops, &header, line, text) {
+            Ok((core, receipt)) => by_core.entry(core).or_default().push(receipt),
+            Err(error) => failed.push(failure(line, &error)),
         }
-        Ok(Response::body(to_standard_json(&failed)))
     }
+    let calls = by_core.into_iter().map(|(core, receipts)| {
+        let consumer_group = header.consumer_group.clone();
+        pops.call(core, move |pops| acknowledge_here(pops, consumer_group, receipts))
+    });
+    for of_core in join_all(calls).await {
+        failed.extend(of_core.ok_or_else(Error::stopping)?);
+    }
+    Ok(Response::body(to_standard_json(&failed)))
 }
 
 /// Parses a line, and finds the home core of its queue.
