@@ -102,6 +102,11 @@ impl Coverage {
         self.any_before(position, &DENSE_REACH, now, |region| region.is_dense(request_cost))
     }
 
+    /// Like [`Coverage::is_dense`], but ignores the log before the region of `position`.
+    pub(super) fn is_in_dense_region(&self, position: u64, request_cost: u64, now: Instant) -> bool {
+        self.any_before(position, &[0], now, |region| region.is_dense(request_cost))
+    }
+
     /// Whether the log at or shortly before `position` had to be read from the disk.
     pub(super) fn has_missed(&self, position: u64, now: Instant) -> bool {
         self.any_before(position, &MISS_REACH, now, |region| region.has_missed)

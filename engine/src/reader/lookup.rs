@@ -40,9 +40,8 @@ impl Reader {
             let is_here = whole.filter(|(_, own)| *own == self.log.physical(position));
             return Ok(is_here.map(|(size, _)| rest.slice(..size)));
         }
-        // Timers and lookups by key cover the log densely too, but in no order, so a block would serve one record.
         let is_scan = self.coverage.borrow_mut().continues_scan(position);
-        let route = if is_scan { Route::Cheapest } else { Route::Exact };
+        let route = if is_scan { Route::Cheapest } else { Route::Scattered };
         if let Some(record) = self.exact_record_at(position, route).await {
             return Ok(Some(record));
         }

@@ -18,7 +18,9 @@ use std::io;
 pub(super) enum Route {
     /// Read whole blocks if that is cheaper.
     Cheapest,
-    /// Never read whole blocks: the neighbouring records are not wanted, or the batch is corrupt.
+    /// One of many reads in no order. Only the page cache keeps blocks for long enough to serve those.
+    Scattered,
+    /// Never use blocks, because the batch is corrupt.
     Exact,
 }
 
@@ -37,10 +39,14 @@ impl Reader {
             self.read_segment(&segment, ranges).await
         } else if !is_direct && !self.coverage.borrow().has_missed(start, now) {
             self.read_buffered(&segment, ranges, || ()).await
+        } else if is_direct && route == Route::Scattered {
+            Box::pin(self.admit(ranges, self.read_segment(&segment, ranges))).await
         } else {
             self.coverage.borrow_mut().note(ranges, now);
             let request_cost = self.log.layout().read_admission().request_cost();
-            if self.coverage.borrow().is_dense(start, request_cost, now) {
+            if route == Route::Scattered {
+                self.read_region_if_dense(start, request_cost, now);
+            } else if self.coverage.borrow().is_dense(start, request_cost, now) {
                 self.read_ahead(start..end, now);
             }
             Box::pin(self.read_backlog(&segment, ranges)).await

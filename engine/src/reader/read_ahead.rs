@@ -4,6 +4,7 @@
 //! the reader that needs the block.
 
 use super::cold::{BLOCK_SIZE, InFlight};
+use super::coverage::REGION_SIZE;
 use crate::admission::reads::noting_wait;
 use crate::reader::Reader;
 use runtime::Instant;
@@ -12,13 +13,24 @@ use std::ops::Range;
 use std::rc::Rc;
 
 /// The distance to read beyond the requested records.
-const AHEAD: u64 = 4 << 20;
+const AHEAD: u64 = REGION_SIZE;
 /// The blocks in an aligned range of this size are read together.
 const STEP: u64 = 4 * BLOCK_SIZE;
 /// A pull whose records are further apart would wait too long for everything between them.
 const SPAN_MAX: u64 = 64 << 20;
+/// Scattered reads make many regions dense at once. They queue no more blocks than this ahead of other reads.
+const SCATTERED_BLOCKS_MAX: usize = 256;
 
 impl Reader {
+    /// Starts reading the region of a scattered read, once such reads have cost as much as the whole region.
+    pub(super) fn read_region_if_dense(&self, position: u64, request_cost: u64, now: Instant) {
+        let has_room = self.reading.borrow().len() < SCATTERED_BLOCKS_MAX;
+        if has_room && self.coverage.borrow().is_in_dense_region(position, request_cost, now) {
+            let start = position - position % REGION_SIZE;
+            self.read_ahead(start..start, now);
+        }
+    }
+
     /// Starts reading the blocks in and after `span` that have not been read ahead yet.
     pub(super) fn read_ahead(&self, span: Range<u64>, now: Instant) {
         if span.end - span.start > SPAN_MAX || self.log.stopping() {

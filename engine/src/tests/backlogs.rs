@@ -178,33 +178,48 @@ fn read_ahead_that_fails_skips_nothing() {
     });
 }
 
-#[test]
-fn a_dense_backlog_is_read_ahead_into_the_page_cache() {
+/// Returns how many of the messages that `read` returns miss an emptied page cache, in percent.
+fn percent_missed(read: impl AsyncFn(&Shard, &[Appended]) -> usize) -> usize {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let (shard, _) = open(&uncached(directory.path(), FlushMode::Async)).await;
-        let count = fill(&shard, 1024, 6 << 10, QUEUES).await.len();
+        let messages = fill(&shard, 1024, 4 << 10, QUEUES).await;
         let misses = async || {
             faults::MISSES.set(0);
-            assert_eq!(read_side_by_side(&shard).await, count);
+            assert_eq!(read(&shard, &messages).await, messages.len());
             faults::MISSES.get()
         };
         let cached = misses().await;
         for segment in std::fs::read_dir(directory.path().join("shard-00/commitlog")).unwrap() {
             let mut evict = std::process::Command::new("dd");
+            evict.args(["iflag=nocache", "count=0", "status=none"]);
             evict.stdin(std::fs::File::open(segment.unwrap().path()).unwrap());
-            assert!(
-                evict
-                    .args(["iflag=nocache", "count=0", "status=none"])
-                    .status()
-                    .unwrap()
-                    .success()
-            );
+            assert!(evict.status().unwrap().success());
         }
         let evicted = misses().await;
-        if cached == count || evicted == 0 {
+        if cached > messages.len() / 10 * 9 || evicted == 0 {
             skip::because("the temporary directory's file system does not report page cache misses");
         }
-        assert!(evicted < count / 4, "{evicted} of {count} messages were read singly");
+        evicted * 100 / messages.len()
+    })
+}
+
+#[test]
+fn a_dense_backlog_is_read_ahead_into_the_page_cache() {
+    let missed = percent_missed(async |shard, _messages| read_side_by_side(shard).await);
+    assert!(missed < 25, "{missed}%");
+}
+
+#[test]
+fn dense_lookups_in_no_order_load_their_regions_into_the_page_cache() {
+    let missed = percent_missed(async |shard, messages| {
+        let mut found = 0;
+        for number in 0..messages.len() {
+            let message = messages[number * 10_125 % messages.len()];
+            found += usize::from(shard.record_at(message.physical_offset).await.unwrap().is_some());
+        }
+        found
     });
+    // The fastest disk reads a region after 512 requests.
+    assert!(missed < 60, "{missed}%");
 }
