@@ -24,10 +24,11 @@ fn clients_continue_without_loss_while_queues_are_moved() {
     cluster.await_line("line that starts with `ready`", START_LIMIT, |line| {
         line.starts_with("ready")
     });
-    let (status, lines) = Client::static_topics().start("127.0.0.1:21276").finish(RUN_LIMIT);
-    println!("{}", lines.join("\n"));
+    let outcome = std::panic::catch_unwind(|| Client::static_topics().start("127.0.0.1:21276").finish(RUN_LIMIT));
     // The servers are separate processes, which would outlive a killed `ringmq up`.
     cluster.stop(STOP_LIMIT);
+    let (status, lines) = outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    println!("{}", lines.join("\n"));
     assert!(status.success(), "the clients exited with {status}");
     let result = lines.iter().find_map(|line| line.strip_prefix("RESULT "));
     let counters: BTreeMap<&str, i64> = result
