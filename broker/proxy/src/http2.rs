@@ -9,6 +9,7 @@
 mod frame;
 mod hpack;
 mod huffman;
+mod request;
 mod session;
 #[cfg(test)]
 mod tests;

@@ -12,8 +12,8 @@ use runtime::sync::join_all;
 use std::task::Waker;
 use std::time::Duration;
 
-/// `:method` POST.
-const BLOCK: &[u8] = &[0x83];
+/// `:method` POST, `:scheme` http and `:path` /.
+const BLOCK: &[u8] = &[0x83, 0x86, 0x84];
 const WHOLE: u8 = END_HEADERS | END_STREAM;
 
 struct Client(Session);
@@ -84,6 +84,12 @@ fn an_invalid_frame_ends_the_connection_with_its_reason() {
         (RST_STREAM, 0, 1, &[0; 3], FrameSize),
         (SETTINGS, 0, 0, &[0; 5], FrameSize),
         (SETTINGS, 0, 0, &[0, 4, 0x80, 0, 0, 0], FlowControl),
+        (SETTINGS, 0, 0, &[0, 2, 0, 0, 0, 2], Malformed),
+        (SETTINGS, 0, 0, &[0, 5, 0, 0, 0, 1], Malformed),
+        (HEADERS, WHOLE, 1, BLOCK, Malformed),
+        (PRIORITY, 0, 0, &[0; 5], Malformed),
+        (PRIORITY, 0, 1, &[0; 4], FrameSize),
+        (GOAWAY, 0, 1, &[0; 8], Malformed),
         (PING, 0, 1, &[0; 8], Malformed),
         (WINDOW_UPDATE, 0, 0, &[0; 4], Malformed),
         (WINDOW_UPDATE, 0, 0, &[0xFF; 4], FlowControl),
@@ -101,13 +107,37 @@ fn an_invalid_frame_ends_the_connection_with_its_reason() {
 }
 
 #[test]
+fn a_malformed_request_is_reset_and_its_connection_continues() {
+    let path = (":path", "/");
+    for fields in [
+        &[][..],
+        &[(":path", "")],
+        &[path, path],
+        &[("a", "b"), path],
+        &[path, (":status", "200")],
+        &[path, ("Upper", "b")],
+        &[path, ("a", "two\nlines")],
+        &[path, ("te", "gzip")],
+        &[path, ("connection", "close")],
+    ] {
+        let (mut client, mut block) = (Client::new(8), BLOCK[..2].to_vec());
+        for (name, value) in fields {
+            put_field(&mut block, name, value);
+        }
+        assert_eq!(client.send(HEADERS, WHOLE, 1, &block), Ok(None), "{fields:?}");
+        assert_eq!(client.output(), [(RST_STREAM, 1, 4)]);
+        assert_eq!(client.send(HEADERS, WHOLE, 3, BLOCK), Ok(Some(3)));
+    }
+}
+
+#[test]
 fn padding_priorities_continuations_and_trailers_are_accepted() {
     let mut client = Client::new(8);
     assert_eq!(
         client.send(HEADERS, PADDED | HAS_PRIORITY, 1, &[1, 0, 0, 0, 0, 9, 0x04, 0]),
         Ok(None)
     );
-    assert_eq!(client.send(CONTINUATION, END_HEADERS, 1, b"\x01/"), Ok(Some(1)));
+    assert_eq!(client.send(CONTINUATION, END_HEADERS, 1, b"\x01/\x83\x86"), Ok(Some(1)));
     client.send(DATA, PADDED, 1, b"\x02ab\0\0").unwrap();
     client.send(0x55, 0, 9, b"extension").unwrap();
     client.send(DATA, 0, 1, b"c").unwrap();

@@ -2,7 +2,7 @@
 
 use super::{CONNECTION_WINDOW, DEFAULT_WINDOW, Phase, SHUTDOWN_PING, STREAM_WINDOW, Session};
 use crate::http2::frame::{self, Frame, ProtocolError, StreamId};
-use crate::http2::{Headers, Response, put_field};
+use crate::http2::{Headers, Response, put_field, request};
 use bytes::{Buf as _, BufMut as _, BytesMut};
 
 /// A request with larger headers fails with status 431.
@@ -86,9 +86,16 @@ impl Session {
         }
         if id <= self.last_stream {
             // The trailers of a request.
-            if let Some(stream) = self.streams.get_mut(&id) {
-                stream.has_request_ended = true;
-                stream.reader.wake();
+            match self.streams.get_mut(&id) {
+                _ if headers.iter().any(|(name, _value)| name.starts_with(b":")) => {
+                    return Err(ProtocolError::Malformed);
+                }
+                Some(stream) if stream.has_request_ended => self.reset(id, frame::STREAM_CLOSED),
+                Some(stream) => {
+                    stream.has_request_ended = true;
+                    stream.reader.wake();
+                }
+                None => {}
             }
             return Ok(false);
         }
@@ -97,8 +104,12 @@ impl Session {
             self.reset(id, frame::REFUSED_STREAM);
             return Ok(false);
         }
-        self.streams.entry(id).or_default().has_request_ended = is_end;
         let fits = size <= HEADERS_MAX as usize;
+        if fits && !request::is_well_formed(headers) {
+            self.reset(id, ProtocolError::Malformed as u32);
+            return Ok(false);
+        }
+        self.streams.entry(id).or_default().has_request_ended = is_end;
         if !fits {
             let mut status = Vec::new();
             put_field(&mut status, ":status", "431");
@@ -122,15 +133,19 @@ impl Session {
             frame::SETTINGS if is_of_connection => self.on_settings(&frame),
             frame::PING if is_of_connection => self.on_ping(&frame),
             frame::WINDOW_UPDATE if is_of_connection || is_of_stream => self.on_window_update(&frame),
+            frame::PRIORITY if !is_of_connection => frame.fixed::<5>().map(drop),
+            // It concerns only streams that a server starts.
+            frame::GOAWAY if is_of_connection => Ok(()),
             frame::DATA
+            | frame::PRIORITY
+            | frame::GOAWAY
             | frame::RST_STREAM
             | frame::SETTINGS
             | frame::PING
             | frame::WINDOW_UPDATE
             | frame::PUSH_PROMISE
             | frame::CONTINUATION => Err(ProtocolError::Malformed),
-            // Priorities, extensions, and GOAWAY, which concerns only streams that a server starts.
-            _ => Ok(()),
+            _extension => Ok(()),
         }
     }
 
@@ -163,11 +178,17 @@ impl Session {
         let (settings, []) = frame.payload.as_chunks::<6>() else {
             return Err(ProtocolError::FrameSize);
         };
-        // The responses are valid under any value of the other settings.
         for [high, low, value @ ..] in settings {
-            if u16::from_be_bytes([*high, *low]) == frame::INITIAL_WINDOW_SIZE {
-                self.initial_window = u32::from_be_bytes(*value).into();
-                check_window(self.initial_window)?;
+            match (u16::from_be_bytes([*high, *low]), u32::from_be_bytes(*value)) {
+                (frame::INITIAL_WINDOW_SIZE, size) => {
+                    self.initial_window = size.into();
+                    check_window(self.initial_window)?;
+                }
+                (frame::ENABLE_PUSH, 2..) | (frame::MAX_FRAME_SIZE, ..0x4000 | 0x100_0000..) => {
+                    return Err(ProtocolError::Malformed);
+                }
+                // The responses are valid under any other setting.
+                _ => {}
             }
         }
         frame::put(&mut self.output, frame::SETTINGS, frame::ACK, 0, &[]);
