@@ -30,6 +30,7 @@ mod recycled;
 mod released;
 mod retention;
 mod several_paths;
+mod shared_disk;
 mod simulated;
 mod slave_tail;
 mod snapshots;
