@@ -14,18 +14,24 @@ use crate::shutdown::Counted;
 use crate::wire::{self, Code, Status};
 use crate::{lite, offsets, receipts, receiving, routes, sending, sessions, transactions};
 use bytes::Bytes;
+use runtime::Instant;
 use runtime::sync::{Either, race};
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 const SERVICE: &str = "/apache.rocketmq.v2.MessagingService/";
+/// A smaller response reaches even a slow client within the grace period of a shutdown.
+const DOWNLOAD_MIN: usize = 64 << 10;
 
 /// The connection on which a call arrived.
 pub(crate) struct Origin {
     pub(crate) peer: SocketAddr,
     pub(crate) budget: Rc<Budget>,
+    /// When the last response of at least [`DOWNLOAD_MIN`] bytes was queued.
+    pub(crate) last_download: Rc<Cell<Option<Instant>>>,
 }
 
 /// A call whose request has not been read yet.
@@ -74,10 +80,10 @@ pub(crate) fn dispatch(proxy: &Rc<Proxy>, origin: &Origin, headers: &Headers, bo
         "Heartbeat" => unary(call, responder, sessions::heartbeat),
         "SendMessage" => unary(call, responder, sending::send),
         "QueryAssignment" => unary(call, responder, routes::query_assignment),
-        "ReceiveMessage" => long_poll(call, responder, receiving::receive, no_message),
+        "ReceiveMessage" => long_poll(origin, call, responder, receiving::receive, no_message),
         "AckMessage" => unary(call, responder, receipts::acknowledge),
         "ForwardMessageToDeadLetterQueue" => unary(call, responder, receipts::forward_to_dead_letters),
-        "PullMessage" => long_poll(call, responder, offsets::pull, unavailable),
+        "PullMessage" => long_poll(origin, call, responder, offsets::pull, unavailable),
         "UpdateOffset" => unary(call, responder, offsets::update),
         "GetOffset" => unary(call, responder, offsets::get),
         "QueryOffset" => unary(call, responder, offsets::query),
@@ -113,6 +119,7 @@ fn unary<Q, A>(
 
 /// Serves a call that waits for messages and returns them as a stream. A shutdown ends it with `interrupted`.
 fn long_poll<Q, A>(
+    origin: &Origin,
     mut call: Call,
     responder: Responder,
     handler: impl AsyncFnOnce(&Rc<Proxy>, &Caller, &Q) -> Outcome<Vec<A>> + 'static,
@@ -121,7 +128,7 @@ fn long_poll<Q, A>(
     Q: prost::Message + Default + Needs + 'static,
     A: prost::Message + From<Status> + 'static,
 {
-    let shutdown = call.proxy.shutdown.clone();
+    let (shutdown, last_download) = (call.proxy.shutdown.clone(), Rc::clone(&origin.last_download));
     if shutdown.has_begun() {
         return responder.send(interrupted().into_response::<A>());
     }
@@ -137,6 +144,9 @@ fn long_poll<Q, A>(
             Either::First(None) => return,
             Either::Second(()) => Err(interrupted()),
         };
+        if result.as_ref().is_ok_and(|response| response.len() >= DOWNLOAD_MIN) {
+            last_download.set(Some(Instant::now()));
+        }
         responder.send(result.or_else(Failure::into_response::<A>));
     });
 }

@@ -22,7 +22,7 @@ use frame::{ProtocolError, StreamId};
 use runtime::TcpStream;
 use runtime::sync::{Either, race};
 use session::Session;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::pin;
@@ -92,24 +92,37 @@ pub(crate) struct Response {
     pub(crate) trailers: Bytes,
 }
 
+/// The side that closes a connection after GOAWAY, once its streams have ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClosedBy {
+    Server,
+    /// A frame that reaches a closed socket resets the connection, which discards the output that is still buffered.
+    Client,
+}
+
 /// Serves a connection until it closes, passing each request to `on_request`. Sends GOAWAY once `stopping` is ready.
 pub(crate) async fn serve_connection(
     socket: TcpStream,
     streams_max: u32,
-    stopping: impl Future<Output = ()>,
+    stopping: impl Future<Output = ClosedBy>,
     on_request: impl Fn(&Headers, Stream),
 ) {
     let (peer, session) = (socket.peer_address(), Rc::new(RefCell::new(Session::new(streams_max))));
+    let closed_by = Cell::new(ClosedBy::Server);
     let stop = pin!(async {
-        stopping.await;
+        closed_by.set(stopping.await);
         session.borrow_mut().begin_shutdown();
         pending().await
     });
     // Writing is polled last, so that it sends what the others have added to the output.
-    let (reading, writing) = (
-        pin!(read(&socket, &session, on_request)),
-        pin!(write(&socket, &session)),
-    );
+    let reading = pin!(read(&socket, &session, on_request));
+    let writing = pin!(async {
+        write(&socket, &session).await?;
+        match closed_by.get() {
+            ClosedBy::Server => Ok(()),
+            ClosedBy::Client => pending().await,
+        }
+    });
     let (Either::First(ended) | Either::Second(Either::First(ended) | Either::Second(ended))) =
         race(stop, race(reading, writing)).await;
     let mut session = session.borrow_mut();

@@ -23,6 +23,7 @@ use runtime::Instant;
 use runtime::sync::oneshot;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const BATCH_MAX: i32 = 32;
@@ -120,11 +121,14 @@ async fn pop_across_failovers(
 /// messages, so that they do not wait out their invisible time.
 async fn pop_or_release(proxy: &Rc<Proxy>, request: PopRequest) -> Outcome<Vec<Popped>> {
     let (sender, receiver) = oneshot::channel();
-    let proxy = Rc::clone(proxy);
+    let (proxy, in_flight) = (Rc::clone(proxy), proxy.shared.pops.add());
     runtime::spawn(async move {
         if let Err(Ok(undelivered)) = sender.send(pop_in_order(&proxy, &request).await) {
+            let count = undelivered.len() as u64;
             release(&proxy, undelivered);
+            proxy.shared.undelivered.fetch_add(count, Ordering::Release);
         }
+        drop(in_flight);
     });
     receiver.await.map_err(|_ended| Refusal::stopping())?
 }

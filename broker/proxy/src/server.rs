@@ -5,7 +5,7 @@
 
 use crate::calls::{Origin, dispatch};
 use crate::error::Error;
-use crate::http2::serve_connection;
+use crate::http2::{ClosedBy, serve_connection};
 use crate::options::Options;
 use crate::remoting_port::{self, RemotingPort};
 use crate::service::Proxy;
@@ -19,6 +19,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Maximum time from accepting a connection to its first call.
@@ -27,6 +28,8 @@ const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// How long a shutdown waits for idle clients to acknowledge GOAWAY.
 const CLOSE_GRACE: Duration = Duration::from_secs(1);
+/// A shutdown abandons the held pops only after none has returned a message for this long.
+const POPS_QUIET: Duration = Duration::from_millis(200);
 
 /// The listening sockets, until [`serve`] takes them.
 pub(crate) struct Ports {
@@ -81,7 +84,7 @@ pub(crate) async fn serve(proxy: &Rc<Proxy>, stopped: impl Future<Output = ()>) 
             // Until a client has acknowledged GOAWAY, it may start more calls.
             let _unresponsive =
                 runtime::timeout(CLOSE_GRACE, join_all(grpc_connections.iter().map(Counter::idle))).await;
-            if work.count() == 0 {
+            if are_pops_settled(proxy).await && work.count() == 0 {
                 break;
             }
         }
@@ -93,6 +96,14 @@ pub(crate) async fn serve(proxy: &Rc<Proxy>, stopped: impl Future<Output = ()>) 
         );
     }
     monitor.abort();
+}
+
+/// Whether the held pops have ended or stay quiet. They cannot be cancelled, and each released message wakes the next.
+async fn are_pops_settled(proxy: &Proxy) -> bool {
+    let undelivered = || proxy.shared.undelivered.load(Ordering::Acquire);
+    let (before, is_releasing) = (undelivered(), proxy.shutdown.work().count() > 0);
+    let have_ended = runtime::timeout(POPS_QUIET, proxy.shared.pops.idle()).await.is_ok();
+    have_ended || (!is_releasing && undelivered() == before)
 }
 
 /// Passes each connection to the thread that has the fewest. Threads with equal numbers take turns.
@@ -130,12 +141,28 @@ async fn serve_client(proxy: Rc<Proxy>, stream: Detached, peer: SocketAddr, _ope
         Err(error) => return tracing::warn!(%peer, %error, "rejected an incoming connection"),
     };
     let budget = proxy.shared.request_memory.for_connection();
-    let origin = Origin { peer, budget };
+    let origin = Origin {
+        peer,
+        budget,
+        last_download: Rc::default(),
+    };
     let has_called = Cell::new(false);
-    let (calls_max, stopping) = (
-        proxy.options.limits.calls_per_connection_max,
-        proxy.shutdown.clone().begun(),
-    );
+    let (limits, downloading) = (&proxy.options.limits, Cell::new(None));
+    let stopping = async {
+        proxy.shutdown.clone().begun().await;
+        // A large response may still be in a buffer. Only the client's closing shows that it has arrived.
+        let may_download = origin
+            .last_download
+            .get()
+            .is_some_and(|began| began.elapsed() < limits.shutdown_time);
+        downloading.set(may_download.then(|| proxy.shutdown.track()));
+        if may_download {
+            ClosedBy::Client
+        } else {
+            ClosedBy::Server
+        }
+    };
+    let calls_max = limits.calls_per_connection_max;
     let mut served = pin!(serve_connection(stream, calls_max, stopping, |headers, stream| {
         has_called.set(true);
         dispatch(&proxy, &origin, headers, stream);

@@ -53,6 +53,10 @@ pub(crate) struct Shared {
     pub(crate) request_memory: TotalBudget,
     /// The work that a shutdown waits for.
     work: Counter,
+    /// The pops in flight at the brokers, including those whose call has ended.
+    pub(crate) pops: Counter,
+    /// The number of messages that pops have returned after their call had ended.
+    pub(crate) undelivered: AtomicU64,
     /// The number of gRPC calls so far.
     pub(crate) calls: AtomicU64,
 }
@@ -113,6 +117,8 @@ impl Proxy {
             check_slots: Semaphore::new(transactions::CHECKS_MAX),
             request_memory: TotalBudget::default(),
             work: Counter::default(),
+            pops: Counter::default(),
+            undelivered: AtomicU64::new(0),
             calls: AtomicU64::new(0),
         });
         let worker = |jobs| Worker {

@@ -131,7 +131,7 @@ impl Cluster {
                     for worker in workers {
                         runtime::spawn(worker.serve());
                     }
-                    proxy.serve(std::future::pending()).await;
+                    proxy.serve(async { drop(runtime::signal::terminated().await) }).await;
                 }
             });
             node

@@ -18,6 +18,7 @@ mod gaps;
 mod grpc_acks;
 mod grpc_client;
 mod grpc_consumers;
+mod grpc_shutdown;
 mod imported_transactions;
 mod lite;
 mod live_records;
