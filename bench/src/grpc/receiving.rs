@@ -189,7 +189,12 @@ impl Receiver {
                 Err(error @ CallError::Refused { code, .. })
                     if (wire::BAD_REQUEST..=wire::UNAUTHORIZED).contains(&code) =>
                 {
-                    return self.recorder.borrow_mut().unsent(1, &error.to_string());
+                    self.recorder.borrow_mut().unsent(1, &error.to_string());
+                    // The missing messages can be counted only after the last send.
+                    while self.all.shared.plan.sends && self.all.shared.sending.load(Ordering::Acquire) > 0 {
+                        runtime::sleep(PAUSE).await;
+                    }
+                    return;
                 }
                 Err(error) => {
                     self.recorder.borrow_mut().failed(began, &error.to_string());

@@ -63,12 +63,17 @@ fn every_message_is_sent_received_and_verified() {
     assert_eq!(read["received_messages"], 600);
 
     // Each of the 8 receivers stops at its first invalid request.
-    let invalid = "consume -q 1 --pull-max 0 --slo errors<1";
-    let output = mqbench(&servers.ports.namesrv_address(), &proxy.endpoints, invalid)
-        .output()
-        .unwrap();
-    assert_eq!(output.status.code(), Some(3), "{output:?}");
-    assert_eq!(serde_json::from_slice::<Value>(&output.stdout).unwrap()["errors"], 8);
+    for (run, errors) in [("consume -q 1", 8), ("e2e -q 100 --rate 200", 8 + 100)] {
+        let invalid = &format!("{run} --pull-max 0 --slo errors<1");
+        let output = mqbench(&servers.ports.namesrv_address(), &proxy.endpoints, invalid)
+            .output()
+            .unwrap();
+        assert_eq!(output.status.code(), Some(3), "{output:?}");
+        assert_eq!(
+            serde_json::from_slice::<Value>(&output.stdout).unwrap()["errors"],
+            errors
+        );
+    }
 }
 
 #[test]
