@@ -113,6 +113,17 @@ fn options(root: &Path) -> StoreOptions {
     }
 }
 
+/// Options with which readers miss the tail cache and are the only ones that read the disk.
+fn uncached(root: &Path, flush: FlushMode) -> StoreOptions {
+    StoreOptions {
+        flush,
+        segment_size: 4 << 20,
+        tail_cache_bytes: 1,
+        scrub_bytes_per_second: 0,
+        ..options(root)
+    }
+}
+
 async fn open(options: &StoreOptions) -> (Shard, Recovered) {
     open_with(options, Hooks::default()).await
 }
@@ -142,10 +153,14 @@ fn message<'a>(shard: &Shard, topic: &'a str, queue_id: u32, body: &'a [u8]) -> 
     }
 }
 
-/// Appends a message, retrying while the store is busy.
 async fn append(shard: &Shard, topic: &str, queue_id: u32, body: &[u8]) -> Appended {
+    append_message(shard, &message(shard, topic, queue_id, body)).await
+}
+
+/// Appends a message, retrying while the store is busy.
+async fn append_message(shard: &Shard, message: &NewMessage<'_>) -> Appended {
     loop {
-        match shard.append(&message(shard, topic, queue_id, body)) {
+        match shard.append(message) {
             Ok(appended) => return appended,
             Err(AppendError::Busy { .. }) => runtime::sleep(Duration::from_millis(1)).await,
             Err(error) => panic!("{error}"),

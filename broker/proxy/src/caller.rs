@@ -77,14 +77,9 @@ impl Caller {
         }
     }
 
-    /// Returns the time until the deadline.
+    /// Returns the time until the deadline, or zero after it.
     pub(crate) fn remaining(&self) -> Duration {
-        let now = Instant::now();
-        if self.deadline > now {
-            self.deadline - now
-        } else {
-            Duration::ZERO
-        }
+        self.deadline - Instant::now()
     }
 }
 

@@ -4,7 +4,7 @@ mod consumption;
 mod grpc;
 mod sends;
 
-use crate::admin::{create_group, create_topic};
+use crate::admin::{create_group, create_topic, ok};
 use crate::world::{LIMIT, Response, World};
 use auth::Credentials;
 use bytes::Bytes;
@@ -31,11 +31,6 @@ fn quota(subject: &str, unit: &str, limit: u64) -> String {
         format!(r#","{unit}PerSecond":{limit}"#)
     };
     format!(r#"{{"kind":"{kind}","name":"{name}","direction":"{direction}"{limit}}}"#)
-}
-
-fn ok(response: Response) -> Response {
-    assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
-    response
 }
 
 pub(crate) fn set(world: &World, subject: &str, unit: &str, limit: u64) {

@@ -7,7 +7,7 @@
 use super::ranges::Route;
 use crate::admission::reads::REQUEST_COST;
 use crate::consume_queue::StoredEntry;
-use crate::log::control_record::{RecordKind, SEAL_SIZE, kind_and_size, own_offset};
+use crate::log::control_record::SEAL_SIZE;
 use crate::reader::Reader;
 use bytes::Bytes;
 use protocol::message::record::{PHYSICAL_OFFSET_AT, RecordView};
@@ -107,9 +107,8 @@ impl Reader {
         let first = self
             .read_ranges(&[(position, guess.max(PHYSICAL_OFFSET_AT + 8))], route)
             .await?;
-        let (kind, size) = kind_and_size(&first)?;
-        let is_message = kind == RecordKind::Message && own_offset(kind, &first) == Some(self.log.physical(position));
-        if !is_message || size > crate::inspect::RECORD_SIZE_MAX {
+        let size = self.message_size(position, &first)?;
+        if size > crate::inspect::RECORD_SIZE_MAX {
             return None;
         }
         self.lookup_size.set((size + size / 16).max(guess - guess / 16));

@@ -60,9 +60,14 @@ impl Gathering {
         count > 0 && (count >= self.messages_max.min(limit.messages) || size > self.bytes_max.min(limit.bytes))
     }
 
+    /// The number of remaining entries below the confirm offset.
+    fn entries_visible(&self) -> usize {
+        usize::try_from(self.result.max.0.saturating_sub(self.result.next.0)).unwrap_or(0)
+    }
+
     /// How many entries to inspect next, excluding those beyond the confirm offset.
     pub(super) fn entries_wanted(&self) -> usize {
-        let shown = usize::try_from(self.result.max.0 - self.result.next.0).unwrap_or(0);
+        let shown = self.entries_visible();
         self.messages_max
             .saturating_sub(self.result.count)
             .min(ENTRIES_MAX)
@@ -73,8 +78,9 @@ impl Gathering {
     /// remaining matches are then read from the disk together.
     pub(super) fn entries_to_plan(&self, inspected: usize) -> usize {
         let rejected = inspected.saturating_sub(self.result.count);
-        let visible = usize::try_from((self.result.max.0).saturating_sub(self.result.next.0)).unwrap_or(0);
-        let more = (8 * rejected).min(ENTRIES_MAX.saturating_sub(inspected)).min(visible);
+        let more = (8 * rejected)
+            .min(ENTRIES_MAX.saturating_sub(inspected))
+            .min(self.entries_visible());
         self.entries_wanted().max(more)
     }
 

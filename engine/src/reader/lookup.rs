@@ -4,6 +4,7 @@ use crate::QueueSlot;
 use crate::error::ReadError;
 use crate::indexed::index_keys;
 use crate::key_index::KeyQuery;
+use crate::log::control_record::{RecordKind, kind_and_size, own_offset};
 use crate::log::log_walk::LogWalk;
 use crate::log::staging::record_size_max;
 use crate::message::Arrival;
@@ -54,18 +55,21 @@ impl Reader {
         read
     }
 
+    /// The size of the message whose header was read at `position`. The position comes from a client, so only a record
+    /// that stores it as its own offset is accepted.
+    pub(super) fn message_size(&self, position: u64, header: &[u8]) -> Option<usize> {
+        let (kind, size) = kind_and_size(header)?;
+        (kind == RecordKind::Message && own_offset(kind, header) == Some(self.log.physical(position))).then_some(size)
+    }
+
     async fn record_with_batch_at(&self, position: u64) -> Result<Option<Bytes>, ReadError> {
         let Some(header) = self.on_disk(position, record::PHYSICAL_OFFSET_AT + 8).await? else {
             return Ok(None);
         };
-        let Some((crate::log::control_record::RecordKind::Message, size)) =
-            crate::log::control_record::kind_and_size(&header)
-        else {
+        let Some(size) = self.message_size(position, &header) else {
             return Ok(None);
         };
-        // The position comes from a client, so accept only a record that stores it as its own offset.
-        let own = crate::log::control_record::own_offset(crate::log::control_record::RecordKind::Message, &header);
-        if own != Some(self.log.physical(position)) || size > record_size_max(self.log.layout().segment_size()) {
+        if size > record_size_max(self.log.layout().segment_size()) {
             return Ok(None);
         }
         let Some((buffer, within)) = self.checked_on_disk(position, size).await? else {

@@ -9,14 +9,11 @@ use std::sync::Arc;
 const LOG_SIZE: usize = 64 << 20;
 const QUEUES: u32 = 8;
 
-fn uncached(root: &Path, flush: FlushMode) -> StoreOptions {
+fn for_backlog(root: &Path, flush: FlushMode) -> StoreOptions {
     StoreOptions {
-        flush,
         segment_size: 24 << 20,
-        tail_cache_bytes: 1,
         cold_cache_bytes: 32 << 20,
-        scrub_bytes_per_second: 0,
-        ..options(root)
+        ..uncached(root, flush)
     }
 }
 
@@ -26,12 +23,7 @@ async fn fill(shard: &Shard, size: usize, spacing: usize, queues: u32) -> Vec<Ap
     for number in (0..).take(LOG_SIZE / spacing) {
         let mut tagged = message(shard, "t", number % queues, &body);
         tagged.tag_hash = (number % 10).into();
-        messages.push(loop {
-            match shard.append(&tagged) {
-                Err(AppendError::Busy { .. }) => runtime::sleep(Duration::from_millis(1)).await,
-                appended => break appended.unwrap(),
-            }
-        });
+        messages.push(append_message(shard, &tagged).await);
         append(shard, "other", 0, &gap).await;
     }
     for _ in 0..2 {
@@ -65,7 +57,7 @@ fn assert_near_best(shard: &Shard, count: usize, time: u64) {
 /// Direct reads have no page cache, so each one is a request to the disk.
 fn with_direct_reads(cache_bytes: usize, test: impl AsyncFnOnce(&Shard) + 'static) {
     Machine::new().run(async move |_machine| {
-        let mut options = uncached(Path::new("/store"), FlushMode::Sync);
+        let mut options = for_backlog(Path::new("/store"), FlushMode::Sync);
         options.cold_cache_bytes = cache_bytes;
         faults::READ_TIME.set(Some(Duration::from_secs(1) / 3_000));
         test(&open(&options).await.0).await;
@@ -152,7 +144,7 @@ fn queues_too_far_apart_for_the_cache_do_not_each_read_the_whole_log() {
 #[test]
 fn read_ahead_that_fails_skips_nothing() {
     Machine::new().run(async |machine| {
-        let (shard, _) = open(&uncached(Path::new("/store"), FlushMode::Sync)).await;
+        let (shard, _) = open(&for_backlog(Path::new("/store"), FlushMode::Sync)).await;
         let count = i64::try_from(fill(&shard, 1024, 16 << 10, 1).await.len()).unwrap();
         faults::READ_TIME.set(Some(Duration::from_millis(1)));
         let (mut next, mut failures) = (0, 0);
@@ -182,7 +174,7 @@ fn read_ahead_that_fails_skips_nothing() {
 fn percent_missed(read: impl AsyncFn(&Shard, &[Appended]) -> usize) -> usize {
     let directory = tempfile::tempdir().unwrap();
     run(async {
-        let (shard, _) = open(&uncached(directory.path(), FlushMode::Async)).await;
+        let (shard, _) = open(&for_backlog(directory.path(), FlushMode::Async)).await;
         let messages = fill(&shard, 1024, 4 << 10, QUEUES).await;
         let misses = async || {
             faults::MISSES.set(0);

@@ -4,16 +4,6 @@ use super::*;
 
 const MESSAGES: u32 = 7_680;
 
-fn uncached(root: &Path, flush: FlushMode) -> StoreOptions {
-    StoreOptions {
-        flush,
-        segment_size: 4 << 20,
-        tail_cache_bytes: 1,
-        scrub_bytes_per_second: 0,
-        ..options(root)
-    }
-}
-
 /// Returns the messages of queue 0.
 async fn interleave(shard: &Shard, queues: u32) -> Vec<Appended> {
     let mut first_queue = Vec::new();

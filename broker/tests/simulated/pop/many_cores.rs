@@ -1,31 +1,13 @@
 //! A pop visits only the cores that may have messages for it, and misses none because of that.
 
 use super::*;
+use crate::admin::{create_topic, delete_topic, ok};
 
 const QUEUES: i32 = 8;
 
-fn ok(world: &World, code: RequestCode, fields: &[(&str, &str)]) {
-    let response = world.request(code, fields, b"");
-    assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
-}
-
-fn set_queues(world: &World, queues: i32) {
-    let queues = queues.to_string();
-    let fields = [
-        ("topic", "T"),
-        ("defaultTopic", "TBW102"),
-        ("readQueueNums", &queues),
-        ("writeQueueNums", &queues),
-        ("perm", "6"),
-        ("topicFilterType", "SINGLE_TAG"),
-        ("order", "false"),
-    ];
-    ok(world, RequestCode::UPDATE_AND_CREATE_TOPIC, &fields);
-}
-
 fn drained_world() -> World {
     let world = World::on_cores(8, "cores=8\nshards=8\n", &[]);
-    set_queues(&world, QUEUES);
+    create_topic(&world, "T", QUEUES.unsigned_abs(), "");
     assert!(pop(&world, &[]).1.is_empty());
     assert_eq!(visits(&world), 7);
     world
@@ -89,7 +71,7 @@ fn a_drained_queue_follows_every_change_of_the_consumer_offset() {
             ("timestamp", "0"),
             ("isForce", "true"),
         ];
-        ok(&world, RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &reset);
+        ok(world.request(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &reset, b""));
         consume();
         assert_eq!(
             pop(&world, &[("consumerGroup", &other), ("queueId", &queue)]).1.len(),
@@ -101,7 +83,7 @@ fn a_drained_queue_follows_every_change_of_the_consumer_offset() {
             ("destGroup", "g"),
             ("offline", "true"),
         ];
-        ok(&world, RequestCode::CLONE_GROUP_OFFSET, &clone);
+        ok(world.request(RequestCode::CLONE_GROUP_OFFSET, &clone, b""));
         consume();
     }
 }
@@ -144,9 +126,9 @@ fn a_pop_that_is_held_on_drained_queues_is_woken_also_after_the_topic_changed() 
         acknowledge(&world, &pop_one(&world, &[]));
         wakes(queue_id);
     }
-    set_queues(&world, 2 * QUEUES);
+    create_topic(&world, "T", 2 * QUEUES.unsigned_abs(), "");
     (QUEUES..2 * QUEUES).for_each(wakes);
-    ok(&world, RequestCode::DELETE_TOPIC_IN_BROKER, &[("topic", "T")]);
-    set_queues(&world, QUEUES);
+    delete_topic(&world, "T");
+    create_topic(&world, "T", QUEUES.unsigned_abs(), "");
     (0..QUEUES).for_each(wakes);
 }
