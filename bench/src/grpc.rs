@@ -4,9 +4,12 @@
 
 mod channel;
 mod connection;
+pub(crate) mod group;
 pub(crate) mod receiving;
 pub(crate) mod sending;
 mod wire;
+#[cfg(test)]
+mod wire_tests;
 
 pub(crate) use channel::Channel;
 pub(crate) use connection::CallError;

@@ -100,8 +100,8 @@ pub struct Popping {
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "gRPC")]
 pub struct Grpc {
-    /// Send, receive and acknowledge through this proxy, like a 5.x client. Consuming resets the settings and offsets of
-    /// --group. Setup and --verify still use --namesrv.
+    /// Send, receive and acknowledge through this proxy, like a 5.x client. Consuming resets the offsets of --group, whose
+    /// name must start with "mqbench-". Setup and --verify still use --namesrv.
     #[arg(long = "grpc", value_name = "HOST:PORT", group = "receipts")]
     pub proxy: Option<String>,
     /// Maximum messages per acknowledgement, from 1 to 32. The Java client acknowledges each message separately.

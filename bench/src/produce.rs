@@ -58,7 +58,7 @@ struct Route {
 #[derive(Debug)]
 enum Transport {
     Remoting(Channel),
-    Grpc(grpc::Channel),
+    Grpc(Rc<grpc::Channel>),
 }
 
 impl Transport {
@@ -87,6 +87,41 @@ impl Transport {
 enum Response {
     Remoting(Invocation),
     Grpc(sending::Call),
+}
+
+/// The result of a request, in either protocol.
+enum Outcome {
+    Stored {
+        first_offset: Option<u64>,
+    },
+    /// Stored, but not with the configured durability.
+    Degraded(SendStatus),
+    Failed(String),
+}
+
+impl Outcome {
+    fn of_grpc(result: Result<u64, CallError>) -> Outcome {
+        match result {
+            Ok(offset) => Outcome::Stored {
+                first_offset: Some(offset),
+            },
+            Err(error) => {
+                sending::degraded_status(&error).map_or_else(|| Outcome::Failed(error.to_string()), Outcome::Degraded)
+            }
+        }
+    }
+
+    fn of_remoting(request: &Request, response: &Frame) -> Outcome {
+        let code = response.response_code();
+        match SendStatus::of(code) {
+            // Only `--verify` needs the header, and only this field of it.
+            Some(SendStatus::Ok) => Outcome::Stored {
+                first_offset: request.range.and_then(|_range| response.ext().number("queueOffset")),
+            },
+            Some(status) => Outcome::Degraded(status),
+            None => Outcome::Failed(format!("{code} {}", response.remark().unwrap_or_default())),
+        }
+    }
 }
 
 /// An in-flight request.
@@ -125,7 +160,7 @@ impl Senders {
             channels.push(Rc::new(Route {
                 channel: match &options.grpc.proxy {
                     None => Transport::Remoting(Channel::open(&connections, address).await?),
-                    Some(proxy) => Transport::Grpc(sending::open(proxy, options).await?),
+                    Some(proxy) => Transport::Grpc(Rc::new(sending::open(proxy, options).await?)),
                 },
                 topics: Rc::clone(topics),
             }));
@@ -386,7 +421,7 @@ impl SendState {
         }
     }
 
-    fn start_grpc(&self, channel: &grpc::Channel, route: &Route, context: SendContext) -> (Request, Response) {
+    fn start_grpc(&self, channel: &Rc<grpc::Channel>, route: &Route, context: SendContext) -> (Request, Response) {
         let mut composer = self.senders.composer.borrow_mut();
         let queue = composer
             .queue(&route.topics, context)
@@ -446,59 +481,40 @@ impl SendState {
 
     async fn finish(&self, (request, response): (Request, Response)) {
         match response {
-            Response::Remoting(invocation) => self.record_remoting(request, invocation.await),
-            Response::Grpc(call) => self.record_grpc(&request, call.await),
+            Response::Remoting(invocation) => match invocation.await {
+                Ok(response) => {
+                    let outcome = Outcome::of_remoting(&request, &response);
+                    self.record(&request, &outcome);
+                    if let (Some(open), Outcome::Stored { .. }) = (request.transaction, outcome)
+                        && let Err(why) = open.commit(&response)
+                    {
+                        self.recorder.borrow_mut().failed(request.due, &why);
+                    }
+                }
+                Err(error) => self.record(&request, &Outcome::Failed(error.to_string())),
+            },
+            Response::Grpc(call) => self.record(&request, &Outcome::of_grpc(call.await)),
         }
         self.senders.in_flight.set(self.senders.in_flight.get() - 1);
         self.senders.freed.notify_one();
     }
 
-    fn record_grpc(&self, request: &Request, result: Result<u64, CallError>) {
+    fn record(&self, request: &Request, outcome: &Outcome) {
         let (now, mut recorder) = (Instant::now(), self.recorder.borrow_mut());
-        match result {
-            Ok(first_offset) => {
+        match outcome {
+            Outcome::Stored { first_offset } => {
                 recorder.sent_ok(now, request.due, request.sent, request.messages, request.bytes);
                 self.senders.acknowledged.update(|count| count + request.messages);
-                if let (Some(range), Some(stamps)) = (request.range, &mut self.senders.composer.borrow_mut().stamps) {
+                if let (Some(range), Some(first_offset)) = (request.range, *first_offset)
+                    && let Some(stamps) = &mut self.senders.composer.borrow_mut().stamps
+                {
                     stamps.on_stored(range, now, first_offset);
                 }
             }
-            Err(error) => match sending::degraded_status(&error) {
-                Some(status) => recorder.sent_degraded(now, request.due, request.sent, request.messages, status.name()),
-                None => recorder.failed(request.due, &error.to_string()),
-            },
-        }
-    }
-
-    fn record_remoting(&self, request: Request, result: Result<Frame, RequestError>) {
-        let now = Instant::now();
-        let mut recorder = self.recorder.borrow_mut();
-        let status = match &result {
-            Ok(response) => SendStatus::of(response.response_code()),
-            Err(_broken) => None,
-        };
-        match (status, &result) {
-            (Some(SendStatus::Ok), _) => {
-                recorder.sent_ok(now, request.due, request.sent, request.messages, request.bytes);
-                self.senders.acknowledged.update(|count| count + request.messages);
+            Outcome::Degraded(status) => {
+                recorder.sent_degraded(now, request.due, request.sent, request.messages, status.name());
             }
-            (Some(degraded), _) => {
-                recorder.sent_degraded(now, request.due, request.sent, request.messages, degraded.name());
-            }
-            (None, Ok(response)) => {
-                let remark = response.remark().unwrap_or_default();
-                recorder.failed(request.due, &format!("{} {remark}", response.response_code()));
-            }
-            (None, Err(error)) => recorder.failed(request.due, &error.to_string()),
-        }
-        if let (Some(open), Some(SendStatus::Ok), Ok(response)) = (request.transaction, status, &result)
-            && let Err(why) = open.commit(response)
-        {
-            recorder.failed(request.due, &why);
-        }
-        drop(recorder);
-        if let (Some(range), Some(stamps)) = (request.range, &mut self.senders.composer.borrow_mut().stamps) {
-            stamps.on_response(range, now, result.as_ref().ok());
+            Outcome::Failed(why) => recorder.failed(request.due, why),
         }
     }
 }

@@ -8,6 +8,7 @@
 use crate::account::Usage;
 use crate::consume::{ReadFrom, Readers};
 use crate::error::Error;
+use crate::grpc::group;
 use crate::grpc::receiving::{self, Receivers};
 use crate::measure::{Measured, Recorder, Report, Window};
 use crate::mix::Lag;
@@ -52,6 +53,10 @@ impl Plan {
     pub fn ends_by_itself(&self) -> bool {
         self.options.quantity > 0 || self.reads == Some(ReadFrom::Backlog)
     }
+
+    fn receives_over_grpc(&self) -> bool {
+        self.reads.is_some() && self.options.grpc.proxy.is_some()
+    }
 }
 
 /// State shared by the event loops of a run.
@@ -68,6 +73,8 @@ pub struct Shared {
     pub sending: AtomicUsize,
     /// The number of event loops that are still consuming.
     pub reading: AtomicUsize,
+    /// The number of event loops that are still sending or consuming.
+    running: AtomicUsize,
     /// Messages acknowledged and received in the mixed workload.
     pub totals: Totals,
     /// The number of messages consumed with `--grpc`. A run that also sends counts only its own.
@@ -170,6 +177,9 @@ struct Outcome {
 /// When the options are invalid, or a route lookup, a connection or the start of a thread fails.
 pub fn run(plan: Plan, progress: Progress) -> Result<Measured, Error> {
     plan.options.check()?;
+    if plan.receives_over_grpc() {
+        group::check_name(&plan.options.group)?;
+    }
     let loops = plan.options.loops();
     let (usage_end, end) = channel();
     let shared = Arc::new(Shared {
@@ -178,6 +188,7 @@ pub fn run(plan: Plan, progress: Progress) -> Result<Measured, Error> {
         wakers: (0..loops).map(|_index| Notify::new()).collect(),
         sending: AtomicUsize::new(if plan.sends { loops } else { 0 }),
         reading: AtomicUsize::new(if plan.reads.is_some() { loops } else { 0 }),
+        running: AtomicUsize::new(loops),
         totals: Totals::default(),
         consumed_over_grpc: AtomicU64::new(0),
         read: AtomicU64::new(0),
@@ -350,11 +361,8 @@ async fn one_loop(shared: Arc<Shared>, index: usize, reports: Sender<Report>) ->
     let reading = readers.map(|readers| {
         let (shared, recorder) = (Arc::clone(&shared), Rc::clone(&recorder));
         runtime::spawn(async move {
-            let done = readers.read(clock, Rc::clone(&recorder)).await;
+            let done = readers.read(clock, recorder).await;
             let is_last = shared.reading.fetch_sub(1, Ordering::AcqRel) == 1;
-            if is_last && shared.plan.options.grpc.proxy.is_some() {
-                receiving::report_missing(&shared, &mut recorder.borrow_mut());
-            }
             if is_last && shared.plan.reads == Some(ReadFrom::Backlog) {
                 shared.stop();
             }
@@ -369,6 +377,9 @@ async fn one_loop(shared: Arc<Shared>, index: usize, reports: Sender<Report>) ->
     if let Some(Some((at, kept))) = optional(sending).await {
         ended.push(at);
         ledger = kept;
+    }
+    if shared.running.fetch_sub(1, Ordering::AcqRel) == 1 && shared.plan.receives_over_grpc() {
+        receiving::report_missing(&shared, &mut recorder.borrow_mut());
     }
     rotation.abort();
     recorder.borrow_mut().finish_interval();

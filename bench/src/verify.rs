@@ -13,8 +13,7 @@ use crate::run::no_files;
 use bytes::Bytes;
 use checker::body::{self, CrcCombiner, name_checksum};
 use checker::{Cause, History, Identity, MessageId, Outcome, Poll, QueueIndex, ReaderIndex, Report, Target};
-use client::{PullConsumer, PullOptions, RouteQueue, SendStatus};
-use protocol::frame::Frame;
+use client::{PullConsumer, PullOptions, RouteQueue};
 use protocol::message::record::Records;
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
@@ -231,16 +230,6 @@ impl Stamps {
         MessageRange {
             first,
             count: self.sent.len() - first,
-        }
-    }
-
-    /// Records the response to a request. Without `SEND_OK`, it is unknown whether the messages were stored.
-    pub fn on_response(&mut self, range: MessageRange, now: Instant, response: Option<&Frame>) {
-        let stored = response.filter(|response| SendStatus::of(response.response_code()) == Some(SendStatus::Ok));
-        // Decoding the whole header would cost as much as the checksum, and only this field is needed.
-        let offset = stored.and_then(|response| response.ext().number::<u64>("queueOffset"));
-        if let Some(first_offset) = offset {
-            self.on_stored(range, now, first_offset);
         }
     }
 

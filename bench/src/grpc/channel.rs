@@ -2,10 +2,12 @@
 //!
 //! Apache's proxy serves a consumer only after it has sent its settings, and only while it sends heartbeats.
 
-use super::connection::{CallError, Connection};
+use super::connection::{CallError, Connection, take_message};
 use super::wire::{HeartbeatRequest, NotifyClientTerminationRequest, Settings, TelemetryCommand};
 use crate::channel::PAUSE;
 use crate::error::Error;
+use bytes::Bytes;
+use prost::Message;
 use runtime::Instant;
 use runtime::sync::Semaphore;
 use std::cell::RefCell;
@@ -14,6 +16,8 @@ use std::time::Duration;
 
 /// The time allowed to begin or end a session. The first call to a new JVM takes seconds.
 const SESSION_LIMIT: Duration = Duration::from_secs(10);
+/// How long an unprocessed call is retried. It is less than a run's grace period, so that the report has the cause.
+const RETRY_LIMIT: Duration = Duration::from_secs(5);
 /// The official clients use the same interval.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -37,7 +41,33 @@ impl Channel {
         })
     }
 
-    pub(super) fn connection(&self) -> Rc<Connection> {
+    /// Makes a call that has one response.
+    pub(super) async fn unary<R: Message + Default>(
+        &self,
+        method: &str,
+        request: &impl Message,
+    ) -> Result<R, CallError> {
+        take_message(&mut self.call(method, request).await?)
+    }
+
+    /// Like [`Connection::call`], but retries an unprocessed call on the next connection.
+    pub(super) async fn call(&self, method: &str, request: &impl Message) -> Result<Bytes, CallError> {
+        let mut deadline = None;
+        loop {
+            match self.connection().call(method, request).await {
+                Err(CallError::Unprocessed) => {}
+                result => return result,
+            }
+            let now = Instant::now();
+            let until = *deadline.get_or_insert(now + RETRY_LIMIT);
+            // Another task may be reconnecting, with a later deadline.
+            if now >= until || !runtime::timeout(until - now, self.reopen(until)).await.unwrap_or(false) {
+                return Err(CallError::Unprocessed);
+            }
+        }
+    }
+
+    fn connection(&self) -> Rc<Connection> {
         Rc::clone(&self.connection.borrow())
     }
 
@@ -80,13 +110,13 @@ async fn begin_session(proxy: &str, settings: Settings) -> Result<Rc<Connection>
         group: settings.group(),
         client_type: settings.client_type,
     };
-    let connection = Rc::new(Connection::open(proxy).await?);
-    let telemetry = connection
+    let mut connection = Connection::open(proxy).await?;
+    connection
         .open_stream("Telemetry", &TelemetryCommand { settings })
         .await?;
+    let connection = Rc::new(connection);
     let in_use = Rc::downgrade(&connection);
     runtime::spawn(async move {
-        let _open = telemetry;
         loop {
             runtime::sleep(HEARTBEAT_INTERVAL).await;
             let Some(connection) = in_use.upgrade() else { return };

@@ -10,8 +10,10 @@ use prost::Message;
 use remoting::{HttpStream, HttpTasks};
 use runtime::TcpStream;
 use runtime::rng::random_u64;
+use runtime::sync::oneshot;
 use runtime::tls::Outgoing;
 use std::convert::Infallible;
+use std::error::Error as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -28,6 +30,9 @@ pub(crate) enum CallError {
     Connect(#[from] std::io::Error),
     #[error(transparent)]
     Http2(#[from] hyper::Error),
+    /// The proxy has not processed the call, so a retry cannot duplicate it.
+    #[error("the proxy closed the connection before it accepted the call")]
+    Unprocessed,
     #[error("failed to build the request: {0}")]
     InvalidRequest(#[from] http::Error),
     #[error("gRPC status {status} {message}")]
@@ -47,6 +52,8 @@ pub(super) struct Connection {
     /// The URI of a call, without the method's name.
     service: String,
     headers: HeaderMap,
+    /// Both directions of the open stream. After a GOAWAY, the socket closes only when they are dropped.
+    stream: Option<(oneshot::Sender<()>, Incoming)>,
 }
 
 impl Connection {
@@ -65,20 +72,12 @@ impl Connection {
             sender,
             service: format!("{scheme}://{proxy}/apache.rocketmq.v2.MessagingService/"),
             headers: client_headers()?,
+            stream: None,
         })
     }
 
     pub(super) fn is_closed(&self) -> bool {
         self.sender.is_closed()
-    }
-
-    /// Makes a call that has one response.
-    pub(super) async fn unary<R: Message + Default>(
-        &self,
-        method: &str,
-        request: &impl Message,
-    ) -> Result<R, CallError> {
-        take_message(&mut self.call(method, request).await?)
     }
 
     /// Makes a call, and returns all its responses for [`take_message`].
@@ -90,10 +89,11 @@ impl Connection {
         Ok(body.to_bytes())
     }
 
-    /// Opens a bidirectional stream and checks its first response. The stream is open until the result is dropped.
-    pub(super) async fn open_stream(&self, method: &str, request: &impl Message) -> Result<Incoming, CallError> {
+    /// Opens a bidirectional stream and checks its first response. The stream is open until `self` is dropped.
+    pub(super) async fn open_stream(&mut self, method: &str, request: &impl Message) -> Result<(), CallError> {
+        let (open, dropped) = oneshot::channel();
         let request = RequestBody {
-            stays_open: true,
+            open_until: Some(dropped),
             ..RequestBody::of(request)
         };
         let (head, mut body) = self.start(method, request).await?.into_parts();
@@ -105,7 +105,10 @@ impl Connection {
             }
             match take_message::<StatusResponse>(&mut Bytes::copy_from_slice(&read)) {
                 Err(CallError::Incomplete) => {}
-                response => return check_status(response?.status).map(|()| body),
+                response => {
+                    self.stream = Some((open, body));
+                    return check_status(response?.status);
+                }
             }
         }
         check_grpc_status(&trailers).and(Err(CallError::Incomplete))
@@ -116,13 +119,22 @@ impl Connection {
         // As with the official clients, this header is new in each call, so the server has to decompress it.
         let id = HeaderValue::try_from(format!("{:016x}{:016x}", random_u64(), random_u64()));
         headers.insert("x-mq-request-id", id.expect("digits are valid in a header"));
-        if !body.stays_open {
+        if body.open_until.is_none() {
             headers.insert("grpc-timeout", HeaderValue::from_static(DEADLINE));
         }
         let mut request = Request::post([self.service.as_str(), method].concat()).body(body)?;
         *request.headers_mut() = headers;
-        Ok(self.sender.clone().send_request(request).await?)
+        match self.sender.clone().send_request(request).await {
+            Err(error) if is_unprocessed(&error) => Err(CallError::Unprocessed),
+            response => Ok(response?),
+        }
     }
+}
+
+/// Whether a request was never sent, or came after the last stream that the server's GOAWAY accepts.
+fn is_unprocessed(error: &hyper::Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<h2::Error>());
+    error.is_canceled() || cause.is_some_and(|cause| cause.is_go_away() && cause.is_remote())
 }
 
 /// Returns the headers of a new client, signed if the environment has credentials.
@@ -176,7 +188,7 @@ fn check_grpc_status(trailers: &HeaderMap) -> Result<(), CallError> {
 #[derive(Debug)]
 struct RequestBody {
     message: Option<Bytes>,
-    stays_open: bool,
+    open_until: Option<oneshot::Receiver<()>>,
 }
 
 impl RequestBody {
@@ -188,7 +200,7 @@ impl RequestBody {
         message.encode(&mut bytes).expect("a vector grows as needed");
         RequestBody {
             message: Some(bytes.into()),
-            stays_open: false,
+            open_until: None,
         }
     }
 }
@@ -197,14 +209,14 @@ impl Body for RequestBody {
     type Data = Bytes;
     type Error = Infallible;
 
-    fn poll_frame(mut self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        match self.message.take() {
-            None if self.stays_open => Poll::Pending,
-            message => Poll::Ready(message.map(|message| Ok(Frame::data(message)))),
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        match (self.message.take(), &mut self.open_until) {
+            (None, Some(dropped)) => Pin::new(dropped).poll(cx).map(|_dropped| None),
+            (message, _) => Poll::Ready(message.map(|message| Ok(Frame::data(message)))),
         }
     }
 
     fn is_end_stream(&self) -> bool {
-        self.message.is_none() && !self.stays_open
+        self.message.is_none() && self.open_until.is_none()
     }
 }

@@ -3,24 +3,22 @@
 //! A receive returns messages from any queue of its broker, so the end of a run is found by counting messages. Held
 //! receives are awaited, because Apache RocketMQ would still assign the first messages of the next run to them.
 
-use super::connection::{Connection, check_status, take_message};
+use super::connection::{check_status, take_message};
 use super::wire::{
     self, AckMessageEntry, AckMessageRequest, Broker, FilterExpression, Message, MessageQueue, ReceiveMessageRequest,
     ReceiveMessageResponse, Resource, Settings, StatusResponse, Subscription, SubscriptionEntry, Time,
 };
-use super::{CallError, Channel};
+use super::{CallError, Channel, group};
 use crate::compose::due_of;
 use crate::consume::{HOLD, PAUSE, ReadFrom, all_queues};
 use crate::error::Error;
 use crate::measure::Recorder;
-use crate::mix::groups::create_groups;
 use crate::options::Options;
 use crate::run::{Clock, GRACE_PERIOD, Shared};
-use client::{Admin, ResetTarget, RouteQueue};
+use client::{Admin, RouteQueue};
 use runtime::Instant;
 use runtime::sync::join_all;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -50,9 +48,9 @@ impl Receivers {
         let client = crate::channel::client(&options.namesrv)?;
         let (admin, all) = (Admin::new(&client), all_queues(&client, options).await?);
         // Every event loop does this before it connects, because a proxy caches the absence of a group.
-        create_groups(&admin, std::slice::from_ref(&options.group), &all).await?;
+        group::create_if_missing(&admin, &options.group, &all).await?;
         if index == 0 {
-            reset_offsets(&admin, &options.group, &all, from).await?;
+            group::reset_offsets(&admin, &options.group, &all, from).await?;
         }
         let own = all.into_iter().skip(index).step_by(options.loops());
         let queues: Vec<RouteQueue> = own.map(|(queue, _master)| queue).collect();
@@ -96,7 +94,7 @@ impl Receivers {
     }
 }
 
-/// Counts the messages that were sent but not received as errors. Call it after all event loops have stopped reading.
+/// Counts the messages that were sent but not received as errors. Call it after all event loops have finished.
 pub(crate) fn report_missing(shared: &Shared, recorder: &mut Recorder) {
     recorder.unsent(
         missing(shared),
@@ -107,23 +105,6 @@ pub(crate) fn report_missing(shared: &Shared, recorder: &mut Recorder) {
 fn missing(shared: &Shared) -> u64 {
     let sent = shared.totals.acknowledged.load(Ordering::Relaxed);
     sent.saturating_sub(shared.consumed_over_grpc.load(Ordering::Relaxed))
-}
-
-async fn reset_offsets(
-    admin: &Admin,
-    group: &str,
-    queues: &[(RouteQueue, String)],
-    from: ReadFrom,
-) -> Result<(), Error> {
-    let topics: BTreeSet<_> = queues.iter().map(|(queue, master)| (&queue.topic, master)).collect();
-    for (topic, master) in topics {
-        let target = match from {
-            ReadFrom::End => ResetTarget::End,
-            ReadFrom::Begin | ReadFrom::Backlog => ResetTarget::Time(0),
-        };
-        admin.reset_offset(master, group, topic, target).await?;
-    }
-    Ok(())
 }
 
 fn settings(options: &Options) -> Settings {
@@ -171,17 +152,12 @@ impl Receiver {
         let ack_batch = usize::from(self.all.shared.plan.options.grpc.ack_batch);
         let mut idle_since = None;
         while self.should_continue(&mut idle_since) {
-            let (connection, began) = (self.channel.connection(), Instant::now());
-            match self.receive(&connection).await {
+            let began = Instant::now();
+            match self.receive().await {
                 Ok(messages) if messages.is_empty() => {}
                 Ok(messages) => {
                     let counted = self.count(&messages);
-                    join_all(
-                        messages
-                            .chunks(ack_batch)
-                            .map(|some| self.acknowledge(&connection, some)),
-                    )
-                    .await;
+                    join_all(messages.chunks(ack_batch).map(|some| self.acknowledge(some))).await;
                     self.note_consumed(counted);
                     idle_since = None;
                 }
@@ -190,16 +166,11 @@ impl Receiver {
                     if (wire::BAD_REQUEST..=wire::UNAUTHORIZED).contains(&code) =>
                 {
                     self.recorder.borrow_mut().unsent(1, &error.to_string());
-                    // The missing messages can be counted only after the last send.
-                    while self.all.shared.plan.sends && self.all.shared.sending.load(Ordering::Acquire) > 0 {
-                        runtime::sleep(PAUSE).await;
-                    }
                     return;
                 }
                 Err(error) => {
                     self.recorder.borrow_mut().failed(began, &error.to_string());
                     runtime::sleep(PAUSE).await;
-                    self.channel.reopen(Instant::now() + HOLD).await;
                 }
             }
         }
@@ -218,8 +189,8 @@ impl Receiver {
             || (missing(shared) > 0 && now < *idle_since.get_or_insert(now) + GRACE_PERIOD)
     }
 
-    async fn receive(&self, connection: &Connection) -> Result<Vec<Message>, CallError> {
-        let mut responses = connection.call("ReceiveMessage", &self.request).await?;
+    async fn receive(&self) -> Result<Vec<Message>, CallError> {
+        let mut responses = self.channel.call("ReceiveMessage", &self.request).await?;
         let (mut status, mut messages) = (None, Vec::new());
         while !responses.is_empty() {
             let response: ReceiveMessageResponse = take_message(&mut responses)?;
@@ -266,7 +237,7 @@ impl Receiver {
         if shared.plan.sends { own } else { messages.len() as u64 }
     }
 
-    async fn acknowledge(&self, connection: &Connection, messages: &[Message]) {
+    async fn acknowledge(&self, messages: &[Message]) {
         let entry = |message: &Message| AckMessageEntry {
             message_id: message.system_properties.message_id.clone(),
             receipt_handle: message.system_properties.receipt_handle.clone(),
@@ -277,7 +248,7 @@ impl Receiver {
             entries: messages.iter().map(entry).collect(),
         };
         let began = Instant::now();
-        let response = connection.unary("AckMessage", &request).await;
+        let response = self.channel.unary("AckMessage", &request).await;
         // The call's status is OK only if that of every entry is.
         match response.and_then(|response: StatusResponse| check_status(response.status)) {
             Ok(()) => self.recorder.borrow_mut().acknowledged(Instant::now(), began),

@@ -9,6 +9,7 @@ use crate::options::Options;
 use client::{RouteQueue, SendStatus};
 use protocol::message::properties::{self, names};
 use std::pin::Pin;
+use std::rc::Rc;
 
 /// A send that returns the queue offset of its first message.
 pub(crate) type Call = Pin<Box<dyn Future<Output = Result<u64, CallError>>>>;
@@ -26,7 +27,7 @@ pub(crate) async fn open(proxy: &str, options: &Options) -> Result<Channel, Erro
 
 /// Builds a send of `count` messages to the topic of `queue`. Also returns the total size of their bodies.
 pub(crate) fn compose(
-    channel: &Channel,
+    channel: &Rc<Channel>,
     composer: &mut Composer,
     queue: &RouteQueue,
     context: SendContext,
@@ -34,9 +35,9 @@ pub(crate) fn compose(
 ) -> (Call, u64) {
     let messages: Vec<Message> = (0..count).map(|_number| message(composer, queue, context)).collect();
     let bytes = messages.iter().map(|message| message.body.len() as u64).sum();
-    let (connection, request) = (channel.connection(), SendMessageRequest { messages });
+    let (channel, request) = (Rc::clone(channel), SendMessageRequest { messages });
     let call = async move {
-        let response: SendMessageResponse = connection.unary("SendMessage", &request).await?;
+        let response: SendMessageResponse = channel.unary("SendMessage", &request).await?;
         check_status(response.status)?;
         Ok(response.entries.first().ok_or(CallError::Incomplete)?.offset)
     };

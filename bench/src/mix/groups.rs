@@ -149,11 +149,7 @@ impl Groups {
 }
 
 /// Creates the consumer groups explicitly, because production brokers often have `autoCreateSubscriptionGroup=false`.
-pub(crate) async fn create_groups(
-    admin: &Admin,
-    names: &[String],
-    queues: &[(RouteQueue, String)],
-) -> Result<(), Error> {
+async fn create_groups(admin: &Admin, names: &[String], queues: &[(RouteQueue, String)]) -> Result<(), Error> {
     let masters: BTreeSet<&String> = queues.iter().map(|(_queue, master)| master).collect();
     for master in masters {
         for name in names {
