@@ -95,12 +95,12 @@ pub(super) fn run(programs: &Path, data: &Path) -> Result<(), String> {
         let broker = |id: u32, role: &str, port: u16| {
             format!(
                 "brokerClusterName=training\nbrokerName=training\nbrokerId={id}\nbrokerRole={role}\nflushDiskType={flush}\n\
-                 brokerIP1=127.0.0.1\nlistenPort={port}\nnamesrvAddr={address}\nstorePathRootDir={}\n",
+                 bindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nlistenPort={port}\nnamesrvAddr={address}\nstorePathRootDir={}\n",
                 folder.join(id.to_string()).display()
             )
         };
         let names = format!(
-            "listenPort={name_server}\nkvConfigPath={}\n",
+            "bindAddress=127.0.0.1\nlistenPort={name_server}\nkvConfigPath={}\n",
             folder.join("kv.json").display()
         );
         let names = write("namesrv.properties", names)?;
