@@ -33,7 +33,7 @@ fn telemetry(bytes: Bytes) -> Option<usize> {
 }
 
 fn connection(frames: Bytes) -> Option<usize> {
-    crate::http2::echo(&frames);
+    crate::http2::fuzzing::echo(&frames);
     Some(0)
 }
 
@@ -59,6 +59,11 @@ pub const GRPC: &[fn(Bytes) -> Option<usize>] = &[
     needs::<wire::QueryOffsetRequest>,
     connection,
 ];
+
+/// Fuzz entry point for the streams and flow control of HTTP/2.
+pub fn http2(script: &[u8]) {
+    crate::http2::fuzzing::converse(script);
+}
 
 /// Fuzz entry point for the remoting port: routes a request and parses its body as a heartbeat.
 pub fn remoting(request: &Frame) {

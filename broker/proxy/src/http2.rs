@@ -3,10 +3,11 @@
 //! [`session`] holds the state of a connection and does no I/O. One task reads into it, and writes the frames that the
 //! calls have queued in one iteration of the event loop together.
 //!
-//! A client can make its connection hold only the flow control window of request data, one header block, and one
-//! response per stream. Reading pauses while the client does not read its output.
+//! A client can make its connection hold only the flow control window of request data, one header block, and one read
+//! buffer and response per stream. Reading pauses while the client does not read its output.
 
 mod frame;
+pub(crate) mod fuzzing;
 mod hpack;
 mod huffman;
 mod request;
@@ -198,40 +199,4 @@ async fn write(socket: &TcpStream, session: &RefCell<Session>) -> Result<(), Con
         }
     }
     Ok(())
-}
-
-/// Runs a connection on the bytes that follow the preface, and echoes the data of each request. For fuzzing.
-pub(crate) fn echo(frames: &[u8]) {
-    let (mut session, mut headers) = (Session::new(4), Headers::default());
-    let (mut input, mut ids) = (BytesMut::from(frame::PREFACE), Vec::new());
-    let cx = Context::from_waker(std::task::Waker::noop());
-    frame::put(&mut input, frame::SETTINGS, 0, 0, &[]);
-    for part in frames.chunks(32) {
-        input.extend_from_slice(part);
-        loop {
-            match session.receive(&mut input, &mut headers) {
-                Ok(Some(id)) => ids.push(id),
-                Ok(None) => break,
-                Err(error) => return session.report(error),
-            }
-        }
-        ids.retain(|&id| {
-            let Poll::Ready(data) = session.poll_read(id, &cx) else {
-                return true;
-            };
-            let (data, trailers) = (data.ok().flatten().unwrap_or_default(), Bytes::from_static(b"end"));
-            session.send(
-                id,
-                Response {
-                    headers: b"begin",
-                    data,
-                    trailers,
-                },
-            );
-            false
-        });
-        if session.poll_output(&cx).is_ready() {
-            session.written(session.output().len());
-        }
-    }
 }

@@ -46,6 +46,8 @@ pub struct Target {
 const SIMULATED_SHARE: u32 = 1;
 /// Each input loads, writes and reloads all broker settings, and computes a hint for each misspelled key.
 const SETTINGS_SHARE: u32 = 50;
+/// An input can transfer megabytes, to fill the flow control windows.
+const HTTP2_SHARE: u32 = 50;
 
 const fn target(name: &'static str, run: fn(&[u8]), input_max: usize) -> Target {
     Target {
@@ -82,6 +84,10 @@ pub const TARGETS: &[Target] = &[
     target("batch", wire::batch, 1024),
     target("message_id", wire::message_id, 128),
     target("grpc", ports::grpc, 2048),
+    Target {
+        share: HTTP2_SHARE,
+        ..target("http2", proxy::decoders::http2, 512)
+    },
     target("proxy_remoting", ports::proxy_remoting, 2048),
     target("http", ports::http, 1024),
     target("properties", text::message_properties, 512),

@@ -16,6 +16,7 @@ pub fn seeds(target: &str) -> Vec<Vec<u8>> {
         "proxy_remoting" => [frames(), requests(PROXIED)].concat(),
         "controller" => requests(CONTROLLER),
         "grpc" => grpc(),
+        "http2" => http2(),
         "http" => lines(b"topic=a%20b&newest=20\n{\"topic\":\"t\",\"body\":\"\\u00e9\",\"key\":1}\nBasic YTpi\nringmq-1=x; a=b\n[::1]:5557"),
         "header" => headers(),
         "json" => golden_data::bodies().map(|(_, json)| json.as_bytes().to_vec()).collect(),
@@ -146,6 +147,28 @@ fn grpc() -> Vec<Vec<u8>> {
         .into_iter()
         .chain(others)
         .collect()
+}
+
+/// Returns scripts in the format of `broker/proxy/src/http2/fuzzing.rs`.
+fn http2() -> Vec<Vec<u8>> {
+    let on_five_streams = |actions: &[u8], amount: u8| -> Vec<u8> {
+        let steps = |&action| (0..5).flat_map(move |stream| [action, stream, amount, amount]);
+        actions.iter().flat_map(steps).collect()
+    };
+    // A request with a table size, an indexed Huffman string and a length; its body; and a request that uses the table.
+    let frames =
+        b"\x81\x04\x0b\x0b\x3f\x61\x83\x86\x84\x41\x81\x1f\x5c\x011\x00\x01\x0b\x01x\x01\x05\x0d\x04\x83\x86\x84\xbf";
+    vec![
+        // Uploads that fill the windows, and are read or reset.
+        on_five_streams(&[0, 1, 3, 9, 1, 2, 8], 0xFF),
+        // Responses whose windows close, become negative and open again.
+        [
+            on_five_streams(&[0, 0, 4, 9], 0x90),
+            on_five_streams(&[7, 6, 9, 5, 9, 5, 6], 0x30),
+        ]
+        .concat(),
+        [on_five_streams(&[0, 1, 4], 0x41), frames.to_vec()].concat(),
+    ]
 }
 
 fn headers() -> Vec<Vec<u8>> {

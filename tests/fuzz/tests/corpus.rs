@@ -17,7 +17,7 @@ const INPUTS: usize = 100;
 const SIMULATED_INPUTS: usize = 20;
 
 /// Decoders that any client can reach. Their peak allocation must stay within the bound below.
-const NETWORK_TARGETS: [&str; 5] = ["grpc", "proxy_remoting", "http", "connection", "controller"];
+const NETWORK_TARGETS: [&str; 6] = ["grpc", "http2", "proxy_remoting", "http", "connection", "controller"];
 const ALLOCATION_BASE: u64 = 64 << 20;
 const ALLOCATION_PER_BYTE: u64 = 4;
 

@@ -11,7 +11,7 @@ pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 pub(super) const PAYLOAD_MAX: usize = 16 << 10;
 /// The largest stream ID and window. The top bit of their fields is reserved.
 pub(super) const U31_MAX: u32 = 0x7FFF_FFFF;
-const HEAD_SIZE: usize = 9;
+pub(super) const HEAD_SIZE: usize = 9;
 
 pub(super) const DATA: u8 = 0;
 pub(super) const HEADERS: u8 = 1;
@@ -98,6 +98,14 @@ impl Frame {
         self.payload[..].try_into().map_err(|_size| ProtocolError::FrameSize)
     }
 
+    /// Checks that the priority at the start of the payload does not make the stream depend on itself.
+    pub(super) fn check_priority(&self) -> Result<(), ProtocolError> {
+        match self.payload.first_chunk() {
+            Some(parent) if u32::from_be_bytes(*parent) & U31_MAX != self.stream => Ok(()),
+            _ => Err(ProtocolError::Malformed),
+        }
+    }
+
     /// Removes the padding of a DATA or HEADERS frame, and the priority of the latter.
     pub(super) fn strip(&mut self) -> Result<(), ProtocolError> {
         let padding = match self.has(PADDED) {
@@ -114,6 +122,9 @@ impl Frame {
             .len()
             .checked_sub(priority + padding)
             .ok_or(ProtocolError::Malformed)?;
+        if priority > 0 {
+            self.check_priority()?;
+        }
         self.payload.advance(priority);
         self.payload.truncate(size);
         Ok(())

@@ -10,6 +10,7 @@ pub(super) use sending::OUTPUT_FULL;
 
 use super::frame::{self, Frame, ProtocolError, StreamId};
 use super::hpack::Decoder;
+use super::request::BodyLength;
 use super::{Closed, Response};
 use bytes::{Bytes, BytesMut};
 use runtime::collections::{HashMap, hash_map};
@@ -28,8 +29,8 @@ const SHUTDOWN_PING: [u8; 8] = *b"shutdown";
 pub(super) struct Session {
     phase: Phase,
     decoder: Decoder,
-    /// A HEADERS frame whose block continues in further frames.
-    unfinished: Option<Frame>,
+    /// A HEADERS frame whose block continues in further frames, and the size of its frames so far.
+    unfinished: Option<(Frame, usize)>,
     streams: HashMap<StreamId, Box<StreamState>>,
     streams_max: u32,
     /// The highest ID that the client has used.
@@ -63,6 +64,7 @@ struct StreamState {
     /// Request data that the call has not read.
     input: BytesMut,
     has_request_ended: bool,
+    length: BodyLength,
     inflow: Inflow,
     unsent: Response,
     /// Whether the stream is in [`Session::sending`].

@@ -90,6 +90,9 @@ fn an_invalid_frame_ends_the_connection_with_its_reason() {
         (PRIORITY, 0, 0, &[0; 5], Malformed),
         (PRIORITY, 0, 1, &[0; 4], FrameSize),
         (GOAWAY, 0, 1, &[0; 8], Malformed),
+        (GOAWAY, 0, 0, &[0; 7], FrameSize),
+        (PRIORITY, 0, 1, &[0x80, 0, 0, 1, 0], Malformed),
+        (HEADERS, WHOLE | HAS_PRIORITY, 3, &[0, 0, 0, 3, 0], Malformed),
         (PING, 0, 1, &[0; 8], Malformed),
         (WINDOW_UPDATE, 0, 0, &[0; 4], Malformed),
         (WINDOW_UPDATE, 0, 0, &[0xFF; 4], FlowControl),
@@ -117,6 +120,9 @@ fn a_malformed_request_is_reset_and_its_connection_continues() {
         &[path, (":status", "200")],
         &[path, ("Upper", "b")],
         &[path, ("a", "two\nlines")],
+        &[path, ("content-length", "1")],
+        &[path, ("content-length", "+0")],
+        &[path, ("content-length", "1"), ("content-length", "0")],
         &[path, ("te", "gzip")],
         &[path, ("connection", "close")],
     ] {
@@ -128,6 +134,32 @@ fn a_malformed_request_is_reset_and_its_connection_continues() {
         assert_eq!(client.output(), [(RST_STREAM, 1, 4)]);
         assert_eq!(client.send(HEADERS, WHOLE, 3, BLOCK), Ok(Some(3)));
     }
+}
+
+#[test]
+fn a_body_must_have_its_declared_length() {
+    let mut block = BLOCK.to_vec();
+    put_field(&mut block, "content-length", "2");
+    for (kind, flags, payload, is_valid) in [
+        (DATA, END_STREAM | PADDED, &b"\x01b\0"[..], true),
+        (DATA, 0, b"bc", false),
+        (DATA, END_STREAM, b"", false),
+        (HEADERS, WHOLE, b"", false),
+    ] {
+        let mut client = Client::new(8);
+        client.send(HEADERS, END_HEADERS, 1, &block).unwrap();
+        client.send(DATA, 0, 1, b"a").unwrap();
+        client.send(kind, flags, 1, payload).unwrap();
+        assert_eq!(client.output() != [(RST_STREAM, 1, 4)], is_valid, "{kind} {payload:?}");
+    }
+}
+
+#[test]
+fn endless_empty_continuations_end_the_connection() {
+    let mut client = Client::new(8);
+    client.send(HEADERS, 0, 1, BLOCK).unwrap();
+    let error = (0..10_000).find_map(|_frame| client.send(CONTINUATION, 0, 1, &[]).err());
+    assert_eq!(error, Some(ProtocolError::HeadersTooLarge));
 }
 
 #[test]
@@ -328,7 +360,7 @@ proptest! {
         let mut input = BytesMut::new();
         (1..12).step_by(2).for_each(|id| put(&mut input, HEADERS, END_HEADERS, id, BLOCK));
         frames.iter().for_each(|(kind, flags, id, payload)| put(&mut input, *kind, *flags, *id, payload));
-        echo(&input);
+        fuzzing::echo(&input);
     }
 
     #[test]

@@ -58,10 +58,13 @@ impl Session {
     /// Returns the HEADERS frame with its whole block, once that is complete.
     fn join_block(&mut self, mut frame: Frame) -> Result<Option<Frame>, ProtocolError> {
         let is_complete = frame.has(frame::END_HEADERS);
+        // Counting the heads also limits the number of empty frames.
+        let mut size = frame::HEAD_SIZE + frame.payload.len();
         match self.unfinished.take() {
             None => frame.strip()?,
-            Some(mut first) if frame.kind == frame::CONTINUATION && frame.stream == first.stream => {
-                if first.payload.len() + frame.payload.len() > BLOCK_MAX {
+            Some((mut first, earlier)) if frame.kind == frame::CONTINUATION && frame.stream == first.stream => {
+                size += earlier;
+                if size > BLOCK_MAX {
                     return Err(ProtocolError::HeadersTooLarge);
                 }
                 first.payload.extend_from_slice(&frame.payload);
@@ -72,7 +75,7 @@ impl Session {
         if is_complete {
             return Ok(Some(frame));
         }
-        self.unfinished = Some(frame);
+        self.unfinished = Some((frame, size));
         Ok(None)
     }
 
@@ -94,6 +97,9 @@ impl Session {
                 Some(stream) => {
                     stream.has_request_ended = true;
                     stream.reader.wake();
+                    if !stream.length.receive(0, true) {
+                        self.reset(id, ProtocolError::Malformed as u32);
+                    }
                 }
                 None => {}
             }
@@ -105,11 +111,13 @@ impl Session {
             return Ok(false);
         }
         let fits = size <= HEADERS_MAX as usize;
-        if fits && !request::is_well_formed(headers) {
+        let length = request::validate(headers, is_end);
+        if fits && length.is_none() {
             self.reset(id, ProtocolError::Malformed as u32);
             return Ok(false);
         }
-        self.streams.entry(id).or_default().has_request_ended = is_end;
+        let stream = self.streams.entry(id).or_default();
+        (stream.has_request_ended, stream.length) = (is_end, length.unwrap_or_default());
         if !fits {
             let mut status = Vec::new();
             put_field(&mut status, ":status", "431");
@@ -133,7 +141,8 @@ impl Session {
             frame::SETTINGS if is_of_connection => self.on_settings(&frame),
             frame::PING if is_of_connection => self.on_ping(&frame),
             frame::WINDOW_UPDATE if is_of_connection || is_of_stream => self.on_window_update(&frame),
-            frame::PRIORITY if !is_of_connection => frame.fixed::<5>().map(drop),
+            frame::PRIORITY if !is_of_connection => frame.fixed::<5>().and(frame.check_priority()),
+            frame::GOAWAY if frame.payload.len() < 8 => Err(ProtocolError::FrameSize),
             // It concerns only streams that a server starts.
             frame::GOAWAY if is_of_connection => Ok(()),
             frame::DATA
@@ -162,9 +171,13 @@ impl Session {
                 stream.inflow.receive(size, STREAM_WINDOW)?;
                 stream.inflow.consume(discarded, id, &mut self.output);
                 stream.has_request_ended = frame.has(frame::END_STREAM);
+                let has_its_length = stream.length.receive(frame.payload.len(), stream.has_request_ended);
                 // The first frame stays in the read buffer. Further ones are copied, so a stream retains one at most.
                 stream.input.unsplit(frame.payload);
                 stream.reader.wake();
+                if !has_its_length {
+                    self.reset(id, ProtocolError::Malformed as u32);
+                }
             }
         }
         self.inflow.consume(discarded, 0, &mut self.output);
