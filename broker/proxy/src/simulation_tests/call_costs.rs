@@ -16,8 +16,8 @@ use std::rc::Rc;
 use tokio::task::LocalSet;
 
 /// Runs a proxy with one mock server on a real event loop, because the simulator's tasks and sockets allocate
-/// differently. Returns the proxy's allocations for each of some sends.
-fn allocations_per_send() -> Vec<AllocationInfo> {
+/// differently. Returns the proxy's allocations for the median send, which leaves out lookups and periodic tasks.
+fn allocations_per_send(body_size: usize) -> AllocationInfo {
     let (server, listen) = (loopback::private_address(), loopback::private_address());
     let mut options = Options::read(&File::default(), Some(server.to_string())).unwrap();
     (options.listen, options.remoting) = (listen, None);
@@ -39,13 +39,14 @@ fn allocations_per_send() -> Vec<AllocationInfo> {
             Rc::new(RefCell::new(script)),
         ));
         let (channel, mut all) = (Channel::connect(listen).await, Vec::new());
-        let mut request = send_request("", 1024);
+        let mut request = send_request("", body_size);
         request.messages[0].system_properties.as_mut().unwrap().born_host = "host".to_owned();
         for _send in 0..101 {
             channel.send(framed(&request)).await.unwrap();
             all.push(counted.take());
         }
-        all
+        all.sort_by_key(|send| (send.count_total, send.bytes_total));
+        all[all.len() / 2]
     }));
     event_loop.block_on(poll_fn(|cx| {
         let mut sum = counted.get();
@@ -58,11 +59,32 @@ fn allocations_per_send() -> Vec<AllocationInfo> {
 /// The bytes include the future of the call, which is the largest value that a send copies.
 #[test]
 fn a_send_allocates_few_times_and_little() {
-    let mut all = allocations_per_send();
-    // The median leaves out the first lookups and the periodic tasks.
-    all.sort_by_key(|send| (send.count_total, send.bytes_total));
-    let median = all[all.len() / 2];
+    let median = allocations_per_send(1024);
     assert!(median.count_total <= 18 && median.bytes_total <= 5000, "{median:?}");
+}
+
+#[test]
+fn a_send_allocates_no_copy_of_its_body() {
+    let [small, large] = [16, 2048].map(|body_size| allocations_per_send(body_size).bytes_total);
+    assert_eq!(small, large);
+}
+
+/// Most bytes that a send copies are moves of these values. An unoptimized build moves them more often, so this test
+/// bounds their sizes instead of counting the copies.
+#[test]
+fn the_futures_and_values_that_a_send_moves_are_small() {
+    fn future_size<P, C, Q, F>(_handler: impl Fn(P, C, Q) -> F) -> usize {
+        size_of::<F>()
+    }
+    let sizes = [
+        ("handler", future_size(crate::sending::send), 1024),
+        ("caller", size_of::<crate::caller::Caller>(), 128),
+        ("reader", size_of::<crate::grpc::Messages>(), 112),
+        ("message", size_of::<wire::Message>(), 144),
+        ("properties", size_of::<wire::SystemProperties>(), 480),
+        ("frame", size_of::<protocol::frame::Frame>(), 344),
+    ];
+    assert!(sizes.iter().all(|(_name, size, max)| size <= max), "{sizes:?}");
 }
 
 #[test]
