@@ -10,7 +10,7 @@ use crate::secure::{self, Accounts};
 use crate::services::Cluster;
 use crate::up::Options;
 use crate::{Failure, first_message};
-use broker::config::{BrokerConfig, Machine, access, plan};
+use broker::config::{BrokerConfig, Machine, access};
 use broker::metrics::Monitor;
 use broker::startup::program::{self, BAD_ARGUMENTS, BAD_CONFIGURATION, Preflight, START_FAILED};
 use broker::startup::start::{self, print_error, print_output};
@@ -186,6 +186,7 @@ fn proxy(options: &Options, config: &BrokerConfig) -> Option<BackgroundService> 
         let options = proxy::Options {
             name_servers: SocketAddr::new(options.host, options.namesrv_port).to_string(),
             address_server: None,
+            own_broker: Some(config.broker_address()),
             listen: SocketAddr::new(options.host, options.grpc_port),
             remoting: None,
             remoting_name: None,
@@ -196,8 +197,8 @@ fn proxy(options: &Options, config: &BrokerConfig) -> Option<BackgroundService> 
             guard,
             tls: config.tls(),
         };
-        let cores = plan::cores(config, runtime::machine::cpus());
-        proxy::start_in_background(options, cores).map_err(|error| error.to_string())
+        let plan = program::proxy_plan(config, &options.limits).map_err(|error| error.to_string())?;
+        proxy::start_in_background(options, plan).map_err(|error| error.to_string())
     });
     match started {
         Ok(proxy) => Some(proxy),

@@ -63,6 +63,32 @@ fn printing_ends_with_0_and_bad_arguments_with_2() {
     assert_eq!(run(&["--enable-proxy"]).status.code(), Some(2));
 }
 
+#[test]
+fn an_embedded_proxy_must_fit_into_the_descriptors_that_its_broker_leaves() {
+    let folder = Folder::new("proxy-plan");
+    let (file, proxy_file) = (folder.path("broker.conf"), folder.path("proxy.json"));
+    let settings = "brokerIP1=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort=25945\ncores=1";
+    std::fs::write(&file, format!("{settings}\nstorePathRootDir={}", folder.path("store"))).unwrap();
+    // 14 threads need 472 descriptors, which would fit without the broker.
+    for (threads, code, expected) in [
+        (0, 0, "\nproxy: 1 threads"),
+        (7, 0, "warning: the proxy's threads leave few file descriptors"),
+        (14, 253, "stop: grpcThreads=14 does not fit"),
+    ] {
+        std::fs::write(&proxy_file, format!("{{grpcThreads: {threads}}}")).unwrap();
+        let output = Command::new("sh")
+            .args(["-c", "ulimit -n 512 && exec \"$@\"", "sh", MQBROKER])
+            .args(["--check", "-c", &file, "--enable-proxy", "-pc", &proxy_file])
+            .output()
+            .unwrap();
+        let report = text(&output.stdout);
+        assert!(
+            output.status.code() == Some(code) && report.contains(expected),
+            "{report}"
+        );
+    }
+}
+
 /// Counts the shared memory segments that a process leaked. Column 5 of /proc/sysvipc/shm is the creator's PID.
 fn memory_left_by(pid: u32) -> usize {
     let table = std::fs::read_to_string("/proc/sysvipc/shm").unwrap_or_default();

@@ -240,6 +240,25 @@ impl ResourcePlan {
         findings.into_iter().flatten().collect()
     }
 
+    /// The resources that remain for an embedded proxy. The store's shape thus never depends on the proxy.
+    #[must_use]
+    pub fn remaining(&self) -> Host {
+        Host {
+            cpus: self.cores,
+            memory: self.host.memory.saturating_sub(self.memory()),
+            open_files: self.host.open_files.saturating_sub(self.descriptors()),
+            volume: None,
+        }
+    }
+
+    fn memory(&self) -> u64 {
+        PROCESS_MEMORY + self.cores as u64 * CORE_MEMORY + self.shards() * memory_of(&self.store, &self.limits)
+    }
+
+    fn descriptors(&self) -> u64 {
+        self.cores as u64 * CORE_DESCRIPTORS + self.reserve.internal + self.reserve.cluster
+    }
+
     /// This is only a warning, because the broker works until its shards have grown.
     fn disk_finding(&self) -> Option<Finding> {
         let (shards, volume) = (self.shards(), self.host.volume?.total);
@@ -261,8 +280,8 @@ impl ResourcePlan {
 
     fn memory_finding(&self, config: &BrokerConfig) -> Option<Finding> {
         let (shards, each) = (self.shards(), memory_of(&self.store, &self.limits));
-        let base = PROCESS_MEMORY + self.cores as u64 * CORE_MEMORY;
-        let needed = base + shards * each;
+        let needed = self.memory();
+        let base = needed - shards * each;
         if needed <= self.host.memory {
             return None;
         }
@@ -285,7 +304,7 @@ impl ResourcePlan {
 
     fn descriptor_finding(&self, config: &BrokerConfig) -> Option<Finding> {
         let (shards, cores) = (self.shards(), self.cores as u64 * CORE_DESCRIPTORS);
-        let needed = cores + self.reserve.internal + self.reserve.cluster;
+        let needed = self.descriptors();
         if needed < self.host.open_files {
             return None;
         }

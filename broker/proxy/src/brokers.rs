@@ -83,7 +83,7 @@ impl Brokers {
         let own = Connections::new(Limits::default()).signing(options.credentials.clone());
         Brokers {
             own: RpcClient::new(own, Rc::new(NoRequests)),
-            cluster: Cluster::new(Arc::clone(&caches.view), threads, handler),
+            cluster: Cluster::new(options, Arc::clone(&caches.view), threads, handler),
             caches,
         }
     }

@@ -10,7 +10,8 @@ use crate::http2::{Headers, Stream};
 use crate::refusal::{Outcome, Refusal};
 use crate::request_limits::Budget;
 use crate::service::Proxy;
-use crate::shutdown::Counted;
+use crate::shutdown::{Counted, Counter};
+use crate::unread::Unread;
 use crate::wire::{self, Code, Status};
 use crate::{lite, offsets, receipts, receiving, routes, sending, sessions, transactions};
 use bytes::Bytes;
@@ -20,18 +21,24 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 const SERVICE: &str = "/apache.rocketmq.v2.MessagingService/";
 /// A smaller response reaches even a slow client within the grace period of a shutdown.
 const DOWNLOAD_MIN: usize = 64 << 10;
+/// Unary responses up to this size are never refused, so that a client with a backlog can still send and acknowledge.
+const UNCOUNTED_MAX: usize = 16 << 10;
 
 /// The connection on which a call arrived.
 pub(crate) struct Origin {
     pub(crate) peer: SocketAddr,
     pub(crate) budget: Rc<Budget>,
+    pub(crate) unread: Arc<Unread>,
+    /// Its pops in flight at the brokers, including those of cancelled calls.
+    pub(crate) pops: Counter,
     /// When the last response of at least [`DOWNLOAD_MIN`] bytes was queued.
-    pub(crate) last_download: Rc<Cell<Option<Instant>>>,
+    pub(crate) last_download: Cell<Option<Instant>>,
 }
 
 /// A call whose request has not been read yet.
@@ -39,6 +46,7 @@ struct Call {
     proxy: Rc<Proxy>,
     caller: Outcome<Caller>,
     messages: Messages,
+    origin: Rc<Origin>,
     is_send: bool,
     in_flight: Counted,
 }
@@ -51,7 +59,7 @@ enum Failure {
 }
 
 /// Starts the task of a call.
-pub(crate) fn dispatch(proxy: &Rc<Proxy>, origin: &Origin, headers: &Headers, body: Stream) {
+pub(crate) fn dispatch(proxy: &Rc<Proxy>, origin: &Rc<Origin>, headers: &Headers, body: Stream) {
     proxy.shared.calls.fetch_add(1, Ordering::Relaxed);
     let responder = Responder(body.clone());
     let path = headers.iter().find(|(name, _value)| *name == b":path");
@@ -70,6 +78,7 @@ pub(crate) fn dispatch(proxy: &Rc<Proxy>, origin: &Origin, headers: &Headers, bo
         proxy: Rc::clone(proxy),
         caller: Caller::of(headers.iter(), origin.peer),
         messages: Messages::new(body, size_max, origin.budget.reservation()),
+        origin: Rc::clone(origin),
         is_send: method == "SendMessage",
         in_flight: proxy.shutdown.track(),
     };
@@ -80,10 +89,10 @@ pub(crate) fn dispatch(proxy: &Rc<Proxy>, origin: &Origin, headers: &Headers, bo
         "Heartbeat" => unary(call, responder, sessions::heartbeat),
         "SendMessage" => unary(call, responder, sending::send),
         "QueryAssignment" => unary(call, responder, routes::query_assignment),
-        "ReceiveMessage" => long_poll(origin, call, responder, receiving::receive, no_message),
+        "ReceiveMessage" => long_poll(call, responder, receiving::receive, no_message),
         "AckMessage" => unary(call, responder, receipts::acknowledge),
         "ForwardMessageToDeadLetterQueue" => unary(call, responder, receipts::forward_to_dead_letters),
-        "PullMessage" => long_poll(origin, call, responder, offsets::pull, unavailable),
+        "PullMessage" => long_poll(call, responder, offsets::pull, unavailable),
         "UpdateOffset" => unary(call, responder, offsets::update),
         "GetOffset" => unary(call, responder, offsets::get),
         "QueryOffset" => unary(call, responder, offsets::query),
@@ -110,34 +119,44 @@ fn unary<Q, A>(
     A: prost::Message + From<Status> + 'static,
 {
     runtime::spawn(async move {
-        let handled = pin!(call.run(handler));
-        if let Some(result) = responder.unless_cancelled(handled).await {
-            responder.send(result.map_or_else(Failure::into_response::<A>, |response| Ok(framed(&response))));
-        }
+        let Some(result) = responder.unless_cancelled(pin!(call.run(handler))).await else {
+            return;
+        };
+        let response = result.and_then(|response| match framed(&response) {
+            small if small.len() <= UNCOUNTED_MAX => Ok(small),
+            large => {
+                call.origin.unread.check().map_err(Failure::Refused)?;
+                Ok(call.origin.unread.count(large))
+            }
+        });
+        responder.send(response.or_else(Failure::into_response::<A>));
     });
 }
 
 /// Serves a call that waits for messages and returns them as a stream. A shutdown ends it with `interrupted`.
+/// `handler` must check the unread responses after its last wait.
 fn long_poll<Q, A>(
-    origin: &Origin,
     mut call: Call,
     responder: Responder,
-    handler: impl AsyncFnOnce(&Rc<Proxy>, &Caller, &Q) -> Outcome<Vec<A>> + 'static,
+    handler: impl AsyncFnOnce(&Rc<Proxy>, &Caller, &Q, &Origin) -> Outcome<Vec<A>> + 'static,
     interrupted: fn() -> Failure,
 ) where
     Q: prost::Message + Default + Needs + 'static,
     A: prost::Message + From<Status> + 'static,
 {
-    let (shutdown, last_download) = (call.proxy.shutdown.clone(), Rc::clone(&origin.last_download));
+    let (shutdown, origin) = (call.proxy.shutdown.clone(), Rc::clone(&call.origin));
     if shutdown.has_begun() {
         return responder.send(interrupted().into_response::<A>());
     }
     let handler = async move |proxy: &Rc<Proxy>, caller: &Caller, request: Q| {
-        let response = handler(proxy, caller, &request).await?;
+        origin.unread.check()?;
+        let response = framed_all(&handler(proxy, caller, &request, &origin).await?);
+        let response = origin.unread.count(response);
         // The user may have lost the permission while the request was held.
-        proxy.admit(caller, &request).await.map(|()| framed_all(&response))
+        proxy.admit(caller, &request).await.map(|()| response)
     };
     runtime::spawn(async move {
+        let origin = Rc::clone(&call.origin);
         let handled = pin!(call.run(handler));
         let result = match race(responder.unless_cancelled(handled), shutdown.begun()).await {
             Either::First(Some(result)) => result,
@@ -145,7 +164,7 @@ fn long_poll<Q, A>(
             Either::Second(()) => Err(interrupted()),
         };
         if result.as_ref().is_ok_and(|response| response.len() >= DOWNLOAD_MIN) {
-            last_download.set(Some(Instant::now()));
+            origin.last_download.set(Some(Instant::now()));
         }
         responder.send(result.or_else(Failure::into_response::<A>));
     });
@@ -168,7 +187,7 @@ async fn telemetry(call: Call, responder: Responder) {
     // An open stream is not a call in flight.
     drop(call.in_flight);
     match admitted {
-        Some(Ok(())) => sessions::telemetry(proxy, caller, messages, responder).await,
+        Some(Ok(())) => sessions::telemetry(proxy, caller, messages, Arc::clone(&call.origin.unread), responder).await,
         Some(Err(refusal)) => responder.send(Failure::Refused(refusal).into_response::<wire::TelemetryCommand>()),
         None => {}
     }

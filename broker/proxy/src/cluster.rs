@@ -9,9 +9,12 @@
 
 use crate::cache::{Cache, is_absence};
 use crate::limits::Limits;
+use crate::options::Options;
+use crate::plan::BROKER_FRAMES_FRACTION;
 use crate::refusal::{Outcome, Refusal};
 use crate::threads::Threads;
 use crate::topic_route::{Member, TopicRoute, are_keys_moved};
+use crate::wire::Code;
 use bytes::Bytes;
 use client::Client;
 use parking_lot::{Mutex, RwLock};
@@ -49,6 +52,7 @@ const SUSPECT_IDLE_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct Cluster {
     view: Arc<ClusterView>,
     threads: Threads,
+    own_broker: Option<String>,
     /// Connections to brokers, for all requests except reads of messages.
     pub(crate) rpc: RpcClient,
     /// Connections for pops and pulls. On a shared connection, the response to a send would wait behind their messages,
@@ -113,13 +117,20 @@ impl ClusterView {
 }
 
 impl Cluster {
-    pub(crate) fn new(view: Arc<ClusterView>, threads: Threads, handler: Rc<dyn Handler>) -> Rc<Cluster> {
-        let mut limits = remoting::Limits::default();
-        limits.large_frames_max /= threads.count();
-        let connections = Connections::new(limits);
+    pub(crate) fn new(
+        options: &Options,
+        view: Arc<ClusterView>,
+        threads: Threads,
+        handler: Rc<dyn Handler>,
+    ) -> Rc<Cluster> {
+        let connections = Connections::new(remoting::Limits {
+            large_frames_max: options.limits.buffers_max / BROKER_FRAMES_FRACTION / threads.count(),
+            ..remoting::Limits::default()
+        });
         Rc::new(Cluster {
             view,
             threads,
+            own_broker: options.own_broker.clone(),
             rpc: RpcClient::new(connections.clone(), handler),
             reads: RpcClient::new(connections, Rc::new(NoRequests)),
         })
@@ -215,11 +226,21 @@ impl Cluster {
             .lock()
             .retain(|name, master| master.topic != topic || is_member(name));
         let order_conf = match not_found {
-            Some(refusal) if members.is_empty() => return Err(refusal),
+            Some(refusal) if members.is_empty() => return Err(self.unregistered(&topic).await.unwrap_or(refusal)),
             Some(_unregistered) => previous.and_then(|route| route.order_conf.clone()),
             None => data.order_topic_conf,
         };
         Ok(TopicRoute::new(members, order_conf))
+    }
+
+    /// Returns a retryable error if the embedding broker may have a topic that the name server lacks. That happens
+    /// after either of them has started, until the broker registers.
+    async fn unregistered(&self, topic: &str) -> Option<Refusal> {
+        let address = self.own_broker.as_ref()?;
+        matches!(self.probe(address, topic).await, None | Some(ResponseCode::SUCCESS)).then(|| {
+            let text = format!("the route of topic {topic} is unknown until broker {address} has registered");
+            Refusal::new(Code::InternalServerError, text)
+        })
     }
 
     /// Probes a broker group that the name server no longer lists in the route. The group may be down, the topic may

@@ -96,6 +96,7 @@ impl Options {
             limits: file.limits(),
             guard,
             credentials,
+            own_broker: None,
             allow_anonymous: file.flag("allowAnonymousClients", false)?,
             tls: file.tls()?,
         })

@@ -17,6 +17,16 @@ pub enum Error {
     EventLoop(#[source] io::Error),
     #[error("{0}; fix: lower grpcThreads")]
     Thread(#[from] runtime::background::StartError),
+    #[error(
+        "grpcThreads={threads} does not fit: the proxy needs {needed} {resource}, but {available} are available to it; \
+         fix: lower or remove grpcThreads, or raise the limit"
+    )]
+    TooManyThreads {
+        threads: usize,
+        resource: &'static str,
+        needed: u64,
+        available: u64,
+    },
     #[error("no name server is configured; fix: pass -n HOST:9876, or set namesrvAddr in the file")]
     NoNameServer,
     #[error("proxyMode {value} is invalid; fix: use cluster or local")]

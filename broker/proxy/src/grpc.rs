@@ -11,6 +11,7 @@ use crate::http2::Stream;
 use crate::request_limits::{self, Reservation};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::bufread::MultiGzDecoder;
+use runtime::sync::{Either, race};
 use std::io::Read as _;
 
 /// Maximum size of a request, excluding message bodies.
@@ -20,6 +21,8 @@ pub const PREFIX: usize = 5;
 const GZIP_MAGIC: [u8; 2] = [0x1F, 0x8B];
 /// Number of bytes to decompress between limit checks.
 const INFLATE_STEP: u64 = 64 << 10;
+/// Number of bytes that count as progress of an upload.
+const UPLOAD_STEP: usize = 64 << 10;
 
 /// Transport-level gRPC error status. The application-level result is in the response message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +56,8 @@ impl GrpcError {
 pub(crate) struct Messages {
     body: Stream,
     read: BytesMut,
+    /// The largest size of `read` since it was empty. Its remaining bytes keep that much memory allocated.
+    read_peak: usize,
     size_max: usize,
     /// The known size of a message that was rejected for exceeding `size_max`. The full size may be larger.
     oversized: Option<usize>,
@@ -66,6 +71,7 @@ impl Messages {
         Messages {
             body,
             read: BytesMut::new(),
+            read_peak: 0,
             size_max,
             oversized: None,
             memory,
@@ -77,9 +83,13 @@ impl Messages {
     /// # Errors
     /// The message is too large or malformed, or the connection failed.
     pub(crate) async fn next<M: prost::Message + Default>(&mut self) -> Result<Option<M>, GrpcError> {
+        self.memory.resize(self.read_peak)?;
         let message = loop {
             if let Some(message) = self.take()? {
                 break message;
+            }
+            if self.memory.is_large() && Box::pin(self.read_step()).await? {
+                continue;
             }
             match self.body.read().await.transpose() {
                 Some(Ok(mut data)) if self.read.is_empty() && is_one_plain_message(&data) => {
@@ -94,8 +104,34 @@ impl Messages {
             }
         };
         let (decoded, memory) = request_limits::decode(message)?;
-        self.memory.resize(memory)?;
+        if self.read.is_empty() {
+            (self.read, self.read_peak) = (BytesMut::new(), 0);
+        }
+        self.memory.resize(memory + self.read_peak)?;
         Ok(Some(decoded))
+    }
+
+    /// Reads another [`UPLOAD_STEP`] of a large message, or its rest. Returns false if the body ends first.
+    async fn read_step(&mut self) -> Result<bool, GrpcError> {
+        let size = self.announced_size().unwrap_or(0);
+        let wanted = (PREFIX + size).min(self.read.len() + UPLOAD_STEP);
+        let reading = async {
+            while self.read.len() < wanted
+                && let Ok(Some(data)) = self.body.read().await
+            {
+                self.read.extend_from_slice(&data);
+            }
+            self.read.len() >= wanted
+        };
+        match race(self.memory.evicted(), reading).await {
+            Either::First(error) => Err(error),
+            Either::Second(has_arrived) => Ok(has_arrived),
+        }
+    }
+
+    fn announced_size(&self) -> Option<usize> {
+        let [_compressed, size @ ..] = *self.read.first_chunk::<PREFIX>()?;
+        Some(usize::try_from(u32::from_be_bytes(size)).unwrap_or(usize::MAX))
     }
 
     /// Call after [`Messages::next`] fails. Returns true if the message was rejected as too large but does not exceed
@@ -105,6 +141,9 @@ impl Messages {
         if self.oversized.is_none_or(|size| size > size_max) {
             return false;
         }
+        // The client may stall before the end.
+        self.read = BytesMut::new();
+        let _shrinking_succeeds = self.memory.resize(0);
         let mut skipped = 0;
         while skipped <= size_max
             && let Some(Ok(data)) = self.body.read().await.transpose()
@@ -115,16 +154,14 @@ impl Messages {
     }
 
     fn take(&mut self) -> Result<Option<Bytes>, GrpcError> {
-        let Some((&[compressed, a, b, c, d], rest)) = self.read.split_first_chunk::<PREFIX>() else {
+        let Some(size) = self.announced_size() else {
             return Ok(None);
         };
-        let (size, available) = (
-            usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap_or(usize::MAX),
-            rest.len(),
-        );
+        let (compressed, available) = (self.read[0], self.read.len() - PREFIX);
+        self.read_peak = self.read_peak.max(self.read.len());
         self.check_size(size)?;
         if available < size {
-            self.memory.resize(size)?;
+            self.memory.resize(size.max(self.read_peak))?;
             self.read.reserve(PREFIX + size - self.read.len());
             return Ok(None);
         }

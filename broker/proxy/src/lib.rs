@@ -31,6 +31,7 @@ mod messages;
 mod name_servers;
 mod offsets;
 mod options;
+mod plan;
 mod popping;
 pub mod program;
 #[cfg(test)]
@@ -58,6 +59,7 @@ mod subscription;
 mod threads;
 mod topic_route;
 mod transactions;
+mod unread;
 mod wire;
 mod work;
 
@@ -66,4 +68,5 @@ pub use launch::start_in_background;
 pub use limits::Limits;
 pub use name_servers::AddressServer;
 pub use options::Options;
+pub use plan::{Plan, Resources};
 pub use service::{Proxy, Worker};

@@ -12,6 +12,8 @@ const HOUR_MS: i64 = 3_600_000;
 pub struct Limits {
     /// `grpcThreads`. With 0, the number follows from the host.
     pub(crate) threads: usize,
+    /// The total size of large requests, and separately of unread responses. It has no key: [`crate::Plan`] sets it.
+    pub(crate) buffers_max: usize,
     /// `grpcMaxInboundMessageSize`.
     pub(crate) request_size_max: usize,
     /// `grpcMaxConcurrentCallsPerConnection`.
@@ -98,6 +100,7 @@ impl Default for Limits {
         };
         Limits {
             threads: 0,
+            buffers_max: crate::plan::BUFFERS_MAX,
             request_size_max: 130 << 20,
             calls_per_connection_max: 1024,
             shutdown_time: Duration::from_secs(30),

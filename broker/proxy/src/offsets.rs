@@ -2,6 +2,7 @@
 
 use crate::brokers::{REQUEST_TIMEOUT, group_of, topic_of};
 use crate::caller::Caller;
+use crate::calls::Origin;
 use crate::messages::{Delivery, of_record};
 use crate::receiving::batch_of;
 use crate::refusal::{Outcome, Refusal, ok};
@@ -54,6 +55,7 @@ pub(crate) async fn pull(
     proxy: &Rc<Proxy>,
     caller: &Caller,
     request: &PullMessageRequest,
+    origin: &Origin,
 ) -> Outcome<Vec<PullMessageResponse>> {
     let group = group_of(request.group.as_ref())?;
     let queue = queue_of(proxy, request.message_queue.as_ref()).await?;
@@ -124,6 +126,7 @@ pub(crate) async fn pull(
             delivery,
         )));
     }
+    origin.unread.check()?;
     parts.push(Pulled::NextOffset(fields.next_begin_offset));
     Ok(parts
         .into_iter()

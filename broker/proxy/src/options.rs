@@ -13,6 +13,8 @@ pub struct Options {
     pub name_servers: String,
     /// `namesrvDomain`. Its list replaces `name_servers`, which may then be empty.
     pub address_server: Option<AddressServer>,
+    /// The address of the broker in this process, if the proxy is embedded.
+    pub own_broker: Option<String>,
     /// Listen address for gRPC clients.
     pub listen: SocketAddr,
     /// Listen address for remoting clients, if enabled.

@@ -4,7 +4,7 @@
 
 use crate::config::{File, MetricsOptions};
 use crate::status::{self, Status};
-use crate::{Error, Options, launch};
+use crate::{Error, Options, Plan, Resources, launch};
 use clap::Parser;
 use remoting::published::Published;
 use runtime::background::BackgroundService;
@@ -151,7 +151,8 @@ fn serve(options: Options, published: Option<&Published<Status>>) -> Result<(), 
             .map_err(|error| error.to_string())?;
         runtime::spawn(remoting::tls::watch(options.tls.clone()));
         let (listen, remoting) = (options.listen, options.remoting);
-        let (proxy, _workers) = launch::start(options, runtime::machine::cpus()).map_err(|error| error.to_string())?;
+        let started = Plan::new(&options.limits, Resources::of_host()).and_then(|plan| launch::start(options, plan));
+        let (proxy, _workers) = started.map_err(|error| error.to_string())?;
         let remoting = remoting.map_or(String::new(), |address| format!(", remoting on {address}"));
         runtime::output::print(&format!("The proxy boot success. gRPC on {listen}{remoting}\n"));
         runtime::service_manager::ready(&format!("serving gRPC at {listen}"));

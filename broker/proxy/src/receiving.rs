@@ -5,6 +5,7 @@
 
 use crate::brokers::{REQUEST_TIMEOUT, group_of, topic_of};
 use crate::caller::Caller;
+use crate::calls::Origin;
 use crate::clients::Client;
 use crate::in_flight::InFlightMessage;
 use crate::limits::Limits;
@@ -27,6 +28,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const BATCH_MAX: i32 = 32;
+/// A cancelled call frees its stream but not its pop. A connection may have this many pops per allowed call.
+const POPS_PER_CALL: usize = 4;
 /// Request timeout assumed for a client whose settings are unknown. Matches the default of the official clients.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A wait for a master ends this long before the client's deadline, which leaves time for a pop and its response.
@@ -39,9 +42,16 @@ pub(crate) async fn receive(
     proxy: &Rc<Proxy>,
     caller: &Caller,
     request: &ReceiveMessageRequest,
+    origin: &Origin,
 ) -> Outcome<Vec<ReceiveMessageResponse>> {
     let is_renewed = request.auto_renew && proxy.options.limits.auto_renew;
-    let (mut popped, was_known) = pop_across_failovers(proxy, caller, request, is_renewed).await?;
+    let (mut popped, was_known) = pop_across_failovers(proxy, caller, request, origin, is_renewed).await?;
+    if !popped.is_empty()
+        && let Err(refusal) = origin.unread.check()
+    {
+        release(proxy, popped);
+        return Err(refusal);
+    }
     // While the clients are locked, no other thread can remove this one and miss its new messages.
     let clients = proxy.clients();
     if was_known && clients.get(&caller.client_id).is_none() {
@@ -72,6 +82,7 @@ async fn pop_across_failovers(
     proxy: &Rc<Proxy>,
     caller: &Caller,
     request: &ReceiveMessageRequest,
+    origin: &Origin,
     is_renewed: bool,
 ) -> Outcome<(Vec<Popped>, bool)> {
     let (brokers, queue) = (&proxy.brokers, request.message_queue.as_ref());
@@ -98,7 +109,7 @@ async fn pop_across_failovers(
         let attempt = async {
             let pop_request = prepare(proxy, &receive, broker?).await?;
             let was_known = proxy.clients().get(&caller.client_id).is_some();
-            Ok::<_, Refusal>((pop_or_release(proxy, pop_request).await?, was_known))
+            Ok::<_, Refusal>((pop_or_release(proxy, origin, pop_request).await?, was_known))
         };
         let refusal = match attempt.await {
             Err(refusal) if refusal.code >= Code::InternalError && request.auto_renew => refusal,
@@ -119,9 +130,13 @@ async fn pop_across_failovers(
 
 /// Pops in a separate task. If the client cancels its call while the broker holds the pop, that task releases the
 /// messages, so that they do not wait out their invisible time.
-async fn pop_or_release(proxy: &Rc<Proxy>, request: PopRequest) -> Outcome<Vec<Popped>> {
+async fn pop_or_release(proxy: &Rc<Proxy>, origin: &Origin, request: PopRequest) -> Outcome<Vec<Popped>> {
+    if origin.pops.count() / POPS_PER_CALL >= proxy.options.limits.calls_per_connection_max as usize {
+        let text = "this connection has too many cancelled receives that still wait; fix: let receives finish";
+        return Err(Refusal::new(Code::TooManyRequests, text));
+    }
     let (sender, receiver) = oneshot::channel();
-    let (proxy, in_flight) = (Rc::clone(proxy), proxy.shared.pops.add());
+    let (proxy, in_flight) = (Rc::clone(proxy), [proxy.shared.pops.add(), origin.pops.add()]);
     runtime::spawn(async move {
         if let Err(Ok(undelivered)) = sender.send(pop_in_order(&proxy, &request).await) {
             let count = undelivered.len() as u64;

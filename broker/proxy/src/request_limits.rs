@@ -4,10 +4,12 @@
 use crate::grpc::{GrpcError, GrpcStatus};
 use bytes::{Buf, Bytes};
 use prost::encoding::{DecodeContext, decode_key, skip_field};
+use runtime::sync::Notify;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 /// Maximum top-level fields in a request, such as the messages of a batch or the entries of an acknowledgement.
 const ELEMENTS_MAX: usize = 10_000;
@@ -16,20 +18,30 @@ const ELEMENT_SIZE: usize = 1024;
 const READS_MAX: usize = 500_000;
 const READ_SIZE: usize = 64;
 const CONNECTION_BYTES_MAX: usize = 128 << 20;
-const TOTAL_BYTES_MAX: usize = 256 << 20;
-/// Requests up to this size are checked only against the per-connection budget, so that other clients' large requests
-/// cannot block them.
+/// An upload without progress for this long keeps its memory only until another request needs it.
+const STALL: Duration = Duration::from_secs(2);
+/// Requests up to this size count only toward their connection, so that they and the large requests of other clients
+/// cannot block each other.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
-/// Memory used by the in-flight requests of all threads.
-#[derive(Debug, Default)]
-pub(crate) struct TotalBudget(Arc<AtomicUsize>);
+/// Memory used by the large in-flight requests of all threads.
+#[derive(Debug)]
+pub(crate) struct TotalBudget {
+    max: usize,
+    used: AtomicUsize,
+    /// The part of `used` that belongs to stalled uploads, which end when `exhausted` is notified.
+    stalled: AtomicUsize,
+    exhausted: Notify,
+}
+
+/// Counts bytes as stalled until it is dropped.
+struct Stalled<'a>(&'a TotalBudget, usize);
 
 /// Memory used by in-flight requests, on one connection and in total.
 #[derive(Debug)]
 pub(crate) struct Budget {
     connection: Cell<usize>,
-    total: Arc<AtomicUsize>,
+    total: Arc<TotalBudget>,
 }
 
 /// Memory reserved for one request, released on drop.
@@ -40,11 +52,39 @@ pub(crate) struct Reservation {
 }
 
 impl TotalBudget {
+    pub(crate) fn new(max: usize) -> Arc<TotalBudget> {
+        Arc::new(TotalBudget {
+            max,
+            used: AtomicUsize::new(0),
+            stalled: AtomicUsize::new(0),
+            exhausted: Notify::new(),
+        })
+    }
+
+    /// Changes the size of one request. Returns false if it does not fit, even without the stalled uploads.
+    fn resize(&self, old: usize, new: usize) -> bool {
+        let [old, new] = [old, new].map(|bytes| if bytes > SMALL_BYTES_MAX { bytes } else { 0 });
+        let resized = |used: usize| {
+            let used = used - old + new;
+            if new < old || used <= self.max {
+                return Some(used);
+            }
+            let active = used.saturating_sub(self.stalled.load(Ordering::Acquire));
+            self.exhausted.notify_waiters();
+            (active <= self.max.max(new)).then_some(used)
+        };
+        old == new
+            || self
+                .used
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, resized)
+                .is_ok()
+    }
+
     /// Creates the budget for a new connection.
-    pub(crate) fn for_connection(&self) -> Rc<Budget> {
+    pub(crate) fn for_connection(self: &Arc<Self>) -> Rc<Budget> {
         Rc::new(Budget {
             connection: Cell::new(0),
-            total: Arc::clone(&self.0),
+            total: Arc::clone(self),
         })
     }
 }
@@ -56,20 +96,40 @@ impl Budget {
     }
 }
 
+impl Drop for Stalled<'_> {
+    fn drop(&mut self) {
+        self.0.stalled.fetch_sub(self.1, Ordering::Release);
+    }
+}
+
 impl Reservation {
+    pub(crate) fn is_large(&self) -> bool {
+        self.bytes > SMALL_BYTES_MAX
+    }
+
+    /// Waits for [`STALL`], and then until another request takes the memory of this large one.
+    pub(crate) async fn evicted(&mut self) -> GrpcError {
+        runtime::sleep(STALL).await;
+        let total = Arc::clone(&self.budget.total);
+        let exhausted = total.exhausted.notified();
+        total.stalled.fetch_add(self.bytes, Ordering::Release);
+        let _stalled = Stalled(&total, self.bytes);
+        exhausted.await;
+        let _shrinking_succeeds = self.resize(0);
+        GrpcError::new(
+            GrpcStatus::ResourceExhausted,
+            "the upload has stalled, and other requests need its memory",
+        )
+    }
+
     pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), GrpcError> {
         let Budget { connection, total } = &*self.budget;
         let of_connection = connection.get() - self.bytes + bytes;
         // One request is always allowed, whatever maxMessageSize is.
-        let is_over = |used: usize, max: usize| bytes > self.bytes && used > max && used > bytes;
-        let new_total = |old: usize| {
-            Some(old - self.bytes + bytes).filter(|new| bytes <= SMALL_BYTES_MAX || !is_over(*new, TOTAL_BYTES_MAX))
-        };
-        let exceeded = if is_over(of_connection, CONNECTION_BYTES_MAX) {
+        let exceeded = if bytes > self.bytes && of_connection > CONNECTION_BYTES_MAX.max(bytes) {
             Some(("this connection", CONNECTION_BYTES_MAX))
         } else {
-            let updated = total.try_update(Ordering::Relaxed, Ordering::Relaxed, new_total);
-            updated.is_err().then_some(("this proxy", TOTAL_BYTES_MAX))
+            (!total.resize(self.bytes, bytes)).then_some(("this proxy", total.max))
         };
         if let Some((holder, max)) = exceeded {
             let text = format!(
@@ -176,7 +236,7 @@ mod tests {
     #[test]
     fn a_connection_at_its_limit_blocks_no_other_and_a_full_proxy_no_small_request() {
         let budgets = [(); 3].map({
-            let proxy = TotalBudget::default();
+            let proxy = TotalBudget::new(crate::plan::BUFFERS_MAX);
             move |()| proxy.for_connection()
         });
         let [mut first, mut second, mut third] = budgets.each_ref().map(Budget::reservation);

@@ -10,6 +10,7 @@ use crate::options::Options;
 use crate::remoting_port::{self, RemotingPort};
 use crate::service::Proxy;
 use crate::shutdown::{Counted, Counter};
+use crate::unread::Unread;
 use remoting::{Connections, Limits};
 use runtime::sync::{Either, join_all, race};
 use runtime::{Detached, TcpListener};
@@ -19,6 +20,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -141,11 +143,13 @@ async fn serve_client(proxy: Rc<Proxy>, stream: Detached, peer: SocketAddr, _ope
         Err(error) => return tracing::warn!(%peer, %error, "rejected an incoming connection"),
     };
     let budget = proxy.shared.request_memory.for_connection();
-    let origin = Origin {
+    let origin = Rc::new(Origin {
         peer,
         budget,
-        last_download: Rc::default(),
-    };
+        unread: Unread::new(Arc::clone(&proxy.shared.unread_bytes), proxy.options.limits.buffers_max),
+        pops: Counter::default(),
+        last_download: Cell::default(),
+    });
     let has_called = Cell::new(false);
     let (limits, downloading) = (&proxy.options.limits, Cell::new(None));
     let stopping = async {

@@ -28,7 +28,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 /// One thread of a running proxy.
 pub struct Proxy {
@@ -50,7 +50,9 @@ pub(crate) struct Shared {
     in_flight: Mutex<InFlight>,
     /// Limits the number of transaction checks forwarded concurrently.
     pub(crate) check_slots: Semaphore,
-    pub(crate) request_memory: TotalBudget,
+    pub(crate) request_memory: Arc<TotalBudget>,
+    /// The size of the responses that clients have not read.
+    pub(crate) unread_bytes: Arc<AtomicUsize>,
     /// The work that a shutdown waits for.
     work: Counter,
     /// The pops in flight at the brokers, including those whose call has ended.
@@ -115,7 +117,8 @@ impl Proxy {
             clients: Mutex::new(Clients::new(options.limits.client_idle)),
             in_flight: Mutex::default(),
             check_slots: Semaphore::new(transactions::CHECKS_MAX),
-            request_memory: TotalBudget::default(),
+            request_memory: TotalBudget::new(options.limits.buffers_max),
+            unread_bytes: Arc::default(),
             work: Counter::default(),
             pops: Counter::default(),
             undelivered: AtomicU64::new(0),

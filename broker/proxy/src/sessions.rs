@@ -5,6 +5,7 @@ use crate::clients::{Client, Stream};
 use crate::grpc::{GrpcError, GrpcStatus, Messages, Responder, framed};
 use crate::refusal::{Outcome, Refusal, ok};
 use crate::service::Proxy;
+use crate::unread::Unread;
 use crate::wire::{
     Code, Command, HeartbeatRequest, HeartbeatResponse, NotifyClientTerminationRequest,
     NotifyClientTerminationResponse, Settings, TelemetryCommand,
@@ -24,14 +25,20 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Handles `Telemetry`: the client sends its settings and receives the effective ones. The proxy later sends its
 /// commands on the same stream.
-pub(crate) async fn telemetry(proxy: Rc<Proxy>, caller: Caller, mut incoming: Messages, responder: Responder) {
+pub(crate) async fn telemetry(
+    proxy: Rc<Proxy>,
+    caller: Caller,
+    mut incoming: Messages,
+    unread: Arc<Unread>,
+    responder: Responder,
+) {
     let stopping = proxy.shutdown.clone().begun();
     let (commands, messages) = mpsc::channel(UNREAD_MAX);
     let (fail, failure) = oneshot::channel();
     runtime::spawn(async move {
         let close = Arc::default();
         let stream = Stream { commands, close };
-        let served = serve_stream(&proxy, &caller, &mut incoming, &stream);
+        let served = serve_stream(&proxy, &caller, &mut incoming, &stream, &unread);
         // Clients wait for their settings for as long as the stream is open, so a rejection must end it.
         if let Either::First(Err(refusal)) = race(served, stream.close.notified()).await {
             if let Some(error) = stream_error(&refusal) {
@@ -46,12 +53,18 @@ pub(crate) async fn telemetry(proxy: Rc<Proxy>, caller: Caller, mut incoming: Me
 }
 
 /// Responds to the client's settings until the stream ends or they are rejected.
-async fn serve_stream(proxy: &Rc<Proxy>, caller: &Caller, incoming: &mut Messages, stream: &Stream) -> Outcome<()> {
+async fn serve_stream(
+    proxy: &Rc<Proxy>,
+    caller: &Caller,
+    incoming: &mut Messages,
+    stream: &Stream,
+    unread: &Arc<Unread>,
+) -> Outcome<()> {
     let mut has_settings = false;
     while let Ok(Some(received)) = incoming.next::<TelemetryCommand>().await {
         // Other commands are responses to commands that this proxy never sends.
         if let Some(Command::Settings(settings)) = received.command {
-            match negotiate(proxy, caller, settings, stream).await {
+            match negotiate(proxy, caller, settings, stream, unread).await {
                 Ok(()) => has_settings = true,
                 // The client keeps its settings, and its stream, which not every client would open again.
                 Err(refusal) if has_settings && is_temporary(&refusal) => {}
@@ -64,17 +77,24 @@ async fn serve_stream(proxy: &Rc<Proxy>, caller: &Caller, incoming: &mut Message
     Ok(())
 }
 
-async fn negotiate(proxy: &Rc<Proxy>, caller: &Caller, requested: Settings, stream: &Stream) -> Outcome<()> {
+async fn negotiate(
+    proxy: &Rc<Proxy>,
+    caller: &Caller,
+    requested: Settings,
+    stream: &Stream,
+    unread: &Arc<Unread>,
+) -> Outcome<()> {
     proxy.admit(caller, &requested).await?;
     let consumer = settings::consumer_of(&requested)?;
     let settings = settings::effective(proxy, requested).await?;
+    unread.check()?;
     proxy.clients().set(caller, settings.clone(), consumer, stream);
     let command = TelemetryCommand {
         status: ok(),
         command: Some(Command::Settings(settings)),
     };
     // A disconnected client is cleaned up when its stream ends.
-    let _dropped = stream.commands.try_send(framed(&command));
+    let _dropped = stream.commands.try_send(unread.count(framed(&command)));
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 mod call_costs;
 mod costs;
 mod drain;
+mod slow_clients;
 mod threads;
 mod world;
 
@@ -89,6 +90,23 @@ async fn receive(channel: &Channel) -> Code {
         Some(wire::Received::Status(status)) => status.code(),
         other => panic!("{other:?}"),
     }
+}
+
+#[test]
+fn an_embedded_proxy_reports_a_topic_as_missing_only_if_its_broker_lacks_it() {
+    let world = World::with_own_broker("{namesrvAddr: '10.0.1.9:1000'}", Some("10.0.1.0:1000"));
+    let send = || world.send(0, &[String::new()])[0].map(drop);
+    world.script.borrow_mut().groups.clear();
+    world.simulation.kill(world.brokers[0]);
+    assert_eq!(send(), Err(Code::InternalServerError));
+    world.simulation.restart(world.brokers[0]);
+    world.wait(1);
+    assert_eq!(send(), Err(Code::InternalServerError));
+    world.script.borrow_mut().deleted_on = Some(0);
+    assert_eq!(send(), Err(Code::TopicNotFound));
+    world.script.borrow_mut().deleted_on = None;
+    world.register("a", 6, &[(0, 0)]);
+    assert_eq!(send(), Ok(()));
 }
 
 #[test]

@@ -165,7 +165,7 @@ pub fn task(arguments: impl IntoIterator<Item = OsString>, machine: &Machine, st
         Finding::new(Severity::Notice, text)
     }));
     if arguments.check {
-        return check_report(configured);
+        return check_report(configured, proxy_file.as_ref());
     }
     match configured {
         Ok((config, _findings)) if arguments.print_all => Ending::output(config.effective_text()),
@@ -180,7 +180,7 @@ pub fn task(arguments: impl IntoIterator<Item = OsString>, machine: &Machine, st
 
 /// A failure to configure the embedded proxy.
 #[derive(Debug, thiserror::Error)]
-enum ProxyOptionsError {
+pub enum ProxyOptionsError {
     #[error(transparent)]
     Config(#[from] config::Error),
     #[error(transparent)]
@@ -293,11 +293,22 @@ pub fn format_errors(program: &str, findings: &[Finding]) -> String {
 }
 
 /// The output of `--check`.
-fn check_report(configured: Configured) -> Task {
-    let plan = configured
-        .as_ref()
-        .map(|(config, _findings)| plan_lines(config))
-        .unwrap_or_default();
+fn check_report(mut configured: Configured, proxy_file: Option<&proxy::config::File>) -> Task {
+    let mut plan = String::new();
+    if let Ok((config, findings)) = &mut configured {
+        plan = plan_lines(config);
+        match proxy_file.map(|file| proxy_plan(config, &file.limits())) {
+            None => {}
+            Some(Ok(proxy)) => {
+                findings.extend(proxy.warning().map(|text| Finding::new(Severity::Warning, text)));
+                plan.push_str(&format!("{proxy}\n"));
+            }
+            Some(Err(problem)) => {
+                findings.push(Finding::new(Severity::Stop, problem.to_string()));
+                configured = Err(std::mem::take(findings));
+            }
+        }
+    }
     let (mut output, findings, code) = match configured {
         Ok((config, findings)) => {
             let line = format!(
@@ -325,16 +336,34 @@ fn check_report(configured: Configured) -> Task {
 
 /// The resource plan for this host, one item per line.
 fn plan_lines(config: &BrokerConfig) -> String {
-    let plan = async {
-        let shape = StoreShape::read(config).await?;
-        Ok::<_, config::Error>(ResourcePlan::new(config, Host::detect(config).await, shape))
-    };
-    let planned = runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), plan);
-    match planned {
+    match resource_plan(config) {
         Ok(Ok(plan)) => plan.lines().join("\n") + "\n",
         Ok(Err(problem)) => format!("no resource plan: {problem}\n"),
         Err(problem) => format!("no resource plan: {problem}\n"),
     }
+}
+
+fn resource_plan(config: &BrokerConfig) -> std::io::Result<Result<ResourcePlan, config::Error>> {
+    runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), async {
+        let shape = StoreShape::read(config).await?;
+        Ok(ResourcePlan::new(config, Host::detect(config).await, shape))
+    })
+}
+
+/// Fits an embedded proxy into the resources that the broker's plan leaves.
+///
+/// # Errors
+/// The store's description cannot be read, or `grpcThreads` does not fit.
+pub fn proxy_plan(config: &BrokerConfig, limits: &proxy::Limits) -> Result<proxy::Plan, ProxyOptionsError> {
+    let left = resource_plan(config)
+        .map_err(ProxyOptionsError::EventLoop)??
+        .remaining();
+    let available = proxy::Resources {
+        cpus: left.cpus,
+        memory: Some(left.memory),
+        open_files: left.open_files,
+    };
+    Ok(proxy::Plan::new(limits, available)?)
 }
 
 /// Logs the non-fatal diagnostics.

@@ -76,7 +76,11 @@ fn serve(
         super::own_name::await_address(&mut config),
     )?;
     let prepared = prepare(config)?;
-    let proxy = proxy.map(|options| proxy::start_in_background(options, prepared.cores.cores));
+    let proxy = proxy.map(|mut options| -> Result<_, Box<dyn Error>> {
+        options.own_broker = Some(prepared.config.broker_address());
+        let plan = program::proxy_plan(&prepared.config, &options.limits)?;
+        Ok(proxy::start_in_background(options, plan)?)
+    });
     let proxy = EmbeddedProxy::new(proxy.transpose()?);
     let in_front = proxy.clone();
     let ended = prepared.run(move |broker| {

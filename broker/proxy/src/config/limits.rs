@@ -13,7 +13,8 @@ const TIME_MAX_MS: i64 = 3650 * 86_400_000;
 const COUNT: RangeInclusive<i64> = 1..=INT_MAX;
 
 impl File {
-    pub(super) fn limits(&self) -> Limits {
+    #[must_use]
+    pub fn limits(&self) -> Limits {
         let mut limits = Limits::default();
         self.read_message_limits(&mut limits);
         self.read_consumer_limits(&mut limits);

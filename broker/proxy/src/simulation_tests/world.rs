@@ -104,6 +104,10 @@ impl World {
 
     /// `file` is the proxies' `rmq-proxy.json`.
     pub(super) fn with_file(file: &'static str) -> World {
+        World::with_own_broker(file, None)
+    }
+
+    pub(super) fn with_own_broker(file: &'static str, own_broker: Option<&'static str>) -> World {
         let simulation = Simulation::new(1, sim::Options::default());
         let script = Rc::new(RefCell::new(Script {
             groups: [("a", (6, [(0, 0), (1, 1)].into())), ("b", (6, [(0, 2)].into()))].into(),
@@ -124,6 +128,7 @@ impl World {
             simulation.start(node, move || async move {
                 let mut options = Options::read(&File::parse(file).unwrap(), None).unwrap();
                 options.max_message_size = BODY_MAX;
+                options.own_broker = own_broker.map(str::to_owned);
                 let stopped = async { drop(runtime::signal::terminated().await) };
                 let (proxy, workers) = Proxy::start(options, THREADS).unwrap();
                 for worker in workers {

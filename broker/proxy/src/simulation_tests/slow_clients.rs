@@ -1,0 +1,95 @@
+//! Clients that stall or cancel hold limited resources, and do not block others.
+
+use super::receive_request;
+use super::world::{BODY_MAX, Channel, World, send_request, topic};
+use crate::grpc::{OVERHEAD_MAX, framed};
+use crate::wire;
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use runtime::sync::join_all;
+use std::time::Duration;
+
+/// Announces `calls` messages of `size` bytes on each connection and sends none. Then another client makes a large send.
+fn send_beside_stalled_uploads(connections: usize, calls: usize, size: usize) {
+    World::new().run(async move {
+        let prefix = Bytes::from([&[0][..], &u32::try_from(size).unwrap().to_be_bytes()].concat());
+        let channels = join_all((0..connections).map(|_client| Channel::open(0))).await;
+        let mut stalled = Vec::new();
+        for channel in channels.iter().cycle().take(connections * calls) {
+            stalled.push(channel.start("Telemetry", prefix.clone()).await.unwrap());
+        }
+        runtime::sleep(Duration::from_secs(3)).await;
+        let request = framed(&send_request("", BODY_MAX));
+        Channel::open(0).await.send(request).await.unwrap();
+        if size == OVERHEAD_MAX {
+            for call in stalled {
+                call.collect().await.unwrap();
+            }
+        }
+    });
+}
+
+#[test]
+fn stalled_large_uploads_end_when_another_request_needs_their_memory() {
+    send_beside_stalled_uploads(2, 128, OVERHEAD_MAX);
+}
+
+#[test]
+fn stalled_small_uploads_do_not_block_a_large_send() {
+    send_beside_stalled_uploads(4, 1024, 64 << 10);
+}
+
+#[test]
+fn messages_that_wait_on_a_stream_count_as_request_memory() {
+    World::new().run(async {
+        let (channel, mut open) = (Channel::open(0).await, Vec::new());
+        for size in std::iter::repeat_n(1_u32 << 20, 127).chain([(1 << 20) - 5000]) {
+            let prefix = [&[0][..], &size.to_be_bytes()].concat();
+            open.push(channel.start("Telemetry", prefix.into()).await.unwrap());
+        }
+        // These empty messages exceed the 5,000 bytes that the connection has left, so their stream ends.
+        let call = channel.start("Telemetry", vec![0; 500_000].into()).await;
+        call.unwrap().collect().await.unwrap();
+    });
+}
+
+#[test]
+fn unread_responses_are_limited_until_the_client_reads_them() {
+    let world = World::new();
+    // Each of the 8 queues repeats the address, which makes a response of 4 MiB.
+    let (host, port) = ("h".repeat(512 << 10), 1);
+    let request = framed(&wire::QueryRouteRequest {
+        topic: Some(topic()),
+        endpoints: Some(wire::Endpoints {
+            scheme: 3,
+            addresses: vec![wire::Address { host, port }],
+        }),
+    });
+    world.run(async move {
+        let (channel, mut unread) = (Channel::open(0).await, Vec::new());
+        for _call in 0..20 {
+            unread.push(channel.start("QueryRoute", request.clone()).await.unwrap());
+        }
+        unread.push(channel.start("ReceiveMessage", receive_request()).await.unwrap());
+        let is_route = async |call: http::Response<hyper::body::Incoming>| {
+            call.collect().await.unwrap().to_bytes().len() > 4 << 20
+        };
+        let routes = join_all(unread.into_iter().map(is_route)).await;
+        assert_eq!(routes.iter().filter(|is_route| **is_route).count(), 16);
+        assert!(is_route(channel.start("QueryRoute", request).await.unwrap()).await);
+    });
+    assert_eq!(world.script.borrow().received.pops, []);
+}
+
+#[test]
+fn cancelled_receives_leave_a_limited_number_of_pops_at_the_broker() {
+    let world = World::with_file("{namesrvAddr: '10.0.1.9:1000', grpcMaxConcurrentCallsPerConnection: 2}");
+    world.run(async {
+        let channel = Channel::open(0).await;
+        for _call in 0..20 {
+            let call = channel.start("ReceiveMessage", receive_request());
+            let _cancelled = runtime::timeout(Duration::from_millis(100), call).await;
+        }
+    });
+    assert_eq!(world.script.borrow().received.pops.len(), 8);
+}
