@@ -7,9 +7,6 @@ use protocol::body::from_slice;
 use protocol::message::receipt::ReceiptHandle;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use runtime::sim::Moment;
-use std::cell::Cell;
-use std::rc::Rc;
 
 const INVALID_RECEIPT_HANDLE: u64 = 40_013;
 
@@ -62,11 +59,7 @@ fn an_acknowledgement_of_32_entries_costs_one_log_write() {
         let _stream = client.open_push_consumer("g", &["T"]);
         let handles = handles(&client.receive("g", 32));
         world.run_for(2);
-        let writes = Rc::new(Cell::new(0));
-        let counted = Rc::clone(&writes);
-        world.simulation.observe_disk(world.broker, move |point| {
-            counted.set(counted.get() + usize::from(point.moment == Moment::Changed));
-        });
+        let writes = world.count_writes();
         assert_eq!(acknowledge(&client, &handles), [OK; 32]);
         assert_eq!(writes.get(), 1);
         world.run_for(70);

@@ -1,5 +1,6 @@
 //! Pop consumption: delivery, acknowledgement and redelivery, including after kills and power losses.
 
+mod batch_acks;
 mod many_cores;
 mod orderly;
 mod redelivery;

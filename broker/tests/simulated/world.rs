@@ -341,6 +341,16 @@ impl World {
         self.restart();
     }
 
+    /// Counts the changes of the broker's disk from now on.
+    pub(crate) fn count_writes(&self) -> Rc<Cell<usize>> {
+        let writes = Rc::new(Cell::new(0));
+        let counted = Rc::clone(&writes);
+        self.simulation.observe_disk(self.broker, move |point| {
+            counted.set(counted.get() + usize::from(point.moment == runtime::sim::Moment::Changed));
+        });
+        writes
+    }
+
     pub(crate) fn run_for(&self, seconds: u64) {
         self.simulation.run_for(Duration::from_secs(seconds));
     }

@@ -18,16 +18,19 @@ use crate::pop::{PopShard, Pops};
 use engine::QueueSlot;
 use metadata::error::Error;
 use metadata::meta::pop::PopEvent;
+use protocol::body::ack_receipts::RECEIPTS_MAX;
 use protocol::body::pop::{BatchAck, BatchAckMessageRequestBody};
 use protocol::header::pop::{AckMessageRequest, ChangeInvisibleTimeRequest, ChangeInvisibleTimeResponse};
 use protocol::lite_topic;
 use protocol::message::receipt::{ORDER_REVIVE_QUEUE, PopTopic, ReceiptHandle};
 use protocol::model::{QueueId, QueueOffset};
+use runtime::sync::join_all;
 use shard::context::PerCore;
 use shard::core_shard::append_error;
 use shard::map::QueueKey;
 use shard::requests::{Call, Json};
 use shard::response::{Outcome, Response};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// One consumer group in one queue of this core.
@@ -87,7 +90,7 @@ async fn acknowledge_here(pops: &Rc<Pops>, header: &AckMessageRequest) -> Result
 /// BATCH_ACK_MESSAGE: acknowledges many messages, in queues on any core.
 pub async fn acknowledge_batch(pops: Rc<Pops>, call: Call<Json<BatchAckMessageRequestBody>>) -> Outcome {
     let Json(body) = call.parameters;
-    let mut done = 0;
+    let mut by_core = BTreeMap::<usize, Vec<(String, BatchAck)>>::new();
     for ack in body.acks {
         let kind = PopTopic::of_flag(&ack.retry).ok_or_else(|| {
             Error::MessageIllegal(format!("invalid retry flag {:?}; it must be 0, 1 or 2", ack.retry))
@@ -97,13 +100,31 @@ pub async fn acknowledge_batch(pops: Rc<Pops>, call: Call<Json<BatchAckMessageRe
             return Err(Error::MessageIllegal(format!("queueId[{}] is illegal", ack.queue_id)));
         };
         let home = pops.map.core_of(pops.map.home(&topic, queue_id));
-        let result = pops.call(home, move |pops| async move { done_here(&pops, &topic, &ack).await });
-        done += result.await.unwrap_or_else(|| Err(Error::stopping()))?;
+        by_core.entry(home).or_default().push((topic, ack));
+    }
+    let calls = by_core
+        .into_iter()
+        .map(|(core, acks)| pops.call(core, move |pops| all_done_here(pops, acks)));
+    let mut done = 0;
+    for of_core in join_all(calls).await {
+        done += of_core.ok_or_else(Error::stopping)??;
     }
     if done == 0 {
         return Err(Error::NoMessage("none of these messages was popped".to_owned()));
     }
     Ok(Response::success())
+}
+
+/// Entries that are in flight together share a log write.
+async fn all_done_here(pops: Rc<Pops>, acks: Vec<(String, BatchAck)>) -> Result<usize, Error> {
+    let (mut done, mut slice) = (0, runtime::TimeSlice::start());
+    for together in acks.chunks(RECEIPTS_MAX) {
+        for result in join_all(together.iter().map(|(topic, ack)| done_here(&pops, topic, ack))).await {
+            done += result?;
+        }
+        slice.step().await;
+    }
+    Ok(done)
 }
 
 async fn done_here(pops: &Rc<Pops>, topic: &str, ack: &BatchAck) -> Result<usize, Error> {
