@@ -67,10 +67,14 @@ pub struct Timers {
     lock: Semaphore,
     lanes: [RefCell<Lane>; LANES],
     ahead: RefCell<ReadAhead>,
+    /// Notified when read-ahead advances or ends.
+    ahead_advanced: Notify,
     /// Notified when a new timer is due before all others.
     changed: Notify,
     /// The group commit batch that contains the most recently appended timer.
     newest: Cell<BatchId>,
+    /// The batch of the most recent delivery.
+    delivered: Cell<BatchId>,
     /// When the task wakes up, in milliseconds since 1970.
     wakes_at: Cell<i64>,
     /// The pause setting currently in effect for delivery.
@@ -84,15 +88,18 @@ pub struct Timers {
 
 impl Timers {
     pub(crate) fn new(store: &Rc<MessageStore>, shard: &Rc<CoreShard>) -> Rc<Timers> {
+        let memory = config::plan::memory() / u64::from(store.map.shards().get());
         Rc::new(Timers {
             shard: Rc::clone(shard),
             store: Rc::clone(store),
             watermark: Watermark::new(HOLDER),
             lock: Semaphore::new(0),
             lanes: Default::default(),
-            ahead: RefCell::default(),
+            ahead: RefCell::new(ReadAhead::new(memory)),
+            ahead_advanced: Notify::new(),
             changed: Notify::new(),
             newest: Cell::default(),
+            delivered: Cell::default(),
             wakes_at: Cell::default(),
             pause: Cell::default(),
             is_within_ms: Cell::default(),
@@ -238,10 +245,15 @@ impl Timers {
             .filter(move |(number, _lane)| !pause.covers(*number))
     }
 
+    /// The earliest due time in the lanes that are not paused.
+    fn next_active_ms(&self) -> Option<i64> {
+        let first = self.active_lanes().filter_map(|(_number, lane)| lane.borrow().first());
+        first.map(|(turn, _position)| turn.due_ms()).min()
+    }
+
     /// When the task must run again, unless a new timer arrives first.
     fn next_wake_ms(&self, now_ms: i64) -> Option<i64> {
-        let first = self.active_lanes().filter_map(|(_number, lane)| lane.borrow().first());
-        let due_ms = first.map(|(turn, _position)| turn.due_ms()).min();
+        let due_ms = self.next_active_ms();
         let due_ms = due_ms.map(|due_ms| self.ahead.borrow().wakes_for(due_ms, now_ms));
         let is_paused = self.pause.get() != Pause::None && self.next_due_ms().is_some();
         let poll_ms = is_paused.then(|| now_ms.saturating_add(PAUSE_POLL_MS));
@@ -339,6 +351,10 @@ impl Timers {
             }
             let now_ms = runtime::wall_clock_ms();
             self.read_ahead(now_ms);
+            if self.ahead.borrow().is_worth_awaiting(now_ms, DELIVERED_AT_ONCE) {
+                self.ahead_advanced.notified().await;
+                continue;
+            }
             match self.deliver(&mut recalled, now_ms).await {
                 Ok(delivered) => {
                     retry.reset();
@@ -366,6 +382,8 @@ impl Timers {
 
     /// Starts reading the timers that are due soon, if a read-ahead is needed.
     fn read_ahead(self: &Rc<Self>, now_ms: i64) {
+        let first_ms = self.next_active_ms().unwrap_or(i64::MAX);
+        self.ahead.borrow_mut().start_at(first_ms, now_ms);
         if !self.ahead.borrow().wants_reading(now_ms) {
             return;
         }
@@ -380,21 +398,27 @@ impl Timers {
         if entries.is_empty() {
             return self.ahead.borrow_mut().end_reading();
         }
-        let this = Rc::clone(self);
-        self.shard.spawn_as_master(async move {
-            'entries: for together in entries.chunks(READS_AT_ONCE) {
-                runtime::yield_now().await;
-                let reads = together.iter().map(|entry| this.shard.read_pending_message(entry.1));
-                for (&entry, read) in together.iter().zip(runtime::sync::join_all(reads).await) {
-                    // Delivery reads the message again and reports the error.
-                    let Ok(message) = read else { continue };
-                    if !this.ahead.borrow_mut().keep(entry, message) {
-                        break 'entries;
-                    }
-                }
+        self.shard.spawn_as_master(Rc::clone(self).run_pass(entries));
+    }
+
+    async fn run_pass(self: Rc<Self>, entries: Vec<DuePosition>) {
+        let mut wanted = entries.into_iter().filter(|&entry| self.ahead.borrow().wants(entry));
+        loop {
+            let together: Vec<DuePosition> = wanted.by_ref().take(READS_AT_ONCE).collect();
+            if together.is_empty() {
+                break;
             }
-            this.ahead.borrow_mut().end_reading();
-        });
+            self.ahead_advanced.notify_waiters();
+            runtime::yield_now().await;
+            let reads = together.iter().map(|entry| self.shard.read_pending_message(entry.1));
+            for (&entry, read) in together.iter().zip(runtime::sync::join_all(reads).await) {
+                // Delivery reads the message again and reports the error.
+                let Ok(message) = read else { continue };
+                self.ahead.borrow_mut().keep(entry, message);
+            }
+        }
+        self.ahead.borrow_mut().end_reading();
+        self.ahead_advanced.notify_waiters();
     }
 
     /// Stores the timers due at `now_ms` in their real topics. Returns false if none is due.
@@ -426,6 +450,7 @@ impl Timers {
             .map(|&(_number, turn, position)| {
                 let known = self.ahead.borrow_mut().take((turn.due_ms(), position));
                 known.ok_or_else(|| {
+                    runtime::mark!("timer read at its delivery");
                     let reader = Rc::clone(&self.shard);
                     runtime::spawn(async move { reader.read_pending_message(position).await })
                 })
@@ -452,6 +477,8 @@ impl Timers {
 
     /// Appends due messages together with their progress record.
     async fn store_due(&self, batch: Vec<Due>) -> Result<(), Error> {
+        // A burst would otherwise fill the write buffer, and sends would be refused.
+        self.shard.await_commit(self.delivered.get()).await?;
         let mut messages = Vec::with_capacity(batch.len());
         let mut turns: [Vec<Turn>; LANES] = Default::default();
         for (number, turn, message) in batch {
@@ -503,8 +530,8 @@ impl Timers {
             .iter()
             .enumerate()
             .filter_map(|(number, done)| Some(progress_of(number, (*done)?)));
-        self.shard
-            .append_together(&messages, &[Meta::DelayProgress(progress.flatten().collect())])?;
+        let progress = Meta::DelayProgress(progress.flatten().collect());
+        self.delivered.set(self.shard.append_together(&messages, &[progress])?);
         for ((lane, turns), done) in self.lanes.iter().zip(turns).zip(done) {
             if let Some(done) = done {
                 lane.borrow_mut().remove(turns, done);
@@ -691,7 +718,7 @@ impl Feature for Timers {
             let done = lane.take().done();
             lane.borrow_mut().set_done(done);
         }
-        self.ahead.take();
+        self.ahead.borrow_mut().clear();
         self.is_within_ms.set(false);
     }
 

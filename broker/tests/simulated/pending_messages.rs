@@ -1,5 +1,6 @@
 //! Pending messages: timers are delivered once and on time, and transactions end once, despite broker failures.
 
+mod overdue;
 mod pauses;
 
 use crate::world::{Response, World};

@@ -1,7 +1,8 @@
 //! Reads timers that are due soon ahead of time, in log order.
 //!
 //! Timers that are due together are scattered across the log. Reading them early keeps the disk's latency out of their
-//! delivery, and in log order neighbouring records share a page.
+//! delivery, and in log order neighbouring records share a request. A *pass* reads the earliest timers that fit in the
+//! cache. Delivery reads any others itself.
 
 use super::lane::Lane;
 use shard::message::OwnedMessage;
@@ -10,98 +11,188 @@ use std::collections::BTreeMap;
 /// The read-ahead window. It is extended when less than `LEFT_MS` remains.
 const SPAN_MS: i64 = 2_000;
 const LEFT_MS: i64 = 1_000;
-/// Limits on the messages read in one pass and on the bytes cached. Further messages are read when they are due.
+/// The maximum number of messages read in one pass.
 const COUNT_MAX: usize = 1 << 15;
-const BYTES_MAX: usize = 16 << 20;
+/// A cloud disk transfers about this many bytes in the time of one request.
+const REQUEST_COST: u64 = 40 << 10;
 
 /// The due time and log position of a timer.
 pub(super) type DuePosition = (i64, u64);
 
-/// The messages of one shard that have been read ahead. An entry is `None` if its message is lost.
+/// The timers of one shard that are being read ahead.
 #[derive(Debug, Default)]
 pub(super) struct ReadAhead {
-    messages: BTreeMap<DuePosition, Option<OwnedMessage>>,
+    slots: BTreeMap<DuePosition, Slot>,
     bytes: usize,
+    bytes_max: usize,
+    /// The number and total size of the messages that the latest pass has read.
+    sample: (usize, usize),
     /// The due time up to which timers have been selected for reading.
     until_ms: i64,
-    is_reading: bool,
+    pass: Option<Pass>,
+}
+
+#[derive(Debug)]
+enum Slot {
+    Wanted,
+    /// `None` if the message is lost.
+    Read(Option<OwnedMessage>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pass {
+    /// It takes a disk less than half the time of one request per timer.
+    Dense,
+    Sparse,
 }
 
 impl ReadAhead {
-    /// Whether the window must be extended.
+    /// Creates the cache of a shard whose share of the host's memory is `memory` bytes.
+    pub(super) fn new(memory: u64) -> ReadAhead {
+        ReadAhead {
+            bytes_max: usize::try_from((memory / 64).min(64 << 20)).expect("the limit is small"),
+            ..ReadAhead::default()
+        }
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = ReadAhead {
+            bytes_max: self.bytes_max,
+            ..ReadAhead::default()
+        };
+    }
+
+    /// Moves the start of the window to the earliest timer. Timers before it have been relocated or paused. If it is
+    /// late and was never selected, as after a pause, the selection starts again.
+    pub(super) fn start_at(&mut self, first_ms: i64, now_ms: i64) {
+        while let Some(first) = self.slots.first_entry().filter(|first| first.key().0 < first_ms) {
+            self.bytes -= first.remove().size();
+        }
+        if self.slots.is_empty() && first_ms < now_ms.saturating_sub(LEFT_MS) {
+            self.until_ms = self.until_ms.min(first_ms.saturating_sub(1));
+        }
+    }
+
+    /// Whether the window must be extended. A pass needs much of the cache, because a small one would be sparse.
     pub(super) fn wants_reading(&self, now_ms: i64) -> bool {
         let clock_stepped_back = self.until_ms > ReadAhead::end(now_ms);
-        !self.is_reading && (self.until_ms < now_ms.saturating_add(LEFT_MS) || clock_stepped_back)
+        let is_short = self.until_ms < now_ms.saturating_add(LEFT_MS) && self.bytes <= self.bytes_max / 4;
+        self.pass.is_none() && (is_short || clock_stepped_back)
     }
 
     /// The end of the window that starts at `now_ms`.
-    pub(super) fn end(now_ms: i64) -> i64 {
+    fn end(now_ms: i64) -> i64 {
         now_ms.saturating_add(SPAN_MS)
     }
 
-    /// The timers of a lane that [`ReadAhead::begin`] needs: the first one, and as many as one pass can select.
+    /// The number of messages of the recent size that fit in the cache. It is unlimited while the sample is so small
+    /// that one large message would distort it.
+    fn capacity(&self) -> usize {
+        let (count, bytes) = self.sample;
+        if bytes <= self.bytes_max / 4 {
+            return usize::MAX;
+        }
+        (self.bytes_max.saturating_mul(count) / bytes).max(1)
+    }
+
+    /// The timers of a lane that the next pass can select.
     pub(super) fn candidates<'a>(&self, now_ms: i64, lane: &'a Lane) -> impl Iterator<Item = DuePosition> + use<'a> {
         let end_ms = ReadAhead::end(now_ms);
         let selected_ms = if self.until_ms > end_ms { 0 } else { self.until_ms };
-        let timers = lane
-            .due(selected_ms)
-            .take(1)
-            .chain(lane.due_after(selected_ms).take(COUNT_MAX));
+        let timers = lane.due_after(selected_ms).take(self.capacity().min(COUNT_MAX));
         let timers = timers.map(|(turn, position)| (turn.due_ms(), position));
         timers.take_while(move |&(due_ms, _position)| due_ms <= end_ms)
     }
 
     /// Selects the timers to read now, in log order. `due` must contain the [`ReadAhead::candidates`] of each lane.
     pub(super) fn begin(&mut self, now_ms: i64, due: impl IntoIterator<Item = DuePosition>) -> Vec<DuePosition> {
-        let mut due: Vec<DuePosition> = due.into_iter().collect();
-        due.sort_unstable();
+        let count_max = self.capacity().min(COUNT_MAX);
         if self.until_ms > ReadAhead::end(now_ms) {
-            *self = ReadAhead::default();
+            self.clear();
         }
-        // Timers due before the first of them have been delivered.
-        let first = due.first().map_or(i64::MAX, |&(due_ms, _position)| due_ms);
-        self.messages = self.messages.split_off(&(first, 0));
-        self.bytes = self.messages.values().map(size).sum();
-        due.retain(|&(due_ms, _position)| due_ms > self.until_ms);
-        due.truncate(COUNT_MAX);
+        let mut due: Vec<DuePosition> = due.into_iter().filter(|entry| entry.0 > self.until_ms).collect();
+        due.sort_unstable();
+        due.truncate(count_max);
         self.until_ms = match due.last() {
-            Some(&(last_ms, _position)) if due.len() == COUNT_MAX => last_ms,
+            Some(&(last_ms, _position)) if due.len() == count_max => last_ms,
             _ => ReadAhead::end(now_ms),
         };
+        self.slots.extend(due.iter().map(|&entry| (entry, Slot::Wanted)));
         due.sort_unstable_by_key(|&(_due_ms, position)| position);
-        self.is_reading = !due.is_empty();
+        (self.pass, self.sample) = (Pass::over(&due), (0, 0));
         due
     }
 
-    /// Caches a message. Returns false if the cache is full.
-    pub(super) fn keep(&mut self, entry: DuePosition, message: Option<OwnedMessage>) -> bool {
-        self.bytes += size(&message);
-        self.messages.insert(entry, message);
-        self.bytes < BYTES_MAX
+    /// Whether the pass must still read a timer. Delivery may have taken it, or earlier timers its space.
+    pub(super) fn wants(&self, entry: DuePosition) -> bool {
+        matches!(self.slots.get(&entry), Some(Slot::Wanted))
     }
 
-    /// Ends a read-ahead pass, either when it is complete or when the cache is full.
+    /// Caches a message that is wanted. The latest timers are left to the next pass if they are unlikely to fit.
+    pub(super) fn keep(&mut self, entry: DuePosition, message: Option<OwnedMessage>) {
+        let Some(slot @ Slot::Wanted) = self.slots.get_mut(&entry) else {
+            return;
+        };
+        *slot = Slot::Read(message);
+        self.bytes += slot.size();
+        self.sample = (self.sample.0 + 1, self.sample.1 + slot.size());
+        // The first timer always stays, or passes would read an oversized message for ever.
+        while self.slots.len() > 1
+            && (self.bytes > self.bytes_max || self.slots.len() > self.capacity())
+            && let Some((_entry, latest)) = self.slots.pop_last()
+            && let Some((&(kept_ms, _position), _slot)) = self.slots.last_key_value()
+        {
+            self.bytes -= latest.size();
+            self.until_ms = kept_ms;
+        }
+    }
+
     pub(super) fn end_reading(&mut self) {
-        self.is_reading = false;
+        self.pass = None;
     }
 
-    /// Removes a message from the cache, if it has been read.
+    /// Whether the delivery of the next `count` timers should wait for the pass. They are late already, and reading
+    /// them in their own order would take the disk from it.
+    pub(super) fn is_worth_awaiting(&self, now_ms: i64, count: usize) -> bool {
+        let next = self.slots.range(..(now_ms.saturating_sub(LEFT_MS), 0));
+        self.pass == Some(Pass::Dense) && next.take(count).any(|(_entry, slot)| matches!(slot, Slot::Wanted))
+    }
+
+    /// Removes a timer. Returns its message if that has been read.
     pub(super) fn take(&mut self, entry: DuePosition) -> Option<Option<OwnedMessage>> {
-        let message = self.messages.remove(&entry)?;
-        self.bytes -= size(&message);
-        Some(message)
+        let slot = self.slots.remove(&entry)?;
+        self.bytes -= slot.size();
+        match slot {
+            Slot::Wanted => None,
+            Slot::Read(message) => Some(message),
+        }
     }
 
     /// Returns the wake-up time for a message due at `due_ms`, early enough to prefetch it with adjacent messages.
     pub(super) fn wakes_for(&self, due_ms: i64, now_ms: i64) -> i64 {
         let early_ms = due_ms.saturating_sub(LEFT_MS);
-        let is_early = !self.is_reading && due_ms > self.until_ms && early_ms > now_ms;
+        let is_early = self.pass.is_none() && due_ms > self.until_ms && early_ms > now_ms;
         if is_early { early_ms } else { due_ms }
     }
 }
 
-fn size(message: &Option<OwnedMessage>) -> usize {
-    message.as_ref().map_or(0, OwnedMessage::size)
+impl Slot {
+    fn size(&self) -> usize {
+        match self {
+            Slot::Read(Some(message)) => message.size(),
+            Slot::Read(None) | Slot::Wanted => 0,
+        }
+    }
+}
+
+impl Pass {
+    /// The kind of pass over timers in log order, if there are any.
+    fn over(entries: &[DuePosition]) -> Option<Pass> {
+        let steps = entries.iter().zip(entries.get(1..)?);
+        let cost: u64 = steps.map(|(from, to)| (to.1 - from.1).min(REQUEST_COST)).sum();
+        let is_dense = 2 * cost < entries.len() as u64 * REQUEST_COST;
+        Some(if is_dense { Pass::Dense } else { Pass::Sparse })
+    }
 }
 
 #[cfg(test)]
@@ -118,13 +209,14 @@ mod tests {
         );
         assert!(!ahead.wants_reading(11_500), "a read is in progress");
         for entry in [(11_900, 3), (10_500, 7), (10_100, 9)] {
-            assert!(ahead.keep(entry, None));
+            ahead.keep(entry, None);
         }
         ahead.end_reading();
         assert!(!ahead.wants_reading(10_500) && ahead.wants_reading(11_001));
         assert!(matches!(ahead.take((10_100, 9)), Some(None)));
         assert!(ahead.take((10_100, 9)).is_none());
         // The second timer was delivered without the cache.
+        ahead.start_at(11_900, 11_001);
         assert_eq!(ahead.begin(11_001, [(11_900, 3), (12_500, 1)]), [(12_500, 1)]);
         assert!(ahead.take((10_500, 7)).is_none());
         assert!(matches!(ahead.take((11_900, 3)), Some(None)));
@@ -141,6 +233,24 @@ mod tests {
         let second = ahead.begin(1_000, burst());
         let last_ms = first.iter().map(|&(due_ms, _position)| due_ms).max();
         assert!(second.len() > COUNT_MAX - 100 && second.iter().all(|&(due_ms, _position)| Some(due_ms) > last_ms));
+    }
+
+    #[test]
+    fn only_late_timers_wait_and_only_for_a_dense_pass() {
+        for (spacing, is_dense) in [(10 << 10, true), (50 << 10, false)] {
+            let mut ahead = ReadAhead::default();
+            let entries = ahead.begin(5_000, (0..100).map(|number| (5_000, number * spacing)));
+            assert!(!ahead.is_worth_awaiting(5_500, 1));
+            assert_eq!(ahead.is_worth_awaiting(7_000, 1), is_dense);
+            ahead.keep(entries[0], None);
+            assert!(ahead.take(entries[1]).is_none() && !ahead.wants(entries[1]));
+            assert!(!ahead.is_worth_awaiting(7_000, 1));
+            ahead.end_reading();
+            assert!(
+                !ahead.is_worth_awaiting(7_000, 100),
+                "failed reads are left to delivery"
+            );
+        }
     }
 
     #[test]
