@@ -20,6 +20,10 @@ const LIMIT_MIN: u32 = 32;
 const LIMIT_MAX: u32 = 1024;
 /// The time per request is averaged over about this many.
 const MEASURED_REQUESTS: u32 = 2048;
+/// In a smaller sample, the missing requests count as instant.
+const SAMPLE_MIN: u32 = 256;
+/// The time of a scan on a fast disk, with a margin for the scheduling delays in the measured time of requests.
+const SCAN_NS_PER_BYTE: u128 = 2;
 
 #[derive(Debug)]
 pub(crate) struct ReadAdmission {
@@ -39,13 +43,12 @@ impl Default for ReadAdmission {
 
 impl ReadAdmission {
     /// The number of bytes that can be read in the time of one small request. If that is below [`REQUEST_COST`], the
-    /// disk is so fast that the CPU limits a scan, to about one byte per nanosecond.
+    /// disk is so fast that the CPU limits a scan. A disk counts as fast until enough requests have been slow, because
+    /// only exact reads measure it.
     pub(crate) fn request_cost(&self) -> u64 {
         let (requests, time) = *lock(&self.measured);
-        let nanoseconds = time
-            .checked_div(requests)
-            .and_then(|each| u64::try_from(each.as_nanos()).ok());
-        nanoseconds.map_or(REQUEST_COST, |cost| {
+        let bytes = (time / requests.max(SAMPLE_MIN)).as_nanos() / SCAN_NS_PER_BYTE;
+        u64::try_from(bytes).map_or(REQUEST_COST, |cost| {
             cost.clamp(2 * runtime::BLOCK_SIZE as u64, REQUEST_COST)
         })
     }
@@ -90,5 +93,21 @@ pub(crate) async fn noting_wait<T>(read: impl Future<Output = T>, on_wait: impl 
             on_wait();
             read.await
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_is_expensive_only_after_many_slow_ones() {
+        let cost = |requests, each_us| {
+            let admission = ReadAdmission::default();
+            *lock(&admission.measured) = (requests, Duration::from_micros(each_us) * requests);
+            admission.request_cost()
+        };
+        assert_eq!([cost(0, 0), cost(32, 100), cost(2_000, 15)], [8_192; 3]);
+        assert_eq!(cost(100, 333), REQUEST_COST);
     }
 }

@@ -87,8 +87,6 @@ fn a_fast_disk_does_not_read_through_wide_gaps() {
     with_direct_reads(32 << 20, async |shard| {
         let count = fill(shard, 1024, 32 << 10, QUEUES).await.len();
         faults::READ_TIME.set(None);
-        // The first read measures the disk.
-        shard.read(&request(shard, "t", 0, 0)).await.unwrap();
         disk_time(count, read_side_by_side(shard)).await;
         assert!(faults::BYTES_READ.get() < LOG_SIZE as u64 / 16);
     });
