@@ -118,12 +118,19 @@ fn unary<Q, A>(
     Q: prost::Message + Default + Needs + 'static,
     A: prost::Message + From<Status> + 'static,
 {
+    if call.is_send
+        && let Err(refusal) = call.origin.unread.check_send()
+    {
+        return responder.send(Failure::Refused(refusal).into_response::<A>());
+    }
     runtime::spawn(async move {
         let Some(result) = responder.unless_cancelled(pin!(call.run(handler))).await else {
             return;
         };
         let response = result.and_then(|response| match framed(&response) {
             small if small.len() <= UNCOUNTED_MAX => Ok(small),
+            // The client would repeat a refused send, whose messages are already stored.
+            large if call.is_send => Ok(call.origin.unread.count(large)),
             large => {
                 call.origin.unread.check().map_err(Failure::Refused)?;
                 Ok(call.origin.unread.count(large))

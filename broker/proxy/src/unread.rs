@@ -42,9 +42,16 @@ impl Unread {
         {
             return Ok(());
         }
-        let text =
-            format!("this connection has {bytes} bytes of unread responses; fix: read them before further calls");
-        Err(Refusal::new(Code::TooManyRequests, text))
+        Err(refusal(bytes))
+    }
+
+    /// Checks that the connection may start a send. The limit is higher, so that a backlog of received messages does
+    /// not stop sends.
+    pub(crate) fn check_send(&self) -> Outcome<()> {
+        match self.connection.load(Ordering::Relaxed) {
+            bytes if bytes < 2 * CONNECTION_BYTES_MAX => Ok(()),
+            bytes => Err(refusal(bytes)),
+        }
     }
 
     /// Returns the same bytes, which count until they are sent or their stream closes.
@@ -53,6 +60,11 @@ impl Unread {
         self.total.fetch_add(response.len(), Ordering::Relaxed);
         Bytes::from_owner(Queued(response, Arc::clone(self)))
     }
+}
+
+fn refusal(bytes: usize) -> Refusal {
+    let text = format!("this connection has {bytes} bytes of unread responses; fix: read them before further calls");
+    Refusal::new(Code::TooManyRequests, text)
 }
 
 impl AsRef<[u8]> for Queued {
@@ -80,5 +92,7 @@ mod tests {
         assert!(first.check().is_err() && reading.check().is_ok());
         drop(sent);
         assert_eq!(first.check(), Ok(()));
+        let _huge = first.count(vec![0; 2 * CONNECTION_BYTES_MAX].into());
+        assert!(first.check_send().is_err() && second.check_send().is_ok());
     }
 }

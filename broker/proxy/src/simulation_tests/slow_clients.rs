@@ -53,18 +53,21 @@ fn messages_that_wait_on_a_stream_count_as_request_memory() {
     });
 }
 
-#[test]
-fn unread_responses_are_limited_until_the_client_reads_them() {
-    let world = World::new();
-    // Each of the 8 queues repeats the address, which makes a response of 4 MiB.
+/// Each of the 8 queues repeats the address, which makes a response of 4 MiB.
+fn large_route_request() -> Bytes {
     let (host, port) = ("h".repeat(512 << 10), 1);
-    let request = framed(&wire::QueryRouteRequest {
+    framed(&wire::QueryRouteRequest {
         topic: Some(topic()),
         endpoints: Some(wire::Endpoints {
             scheme: 3,
             addresses: vec![wire::Address { host, port }],
         }),
-    });
+    })
+}
+
+#[test]
+fn unread_responses_are_limited_until_the_client_reads_them() {
+    let (world, request) = (World::new(), large_route_request());
     world.run(async move {
         let (channel, mut unread) = (Channel::open(0).await, Vec::new());
         for _call in 0..20 {
@@ -79,6 +82,23 @@ fn unread_responses_are_limited_until_the_client_reads_them() {
         assert!(is_route(channel.start("QueryRoute", request).await.unwrap()).await);
     });
     assert_eq!(world.script.borrow().received.pops, []);
+}
+
+#[test]
+fn a_send_is_refused_for_unread_responses_only_before_it_is_stored() {
+    let world = World::new();
+    let mut request = send_request("", 1);
+    request.messages[0].system_properties.as_mut().unwrap().message_id = "A".repeat(20 << 10);
+    let (request, route) = (framed(&request), large_route_request());
+    world.run(async move {
+        let (channel, mut unread) = (Channel::open(0).await, Vec::new());
+        for _call in 0..20 {
+            unread.push(channel.start("QueryRoute", route.clone()).await.unwrap());
+        }
+        let send = channel.start("SendMessage", request).await.unwrap();
+        drop(unread);
+        assert!(send.collect().await.unwrap().to_bytes().len() > 20 << 10);
+    });
 }
 
 #[test]
