@@ -14,6 +14,7 @@
 mod due;
 
 use crate::lmq;
+use crate::read_limit::{DELIVERED_BYTES, up_to_bytes};
 use crate::timers::Timers;
 use config::settings::Settings;
 use due::{DueTimes, millis};
@@ -238,7 +239,7 @@ impl DelayedMessages {
             let wait = Duration::from_millis(head_due_ms.saturating_sub(now_ms).unsigned_abs());
             return Ok(Some(wait.min(DueTimes::interval(delay))));
         }
-        entries.truncate(due);
+        entries.truncate(up_to_bytes(DELIVERED_BYTES, &entries[..due], |entry| entry.record_size).count());
         let (delivered, outcome) = self.deliver(&entries).await;
         if delivered > 0 {
             if self.store.settings().config.enable_schedule_message_stats {

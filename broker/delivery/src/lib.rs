@@ -16,6 +16,7 @@ pub mod locks;
 pub mod long_polling;
 pub mod moved_queues;
 pub mod pop;
+mod read_limit;
 pub mod timer_congestion;
 pub mod timers;
 pub mod transactions;

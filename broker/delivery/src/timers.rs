@@ -14,9 +14,10 @@ mod pauses;
 mod read_ahead;
 mod relocation;
 
-use crate::timers::lane::Lane;
+use crate::read_limit::{DELIVERED_BYTES, up_to_bytes};
+use crate::timers::lane::{Lane, Record};
 use crate::timers::pauses::{HELD_LANE, PAUSE_POLL_MS, Pause};
-use crate::timers::read_ahead::{DuePosition, ReadAhead};
+use crate::timers::read_ahead::{DueRecord, ReadAhead};
 use crate::{added_properties, lmq};
 use engine::{Appended, BatchId, Entry, QueueSlot};
 use metadata::error::Error;
@@ -221,19 +222,22 @@ impl Timers {
     /// The log positions of the next `count` timers to become due.
     #[must_use]
     pub fn next_positions(&self, count: usize) -> Vec<u64> {
-        let mut next: Vec<(Turn, u64)> = Vec::new();
+        let mut next: Vec<(Turn, Record)> = Vec::new();
         for lane in &self.lanes {
             next.extend(lane.borrow().due(i64::MAX).take(count));
         }
         next.sort_unstable();
-        next.into_iter().take(count).map(|(_turn, position)| position).collect()
+        next.into_iter()
+            .take(count)
+            .map(|(_turn, record)| record.position)
+            .collect()
     }
 
     /// The earliest due time, in milliseconds since 1970.
     #[must_use]
     pub fn next_due_ms(&self) -> Option<i64> {
         let first = self.lanes.iter().filter_map(|lane| lane.borrow().first());
-        first.map(|(turn, _position)| turn.due_ms()).min()
+        first.map(|(turn, _record)| turn.due_ms()).min()
     }
 
     /// The lanes that are not paused, with their numbers.
@@ -248,7 +252,7 @@ impl Timers {
     /// The earliest due time in the lanes that are not paused.
     fn next_active_ms(&self) -> Option<i64> {
         let first = self.active_lanes().filter_map(|(_number, lane)| lane.borrow().first());
-        first.map(|(turn, _position)| turn.due_ms()).min()
+        first.map(|(turn, _record)| turn.due_ms()).min()
     }
 
     /// When the task must run again, unless a new timer arrives first.
@@ -268,7 +272,8 @@ impl Timers {
             queue_offset: appended.queue_offset.0,
         };
         self.newest.set(appended.batch);
-        lane.borrow_mut().add(turn, position);
+        let size = u32::try_from(appended.size).expect("a record states its size in 32 bits");
+        lane.borrow_mut().add(turn, Record { position, size });
         if turn.due_ms() < self.wakes_at.get() {
             self.changed.notify_one();
         }
@@ -389,28 +394,30 @@ impl Timers {
         }
         // Uncommitted timers are read when they are due.
         let committed = self.shard.engine.committed_position();
-        let mut due: Vec<DuePosition> = Vec::new();
+        let mut due: Vec<DueRecord> = Vec::new();
         for (_number, lane) in self.active_lanes() {
             due.extend(self.ahead.borrow().candidates(now_ms, &lane.borrow()));
         }
         let mut entries = self.ahead.borrow_mut().begin(now_ms, due);
-        entries.retain(|&(_due_ms, position)| position < committed);
+        entries.retain(|&(_due_ms, record)| record.position < committed);
         if entries.is_empty() {
             return self.ahead.borrow_mut().end_reading();
         }
         self.shard.spawn_as_master(Rc::clone(self).run_pass(entries));
     }
 
-    async fn run_pass(self: Rc<Self>, entries: Vec<DuePosition>) {
+    async fn run_pass(self: Rc<Self>, entries: Vec<DueRecord>) {
         let mut wanted = entries.into_iter().filter(|&entry| self.ahead.borrow().wants(entry));
         loop {
-            let together: Vec<DuePosition> = wanted.by_ref().take(READS_AT_ONCE).collect();
+            let together: Vec<DueRecord> = wanted.by_ref().take(READS_AT_ONCE).collect();
             if together.is_empty() {
                 break;
             }
             self.ahead_advanced.notify_waiters();
             runtime::yield_now().await;
-            let reads = together.iter().map(|entry| self.shard.read_pending_message(entry.1));
+            let reads = together
+                .iter()
+                .map(|entry| self.shard.read_pending_message(entry.1.position));
             for (&entry, read) in together.iter().zip(runtime::sync::join_all(reads).await) {
                 // Delivery reads the message again and reports the error.
                 let Ok(message) = read else { continue };
@@ -424,41 +431,45 @@ impl Timers {
     /// Stores the timers due at `now_ms` in their real topics. Returns false if none is due.
     async fn deliver(&self, recalled: &mut Recalled, now_ms: i64) -> Result<bool, Error> {
         let _lock = self.lock.acquire().await;
-        let mut due: Vec<(usize, Turn, u64)> = Vec::new();
+        let mut due: Vec<(usize, Turn, Record)> = Vec::new();
         for (number, lane) in self.active_lanes() {
             let lane = lane.borrow();
             let next = lane.due(now_ms).take(DELIVERED_AT_ONCE);
-            due.extend(next.map(|(turn, position)| (number, turn, position)));
+            due.extend(next.map(|(turn, record)| (number, turn, record)));
         }
         if due.is_empty() {
             return Ok(false);
         }
-        due.sort_unstable_by_key(|&(number, turn, _position)| (turn.key, number, turn.queue_offset));
-        due.truncate(DELIVERED_AT_ONCE);
-        for &(number, turn, _position) in &due {
+        due.sort_unstable_by_key(|&(number, turn, _record)| (turn.key, number, turn.queue_offset));
+        due.truncate(
+            up_to_bytes(DELIVERED_BYTES, &due, |timer| timer.2.size)
+                .take(DELIVERED_AT_ONCE)
+                .count(),
+        );
+        for &(number, turn, _record) in &due {
             if let Some(lane) = self.lanes.get(number) {
                 lane.borrow_mut().begin_delivery(turn.due_ms());
             }
         }
         // An uncommitted timer cannot be read, and later timers must not overtake it.
         let committed = self.shard.engine.committed_position();
-        if due.iter().any(|&(_number, _turn, position)| position >= committed) {
+        if due.iter().any(|&(_number, _turn, record)| record.position >= committed) {
             self.shard.await_commit(self.newest.get()).await?;
         }
         let reads: Vec<_> = due
             .iter()
-            .map(|&(_number, turn, position)| {
-                let known = self.ahead.borrow_mut().take((turn.due_ms(), position));
+            .map(|&(_number, turn, record)| {
+                let known = self.ahead.borrow_mut().take((turn.due_ms(), record));
                 known.ok_or_else(|| {
                     runtime::mark!("timer read at its delivery");
                     let reader = Rc::clone(&self.shard);
-                    runtime::spawn(async move { reader.read_pending_message(position).await })
+                    runtime::spawn(async move { reader.read_pending_message(record.position).await })
                 })
             })
             .collect();
         let mut batch: Vec<Due> = Vec::new();
         let mut room = self.shard.batch_room();
-        for ((number, turn, _position), reading) in due.into_iter().zip(reads) {
+        for ((number, turn, _record), reading) in due.into_iter().zip(reads) {
             let message = match reading {
                 Ok(known) => known,
                 Err(reading) => reading.await.ok_or_else(Error::stopping)??,
@@ -507,7 +518,7 @@ impl Timers {
             let lane = lane.borrow();
             let next = match turns[number].last() {
                 Some(&last) => lane.next_after(last),
-                None => lane.first().map(|(first, _position)| first),
+                None => lane.first().map(|(first, _record)| first),
             };
             next.is_none_or(|next| Some(next.due_ms()) > last_ms)
         });
@@ -596,13 +607,13 @@ impl Timers {
             if keyed.is_empty() {
                 break;
             }
-            for (key, position) in keyed {
+            for (key, record) in keyed {
                 if found.read(
                     Turn {
                         key,
                         queue_offset: next,
                     },
-                    position,
+                    record,
                 ) {
                     base.get_or_insert(next);
                 }
@@ -614,12 +625,13 @@ impl Timers {
         self.changed.notify_one();
     }
 
-    /// Like [`CoreShard::entries_from`], but returns the key and log position of each timer.
-    async fn keys_from(&self, queue: QueueSlot, from: i64) -> Result<(i64, Vec<(i64, u64)>), Error> {
+    /// Like [`CoreShard::entries_from`], but returns the key and record of each timer.
+    async fn keys_from(&self, queue: QueueSlot, from: i64) -> Result<(i64, Vec<(i64, Record)>), Error> {
         let (first, entries) = self.shard.entries_from(queue, from, ENTRIES_AT_ONCE).await?;
         let mut keyed = Vec::with_capacity(entries.len());
         for entry in &entries {
-            keyed.push((self.key_of_entry(entry).await?, entry.position));
+            let (position, size) = (entry.position, entry.record_size);
+            keyed.push((self.key_of_entry(entry).await?, Record { position, size }));
         }
         Ok((first, keyed))
     }

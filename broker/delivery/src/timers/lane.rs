@@ -12,15 +12,23 @@ use std::ops::Bound;
 /// Maximum number of timers that a lane holds in memory.
 const NEAR_MAX: usize = 1 << 18;
 
+/// The location of a timer in the log. It is packed because a shard holds up to a million.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(Rust, packed(4))]
+pub(super) struct Record {
+    pub(super) position: u64,
+    pub(super) size: u32,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Lane {
     done: Done,
-    /// The earliest timers, with the log position of their record.
-    near: BTreeMap<Turn, u64>,
+    /// The earliest timers.
+    near: BTreeMap<Turn, Record>,
     /// The first timer that is only in the consume queue, as are all later ones. `None` if all timers are in `near`.
     far_from: Option<Turn>,
     /// Timers added since the current consume queue scan began. `None` if no scan is running.
-    fresh: Option<Vec<(Turn, u64)>>,
+    fresh: Option<Vec<(Turn, Record)>>,
     /// Timers up to this due time are being delivered.
     delivering_ms: i64,
     /// Whether the consume queue has been scanned since startup.
@@ -37,7 +45,7 @@ impl Lane {
     /// Sets the delivery progress and drops the timers that it marks as done.
     pub(super) fn set_done(&mut self, done: Done) {
         self.done = done;
-        self.near.retain(|&turn, _position| done.leaves(turn));
+        self.near.retain(|&turn, _record| done.leaves(turn));
     }
 
     /// Whether the lane accepts a timer with this due time.
@@ -64,20 +72,20 @@ impl Lane {
     }
 
     /// Registers a timer that was just appended.
-    pub(super) fn add(&mut self, turn: Turn, position: u64) {
+    pub(super) fn add(&mut self, turn: Turn, record: Record) {
         if let Some(fresh) = &mut self.fresh {
-            fresh.push((turn, position));
+            fresh.push((turn, record));
         }
-        self.keep_if_near(turn, position);
+        self.keep_if_near(turn, record);
     }
 
-    fn keep_if_near(&mut self, turn: Turn, position: u64) {
+    fn keep_if_near(&mut self, turn: Turn, record: Record) {
         if !self.done.leaves(turn) || self.far_from.is_some_and(|far_from| turn >= far_from) {
             return;
         }
-        self.near.insert(turn, position);
+        self.near.insert(turn, record);
         if self.near.len() > NEAR_MAX
-            && let Some((last, _position)) = self.near.pop_last()
+            && let Some((last, _record)) = self.near.pop_last()
         {
             self.far_from = Some(last);
         }
@@ -85,27 +93,27 @@ impl Lane {
 
     /// The earliest timer.
     #[must_use]
-    pub(super) fn first(&self) -> Option<(Turn, u64)> {
-        self.near.first_key_value().map(|(&turn, &position)| (turn, position))
+    pub(super) fn first(&self) -> Option<(Turn, Record)> {
+        self.near.first_key_value().map(|(&turn, &record)| (turn, record))
     }
 
     /// The timers that are due at `now_ms`, in order.
-    pub(super) fn due(&self, now_ms: i64) -> impl Iterator<Item = (Turn, u64)> + use<'_> {
+    pub(super) fn due(&self, now_ms: i64) -> impl Iterator<Item = (Turn, Record)> + use<'_> {
         let due = self
             .near
             .iter()
-            .take_while(move |(turn, _position)| turn.due_ms() <= now_ms);
-        due.map(|(&turn, &position)| (turn, position))
+            .take_while(move |(turn, _record)| turn.due_ms() <= now_ms);
+        due.map(|(&turn, &record)| (turn, record))
     }
 
     /// The timers that are due after `after_ms`, in order.
-    pub(super) fn due_after(&self, after_ms: i64) -> impl Iterator<Item = (Turn, u64)> + use<'_> {
+    pub(super) fn due_after(&self, after_ms: i64) -> impl Iterator<Item = (Turn, Record)> + use<'_> {
         let last = Turn {
             key: key(after_ms, false),
             queue_offset: i64::MAX,
         };
         let later = self.near.range((Bound::Excluded(last), Bound::Unbounded));
-        later.map(|(&turn, &position)| (turn, position))
+        later.map(|(&turn, &record)| (turn, record))
     }
 
     /// Removes timers that have been delivered or relocated.
@@ -120,7 +128,7 @@ impl Lane {
     #[must_use]
     pub(super) fn next_after(&self, last: Turn) -> Option<Turn> {
         let next = self.near.range((Bound::Excluded(last), Bound::Unbounded)).next();
-        next.map(|(&turn, _position)| turn).or(self.far_from)
+        next.map(|(&turn, _record)| turn).or(self.far_from)
     }
 
     /// Returns the progress after all timers up to `last` are delivered. Set `over` if no lane has more timers due in
@@ -171,8 +179,8 @@ impl Lane {
     }
 
     /// Adds a scanned entry. Returns whether the timer is pending.
-    pub(super) fn read(&mut self, turn: Turn, position: u64) -> bool {
-        self.keep_if_near(turn, position);
+    pub(super) fn read(&mut self, turn: Turn, record: Record) -> bool {
+        self.keep_if_near(turn, record);
         self.done.leaves(turn)
     }
 
@@ -192,8 +200,8 @@ impl Lane {
             ..read
         };
         self.set_done(done);
-        for (turn, position) in fresh {
-            self.keep_if_near(turn, position);
+        for (turn, record) in fresh {
+            self.keep_if_near(turn, record);
         }
     }
 }
@@ -217,18 +225,18 @@ mod tests {
     }
 
     fn due(lane: &Lane, now_ms: i64) -> Vec<i64> {
-        lane.due(now_ms).map(|(turn, _position)| turn.queue_offset).collect()
+        lane.due(now_ms).map(|(turn, _record)| turn.queue_offset).collect()
     }
 
     #[test]
     fn timers_are_ordered_by_time_then_recalls_then_arrival() {
         let mut lane = Lane::default();
         for turn in [message(7, 0), message(5, 1), message(5, 2), recall(5, 3), message(6, 4)] {
-            lane.add(turn, 0);
+            lane.add(turn, Record::default());
         }
         assert_eq!(due(&lane, 4), [0; 0]);
         assert_eq!(due(&lane, 6), [3, 1, 2, 4]);
-        assert!(lane.due_after(5).map(|(turn, _position)| turn.queue_offset).eq([4, 0]));
+        assert!(lane.due_after(5).map(|(turn, _record)| turn.queue_offset).eq([4, 0]));
         assert_eq!(lane.due_after(4).count(), 5);
     }
 
@@ -236,12 +244,12 @@ mod tests {
     fn recalls_are_replayed_after_a_restart_within_their_millisecond() {
         let turns = [recall(5, 3), message(5, 1), message(5, 2)];
         let mut lane = Lane::default();
-        turns.iter().for_each(|&turn| lane.add(turn, 0));
+        turns.iter().for_each(|&turn| lane.add(turn, Record::default()));
         assert_eq!(lane.next_after(message(5, 1)), Some(message(5, 2)));
         let done = lane.done_with(message(5, 1), false);
         let mut restarted = Lane::default();
         restarted.set_done(done);
-        turns.iter().for_each(|&turn| restarted.add(turn, 0));
+        turns.iter().for_each(|&turn| restarted.add(turn, Record::default()));
         assert_eq!(due(&restarted, 9), [3, 2], "delivered timers stay delivered");
         restarted.set_done(restarted.done_with(message(5, 2), true));
         assert_eq!(due(&restarted, 9), [0; 0], "the millisecond is over");
@@ -254,15 +262,17 @@ mod tests {
         let count = i64::try_from(NEAR_MAX).unwrap() + 10;
         // Later timers have earlier due times.
         let turn = |number: i64| message(2 * count - number, number);
-        (0..count).for_each(|number| lane.add(turn(number), 0));
+        (0..count).for_each(|number| lane.add(turn(number), Record::default()));
         assert!(lane.has_far() && lane.count() == NEAR_MAX);
         let first: Vec<i64> = (10..count).rev().collect();
         assert_eq!(due(&lane, i64::MAX), first);
         lane.set_done(lane.done_with(turn(10), true));
         assert!(lane.wants_reading());
         let mut read = lane.begin_reading();
-        lane.add(message(2 * count + 1, count), 0);
-        let waiting: Vec<i64> = (0..count).filter(|&number| read.read(turn(number), 0)).collect();
+        lane.add(message(2 * count + 1, count), Record::default());
+        let waiting: Vec<i64> = (0..count)
+            .filter(|&number| read.read(turn(number), Record::default()))
+            .collect();
         assert_eq!(waiting, (0..10).collect::<Vec<i64>>());
         lane.end_reading(read, 0);
         let rest: Vec<i64> = (0..10).rev().chain([count]).collect();

@@ -4,7 +4,8 @@
 //! delivery, and in log order neighbouring records share a request. A *pass* reads the earliest timers that fit in the
 //! cache. Delivery reads any others itself.
 
-use super::lane::Lane;
+use super::lane::{Lane, Record};
+use crate::read_limit::up_to_bytes;
 use shard::message::OwnedMessage;
 use std::collections::BTreeMap;
 
@@ -16,17 +17,16 @@ const COUNT_MAX: usize = 1 << 15;
 /// A cloud disk transfers about this many bytes in the time of one request.
 const REQUEST_COST: u64 = 40 << 10;
 
-/// The due time and log position of a timer.
-pub(super) type DuePosition = (i64, u64);
+/// The due time and record of a timer.
+pub(super) type DueRecord = (i64, Record);
 
 /// The timers of one shard that are being read ahead.
 #[derive(Debug, Default)]
 pub(super) struct ReadAhead {
-    slots: BTreeMap<DuePosition, Slot>,
+    slots: BTreeMap<DueRecord, Slot>,
+    /// The size of the records in `slots`, read or not.
     bytes: usize,
     bytes_max: usize,
-    /// The number and total size of the messages that the latest pass has read.
-    sample: (usize, usize),
     /// The due time up to which timers have been selected for reading.
     until_ms: i64,
     pass: Option<Pass>,
@@ -66,7 +66,7 @@ impl ReadAhead {
     /// late and was never selected, as after a pause, the selection starts again.
     pub(super) fn start_at(&mut self, first_ms: i64, now_ms: i64) {
         while let Some(first) = self.slots.first_entry().filter(|first| first.key().0 < first_ms) {
-            self.bytes -= first.remove().size();
+            self.bytes -= first.remove_entry().0.1.size as usize;
         }
         if self.slots.is_empty() && first_ms < now_ms.saturating_sub(LEFT_MS) {
             self.until_ms = self.until_ms.min(first_ms.saturating_sub(1));
@@ -85,65 +85,44 @@ impl ReadAhead {
         now_ms.saturating_add(SPAN_MS)
     }
 
-    /// The number of messages of the recent size that fit in the cache. It is unlimited while the sample is so small
-    /// that one large message would distort it.
-    fn capacity(&self) -> usize {
-        let (count, bytes) = self.sample;
-        if bytes <= self.bytes_max / 4 {
-            return usize::MAX;
-        }
-        (self.bytes_max.saturating_mul(count) / bytes).max(1)
-    }
-
     /// The timers of a lane that the next pass can select.
-    pub(super) fn candidates<'a>(&self, now_ms: i64, lane: &'a Lane) -> impl Iterator<Item = DuePosition> + use<'a> {
+    pub(super) fn candidates<'a>(&self, now_ms: i64, lane: &'a Lane) -> impl Iterator<Item = DueRecord> + use<'a> {
         let end_ms = ReadAhead::end(now_ms);
         let selected_ms = if self.until_ms > end_ms { 0 } else { self.until_ms };
-        let timers = lane.due_after(selected_ms).take(self.capacity().min(COUNT_MAX));
-        let timers = timers.map(|(turn, position)| (turn.due_ms(), position));
-        timers.take_while(move |&(due_ms, _position)| due_ms <= end_ms)
+        let timers = lane.due_after(selected_ms).take(COUNT_MAX);
+        let timers = timers.map(|(turn, record)| (turn.due_ms(), record));
+        up_to_bytes(self.bytes_max, timers, |entry| entry.1.size).take_while(move |entry| entry.0 <= end_ms)
     }
 
     /// Selects the timers to read now, in log order. `due` must contain the [`ReadAhead::candidates`] of each lane.
-    pub(super) fn begin(&mut self, now_ms: i64, due: impl IntoIterator<Item = DuePosition>) -> Vec<DuePosition> {
-        let count_max = self.capacity().min(COUNT_MAX);
+    pub(super) fn begin(&mut self, now_ms: i64, due: impl IntoIterator<Item = DueRecord>) -> Vec<DueRecord> {
         if self.until_ms > ReadAhead::end(now_ms) {
             self.clear();
         }
-        let mut due: Vec<DuePosition> = due.into_iter().filter(|entry| entry.0 > self.until_ms).collect();
+        let mut due: Vec<DueRecord> = due.into_iter().filter(|entry| entry.0 > self.until_ms).collect();
         due.sort_unstable();
-        due.truncate(count_max);
+        let fitting = up_to_bytes(self.bytes_max - self.bytes, &due, |entry| entry.1.size);
+        due.truncate(fitting.take(COUNT_MAX).count());
+        self.bytes += due.iter().map(|entry| entry.1.size as usize).sum::<usize>();
         self.until_ms = match due.last() {
-            Some(&(last_ms, _position)) if due.len() == count_max => last_ms,
+            Some(&(last_ms, _record)) if due.len() == COUNT_MAX || self.bytes >= self.bytes_max => last_ms,
             _ => ReadAhead::end(now_ms),
         };
         self.slots.extend(due.iter().map(|&entry| (entry, Slot::Wanted)));
-        due.sort_unstable_by_key(|&(_due_ms, position)| position);
-        (self.pass, self.sample) = (Pass::over(&due), (0, 0));
+        due.sort_unstable_by_key(|&(_due_ms, record)| record);
+        self.pass = Pass::over(&due);
         due
     }
 
-    /// Whether the pass must still read a timer. Delivery may have taken it, or earlier timers its space.
-    pub(super) fn wants(&self, entry: DuePosition) -> bool {
+    /// Whether the pass must still read a timer. Delivery may have taken it.
+    pub(super) fn wants(&self, entry: DueRecord) -> bool {
         matches!(self.slots.get(&entry), Some(Slot::Wanted))
     }
 
-    /// Caches a message that is wanted. The latest timers are left to the next pass if they are unlikely to fit.
-    pub(super) fn keep(&mut self, entry: DuePosition, message: Option<OwnedMessage>) {
-        let Some(slot @ Slot::Wanted) = self.slots.get_mut(&entry) else {
-            return;
-        };
-        *slot = Slot::Read(message);
-        self.bytes += slot.size();
-        self.sample = (self.sample.0 + 1, self.sample.1 + slot.size());
-        // The first timer always stays, or passes would read an oversized message for ever.
-        while self.slots.len() > 1
-            && (self.bytes > self.bytes_max || self.slots.len() > self.capacity())
-            && let Some((_entry, latest)) = self.slots.pop_last()
-            && let Some((&(kept_ms, _position), _slot)) = self.slots.last_key_value()
-        {
-            self.bytes -= latest.size();
-            self.until_ms = kept_ms;
+    /// Caches a message, unless delivery has taken its timer.
+    pub(super) fn keep(&mut self, entry: DueRecord, message: Option<OwnedMessage>) {
+        if let Some(slot) = self.slots.get_mut(&entry) {
+            *slot = Slot::Read(message);
         }
     }
 
@@ -154,14 +133,14 @@ impl ReadAhead {
     /// Whether the delivery of the next `count` timers should wait for the pass. They are late already, and reading
     /// them in their own order would take the disk from it.
     pub(super) fn is_worth_awaiting(&self, now_ms: i64, count: usize) -> bool {
-        let next = self.slots.range(..(now_ms.saturating_sub(LEFT_MS), 0));
+        let next = self.slots.range(..(now_ms.saturating_sub(LEFT_MS), Record::default()));
         self.pass == Some(Pass::Dense) && next.take(count).any(|(_entry, slot)| matches!(slot, Slot::Wanted))
     }
 
     /// Removes a timer. Returns its message if that has been read.
-    pub(super) fn take(&mut self, entry: DuePosition) -> Option<Option<OwnedMessage>> {
+    pub(super) fn take(&mut self, entry: DueRecord) -> Option<Option<OwnedMessage>> {
         let slot = self.slots.remove(&entry)?;
-        self.bytes -= slot.size();
+        self.bytes -= entry.1.size as usize;
         match slot {
             Slot::Wanted => None,
             Slot::Read(message) => Some(message),
@@ -176,20 +155,13 @@ impl ReadAhead {
     }
 }
 
-impl Slot {
-    fn size(&self) -> usize {
-        match self {
-            Slot::Read(Some(message)) => message.size(),
-            Slot::Read(None) | Slot::Wanted => 0,
-        }
-    }
-}
-
 impl Pass {
     /// The kind of pass over timers in log order, if there are any.
-    fn over(entries: &[DuePosition]) -> Option<Pass> {
+    fn over(entries: &[DueRecord]) -> Option<Pass> {
         let steps = entries.iter().zip(entries.get(1..)?);
-        let cost: u64 = steps.map(|(from, to)| (to.1 - from.1).min(REQUEST_COST)).sum();
+        let cost: u64 = steps
+            .map(|(from, to)| (to.1.position - from.1.position).min(REQUEST_COST))
+            .sum();
         let is_dense = 2 * cost < entries.len() as u64 * REQUEST_COST;
         Some(if is_dense { Pass::Dense } else { Pass::Sparse })
     }
@@ -199,47 +171,66 @@ impl Pass {
 mod tests {
     use super::*;
 
+    fn at(position: u64) -> Record {
+        Record { position, size: 1 }
+    }
+
+    #[test]
+    fn a_pass_ends_with_the_message_that_fills_the_cache() {
+        let mut ahead = ReadAhead::new(64 << 20);
+        let large = (2, Record { size: 4 << 20, ..at(1) });
+        assert_eq!(ahead.begin(5_000, [(1, at(2)), large, (3, at(3))]), [large, (1, at(2))]);
+        ahead.end_reading();
+        assert!(!ahead.wants_reading(5_000));
+        assert!(ahead.take(large).is_none() && ahead.wants_reading(5_000));
+        assert_eq!(ahead.begin(5_000, [large, (3, at(3))]), [(3, at(3))]);
+    }
+
     #[test]
     fn timers_due_soon_are_read_once_in_log_order() {
-        let mut ahead = ReadAhead::default();
+        let mut ahead = ReadAhead::new(1 << 30);
         assert!(ahead.wants_reading(10_000));
         assert_eq!(
-            ahead.begin(10_000, [(10_500, 7), (10_100, 9), (11_900, 3)]),
-            [(11_900, 3), (10_500, 7), (10_100, 9)]
+            ahead.begin(10_000, [(10_500, at(7)), (10_100, at(9)), (11_900, at(3))]),
+            [(11_900, at(3)), (10_500, at(7)), (10_100, at(9))]
         );
         assert!(!ahead.wants_reading(11_500), "a read is in progress");
-        for entry in [(11_900, 3), (10_500, 7), (10_100, 9)] {
+        for entry in [(11_900, at(3)), (10_500, at(7)), (10_100, at(9))] {
             ahead.keep(entry, None);
         }
         ahead.end_reading();
         assert!(!ahead.wants_reading(10_500) && ahead.wants_reading(11_001));
-        assert!(matches!(ahead.take((10_100, 9)), Some(None)));
-        assert!(ahead.take((10_100, 9)).is_none());
+        assert!(matches!(ahead.take((10_100, at(9))), Some(None)));
+        assert!(ahead.take((10_100, at(9))).is_none());
         // The second timer was delivered without the cache.
         ahead.start_at(11_900, 11_001);
-        assert_eq!(ahead.begin(11_001, [(11_900, 3), (12_500, 1)]), [(12_500, 1)]);
-        assert!(ahead.take((10_500, 7)).is_none());
-        assert!(matches!(ahead.take((11_900, 3)), Some(None)));
+        assert_eq!(
+            ahead.begin(11_001, [(11_900, at(3)), (12_500, at(1))]),
+            [(12_500, at(1))]
+        );
+        assert!(ahead.take((10_500, at(7))).is_none());
+        assert!(matches!(ahead.take((11_900, at(3))), Some(None)));
     }
 
     #[test]
     fn a_burst_is_read_in_chunks_by_due_time() {
-        let mut ahead = ReadAhead::default();
-        let burst = || (0..COUNT_MAX as u64 * 2).map(|number| (1_000 + i64::try_from(number / 100).unwrap(), number));
+        let mut ahead = ReadAhead::new(1 << 30);
+        let burst =
+            || (0..COUNT_MAX as u64 * 2).map(|number| (1_000 + i64::try_from(number / 100).unwrap(), at(number)));
         let first = ahead.begin(900, burst());
         assert_eq!(first.len(), COUNT_MAX);
         ahead.end_reading();
         assert!(ahead.wants_reading(1_000));
         let second = ahead.begin(1_000, burst());
-        let last_ms = first.iter().map(|&(due_ms, _position)| due_ms).max();
-        assert!(second.len() > COUNT_MAX - 100 && second.iter().all(|&(due_ms, _position)| Some(due_ms) > last_ms));
+        let last_ms = first.iter().map(|&(due_ms, _record)| due_ms).max();
+        assert!(second.len() > COUNT_MAX - 100 && second.iter().all(|&(due_ms, _record)| Some(due_ms) > last_ms));
     }
 
     #[test]
     fn only_late_timers_wait_and_only_for_a_dense_pass() {
         for (spacing, is_dense) in [(10 << 10, true), (50 << 10, false)] {
-            let mut ahead = ReadAhead::default();
-            let entries = ahead.begin(5_000, (0..100).map(|number| (5_000, number * spacing)));
+            let mut ahead = ReadAhead::new(1 << 30);
+            let entries = ahead.begin(5_000, (0..100).map(|number| (5_000, at(number * spacing))));
             assert!(!ahead.is_worth_awaiting(5_500, 1));
             assert_eq!(ahead.is_worth_awaiting(7_000, 1), is_dense);
             ahead.keep(entries[0], None);
@@ -255,9 +246,9 @@ mod tests {
 
     #[test]
     fn the_task_wakes_early_once_to_read_ahead() {
-        let mut ahead = ReadAhead::default();
+        let mut ahead = ReadAhead::new(1 << 30);
         assert_eq!(ahead.wakes_for(60_000, 1_000), 59_000);
-        assert_eq!(ahead.begin(59_000, [(60_000, 5)]), [(60_000, 5)]);
+        assert_eq!(ahead.begin(59_000, [(60_000, at(5))]), [(60_000, at(5))]);
         ahead.end_reading();
         assert_eq!(ahead.wakes_for(60_000, 59_000), 60_000);
     }

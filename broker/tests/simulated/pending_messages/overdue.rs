@@ -47,3 +47,17 @@ fn after_a_pause() {
 fn in_several_passes_if_they_exceed_the_cache() {
     assert_eq!(read_singly(4_000, 12 << 10, downtime), 0);
 }
+
+#[test]
+fn with_messages_that_exceed_the_cache_among_small_ones() {
+    let world = World::new("shards=16\nmappedFileSizeCommitLog=16777216\n", &[]);
+    let first_ms = world.simulation.on(world.broker, runtime::wall_clock_ms).unsigned_abs() + 100_000;
+    let body = |rank: u64| format!("{rank}{}", " ".repeat(if rank % 20 == 1 { 3 << 20 } else { 0 }));
+    for rank in 0..100 {
+        let properties = format!("TIMER_DELIVER_MS\u{1}{}\u{2}", first_ms + rank);
+        ok(world.send_with("T", 0, &properties, body(rank).as_bytes()));
+    }
+    downtime(&world);
+    world.run_for(2);
+    assert!(bodies(&world, "T", 0).into_iter().eq((0..100).map(body)));
+}
