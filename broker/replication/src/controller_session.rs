@@ -260,7 +260,7 @@ impl ControllerSession {
         let is_full = !must_free_disk && health.iter().any(|logs| logs.disk_full);
         let is_stalled = health.iter().any(|logs| logs.stalled);
         let was_unfit = self.is_disk_unfit.replace(is_full || is_stalled);
-        if self.is_disk_unfit.get() && !was_unfit {
+        if self.is_disk_unfit.get() && !was_unfit && !self.stopping.get() {
             let cause = if is_stalled { "is stalled" } else { "is full" };
             tracing::warn!("requesting that another replica be master: the disk {cause}");
         }
