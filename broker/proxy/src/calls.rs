@@ -132,7 +132,7 @@ fn unary<Q, A>(
             // The client would repeat a refused send, whose messages are already stored.
             large if call.is_send => Ok(call.origin.unread.count(large)),
             large => {
-                call.origin.unread.check().map_err(Failure::Refused)?;
+                call.origin.unread.check(large.len()).map_err(Failure::Refused)?;
                 Ok(call.origin.unread.count(large))
             }
         });
@@ -141,7 +141,7 @@ fn unary<Q, A>(
 }
 
 /// Serves a call that waits for messages and returns them as a stream. A shutdown ends it with `interrupted`.
-/// `handler` must check the unread responses after its last wait.
+/// `handler` must check and reserve the size of its messages as soon as it has them.
 fn long_poll<Q, A>(
     mut call: Call,
     responder: Responder,
@@ -156,7 +156,7 @@ fn long_poll<Q, A>(
         return responder.send(interrupted().into_response::<A>());
     }
     let handler = async move |proxy: &Rc<Proxy>, caller: &Caller, request: Q| {
-        origin.unread.check()?;
+        origin.unread.check(0)?;
         let response = framed_all(&handler(proxy, caller, &request, &origin).await?);
         let response = origin.unread.count(response);
         // The user may have lost the permission while the request was held.

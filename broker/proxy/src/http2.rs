@@ -93,25 +93,27 @@ pub(crate) struct Response {
     pub(crate) trailers: Bytes,
 }
 
-/// The side that closes a connection after GOAWAY, once its streams have ended.
+/// When a connection closes after GOAWAY, once its streams have ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ClosedBy {
-    Server,
-    /// A frame that reaches a closed socket resets the connection, which discards the output that is still buffered.
-    Client,
+pub(crate) enum Closing {
+    AfterWriting,
+    /// When the client has read everything. A frame that reaches a closed socket resets the connection, which discards
+    /// the output that is still buffered.
+    AfterReceipt,
 }
 
 /// Serves a connection until it closes, passing each request to `on_request`. Sends GOAWAY once `stopping` is ready.
 pub(crate) async fn serve_connection(
     socket: TcpStream,
     streams_max: u32,
-    stopping: impl Future<Output = ClosedBy>,
+    stopping: impl Future<Output = Closing>,
     on_request: impl Fn(&Headers, Stream),
 ) {
     let (peer, session) = (socket.peer_address(), Rc::new(RefCell::new(Session::new(streams_max))));
-    let closed_by = Cell::new(ClosedBy::Server);
+    let _cancels_calls = CancelOnDrop(&session);
+    let closing = Cell::new(Closing::AfterWriting);
     let stop = pin!(async {
-        closed_by.set(stopping.await);
+        closing.set(stopping.await);
         session.borrow_mut().begin_shutdown();
         pending().await
     });
@@ -119,10 +121,10 @@ pub(crate) async fn serve_connection(
     let reading = pin!(read(&socket, &session, on_request));
     let writing = pin!(async {
         write(&socket, &session).await?;
-        match closed_by.get() {
-            ClosedBy::Server => Ok(()),
-            ClosedBy::Client => pending().await,
+        if closing.get() == Closing::AfterReceipt {
+            session.borrow_mut().request_receipt();
         }
+        write(&socket, &session).await
     });
     let (Either::First(ended) | Either::Second(Either::First(ended) | Either::Second(ended))) =
         race(stop, race(reading, writing)).await;
@@ -134,8 +136,16 @@ pub(crate) async fn serve_connection(
             let _best_effort = socket.try_write(&[IoSlice::new(session.output())]);
         }
     }
-    session.close_streams();
     socket.shut_down();
+}
+
+/// Cancels the calls of a connection, also if its future is dropped.
+struct CancelOnDrop<'a>(&'a RefCell<Session>);
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.borrow_mut().close_streams();
+    }
 }
 
 async fn read(

@@ -107,6 +107,8 @@ pub(crate) async fn pull(
         code => return Err(Refusal::of_broker(code, &response.remark().unwrap_or_default())),
     };
     let fields = PullResponse::decode(response.ext()).map_err(|error| internal_error(error.to_string()))?;
+    origin.unread.check(response.body().len())?;
+    let _reserved = origin.unread.reserve(response.body().len());
     let mut parts = vec![Pulled::Status(status)];
     let mut slice = runtime::TimeSlice::start();
     for record in Records::new(response.body()) {
@@ -126,7 +128,6 @@ pub(crate) async fn pull(
             delivery,
         )));
     }
-    origin.unread.check()?;
     parts.push(Pulled::NextOffset(fields.next_begin_offset));
     Ok(parts
         .into_iter()

@@ -53,9 +53,9 @@ pub(crate) struct Popped {
     pub(crate) receipt_handle: String,
 }
 
-/// Pops messages. Omits messages that have exhausted their delivery attempts or that match the filter only through a
-/// tag hash collision.
-pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest) -> Outcome<Vec<Popped>> {
+/// Pops messages, and also returns the size of their records. Omits messages that have exhausted their delivery attempts
+/// or that match the filter only through a tag hash collision.
+pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest) -> Outcome<(Vec<Popped>, usize)> {
     let (brokers, address, limit) = (&proxy.brokers, &pop_request.address, pop_request.limit);
     let (code, header): (RequestCode, &dyn Header) = match &pop_request.header {
         PopHeader::Topic(header) => (RequestCode::POP_MESSAGE, header),
@@ -68,7 +68,7 @@ pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest) -> Outcome<
     let response = brokers.invoke_with(address, code, write, Bytes::new(), limit).await?;
     match response.response_code() {
         ResponseCode::SUCCESS => {}
-        ResponseCode::POLLING_TIMEOUT | ResponseCode::PULL_NOT_FOUND => return Ok(Vec::new()),
+        ResponseCode::POLLING_TIMEOUT | ResponseCode::PULL_NOT_FOUND => return Ok((Vec::new(), 0)),
         code => return Err(Refusal::of_broker(code, &response.remark().unwrap_or_default())),
     }
     let internal_error = |problem: String| {
@@ -111,7 +111,7 @@ pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest) -> Outcome<
             receipt_handle,
         });
     }
-    Ok(popped)
+    Ok((popped, response.body().len()))
 }
 
 /// Per-message metadata from the header of a pop response.

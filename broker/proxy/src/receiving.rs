@@ -15,6 +15,7 @@ use crate::refusal::{Outcome, Refusal, ok};
 use crate::service::Proxy;
 use crate::settings::{attempts_max, is_lite, is_push};
 use crate::subscription::subscription_of;
+use crate::unread::{Reserved, Unread};
 use crate::wire::{self, Code, ReceiveMessageRequest, ReceiveMessageResponse, Received, Settings, Status, Timestamp};
 use crate::{lite, renewal};
 use protocol::body::heartbeat::ConsumeType;
@@ -37,6 +38,9 @@ const FAILOVER_RESERVE: Duration = Duration::from_millis(500);
 /// Group attribute that binds a consumer group to a parent topic of lite topics.
 const LITE_BIND_TOPIC: &str = "lite.bind.topic";
 
+/// Popped messages, which count as an unread response.
+type Batch = (Vec<Popped>, Reserved);
+
 /// Handles `ReceiveMessage`.
 pub(crate) async fn receive(
     proxy: &Rc<Proxy>,
@@ -45,13 +49,7 @@ pub(crate) async fn receive(
     origin: &Origin,
 ) -> Outcome<Vec<ReceiveMessageResponse>> {
     let is_renewed = request.auto_renew && proxy.options.limits.auto_renew;
-    let (mut popped, was_known) = pop_across_failovers(proxy, caller, request, origin, is_renewed).await?;
-    if !popped.is_empty()
-        && let Err(refusal) = origin.unread.check()
-    {
-        release(proxy, popped);
-        return Err(refusal);
-    }
+    let ((mut popped, _reserved), was_known) = pop_across_failovers(proxy, caller, request, origin, is_renewed).await?;
     // While the clients are locked, no other thread can remove this one and miss its new messages.
     let clients = proxy.clients();
     if was_known && clients.get(&caller.client_id).is_none() {
@@ -84,7 +82,7 @@ async fn pop_across_failovers(
     request: &ReceiveMessageRequest,
     origin: &Origin,
     is_renewed: bool,
-) -> Outcome<(Vec<Popped>, bool)> {
+) -> Outcome<(Batch, bool)> {
     let (brokers, queue) = (&proxy.brokers, request.message_queue.as_ref());
     let topic = topic_of(queue.and_then(|queue| queue.topic.as_ref()))?;
     let group = group_of(request.group.as_ref())?;
@@ -130,15 +128,16 @@ async fn pop_across_failovers(
 
 /// Pops in a separate task. If the client cancels its call while the broker holds the pop, that task releases the
 /// messages, so that they do not wait out their invisible time.
-async fn pop_or_release(proxy: &Rc<Proxy>, origin: &Origin, request: PopRequest) -> Outcome<Vec<Popped>> {
+async fn pop_or_release(proxy: &Rc<Proxy>, origin: &Origin, request: PopRequest) -> Outcome<Batch> {
     if origin.pops.count() / POPS_PER_CALL >= proxy.options.limits.calls_per_connection_max as usize {
         let text = "this connection has too many cancelled receives that still wait; fix: let receives finish";
         return Err(Refusal::new(Code::TooManyRequests, text));
     }
     let (sender, receiver) = oneshot::channel();
     let (proxy, in_flight) = (Rc::clone(proxy), [proxy.shared.pops.add(), origin.pops.add()]);
+    let unread = Arc::clone(&origin.unread);
     runtime::spawn(async move {
-        if let Err(Ok(undelivered)) = sender.send(pop_in_order(&proxy, &request).await) {
+        if let Err(Ok((undelivered, _reserved))) = sender.send(pop_in_order(&proxy, &request, &unread).await) {
             let count = undelivered.len() as u64;
             release(&proxy, undelivered);
             proxy.shared.undelivered.fetch_add(count, Ordering::Release);
@@ -264,15 +263,23 @@ fn may_reorder_a_batch(proxy: &Proxy, receive: &Receive<'_>) -> bool {
 
 /// Pops messages. If the group became FIFO while the broker was holding an unordered pop request, releases the popped
 /// messages and returns none.
-async fn pop_in_order(proxy: &Rc<Proxy>, request: &PopRequest) -> Outcome<Vec<Popped>> {
+async fn pop_in_order(proxy: &Rc<Proxy>, request: &PopRequest, unread: &Arc<Unread>) -> Outcome<Batch> {
     let popped = pop(proxy, request).await;
     if let (Err(_gone), PopHeader::Lite(header)) = (&popped, &request.header) {
         // A broker that was down or unreachable has lost its clients' subscriptions.
         proxy.clients().mark_for_resync(&header.client_id);
     }
-    let popped = popped?;
+    let (popped, size) = popped?;
+    if !popped.is_empty()
+        && let Err(refusal) = unread.check(size)
+    {
+        release(proxy, popped);
+        return Err(refusal);
+    }
+    // Further pops can return while this one waits for the configuration.
+    let reserved = unread.reserve(size);
     if popped.is_empty() || !matches!(&request.header, PopHeader::Topic(header) if !header.order) {
-        return Ok(popped);
+        return Ok((popped, reserved));
     }
     let config = proxy
         .shared
@@ -280,10 +287,10 @@ async fn pop_in_order(proxy: &Rc<Proxy>, request: &PopRequest) -> Outcome<Vec<Po
         .at(&proxy.brokers, &request.address, &request.group)
         .await;
     if config.as_ref().is_ok_and(|config| !config.consume_message_orderly) {
-        return Ok(popped);
+        return Ok((popped, reserved));
     }
     release(proxy, popped);
-    config.map(|_fifo| Vec::new())
+    config.map(|_fifo| (Vec::new(), reserved))
 }
 
 fn release(proxy: &Rc<Proxy>, undelivered: Vec<Popped>) {

@@ -5,17 +5,17 @@
 
 use crate::calls::{Origin, dispatch};
 use crate::error::Error;
-use crate::http2::{ClosedBy, serve_connection};
+use crate::http2::{Closing, serve_connection};
 use crate::options::Options;
 use crate::remoting_port::{self, RemotingPort};
 use crate::service::Proxy;
 use crate::shutdown::{Counted, Counter};
 use crate::unread::Unread;
 use remoting::{Connections, Limits};
-use runtime::sync::{Either, join_all, race};
+use runtime::sync::{join_all, race};
 use runtime::{Detached, TcpListener};
 use std::cell::{Cell, RefCell};
-use std::future::Future;
+use std::future::{Future, pending};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -136,7 +136,7 @@ async fn accept(proxy: &Proxy, listener: TcpListener, by_thread: &[Counter]) {
     }
 }
 
-/// Serves a connection until it closes. Drops it if no call arrives within [`FIRST_CALL_TIMEOUT`].
+/// Serves a connection until it closes. Drops it if it stalls, or if no call arrives within [`FIRST_CALL_TIMEOUT`].
 async fn serve_client(proxy: Rc<Proxy>, stream: Detached, peer: SocketAddr, _open: Counted) {
     let stream = match stream.attach() {
         Ok(stream) => stream,
@@ -154,25 +154,35 @@ async fn serve_client(proxy: Rc<Proxy>, stream: Detached, peer: SocketAddr, _ope
     let (limits, downloading) = (&proxy.options.limits, Cell::new(None));
     let stopping = async {
         proxy.shutdown.clone().begun().await;
-        // A large response may still be in a buffer. Only the client's closing shows that it has arrived.
+        // A large response may still be in a buffer.
         let may_download = origin
             .last_download
             .get()
             .is_some_and(|began| began.elapsed() < limits.shutdown_time);
         downloading.set(may_download.then(|| proxy.shutdown.track()));
         if may_download {
-            ClosedBy::Client
+            Closing::AfterReceipt
         } else {
-            ClosedBy::Server
+            Closing::AfterWriting
         }
     };
     let calls_max = limits.calls_per_connection_max;
-    let mut served = pin!(serve_connection(stream, calls_max, stopping, |headers, stream| {
+    let served = pin!(serve_connection(stream, calls_max, stopping, |headers, stream| {
         has_called.set(true);
         dispatch(&proxy, &origin, headers, stream);
     }));
-    let ended = race(served.as_mut(), runtime::sleep(FIRST_CALL_TIMEOUT)).await;
-    if matches!(ended, Either::Second(())) && has_called.get() {
-        served.await;
-    }
+    let abandoned = pin!(async {
+        let stalled = async {
+            origin.unread.stalled().await;
+            tracing::warn!(%peer, "closing a gRPC connection that does not read its responses");
+        };
+        let silent = async {
+            runtime::sleep(FIRST_CALL_TIMEOUT).await;
+            if has_called.get() {
+                pending::<()>().await;
+            }
+        };
+        race(stalled, silent).await;
+    });
+    race(served, abandoned).await;
 }

@@ -87,7 +87,7 @@ async fn negotiate(
     proxy.admit(caller, &requested).await?;
     let consumer = settings::consumer_of(&requested)?;
     let settings = settings::effective(proxy, requested).await?;
-    unread.check()?;
+    unread.check(0)?;
     proxy.clients().set(caller, settings.clone(), consumer, stream);
     let command = TelemetryCommand {
         status: ok(),

@@ -25,6 +25,7 @@ pub(super) const CONNECTION_WINDOW: u32 = 4 << 20;
 /// A window is updated when this many of its bytes have been consumed.
 const UPDATE_STEP: usize = 256 << 10;
 const SHUTDOWN_PING: [u8; 8] = *b"shutdown";
+const RECEIPT_PING: [u8; 8] = *b"received";
 
 pub(super) struct Session {
     phase: Phase,
@@ -43,6 +44,7 @@ pub(super) struct Session {
     /// The streams with unsent parts. They take turns, one data frame at a time.
     sending: VecDeque<StreamId>,
     has_sent_headers: bool,
+    awaits_receipt: bool,
     output: BytesMut,
     /// The task of the connection.
     driver: Waiter,
@@ -100,6 +102,7 @@ impl Session {
             initial_window: DEFAULT_WINDOW.into(),
             sending: VecDeque::new(),
             has_sent_headers: false,
+            awaits_receipt: false,
             output: BytesMut::new(),
             driver: Waiter::default(),
         }
@@ -142,6 +145,12 @@ impl Session {
         self.phase = Phase::Stopping;
         self.put_goaway(frame::U31_MAX, frame::NO_ERROR);
         frame::put(&mut self.output, frame::PING, 0, 0, &SHUTDOWN_PING);
+    }
+
+    /// Extends a shutdown until the client responds to a ping, which proves that it has read all earlier frames.
+    pub(super) fn request_receipt(&mut self) {
+        self.awaits_receipt = true;
+        frame::put(&mut self.output, frame::PING, 0, 0, &RECEIPT_PING);
     }
 
     /// Tells the client why the connection closes.

@@ -339,6 +339,37 @@ fn another_implementation_exchanges_headers_and_large_bodies() {
     simulation.block_on(node, exchange, Duration::from_secs(600)).unwrap();
 }
 
+/// The Java client keeps a connection open after GOAWAY.
+#[test]
+fn a_confirmed_shutdown_does_not_wait_for_the_client_to_close() {
+    let (simulation, address) = (Simulation::new(1, sim::Options::default()), ([10, 0, 0, 1], 1).into());
+    let node = simulation.node("node", [10, 0, 0, 1].into());
+    simulation.start(node, pending::<()>);
+    let exchange = async move {
+        let listener = runtime::TcpListener::bind(address, false).unwrap();
+        let stopping = async {
+            runtime::sleep(Duration::from_secs(1)).await;
+            Closing::AfterReceipt
+        };
+        runtime::spawn(
+            async move { serve_connection(listener.accept().await.unwrap().0, 1, stopping, echo_request).await },
+        );
+        let (socket, mut input) = (
+            TcpStream::connect(address).await.unwrap(),
+            BytesMut::with_capacity(1000),
+        );
+        socket.try_write(&[IoSlice::new(PREFACE)]).unwrap();
+        while socket.read(&mut input).await.unwrap() > 0 {
+            for ping in std::iter::from_fn(|| Frame::split(&mut input).unwrap()).filter(|frame| frame.kind == PING) {
+                let mut output = BytesMut::new();
+                put(&mut output, PING, ACK, 0, &ping.payload);
+                socket.try_write(&[IoSlice::new(&output)]).unwrap();
+            }
+        }
+    };
+    simulation.block_on(node, exchange, Duration::from_secs(5)).unwrap();
+}
+
 /// Mostly valid frames, so that a connection lasts for several.
 fn any_frame() -> impl Strategy<Value = (u8, u8, StreamId, Vec<u8>)> {
     let id = || (0..6_u32).prop_map(|number| 2 * number + 1);

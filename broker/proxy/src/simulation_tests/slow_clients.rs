@@ -85,6 +85,28 @@ fn unread_responses_are_limited_until_the_client_reads_them() {
 }
 
 #[test]
+fn the_total_limit_holds_for_many_connections_until_stalled_ones_are_closed() {
+    let request = large_route_request();
+    World::new().run(async move {
+        let mut unread = Vec::new();
+        for calls in [16; 3].into_iter().chain([1; 16]) {
+            let channel = Channel::open(0).await;
+            for _call in 0..calls {
+                unread.push(channel.start("QueryRoute", request.clone()).await.unwrap());
+            }
+        }
+        let reading = Channel::open(0).await;
+        let is_served = async || {
+            let call = reading.start("QueryRoute", request.clone()).await.unwrap();
+            call.collect().await.unwrap().to_bytes().len() > 4 << 20
+        };
+        assert!(!is_served().await);
+        runtime::sleep(Duration::from_secs(35)).await;
+        assert!(is_served().await);
+    });
+}
+
+#[test]
 fn a_send_is_refused_for_unread_responses_only_before_it_is_stored() {
     let world = World::new();
     let mut request = send_request("", 1);

@@ -1,6 +1,6 @@
 //! Applies the frames from a client to its session.
 
-use super::{CONNECTION_WINDOW, DEFAULT_WINDOW, Phase, SHUTDOWN_PING, STREAM_WINDOW, Session};
+use super::{CONNECTION_WINDOW, DEFAULT_WINDOW, Phase, RECEIPT_PING, SHUTDOWN_PING, STREAM_WINDOW, Session};
 use crate::http2::frame::{self, Frame, ProtocolError, StreamId};
 use crate::http2::{Headers, Response, put_field, request};
 use bytes::{Buf as _, BufMut as _, BytesMut};
@@ -212,6 +212,8 @@ impl Session {
         let payload = frame.fixed::<8>()?;
         if !frame.has(frame::ACK) {
             frame::put(&mut self.output, frame::PING, frame::ACK, 0, &payload);
+        } else if payload == RECEIPT_PING {
+            self.awaits_receipt = false;
         } else if self.phase == Phase::Stopping && payload == SHUTDOWN_PING {
             self.phase = Phase::Draining(self.last_stream);
             self.put_goaway(self.last_stream, frame::NO_ERROR);

@@ -54,7 +54,7 @@ impl Session {
         }
         match self.phase {
             _ if !self.output.is_empty() => Poll::Ready(true),
-            Phase::Draining(_) if self.streams.is_empty() => Poll::Ready(false),
+            Phase::Draining(_) if self.streams.is_empty() && !self.awaits_receipt => Poll::Ready(false),
             _ => Poll::Pending,
         }
     }
