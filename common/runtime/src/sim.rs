@@ -93,6 +93,12 @@ impl NodeContext {
         nodes.iter().position(|node| node.address == address).map(NodeId)
     }
 
+    /// The addresses of a simulated host name, and the time that this node needs to resolve it.
+    pub(crate) fn host(&self, name: &str) -> Option<(Vec<IpAddr>, Duration)> {
+        let addresses = self.world.hosts.borrow().get(name)?.clone();
+        Some((addresses, self.world.nodes.borrow()[self.place.node.0].lookup_delay))
+    }
+
     pub(crate) fn wall_clock_ms(&self) -> i64 {
         let offset = self.world.nodes.borrow()[self.place.node.0].wall_clock_offset_ms;
         let passed = i64::try_from(self.world.now() / 1_000_000).unwrap_or(i64::MAX);
@@ -216,6 +222,7 @@ impl Simulation {
             paused: false,
             held: Vec::new(),
             wall_clock_offset_ms: 0,
+            lookup_delay: Duration::ZERO,
             rng: fastrand::Rng::with_seed(self.world.seed),
             stop_requested: false,
             stop_waiters: Vec::new(),
@@ -350,6 +357,12 @@ impl Simulation {
         self.world.network.borrow_mut().heal_all();
     }
 
+    /// Loses this share of the packets between two nodes, in both directions, until it is set to 0. As in TCP, the delay
+    /// doubles with each loss of the same packet.
+    pub fn set_packet_loss(&self, one: NodeId, other: NodeId, per_million: u32) {
+        self.world.network.borrow_mut().set_loss(one, other, per_million);
+    }
+
     /// Resets every connection between two nodes.
     pub fn reset_connections(&self, one: NodeId, other: NodeId) {
         self.world.network.borrow_mut().reset_between(&self.world, one, other);
@@ -361,6 +374,11 @@ impl Simulation {
             .hosts
             .borrow_mut()
             .insert(name.to_owned(), addresses.to_vec());
+    }
+
+    /// Makes each lookup of a name from [`Simulation::set_host`] take this long on one node.
+    pub fn set_lookup_delay(&self, node: NodeId, delay: Duration) {
+        self.world.nodes.borrow_mut()[node.0].lookup_delay = delay;
     }
 
     /// Moves a node's wall clock, forwards or backwards; monotonic time is not touched.

@@ -33,7 +33,11 @@ const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(30);
 /// As getaddrinfo(3).
 pub async fn lookup_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     #[cfg(feature = "sim")]
-    if let Some(known) = simulated().and_then(|here| here.world.hosts.borrow().get(host).cloned()) {
+    if let Some((known, delay)) = simulated().and_then(|here| here.host(host)) {
+        if !delay.is_zero() {
+            crate::mark!("slow name lookup");
+            crate::sleep(delay).await;
+        }
         return Ok(known.into_iter().map(|ip| SocketAddr::new(ip, port)).collect());
     }
     let host = host.to_owned();

@@ -31,6 +31,8 @@ pub(crate) struct Network {
     listeners: BTreeMap<u64, Listener>,
     /// Partitioned (source, destination) node pairs, whose packets are dropped.
     cut: BTreeSet<(NodeId, NodeId)>,
+    /// Lasting packet loss by (source, destination), in parts per million.
+    loss: BTreeMap<(NodeId, NodeId), u32>,
     last_id: u64,
     next_port: u16,
 }
@@ -448,6 +450,11 @@ impl Network {
         self.cut.clear();
     }
 
+    pub(crate) fn set_loss(&mut self, one: NodeId, other: NodeId, per_million: u32) {
+        self.loss.insert((one, other), per_million);
+        self.loss.insert((other, one), per_million);
+    }
+
     /// Resets every connection between two nodes.
     pub(crate) fn reset_between(&mut self, world: &World, one: NodeId, other: NodeId) {
         let between: Vec<ConnectionId> = self
@@ -471,6 +478,7 @@ impl Network {
             return;
         };
         let local = connection.ends[0].node == connection.ends[1].node;
+        let link = (connection.ends[side].node, connection.ends[1 - side].node);
         let end = &mut connection.ends[side];
         let mut delay = if local {
             world.between(Duration::from_micros(5), Duration::from_micros(30))
@@ -482,6 +490,13 @@ impl Network {
         }
         if !local && world.roll(end.node, FaultKind::PacketLoss) {
             delay += nanos(RETRANSMIT) + world.below(nanos(RETRANSMIT));
+        }
+        let loss = self.loss.get(&link).copied().unwrap_or(0);
+        let mut backoff = RETRANSMIT;
+        while backoff < world.options.tcp_timeout && world.chance(loss) {
+            world.count_fault(FaultKind::PacketLoss);
+            delay += nanos(backoff);
+            backoff *= 2;
         }
         let sent = world.now();
         // Preserve order: never arrive before the previous packet.

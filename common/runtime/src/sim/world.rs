@@ -81,6 +81,7 @@ pub(crate) struct Node {
     pub(crate) paused: bool,
     pub(crate) held: Vec<TaskId>,
     pub(crate) wall_clock_offset_ms: i64,
+    pub(crate) lookup_delay: Duration,
     pub(crate) rng: fastrand::Rng,
     pub(crate) stop_requested: bool,
     pub(crate) stop_waiters: Vec<Waker>,
