@@ -170,6 +170,7 @@ pub(crate) async fn promote(replica: &Rc<Replica>, epoch: i32, others: &[u32]) {
     for shard in replica.own_shards() {
         shard.slave_state.await_no_writers().await;
     }
+    runtime::mark!("promotion began");
     // Set this before the first message is accepted.
     replica.set_in_sync(others);
     for shard in replica.own_shards() {

@@ -344,6 +344,7 @@ impl Group {
                 ),
             ));
         }
+        runtime::mark!("election committed");
         self.master = Some(id);
         self.master_epoch = next_epoch(master_epoch, last_epoch);
         self.set_in_sync(BTreeSet::from([id]));

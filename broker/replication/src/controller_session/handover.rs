@@ -124,6 +124,7 @@ impl ControllerSession {
         let left = |limit: Duration| limit.saturating_sub(started.elapsed());
         let close = |replica: Rc<Replica>| async move { replica.gate.close() };
         self.replica.call_all(close).await;
+        runtime::mark!("handover holds requests");
         // A slow request that does not write, such as a query, must not prevent the handover.
         let _elapsed = runtime::timeout(left(DRAIN_TIMEOUT), in_flight::drain(&self.replica)).await;
         let limit = left(DRAIN_TIMEOUT);
@@ -132,8 +133,10 @@ impl ControllerSession {
         };
         self.replica.call_all(pause).await;
         self.replica.call_all(stop_writing).await;
+        runtime::mark!("handover stops writes");
         let replicated = runtime::timeout(left(HOLD_TIMEOUT), self.await_all(is_replicated)).await;
         replicated.map_err(|_elapsed| HandoverError::NotReplicated)?;
+        runtime::mark!("handover requests an election");
         let elected = runtime::timeout(left(HOLD_TIMEOUT), self.elect_one_of(candidates)).await;
         match elected {
             _ if self.has_successor() => Ok(()),
