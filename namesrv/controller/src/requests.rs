@@ -48,14 +48,13 @@ impl Response {
         Response { body, ..self }
     }
 
-    /// Adds the peer list, so that brokers learn of membership changes even if the leader does not change.
-    fn with_peers(self, peers: String) -> Response {
+    fn with_field(self, name: &'static str, value: String) -> Response {
         let fields = self.fields;
         let fields: WriteFields = Box::new(move |writer| {
             if let Some(fields) = fields {
                 fields(writer);
             }
-            writer.put("peers", &peers);
+            writer.put(name, &value);
         });
         Response {
             fields: Some(fields),
@@ -129,10 +128,14 @@ async fn handle(controller: &Controller, connection: &Connection, request: &Fram
     let code = request.request_code();
     match code {
         Rpc::APPEND | Rpc::VOTE | Rpc::SNAPSHOT | Rpc::HAS_BEGUN | Rpc::STATUS => {
+            raft::check_recipient(controller, request)?;
             let response = raft::handle_request(controller, request).await;
             let body =
                 response.map_err(|error| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, error.to_string()))?;
-            return Ok(Response::default().with_body(body));
+            let releases = controller.network.releases.borrow().encode();
+            return Ok(Response::default()
+                .with_body(body)
+                .with_field(raft::releases::FIELD, releases));
         }
         RequestCode::CONTROLLER_GET_METADATA_INFO => return Ok(metadata(controller)),
         RequestCode::GET_CONTROLLER_CONFIG => {
@@ -163,7 +166,8 @@ async fn handle(controller: &Controller, connection: &Connection, request: &Fram
     match code {
         RequestCode::BROKER_HEARTBEAT => {
             let response = heartbeat(controller, connection, request).await?;
-            Ok(response.with_peers(controller.options.peers.borrow().text()))
+            // Brokers must learn of membership changes even if the leader does not change.
+            Ok(response.with_field("peers", controller.options.peers.borrow().text()))
         }
         RequestCode::CONTROLLER_SET_PEERS => {
             let changed = reconfigure::set_peers(controller, &String::from_utf8_lossy(request.body())).await;

@@ -100,6 +100,7 @@ pub struct Controller {
     pub(crate) reconfiguring: Semaphore,
     /// The client for requests to other controllers.
     pub(crate) rpc: RpcClient,
+    pub(crate) network: Network,
     ended: RefCell<Option<Ended>>,
     has_ended: Notify,
     /// Relays each change of Raft's metrics. Raft's own channel wakes waiters in random order, which would make
@@ -186,7 +187,7 @@ impl Controller {
         };
         let config = config.validate().map_err(|error| StartError::Raft(Box::new(error)))?;
         let own_id = options.peers.borrow().own_id();
-        let raft = Raft::new(own_id, Arc::new(config), network, log.clone(), states.clone())
+        let raft = Raft::new(own_id, Arc::new(config), network.clone(), log.clone(), states.clone())
             .await
             .map_err(|error| StartError::Raft(Box::new(error)))?;
         let mut reports = raft.metrics();
@@ -201,6 +202,7 @@ impl Controller {
             identity_is_saved: Cell::new(votes || saved.is_some()),
             reconfiguring: Semaphore::new(1),
             rpc,
+            network,
             ended: RefCell::default(),
             has_ended: Notify::new(),
             metrics_changed: Notify::new(),
@@ -366,6 +368,18 @@ impl Controller {
             && metrics
                 .millis_since_quorum_ack
                 .is_some_and(|millis| millis < QUORUM_TIMEOUT_MS)
+    }
+
+    /// Whether this controller is the leader, and every member, including learners, was last seen running a release
+    /// whose elections can keep the SyncStateSet.
+    #[must_use]
+    pub fn peers_keep_sync_state_sets(&self) -> bool {
+        let (own, releases) = (self.identity.borrow().id, self.network.releases.borrow());
+        let stored = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        self.leads()
+            && stored
+                .nodes()
+                .all(|(id, _node)| *id == own || releases.keeps_sync_state_sets(*id))
     }
 
     /// Commits a command through Raft.

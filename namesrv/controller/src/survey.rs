@@ -89,6 +89,8 @@ pub(crate) async fn status(rpc: &RpcClient, configured: &Peers, peer: &Peer) -> 
         _ => return Err(StatusError::rejected(&response)),
     };
     if status.name != peer.name {
+        // The next connection resolves the host name again.
+        rpc.disconnect(&peer.address);
         return Err(StatusError::WrongName {
             address: peer.address.clone(),
             name: status.name,

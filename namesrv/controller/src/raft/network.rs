@@ -1,7 +1,9 @@
 //! Raft transport: openraft's messages as JSON in remoting frames, on the port that brokers and mqadmin also use.
 
+use crate::groups::Refused;
 use crate::members::Identity;
-use crate::peers::Peers;
+use crate::peers::{Peer, Peers};
+use crate::raft::releases::{self, Releases};
 use crate::raft::{Node, RPC_TIMEOUT, Types};
 use crate::server::Controller;
 use crate::survey::Stage;
@@ -32,6 +34,10 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// The header field with the sender's [`Identity::founders`]. Version 0.1 does not send it.
 const FOUNDERS: &str = "founders";
+/// The header field with the name of the controller that a request is for. Earlier releases neither send nor check it.
+const RECIPIENT: &str = "recipient";
+/// The response to a request that is for another controller.
+const WRONG_RECIPIENT: ResponseCode = ResponseCode(19_290);
 
 /// The request codes that [`handle_request`] serves. They are well outside the range that RocketMQ uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +68,7 @@ pub(crate) struct Network {
     identity: Rc<RefCell<Identity>>,
     /// The controllers whose last request failed.
     unreachable: Rc<RefCell<BTreeSet<u64>>>,
+    pub(crate) releases: Rc<RefCell<Releases>>,
 }
 
 /// The client for one other controller.
@@ -79,13 +86,31 @@ impl Network {
             peers,
             identity,
             unreachable: Rc::default(),
+            releases: Rc::default(),
         }
     }
 
     /// Sends a request. Logs only when a controller becomes unreachable or reachable again, not on every attempt.
-    async fn invoke(&self, id: u64, address: &str, code: RequestCode, body: Bytes) -> io::Result<Frame> {
-        let header = |out: &mut HeaderWriter<'_>| out.put(FOUNDERS, &self.identity.borrow().founders);
+    async fn invoke(&self, id: u64, peer: &Peer, code: RequestCode, body: Bytes) -> io::Result<Frame> {
+        let address = &peer.address;
+        let header = |out: &mut HeaderWriter<'_>| {
+            out.put(FOUNDERS, &self.identity.borrow().founders);
+            out.put(RECIPIENT, &peer.name);
+            out.put(releases::FIELD, &self.releases.borrow().encode());
+        };
         let response = self.rpc.invoke(address, code, header, body, RPC_TIMEOUT).await;
+        let response = response.map_err(io::Error::other).and_then(|frame| {
+            match frame.response_code() {
+                ResponseCode::SUCCESS => self.observe(id, &frame),
+                WRONG_RECIPIENT => {
+                    // The next connection resolves the host name again.
+                    self.rpc.disconnect(address);
+                    return Err(io::Error::other(frame.remark().unwrap_or_default().into_owned()));
+                }
+                _ => {}
+            }
+            Ok(frame)
+        });
         let mut unreachable = self.unreachable.borrow_mut();
         match &response {
             Ok(_) if unreachable.remove(&id) => tracing::info!(address, "controller is reachable again"),
@@ -94,7 +119,11 @@ impl Network {
             }
             _ => {}
         }
-        response.map_err(io::Error::other)
+        response
+    }
+
+    fn observe(&self, sender: u64, frame: &Frame) {
+        self.releases.borrow_mut().observe(sender, frame, &self.peers.borrow());
     }
 }
 
@@ -111,20 +140,20 @@ impl RaftNetworkFactory<Types> for Network {
 }
 
 impl PeerClient {
-    /// Returns the peer's address. The configured address takes precedence, because a controller's address can change
+    /// Returns the peer's name and address. The configured address takes precedence, because it can change
     /// without a membership change.
-    fn address(&self) -> String {
+    fn peer(&self) -> Peer {
         let peers = self.network.peers.borrow();
         let peer = match self.node.name.as_str() {
             "" => peers.get(self.id),
             name => peers.find(name).map(|(_id, peer)| peer),
         };
-        peer.map_or(&self.node.address, |peer| &peer.address).clone()
+        peer.cloned().unwrap_or_else(|| self.node.clone().into())
     }
 
     async fn call<A: DeserializeOwned>(&self, code: RequestCode, request: &impl Serialize) -> io::Result<A> {
         let body = serde_json::to_vec(request).map_err(io::Error::other)?;
-        let response = self.network.invoke(self.id, &self.address(), code, body.into()).await?;
+        let response = self.network.invoke(self.id, &self.peer(), code, body.into()).await?;
         if response.response_code() != ResponseCode::SUCCESS {
             return Err(io::Error::other(response.remark().unwrap_or_default().into_owned()));
         }
@@ -182,18 +211,29 @@ impl RaftNetwork<Types> for PeerClient {
     }
 }
 
+/// Rejects a request that is for another controller or cluster. After an address has moved, the sender would otherwise
+/// count this controller's vote and log as those of the previous owner.
+pub(crate) fn check_recipient(controller: &Controller, request: &Frame) -> Result<(), Refused> {
+    let differs = |field, own: &str| request.ext().get(field).is_some_and(|value| value.to_cow() != own);
+    let peers = controller.options.peers.borrow();
+    let name = &peers.own().name;
+    if differs(RECIPIENT, name) {
+        let remark = format!("this address belongs to controller {name}; fix: correct the peer list or the DNS record");
+        return Err(Refused::new(WRONG_RECIPIENT, remark));
+    }
+    if differs(FOUNDERS, &controller.identity.borrow().founders) {
+        let remark = "this controller has not joined the sender's cluster".to_owned();
+        return Err(Refused::new(WRONG_RECIPIENT, remark));
+    }
+    Ok(())
+}
+
 /// Handles a request from another controller.
 ///
 /// # Errors
-/// The request is malformed or comes from another cluster or from this controller, or this controller has not caught up
-/// enough to take part.
+/// The request is malformed or comes from this controller, or this controller has not caught up enough to take part.
 pub(crate) async fn handle_request(controller: &Controller, request: &Frame) -> io::Result<Vec<u8>> {
     let (raft, newcomer, body) = (&controller.raft, &controller.newcomer, request.body());
-    if let Some(founders) = request.ext().get(FOUNDERS)
-        && founders.to_cow() != controller.identity.borrow().founders
-    {
-        return Err(io::Error::other("this controller has not joined the sender's cluster"));
-    }
     // A snapshot is one string, whose size grows with the cluster.
     if request.request_code() != Rpc::SNAPSHOT {
         ElementLimits::REQUEST.check(body).map_err(io::Error::other)?;
@@ -208,7 +248,10 @@ pub(crate) async fn handle_request(controller: &Controller, request: &Frame) -> 
         true => Err(io::Error::other(
             "the request comes from this controller itself; fix: give each controller its own address and id",
         )),
-        false => Ok(()),
+        false => {
+            controller.network.observe(vote.leader_id.node_id, request);
+            Ok(())
+        }
     };
     let response = match request.request_code() {
         Rpc::HAS_BEGUN => {
