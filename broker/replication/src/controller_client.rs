@@ -16,6 +16,7 @@ use remoting::{RequestError, RpcClient};
 use runtime::Instant;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// Timeout of a request to one controller. It allows for a majority of the controllers to persist a state change.
@@ -34,7 +35,7 @@ pub(crate) struct ControllerClient {
     known: KnownControllers,
     /// The configured addresses to resolve if fetchControllerAddrByDnsLookup is set.
     dns_names: Vec<String>,
-    dns: DnsLookup,
+    dns: Rc<DnsLookup>,
     last_lookup: Cell<Option<Instant>>,
     pub(crate) rpc: RpcClient,
     /// The presumed leader: the last controller that responded, or the leader that another controller has reported
@@ -119,7 +120,7 @@ impl ControllerClient {
                 true => remoting::address::split_addresses(config.controllers()),
                 false => Vec::new(),
             },
-            dns: DnsLookup::default(),
+            dns: Rc::default(),
             last_lookup: Cell::new(None),
             rpc,
             leader: RefCell::default(),
@@ -133,8 +134,10 @@ impl ControllerClient {
     async fn look_up(&self) {
         if !self.dns_names.is_empty() && self.last_lookup.get().is_none_or(|at| at.elapsed() >= LOOKUP_INTERVAL) {
             self.last_lookup.set(Some(Instant::now()));
+            let (dns, names) = (Rc::clone(&self.dns), self.dns_names.clone());
+            let refresh = runtime::spawn(async move { dns.refresh(&names).await });
             // A slow resolver must not delay the next attempt at the known addresses.
-            let _elapsed = runtime::timeout(REQUEST_TIMEOUT, self.dns.refresh(&self.dns_names)).await;
+            let _elapsed = runtime::timeout(REQUEST_TIMEOUT, refresh).await;
         }
     }
 

@@ -14,10 +14,10 @@ impl DnsLookup {
     /// Resolves these names and evicts all others from the cache.
     pub(crate) async fn refresh(&self, names: &[String]) {
         self.0.borrow_mut().retain(|name, _addresses| names.contains(name));
-        for name in names {
-            let found = resolve_all(name).await;
-            self.record(name, found);
-        }
+        let lookups = names
+            .iter()
+            .map(async |name| self.record(name, resolve_all(name).await));
+        runtime::sync::join_all(lookups).await;
     }
 
     fn record(&self, name: &str, found: io::Result<Vec<SocketAddr>>) {

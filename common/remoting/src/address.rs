@@ -1,5 +1,6 @@
 //! Parsing and resolution of `host:port` addresses and address lists.
 
+use runtime::resolver::Lookup;
 use std::io;
 use std::net::SocketAddr;
 
@@ -29,23 +30,30 @@ pub fn split_addresses(list: &str) -> Vec<String> {
         .collect()
 }
 
-/// Resolves `host:port` with the system resolver, on the blocking pool. Prefers IPv4, because RocketMQ's clients
-/// identify themselves by IPv4 address.
+/// Resolves `host:port` for a connection. If DNS is slow or unavailable, returns the previous result. Prefers IPv4,
+/// because RocketMQ's clients identify themselves by IPv4 address.
 ///
 /// # Errors
 /// The address is not `host:port`, or the host cannot be resolved.
 #[runtime::boxed(?Send)]
 pub async fn resolve(address: &str) -> io::Result<SocketAddr> {
-    let found = resolve_all(address).await?;
+    let found = resolve_with(address, |lookup| lookup.current_or_previous(runtime::sleep)).await?;
     Ok(*found.first().expect("an empty result is an error"))
 }
 
-/// Like [`resolve`], but returns all addresses of the preferred family. The result is never empty.
+/// Like [`resolve`], but waits for DNS and returns all addresses of the preferred family. The result is never empty.
 ///
 /// # Errors
 /// Same as [`resolve`].
 #[runtime::boxed(?Send)]
 pub async fn resolve_all(address: &str) -> io::Result<Vec<SocketAddr>> {
+    resolve_with(address, Lookup::current).await
+}
+
+async fn resolve_with<F>(address: &str, wait: impl FnOnce(Lookup) -> F) -> io::Result<Vec<SocketAddr>>
+where
+    F: Future<Output = io::Result<Vec<SocketAddr>>>,
+{
     if let Ok(known) = address.parse() {
         return Ok(vec![known]);
     }
@@ -54,7 +62,8 @@ pub async fn resolve_all(address: &str) -> io::Result<Vec<SocketAddr>> {
         .and_then(|(host, port)| Some((host.to_owned(), port.parse::<u16>().ok()?)))
         .filter(|(host, _port)| !host.is_empty())
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, format!("{address:?} is not host:port")))?;
-    let mut found = runtime::socket::lookup_host(&host, port).await?;
+    let mut found = wait(Lookup::start(&host)?).await?;
+    found.iter_mut().for_each(|address| address.set_port(port));
     if found.iter().any(SocketAddr::is_ipv4) {
         found.retain(SocketAddr::is_ipv4);
     }

@@ -32,6 +32,7 @@ pub mod output;
 pub mod probe;
 mod real_file;
 mod replace;
+pub mod resolver;
 mod ring;
 pub mod rng;
 pub mod service_manager;

@@ -589,6 +589,12 @@ impl Simulation {
         self.world.trace_hash()
     }
 
+    /// How often a coverage mark was hit so far. With [`Simulation::run_until`], it stops a run at that mark.
+    #[must_use]
+    pub fn hits(&self, mark: &str) -> u64 {
+        self.world.hits(mark)
+    }
+
     /// Statistics of the run so far.
     #[must_use]
     pub fn report(&self) -> Report {

@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use std::cell::RefCell;
 use std::future::Future as _;
 use std::io::{self, IoSlice};
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::os::fd::AsRawFd as _;
 use std::pin::pin;
 use std::rc::Rc;
@@ -27,21 +27,14 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const PROBES: u32 = 3;
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(30);
 
-/// Resolves a host name with the system resolver, on the blocking pool. A simulation can define names of its own.
+/// Resolves a host name with the system resolver. A simulation can define names of its own.
 ///
 /// # Errors
 /// As getaddrinfo(3).
 pub async fn lookup_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    #[cfg(feature = "sim")]
-    if let Some((known, delay)) = simulated().and_then(|here| here.host(host)) {
-        if !delay.is_zero() {
-            crate::mark!("slow name lookup");
-            crate::sleep(delay).await;
-        }
-        return Ok(known.into_iter().map(|ip| SocketAddr::new(ip, port)).collect());
-    }
-    let host = host.to_owned();
-    crate::task::blocking(move || (host.as_str(), port).to_socket_addrs().map(Iterator::collect)).await
+    let mut found = crate::resolver::Lookup::start(host)?.current().await?;
+    found.iter_mut().for_each(|address| address.set_port(port));
+    Ok(found)
 }
 
 /// Makes the kernel detect an unreachable peer within 30 seconds. Accepted connections inherit this from their

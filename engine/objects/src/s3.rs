@@ -12,8 +12,13 @@ use object_store::client::{
 };
 use object_store::{ClientOptions, RetryConfig};
 use runtime::objects::Error;
+use runtime::resolver::Lookup;
 use rustls::RootCertStore;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -121,8 +126,27 @@ fn response_refusal(error: &str) -> Option<Error> {
     Some(Error::Refused(format!("{problem} ({code}); fix: {fix}")))
 }
 
+/// Unlike hyper's resolver, this one uses the previous addresses while DNS is slow or unavailable.
 #[derive(Clone, Debug)]
-struct Connections(Client<HttpsConnector<connect::HttpConnector>, HttpRequestBody>);
+struct Resolver;
+
+impl tower_service::Service<connect::dns::Name> for Resolver {
+    type Response = std::vec::IntoIter<SocketAddr>;
+    type Error = io::Error;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
+
+    fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, name: connect::dns::Name) -> Self::Future {
+        let lookup = Lookup::start(name.as_str());
+        Box::pin(async { Ok(lookup?.current_or_previous(tokio::time::sleep).await?.into_iter()) })
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Connections(Client<HttpsConnector<connect::HttpConnector<Resolver>>, HttpRequestBody>);
 
 impl Connections {
     #[expect(deprecated, reason = "like the servers, it does without post-quantum algorithms")]
@@ -132,7 +156,7 @@ impl Connections {
             .map_err(|error| Error::Unavailable(format!("failed to set up TLS: {error}")))?
             .with_root_certificates(roots)
             .with_no_client_auth();
-        let mut tcp = connect::HttpConnector::new();
+        let mut tcp = connect::HttpConnector::new_with_resolver(Resolver);
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));

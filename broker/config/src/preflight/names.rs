@@ -54,11 +54,10 @@ pub(super) async fn other_names(config: &BrokerConfig) -> Vec<Finding> {
         found.extend(unresolved(config, "brokerIP2", &config.broker_ip2).await);
     }
     if config.enable_controller_mode {
-        for address in split_addresses(config.controllers()) {
-            if let Some((host, _port)) = split_address(&address) {
-                found.extend(unresolved(config, "controllerAddr", host).await);
-            }
-        }
+        let addresses = split_addresses(config.controllers());
+        let hosts = addresses.iter().filter_map(|address| split_address(address));
+        let lookups = hosts.map(|(host, _port)| unresolved(config, "controllerAddr", host));
+        found.extend(runtime::sync::join_all(lookups).await.into_iter().flatten());
     }
     found
 }

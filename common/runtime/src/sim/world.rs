@@ -120,6 +120,8 @@ pub(crate) struct World {
     pub(crate) network: RefCell<Network>,
     /// The addresses of host names.
     pub(crate) hosts: RefCell<BTreeMap<String, Vec<IpAddr>>>,
+    /// The lookups of each process, by node and incarnation.
+    pub(crate) resolved: RefCell<BTreeMap<(NodeId, u32), crate::resolver::Names>>,
     pub(crate) objects: RefCell<crate::sim::objects::Store>,
 }
 
@@ -146,6 +148,7 @@ impl World {
             disk_observer: RefCell::default(),
             network: RefCell::default(),
             hosts: RefCell::default(),
+            resolved: RefCell::default(),
             objects: RefCell::default(),
         })
     }
@@ -207,6 +210,10 @@ impl World {
     pub(crate) fn count_mark(&self, name: &'static str) {
         self.trace(Trace::Mark, name.len() as u64, 0);
         *self.mark_counts.borrow_mut().entry(name).or_insert(0) += 1;
+    }
+
+    pub(crate) fn hits(&self, mark: &str) -> u64 {
+        self.mark_counts.borrow().get(mark).copied().unwrap_or(0)
     }
 
     pub(crate) fn trace(&self, kind: Trace, first: u64, second: u64) {
