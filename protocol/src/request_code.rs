@@ -195,6 +195,8 @@ codes! {
     FORGET_BROKERS = 19_411;
     /// Makes a master hand over to a slave in its SyncStateSet.
     HAND_OVER_MASTER = 19_420;
+    /// Makes a master that waits for its slaves after a power failure accept writes without them.
+    SKIP_TAIL_RECOVERY = 19_421;
     /// Drains a replica group, or lifts its drain.
     SET_DRAIN = 19_430;
     /// Returns the data that a master still holds.

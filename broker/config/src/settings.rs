@@ -181,6 +181,11 @@ impl Settings {
         at_least_ms(self.config.ha_housekeeping_interval_ms, 6_000)
     }
 
+    #[must_use]
+    pub fn tail_recovery_timeout(&self) -> Duration {
+        at_least_ms(self.config.tail_recovery_timeout_ms, 0)
+    }
+
     /// haMaxTimeSlaveNotCatchup, raised if necessary so that it covers two checks of the slaves' progress.
     #[must_use]
     pub fn slave_lag_max(&self) -> Duration {

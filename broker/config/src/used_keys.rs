@@ -389,6 +389,9 @@ used_keys! {
     /// With controllers: time for which a slave may lag before it leaves the SyncStateSet, in milliseconds. Sends wait
     /// for it meanwhile, so RocketMQ's default of 15000 makes them time out. It is at least 500.
     ha_max_time_slave_not_catchup_ms: i64 = "haMaxTimeSlaveNotCatchup", Kind::LONG, "1500", updatable;
+    /// RingMQ only. Without controllers: time for which a SYNC_MASTER that lost power stays read-only while it waits
+    /// for its slaves, in milliseconds. They may have acknowledged messages that it lacks.
+    tail_recovery_timeout_ms: i64 = "tailRecoveryTimeoutMillis", Kind::LONG, "300000", updatable;
     /// Limit replication to maxHaTransferByteInSecond, so that a slave that catches up leaves bandwidth for clients.
     ha_flow_control_enable: bool = "haFlowControlEnable", Kind::Bool, "false", updatable;
     /// With haFlowControlEnable: maximum bytes per second to each slave, over all shards. It is at least 1024.

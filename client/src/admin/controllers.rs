@@ -92,6 +92,20 @@ impl Admin {
         Ok(String::from_utf8_lossy(response.body()).into_owned())
     }
 
+    /// Makes a master that waits for its slaves after a power failure accept writes without them.
+    ///
+    /// # Errors
+    /// Same as [`Client::invoke`](crate::Client::invoke).
+    pub async fn skip_tail_recovery(&self, master: &str) -> Result<(), Error> {
+        let request = RequestCode::SKIP_TAIL_RECOVERY;
+        success(
+            request,
+            master,
+            self.0.invoke(master, request, &NoFields, Bytes::new()).await?,
+        )
+        .map(drop)
+    }
+
     /// Removes permanently decommissioned brokers from the controllers' metadata.
     ///
     /// # Errors

@@ -17,7 +17,7 @@ pub(super) struct Hidden {
     from: Option<u64>,
     /// Queues with hidden messages.
     queues: BTreeMap<QueueSlot, HiddenPart>,
-    /// The unconfirmed log tail found after a restart.
+    /// The unconfirmed log tail found after a restart or a promotion.
     found: Option<FoundEnd>,
 }
 
@@ -30,10 +30,10 @@ struct HiddenPart {
     times: usize,
 }
 
-/// The unconfirmed log tail found after a restart.
+/// The unconfirmed log tail found after a restart or a promotion.
 #[derive(Debug)]
 struct FoundEnd {
-    /// The end of the log at the restart.
+    /// The end of the log at that time.
     end: u64,
     /// The last queue offset of each queue that has messages in this range.
     last: BTreeMap<QueueSlot, i64>,
@@ -91,24 +91,27 @@ impl Indexes {
         self.hidden.borrow_mut().show(arrival.queue, offset..offset + 1);
     }
 
+    /// Hides the log from a position on. If that would read more than `read_max` bytes, hides all queues instead.
     #[runtime::boxed(?Send)]
-    pub(crate) async fn hide_end(&self, from: u64) {
+    pub(crate) async fn hide_end(&self, from: u64, read_max: u64) {
         let end = self.log.confirmed();
         if from >= end {
             return;
         }
         let mut last = BTreeMap::new();
-        let whole = self
-            .log
-            .each_record(from, end, |_position, view| {
-                if let Some(queue) = self.queues.find(view.topic, view.queue_id.get()) {
-                    let offset = view.queue_offset.0;
-                    let range = last.entry(queue).or_insert(offset..offset);
-                    *range = range.start.min(offset)..range.end.max(offset);
-                }
-            })
-            .await;
-        if !whole.is_ok_and(|whole| whole) {
+        let is_read = end - from <= read_max
+            && self
+                .log
+                .each_record(from, end, |_position, view| {
+                    if let Some(queue) = self.queues.find(view.topic, view.queue_id.get()) {
+                        let offset = view.queue_offset.0;
+                        let range = last.entry(queue).or_insert(offset..offset);
+                        *range = range.start.min(offset)..range.end.max(offset);
+                    }
+                })
+                .await
+                .is_ok_and(|whole| whole);
+        if !is_read {
             // The unreadable part may belong to any queue, and may become readable later.
             self.queues.for_each(|queue, _topic, _queue_id, bounds| {
                 if !bounds.is_empty() {
@@ -120,6 +123,10 @@ impl Indexes {
         hidden.from = Some(from);
         for (queue, offsets) in &last {
             hidden.hide(*queue, offsets.start);
+        }
+        // The new range includes an earlier one.
+        for queue in hidden.found.take().into_iter().flat_map(|found| found.last.into_keys()) {
+            hidden.show(queue, 0..0);
         }
         let last = last.into_iter().map(|(queue, offsets)| (queue, offsets.end));
         hidden.found = Some(FoundEnd {

@@ -25,7 +25,15 @@ impl Shard {
 
     /// After a restart, hides the messages at or after this position from consumers.
     pub async fn hide_end(&self, from: u64) {
-        self.0.indexes.hide_end(from).await;
+        self.0.indexes.hide_end(from, u64::MAX).await;
+    }
+
+    /// Like [`Shard::hide_end`], for a promoted slave. It takes a bounded time, and never makes a message visible.
+    pub async fn hide_inherited(&self, from: u64) {
+        const READ_MAX: u64 = 64 << 20;
+        if self.hidden_from().is_none_or(|hidden| from < hidden) {
+            self.0.indexes.hide_end(from, READ_MAX).await;
+        }
     }
 
     /// The first log position hidden from consumers.
