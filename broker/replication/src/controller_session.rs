@@ -3,6 +3,7 @@
 //! A heartbeat is sent every 250 ms, and immediately when a controller sends a notification or its connection breaks.
 //! The response names the master, so a lost notification delays a role change by only one heartbeat.
 
+mod eligibility;
 pub mod handover;
 mod preferred_leader;
 mod sync_state_set;
@@ -11,17 +12,18 @@ use crate::controller_client::{ControllerClient, ControllerError, GroupState};
 use crate::heartbeat::{self, Heartbeat};
 use crate::known_controllers;
 use crate::persisted_sync_state::PersistedSyncState;
+use crate::phase::{Phase, Shutdown};
 use crate::replica::{Replica, advance_epoch, promote, set_fenced};
-use crate::replica_state::{ReplicaState, is_current};
+use crate::replica_state::ReplicaState;
 use config::settings::{AssignedIdentity, Settings};
 use controller::incarnation::{DUPLICATE, NOT_ADMITTED, Report};
+use eligibility::{Circumstances, Eligibility, Health, STALL_TIMEOUT, Unfit, eligibility, health};
 use protocol::frame::Frame;
 use protocol::header::controller::ControllerHeartbeat;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::{CloseReason, Connection, Connections, Handler, Limits, NoRequests, RpcClient};
-use runtime::Instant;
 use runtime::sync::{Notify, Semaphore};
 use shard::context::{Context, PerCore, Role};
 use shard::control::Control;
@@ -38,9 +40,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stopping master waits for the election of its successor.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// A master hands over its role if its disk stalls for this long, just as it does on a full disk. Clients time out
-/// after 3 s.
-const STALL_TIMEOUT: Duration = Duration::from_millis(1200);
 
 /// Triggers a heartbeat on a notification from a controller, or when a connection closes. Also serves a controller's
 /// request for a handover.
@@ -109,13 +108,11 @@ pub struct ControllerSession {
     duplicate: Cell<bool>,
     /// The reason why the group has no master, as last logged.
     obstacle: RefCell<Option<String>>,
-    /// The last heartbeat reported a full or stalled disk.
-    is_disk_unfit: Cell<bool>,
+    /// As last logged.
+    unfit: Cell<Option<Unfit>>,
     /// Serializes handovers.
     handover_lock: Semaphore,
-    /// A shutdown has begun, so this broker must not be elected. It may still serve for a while.
-    leaving: Cell<bool>,
-    stopping: Cell<bool>,
+    shutdown: Cell<Shutdown>,
     /// The last heartbeat failed.
     heartbeat_failed: Cell<bool>,
 }
@@ -152,10 +149,9 @@ pub async fn start(
         outdated: Cell::new(None),
         duplicate: Cell::new(false),
         obstacle: RefCell::default(),
-        is_disk_unfit: Cell::new(false),
+        unfit: Cell::default(),
         handover_lock: Semaphore::new(1),
-        leaving: Cell::new(false),
-        stopping: Cell::new(false),
+        shutdown: Cell::default(),
         heartbeat_failed: Cell::new(false),
     })
     .register();
@@ -253,18 +249,28 @@ impl ControllerSession {
         self.replica.call_all(|replica| async move { health(&replica) }).await
     }
 
-    /// Whether another broker should become master instead of this one.
-    fn hands_over(&self, health: &[Health]) -> bool {
-        // Only a master can upload or relocate what fills the disk, so a group without one would never recover.
-        let must_free_disk = self.obstacle.borrow().is_some() && health.iter().any(|logs| logs.retention_blocked);
-        let is_full = !must_free_disk && health.iter().any(|logs| logs.disk_full);
-        let is_stalled = health.iter().any(|logs| logs.stalled);
-        let was_unfit = self.is_disk_unfit.replace(is_full || is_stalled);
-        if self.is_disk_unfit.get() && !was_unfit && !self.stopping.get() {
-            let cause = if is_stalled { "is stalled" } else { "is full" };
+    fn eligibility(&self, cores: &[Health]) -> Eligibility {
+        let circumstances = Circumstances {
+            shutdown: self.shutdown.get(),
+            is_learner: self.settings.is_learner(),
+            is_election_blocked: self.obstacle.borrow().is_some(),
+        };
+        let eligibility = eligibility(cores, circumstances);
+        if self.unfit.replace(eligibility.unfit) != eligibility.unfit
+            && let Some(unfit @ (Unfit::DiskStalled | Unfit::DiskFull)) = eligibility.unfit
+        {
+            let cause = if unfit == Unfit::DiskFull {
+                "is full"
+            } else {
+                "is stalled"
+            };
             tracing::warn!("requesting that another replica be master: the disk {cause}");
         }
-        self.stopping.get() || is_full || is_stalled
+        eligibility
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.shutdown.get() == Shutdown::Stopping
     }
 
     /// Sends a heartbeat. Returns the group state, and whether the group's master is an earlier incarnation of this
@@ -297,27 +303,23 @@ impl ControllerSession {
         let ids: Vec<String> = persisted.in_sync.iter().map(ToString::to_string).collect();
         let log_epoch = cores.iter().map(|logs| logs.epoch).max().unwrap_or(0);
         let verified = cores.iter().all(|logs| logs.current);
-        let learner = self.settings.is_learner();
-        let is_unfit = learner || cores.iter().any(|logs| logs.lost_metadata);
+        let eligibility = self.eligibility(cores);
         let acknowledged: u64 = cores.iter().map(|logs| logs.acknowledged).sum();
         let conflicts = cores.iter().any(|logs| logs.conflicts);
         Heartbeat {
             epoch: log_epoch.max(persisted.master_epoch),
             end: cores.iter().map(|logs| logs.end).sum(),
             more: ControllerHeartbeat {
-                may_be_first: self.identity.first_with_messages && !is_unfit,
+                may_be_first: self.identity.first_with_messages && !eligibility.is_excluded,
                 // Controllers of earlier releases do not know learners, but never elect a broker that hands over.
-                hands_over: is_unfit || self.hands_over(cores),
+                hands_over: eligibility.unfit.is_some(),
                 lost_messages: self.replica_state.has_lost_tail(),
                 last_in_sync: ids.join(";"),
                 last_master_epoch: persisted.master_epoch,
                 last_in_sync_epoch: persisted.in_sync_epoch,
             },
             report: Report {
-                held_epoch: match self.replica.role() {
-                    Role::Master { epoch } => epoch,
-                    Role::Slave => 0,
-                },
+                held_epoch: self.held_epoch(),
                 log_epoch,
                 history: persisted.history.clone(),
                 // Positions in a diverged log are not comparable with those in the other logs.
@@ -330,7 +332,7 @@ impl ControllerSession {
                 lost_tail: self.replica_state.has_recorded_lost_tail(),
                 restored: !verified && (self.replica_state.is_restored() || self.outdated.get() == Some(true)),
                 duplicate: !verified && self.duplicate.get(),
-                ineligible: is_unfit || self.stopping.get() || self.leaving.get(),
+                ineligible: eligibility.is_excluded,
                 can_hand_over: true,
                 ..heartbeat::report(&self.settings, &self.identity)
             },
@@ -356,7 +358,7 @@ impl ControllerSession {
         let same_epoch =
             |state: &GroupState| state.history == known.history && state.master_epoch == known.master_epoch;
         let other_master = |state: &GroupState| state.master.is_some_and(|master| master != self.own_id());
-        if self.stopping.get() || !same_epoch(outdated) && !other_master(outdated) {
+        if self.is_stopping() || !same_epoch(outdated) && !other_master(outdated) {
             return;
         }
         let Some(current) = self
@@ -397,22 +399,26 @@ impl ControllerSession {
 
     /// Restarts a master as a slave, since its log may have to be truncated.
     fn step_down(&self, reason: &str) {
-        if let Role::Master { epoch } = self.replica.role()
-            && self.restart_once()
-        {
+        if !self.replica.phase().follows() && self.restart_once() {
+            let epoch = self.held_epoch();
             tracing::warn!(epoch, reason, "this broker is no longer master; restarting as a slave");
+        }
+    }
+
+    /// The epoch in which this broker is master, or 0.
+    fn held_epoch(&self) -> i32 {
+        match self.replica.role() {
+            Role::Master { epoch } => epoch,
+            Role::Slave => 0,
         }
     }
 
     /// Requests a restart within the process. Returns false, and does nothing, if the broker is already stopping.
     fn restart_once(&self) -> bool {
-        if self.stopping.replace(true) {
-            return false;
-        }
-        if self.leaving.get() {
-            self.replica.stop.stop();
-        } else {
-            self.replica.stop.restart();
+        match self.shutdown.replace(Shutdown::Stopping) {
+            Shutdown::None => self.replica.stop.restart(),
+            Shutdown::Leaving => self.replica.stop.stop(),
+            Shutdown::Stopping => return false,
         }
         true
     }
@@ -432,7 +438,7 @@ impl ControllerSession {
         let role = self.replica.role();
         if state.master != Some(self.own_id()) {
             match role {
-                Role::Master { .. } if self.replica.handing_over.get() => {}
+                Role::Master { .. } if self.replica.phase() == Phase::HandingOver => {}
                 Role::Master { .. } => self.step_down("the controllers started a newer epoch"),
                 Role::Slave if state.master.is_some() => {
                     let endpoint =
@@ -447,9 +453,9 @@ impl ControllerSession {
         }
         let epoch = state.master_epoch;
         match role {
-            Role::Slave if self.stopping.get() => return,
+            Role::Slave if self.is_stopping() => return,
             // The cores may be changing their role. A later heartbeat repeats the election's result.
-            _ if self.replica.handing_over.get() && !self.replica.gate.is_open() => return,
+            _ if self.replica.gate.is_holding() => return,
             Role::Slave if self.settings.is_learner() => {
                 if before != state {
                     tracing::error!(
@@ -576,7 +582,7 @@ impl ControllerSession {
     /// Begins a shutdown: a master hands over if it can.
     #[runtime::boxed(?Send)]
     pub async fn leave(&self) {
-        self.leaving.set(true);
+        self.shutdown.update(|before| before.max(Shutdown::Leaving));
         self.heartbeat_due.notify_one();
         match self.hand_over_to(None).await {
             Ok(_) | Err(handover::HandoverError::NotMaster | handover::HandoverError::NoSlave) => {}
@@ -587,7 +593,7 @@ impl ControllerSession {
     /// If this broker is still master at its shutdown, lets the controllers elect an in-sync slave.
     #[runtime::boxed(?Send)]
     pub async fn resign(&self) {
-        self.stopping.set(true);
+        self.shutdown.set(Shutdown::Stopping);
         let handed = async {
             while self.replica.role() != Role::Slave && !self.heartbeat_failed.get() {
                 {
@@ -604,51 +610,4 @@ impl ControllerSession {
             tracing::warn!("handover timed out; the group has no master until the next election");
         }
     }
-}
-
-/// The state of one core's logs.
-#[derive(Default)]
-struct Health {
-    /// The sum of the logs' end positions.
-    end: u64,
-    /// The highest epoch in any of the logs; 0 if all are empty.
-    epoch: i32,
-    /// At least one log no longer accepts writes.
-    stalled: bool,
-    disk_full: bool,
-    retention_blocked: bool,
-    /// A shard has lost its checkpoints, and has not received the master's metadata since.
-    lost_metadata: bool,
-    /// The sum of the logs' known acknowledged positions.
-    acknowledged: u64,
-    /// See [`is_current`].
-    current: bool,
-    /// Truncation was refused for at least one log.
-    conflicts: bool,
-}
-
-fn health(replica: &Replica) -> Health {
-    let mut health = Health {
-        current: is_current(replica),
-        ..Health::default()
-    };
-    for shard in replica.own_shards() {
-        let end = shard.engine.log_end().position;
-        health.end += end;
-        health.acknowledged += shard.acknowledged_position();
-        health.conflicts |= shard.slave_state.conflicts.get();
-        if end > 0 {
-            health.epoch = health
-                .epoch
-                .max(i32::try_from(shard.engine.epoch()).unwrap_or(i32::MAX));
-        }
-        let waits = shard.oldest_uncommitted_send();
-        let waits_long = waits.is_some_and(|since| Instant::now() - since > STALL_TIMEOUT);
-        let not_writable = !replica.is_slave() && shard.engine.follows() && replica.gate.is_open();
-        health.stalled |= not_writable || shard.engine.is_stopping() || waits_long;
-        health.lost_metadata |= shard.engine.lost_metadata_marker().is_some();
-        health.disk_full |= shard.engine.is_disk_full();
-        health.retention_blocked |= shard.engine.is_retention_blocked();
-    }
-    health
 }

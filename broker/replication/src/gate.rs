@@ -36,6 +36,10 @@ impl Gate {
         self.state.get() == State::Open
     }
 
+    pub(crate) fn is_holding(&self) -> bool {
+        self.state.get() == State::Holding
+    }
+
     /// Takes a request that arrived while the gate is not open.
     pub fn hold(&self, context: &Context, request: Request) {
         if self.state.get() == State::Stopping {

@@ -31,6 +31,7 @@ pub mod lock_quorum;
 pub mod master;
 mod members;
 mod persisted_sync_state;
+pub mod phase;
 mod queue_floors;
 mod reassembly;
 pub mod registration;

@@ -373,6 +373,15 @@ async fn committed_snapshot(shard: &Rc<CoreShard>) -> io::Result<Vec<MetaRecord>
     }
 }
 
+/// A slave's progress acknowledges sends, so it receives only committed data, and in order.
+fn assert_sendable(shard: &CoreShard, from: u64, to: u64) {
+    let committed = shard.engine.committed_position();
+    assert!(
+        from < to && to <= committed,
+        "sending {from}..{to} of a log that is committed up to {committed}"
+    );
+}
+
 async fn stream(
     replica: &Replica,
     shard: &CoreShard,
@@ -416,6 +425,7 @@ async fn stream(
                 && let Some(span) = shard.engine.span_from(position).await
             {
                 runtime::mark!("log sent unverified");
+                assert_sendable(shard, position, span.end);
                 shard.slaves.note_sent(name, span.end);
                 sender.send_span(&span, position, positions).await?;
                 position = span.end;
@@ -448,6 +458,7 @@ async fn stream(
             }
             let now = positions();
             for (frame, next) in batches {
+                assert_sendable(shard, position, next);
                 // Record this before sending: the slave may acknowledge it before this task resumes.
                 shard.slaves.note_sent(name, next);
                 let frame = match &start.renumbering {

@@ -13,6 +13,7 @@ use crate::controller_client::GroupState;
 use crate::gate::Gate;
 use crate::known_slaves::KnownSlaves;
 use crate::members::Members;
+use crate::phase::Phase;
 use crate::registration_status::RegistrationStatus;
 use crate::stop::StopSignal;
 use crate::transfer_schedule::Schedule;
@@ -37,17 +38,12 @@ pub struct Replica {
     pub store: Rc<MessageStore>,
     pub(crate) delivery: Rc<Delivery>,
     pub(crate) stop: Arc<StopSignal>,
-    /// Set once promotion has begun, which stops replication.
-    promoting: Cell<bool>,
+    phase: Cell<Phase>,
     /// When the controllers made this broker the master.
     pub elected_at: Cell<Option<Instant>>,
-    /// The controllers have admitted another incarnation with this broker's id.
-    fenced: Cell<bool>,
     /// Notified when the master changes or the group loses its master.
     pub master_changed: Notify,
     pub gate: Gate,
-    /// On core 0: a handover is in progress, or the name servers may not know its result yet.
-    pub(crate) handing_over: Cell<bool>,
     /// On core 0: notified when a slave connects or disconnects.
     pub(crate) slaves_changed: Notify,
     /// On core 0: the replica group as the controllers last reported it.
@@ -95,12 +91,10 @@ impl Replica {
             store: Rc::clone(store),
             delivery: Rc::clone(delivery),
             stop: Arc::clone(stop),
-            promoting: Cell::new(false),
+            phase: Cell::new(if store.is_slave() { Phase::Slave } else { Phase::Master }),
             elected_at: Cell::new(None),
-            fenced: Cell::new(false),
             master_changed: Notify::new(),
             gate: Gate::default(),
-            handing_over: Cell::new(false),
             slaves_changed: Notify::new(),
             group: RefCell::default(),
             known_slaves: KnownSlaves::new(&store.settings().config.store_path_root_dir),
@@ -114,22 +108,39 @@ impl Replica {
         .register()
     }
 
+    #[must_use]
+    pub fn phase(&self) -> Phase {
+        self.phase.get()
+    }
+
+    /// Makes a transition. Set the role first.
+    pub(crate) fn enter(&self, next: Phase) {
+        let phase = self.phase().then(next);
+        let is_master = matches!(phase, Phase::Master | Phase::HandingOver);
+        assert!(
+            phase == Phase::Evicted || is_master != self.is_slave(),
+            "{phase:?} with the role {:?}",
+            self.role()
+        );
+        self.phase.set(phase);
+    }
+
     /// Whether this broker should replicate a master's log.
     pub(crate) fn should_replicate(&self) -> bool {
-        self.is_slave() && !self.promoting.get()
+        self.phase().follows()
     }
 
     /// Whether this core is about to become master.
     #[must_use]
     pub fn is_being_promoted(&self) -> bool {
-        self.is_slave() && self.promoting.get()
+        self.phase() == Phase::Promoting
     }
 
     /// Whether another broker is running with this broker's identity. A fenced broker neither replicates nor registers
     /// with name servers.
     #[must_use]
     pub fn is_fenced(&self) -> bool {
-        self.fenced.get()
+        matches!(self.phase(), Phase::Fenced | Phase::Evicted)
     }
 
     /// On a slave: the address of the master's HA port, as `host:port`.
@@ -160,11 +171,8 @@ impl Replica {
 /// Promotes this core to master. Its shards then append new messages after the replicated data. `others` are the slaves
 /// that must replicate a message before it is acknowledged.
 pub(crate) async fn promote(replica: &Rc<Replica>, epoch: i32, others: &[u32]) {
-    assert!(
-        replica.role() == Role::Slave && !replica.is_fenced(),
-        "only a slave that is not fenced becomes master"
-    );
-    replica.promoting.set(true);
+    replica.enter(Phase::Promoting);
+    runtime::mark!("promotion began");
     replica.elected_at.set(Some(Instant::now()));
     replica.master_changed.notify_waiters();
     for shard in replica.own_shards() {
@@ -179,12 +187,13 @@ pub(crate) async fn promote(replica: &Rc<Replica>, epoch: i32, others: &[u32]) {
         promote_shard(shard, epoch).await;
     }
     replica.set_role(Role::Master { epoch });
+    replica.enter(Phase::Master);
 }
 
 /// Makes this core a slave after a handover. Its shards have stopped writing.
 pub(crate) fn demote(replica: &Replica) {
-    replica.promoting.set(false);
     replica.store.demote();
+    replica.enter(Phase::HandedOver);
     for shard in replica.own_shards() {
         shard.slave_state.caught_up.set(true);
         shard.slave_state.connected.set(false);
@@ -221,7 +230,7 @@ pub(crate) fn advance_epoch(replica: &Replica, epoch: i32) {
 /// Fences or unfences this core. Also clears the caught-up state, because the master may have tracked another
 /// incarnation's progress in the meantime.
 pub(crate) fn set_fenced(replica: &Replica, fenced: bool) {
-    replica.fenced.set(fenced);
+    replica.enter(if fenced { Phase::Fenced } else { Phase::Slave });
     replica
         .own_shards()
         .for_each(|shard| shard.slave_state.caught_up.set(false));

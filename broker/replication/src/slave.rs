@@ -37,7 +37,7 @@ pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64
     }
     let mut last_logged = String::new();
     while !shard.engine.is_stopping() && replica.should_replicate() {
-        let moved = replica.master_changed.notified();
+        let mut moved = std::pin::pin!(replica.master_changed.notified());
         let ended = match replica.master_ha_address() {
             _ if replica.is_fenced() => Err(io::Error::other("another broker has this broker's identity")),
             None if replica.settings().assigned_identity.is_some() => Err(io::Error::other(
@@ -46,7 +46,7 @@ pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64
             None => Err(io::Error::other(
                 "no name server knows a master of this brokerName, and haMasterAddress is not set",
             )),
-            Some(address) => match race(run_connection(&replica, &shard, store_id, &address), moved).await {
+            Some(address) => match race(run_connection(&replica, &shard, store_id, &address), &mut moved).await {
                 Either::First(ended) => ended,
                 Either::Second(()) => {
                     shard.slave_state.connected.set(false);
@@ -71,7 +71,7 @@ pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64
         } else {
             last_logged.clear();
         }
-        let _whichever = runtime::timeout(RETRY_DELAY, replica.master_changed.notified()).await;
+        let _whichever = runtime::timeout(RETRY_DELAY, moved).await;
     }
     shard.slave_state.remove_writer();
 }
@@ -370,6 +370,13 @@ async fn report_progress(shard: &CoreShard, sender: Sender<'_>, offsets: &InFlig
             synced: shard.engine.synced_position(),
         };
         if reported.is_none_or(|(reported, at)| reported != progress || at.elapsed() >= heartbeat_interval) {
+            // A master could otherwise acknowledge a message on behalf of its successor.
+            assert!(shard.context.is_slave(), "a master reports progress");
+            let before = reported.map_or(0, |(reported, _at)| reported.committed);
+            assert!(
+                before <= progress.committed,
+                "the log shrank from {before} to {progress:?}"
+            );
             sender.send_report(&SlaveReport::Progress(progress)).await?;
             shard.slave_state.last_write_ms.set(runtime::wall_clock_ms());
             reported = Some((progress, Instant::now()));

@@ -9,6 +9,7 @@
 
 use crate::controller_client::{ControllerError, GroupState};
 use crate::controller_session::ControllerSession;
+use crate::phase::Phase;
 use crate::replica::{Replica, demote, promote_shard};
 use crate::{in_flight, registration, slave};
 use bytes::Bytes;
@@ -76,12 +77,21 @@ impl ControllerSession {
         let Role::Master { epoch } = self.replica.role() else {
             return Err(HandoverError::NotMaster);
         };
+        let phase = |replica: Rc<Replica>| async move { replica.phase() };
+        if self
+            .replica
+            .call_all(phase)
+            .await
+            .iter()
+            .any(|phase| *phase != Phase::Master)
+        {
+            return Err(HandoverError::NotMaster);
+        }
         let candidates = self.candidates(&known, successor)?;
-        if self.hands_over(&self.health().await) {
+        if self.eligibility(&self.health().await).unfit.is_some() {
             return Err(HandoverError::NotWritable);
         }
         let started = Instant::now();
-        self.replica.handing_over.set(true);
         let elected = self.switch(&candidates, started).await;
         if elected.is_ok() {
             self.become_slave().await;
@@ -90,7 +100,12 @@ impl ControllerSession {
             let resumed = self.replica.call_all(move |replica| resume(replica, epoch));
             let _elapsed = runtime::timeout(READY_TIMEOUT, resumed).await;
         }
-        let open = |replica: Rc<Replica>| async move { replica.gate.open() };
+        let open = |replica: Rc<Replica>| async move {
+            if replica.phase() == Phase::HandingOver {
+                replica.enter(Phase::Master);
+            }
+            replica.gate.open();
+        };
         self.replica.call_all(open).await;
         let state = self.known.borrow().clone();
         if elected.is_ok() {
@@ -99,13 +114,18 @@ impl ControllerSession {
             let replaced = registration::await_new_master(&self.replica, &self.controllers.rpc);
             let _elapsed = runtime::timeout(ROUTE_TIMEOUT, replaced).await;
         }
-        self.replica.handing_over.set(false);
+        let finish = |replica: Rc<Replica>| async move {
+            if replica.phase() == Phase::HandedOver {
+                replica.enter(Phase::Slave);
+            }
+        };
+        self.replica.call_all(finish).await;
         self.control.pending_registration.request();
         elected.map(|()| state)
     }
 
     fn candidates(&self, known: &GroupState, successor: Option<i64>) -> Result<Vec<i64>, HandoverError> {
-        if known.master != Some(self.own_id()) || self.stopping.get() {
+        if known.master != Some(self.own_id()) || self.is_stopping() {
             return Err(HandoverError::NotMaster);
         }
         let is_candidate = |id: &i64| *id != self.own_id() && successor.is_none_or(|successor| successor == *id);
@@ -122,7 +142,10 @@ impl ControllerSession {
     /// Stops writing and has a candidate elected.
     async fn switch(&self, candidates: &[i64], started: Instant) -> Result<(), HandoverError> {
         let left = |limit: Duration| limit.saturating_sub(started.elapsed());
-        let close = |replica: Rc<Replica>| async move { replica.gate.close() };
+        let close = |replica: Rc<Replica>| async move {
+            replica.enter(Phase::HandingOver);
+            replica.gate.close();
+        };
         self.replica.call_all(close).await;
         runtime::mark!("handover holds requests");
         // A slow request that does not write, such as a query, must not prevent the handover.

@@ -37,7 +37,9 @@ impl ControllerSession {
             let known = self.known.borrow();
             known.master.is_some_and(|master| master != self.own_id()) && known.in_sync.contains(&self.own_id())
         };
-        is_in_sync && self.replica.settings().config.is_preferred_leader() && !self.hands_over(&self.health().await)
+        is_in_sync
+            && self.replica.settings().config.is_preferred_leader()
+            && self.eligibility(&self.health().await).unfit.is_none()
     }
 
     async fn request_election(&self) -> Result<(), TakeOverError> {

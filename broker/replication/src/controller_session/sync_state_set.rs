@@ -117,7 +117,7 @@ impl ControllerSession {
                 continue;
             }
             // Check health after sampling the slaves, so that a local failure that made them disconnect is visible.
-            let hands_over = self.hands_over(&self.health().await);
+            let hands_over = self.eligibility(&self.health().await).unfit.is_some();
             let now = self.known.borrow().in_sync.clone();
             let remaining: BTreeSet<i64> = now.iter().copied().filter(is_kept).collect();
             if self.has_open_proposal() {

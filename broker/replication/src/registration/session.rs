@@ -93,14 +93,13 @@ impl From<RegistrationError> for End {
 }
 
 impl Identity {
-    /// `None` while the broker is fenced: registering would replace the broker that has the same identity. Also `None`
-    /// during a handover, so that the routes keep this master until the new one replaces it.
+    /// `None` while the broker must not register.
     pub(super) fn of(replica: &Replica, control: &Control) -> Option<Identity> {
         let state_version = match replica.role() {
             Role::Master { epoch } if epoch > 0 => epoch.into(),
             Role::Master { .. } | Role::Slave => control.topics.borrow().version().state_version,
         };
-        (!replica.is_fenced() && !replica.handing_over.get()).then(|| Identity {
+        replica.phase().registers().then(|| Identity {
             broker_id: replica.advertised_broker_id(),
             state_version,
             permission: replica.settings().permission & !control.drain().map_or(0, |_drain| perm::WRITE),

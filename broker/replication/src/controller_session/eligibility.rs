@@ -1,0 +1,101 @@
+//! Decides whether this broker can be master.
+
+use crate::phase::Shutdown;
+use crate::replica::Replica;
+use crate::replica_state::is_current;
+use runtime::Instant;
+use std::time::Duration;
+
+/// A master hands over its role if its disk stalls for this long, just as it does on a full disk. Clients time out
+/// after 3 s.
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(1200);
+
+/// The most serious reason why another broker should be master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Unfit {
+    Stopping,
+    Learner,
+    MetadataLost,
+    DiskStalled,
+    DiskFull,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Eligibility {
+    /// If set, the controllers replace this broker as master, and elect it only to succeed itself.
+    pub(super) unfit: Option<Unfit>,
+    /// Not even an operator can elect it.
+    pub(super) is_excluded: bool,
+}
+
+/// The facts that decide eligibility, beside the state of the logs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Circumstances {
+    pub(super) shutdown: Shutdown,
+    pub(super) is_learner: bool,
+    /// The controllers report that they can elect no broker.
+    pub(super) is_election_blocked: bool,
+}
+
+pub(super) fn eligibility(cores: &[Health], of: Circumstances) -> Eligibility {
+    let any = |holds: fn(&Health) -> bool| cores.iter().any(holds);
+    // Only a master can upload or relocate what fills the disk, so a group without one would never recover.
+    let must_free_disk = of.is_election_blocked && any(|logs| logs.retention_blocked);
+    let reasons = [
+        (of.shutdown == Shutdown::Stopping, Unfit::Stopping),
+        (of.is_learner, Unfit::Learner),
+        (any(|logs| logs.lost_metadata), Unfit::MetadataLost),
+        (any(|logs| logs.stalled), Unfit::DiskStalled),
+        (any(|logs| logs.disk_full) && !must_free_disk, Unfit::DiskFull),
+    ];
+    let unfit = reasons.into_iter().find_map(|(holds, reason)| holds.then_some(reason));
+    let is_excluded = of.shutdown != Shutdown::None || matches!(unfit, Some(Unfit::Learner | Unfit::MetadataLost));
+    Eligibility { unfit, is_excluded }
+}
+
+/// The state of one core's logs.
+#[derive(Default)]
+pub(super) struct Health {
+    /// The sum of the logs' end positions.
+    pub(super) end: u64,
+    /// The highest epoch in any of the logs; 0 if all are empty.
+    pub(super) epoch: i32,
+    /// At least one log no longer accepts writes.
+    stalled: bool,
+    disk_full: bool,
+    retention_blocked: bool,
+    /// A shard has lost its checkpoints, and has not received the master's metadata since.
+    lost_metadata: bool,
+    /// The sum of the logs' known acknowledged positions.
+    pub(super) acknowledged: u64,
+    /// See [`is_current`].
+    pub(super) current: bool,
+    /// Truncation was refused for at least one log.
+    pub(super) conflicts: bool,
+}
+
+pub(super) fn health(replica: &Replica) -> Health {
+    let mut health = Health {
+        current: is_current(replica),
+        ..Health::default()
+    };
+    for shard in replica.own_shards() {
+        let end = shard.engine.log_end().position;
+        health.end += end;
+        health.acknowledged += shard.acknowledged_position();
+        health.conflicts |= shard.slave_state.conflicts.get();
+        if end > 0 {
+            health.epoch = health
+                .epoch
+                .max(i32::try_from(shard.engine.epoch()).unwrap_or(i32::MAX));
+        }
+        let waits = shard.oldest_uncommitted_send();
+        let waits_long = waits.is_some_and(|since| Instant::now() - since > STALL_TIMEOUT);
+        let not_writable = !replica.is_slave() && shard.engine.follows() && replica.gate.is_open();
+        health.stalled |= not_writable || shard.engine.is_stopping() || waits_long;
+        health.lost_metadata |= shard.engine.lost_metadata_marker().is_some();
+        health.disk_full |= shard.engine.is_disk_full();
+        health.retention_blocked |= shard.engine.is_retention_blocked();
+    }
+    health
+}
