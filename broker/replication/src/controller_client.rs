@@ -4,6 +4,7 @@ use crate::dns_lookup::DnsLookup;
 use crate::known_controllers::{KnownControllers, is_reachable};
 use bytes::Bytes;
 use config::BrokerConfig;
+use controller::presence::{COPY_INTERVAL, HEARTBEAT_COPY, SENDS_COPIES};
 use protocol::body::controller::SyncStateSet;
 use protocol::body::{BodyError, from_slice};
 use protocol::frame::Frame;
@@ -14,8 +15,10 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::{RequestError, RpcClient};
 use runtime::Instant;
+use runtime::sync::{Either, join_all, race};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -151,10 +154,49 @@ impl ControllerClient {
         header: impl Fn(&mut HeaderWriter<'_>),
         body: Bytes,
     ) -> Result<Frame, ControllerError> {
+        if code != RequestCode::BROKER_HEARTBEAT {
+            return self.request_leader(code, &header, body).await;
+        }
+        let header = |out: &mut HeaderWriter<'_>| {
+            header(out);
+            out.put_bool(SENDS_COPIES, true);
+        };
+        let Either::First(response) = race(self.request_leader(code, &header, body), self.send_copies(&header)).await;
+        response
+    }
+
+    /// Sends copies of an overdue heartbeat to all controllers. If the leader's network is at fault, the others then
+    /// keep it from replacing this broker.
+    async fn send_copies(&self, header: &dyn Fn(&mut HeaderWriter<'_>)) -> Infallible {
+        runtime::sleep(COPY_INTERVAL).await;
+        let addresses = self.dns.expand(self.known.all());
+        let senders = addresses.iter().map(async |address| {
+            loop {
+                let next = Instant::now() + COPY_INTERVAL;
+                let response = self
+                    .rpc
+                    .invoke(address, HEARTBEAT_COPY, header, Bytes::new(), REQUEST_TIMEOUT);
+                // A broker that can send but not receive must time out at the controllers.
+                if let Err(RequestError::TimedOut { .. }) = response.await {
+                    return;
+                }
+                runtime::sleep_until(next).await;
+            }
+        });
+        join_all(senders).await;
+        std::future::pending().await
+    }
+
+    async fn request_leader(
+        &self,
+        code: RequestCode,
+        header: &dyn Fn(&mut HeaderWriter<'_>),
+        body: Bytes,
+    ) -> Result<Frame, ControllerError> {
         let mut last_error = ControllerError::NotConfigured;
         let mut tried = Vec::new();
         while let Some(address) = self.next(&tried) {
-            match self.invoke(&address, code, &header, body.clone()).await {
+            match self.invoke(&address, code, header, body.clone()).await {
                 Ok(frame) if frame.response_code() == ResponseCode::CONTROLLER_NOT_LEADER => {
                     last_error = ControllerError::NotLeader {
                         remark: frame.remark().unwrap_or_default().into_owned(),

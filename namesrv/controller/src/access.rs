@@ -5,6 +5,7 @@
 //! configured not to. Operators' requests always need a signature.
 
 use crate::groups::Refused;
+use crate::presence::HEARTBEAT_COPY;
 use crate::raft::Rpc;
 use crate::server::Controller;
 use auth::AccessRequest;
@@ -84,6 +85,8 @@ const REQUESTS: &[(Code, Access, Sender)] = &[
     (Rpc::SNAPSHOT, Cluster(Update), Sender::Peer),
     (Rpc::HAS_BEGUN, Cluster(Get), Sender::Peer),
     (Rpc::STATUS, Cluster(Get), Sender::Peer),
+    (Rpc::CONSENT, Cluster(Update), Sender::Peer),
+    (HEARTBEAT_COPY, Cluster(Update), Sender::Peer),
     (Code::BROKER_HEARTBEAT, Cluster(Update), Sender::Peer),
     (Code::CONTROLLER_REGISTER_BROKER, Cluster(Update), Sender::Peer),
     (Code::CONTROLLER_GET_NEXT_BROKER_ID, Cluster(Get), Sender::Peer),

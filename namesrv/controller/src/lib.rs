@@ -5,10 +5,12 @@
 //! and mqadmin use the same port as Raft. A controller runs embedded in a name server or as its own process.
 
 mod access;
+mod consent;
 pub mod election;
 pub mod groups;
 mod heartbeats;
 pub mod incarnation;
+mod leadership;
 pub mod liveness;
 mod masters;
 mod members;
@@ -16,6 +18,7 @@ pub mod metrics;
 mod newcomer;
 pub mod peers;
 mod pending_checks;
+pub mod presence;
 pub mod raft;
 mod reconfigure;
 mod requests;

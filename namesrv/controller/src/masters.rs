@@ -151,11 +151,14 @@ impl Controller {
     }
 
     /// Elects a master if the group needs one.
-    async fn check_master(&self, name: &str, leader_since: Instant, obstacles: &mut Obstacles) {
+    async fn check_master(self: &Rc<Self>, name: &str, leader_since: Instant, obstacles: &mut Obstacles) {
         // Decide just before proposing: another incarnation may be admitted during an earlier election.
         let Some((id, master_epoch)) = self.decide(name, leader_since, obstacles) else {
             return;
         };
+        if !self.may_replace_master(name, master_epoch) {
+            return;
+        }
         match self.elect(name, id, master_epoch).await {
             Ok(()) => {
                 let epoch = self.machine().groups.get(name).map(|group| group.master_epoch);

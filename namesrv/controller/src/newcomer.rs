@@ -164,7 +164,6 @@ pub(crate) async fn join(controller: &Controller) -> io::Result<Joined> {
         }
         runtime::sleep(PAUSE).await;
     }
-    raft.runtime_config().elect(true);
     Ok(Joined::Voting)
 }
 

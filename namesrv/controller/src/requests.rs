@@ -2,6 +2,7 @@
 
 use crate::groups::{Command, Group, IDS_AHEAD, Refused, unknown};
 use crate::incarnation::FROM_MASTER;
+use crate::presence::HEARTBEAT_COPY;
 use crate::raft::{self, Rpc};
 use crate::server::{Controller, Options};
 use crate::{access, election, reconfigure};
@@ -127,7 +128,7 @@ async fn handle(controller: &Controller, connection: &Connection, request: &Fram
     access::admit(controller, connection, request).await?;
     let code = request.request_code();
     match code {
-        Rpc::APPEND | Rpc::VOTE | Rpc::SNAPSHOT | Rpc::HAS_BEGUN | Rpc::STATUS => {
+        Rpc::APPEND | Rpc::VOTE | Rpc::SNAPSHOT | Rpc::HAS_BEGUN | Rpc::STATUS | Rpc::CONSENT => {
             raft::check_recipient(controller, request)?;
             let response = raft::handle_request(controller, request).await;
             let body =
@@ -136,6 +137,12 @@ async fn handle(controller: &Controller, connection: &Connection, request: &Fram
             return Ok(Response::default()
                 .with_body(body)
                 .with_field(raft::releases::FIELD, releases));
+        }
+        RequestCode::BROKER_HEARTBEAT | HEARTBEAT_COPY => {
+            controller.note_presence(connection, request);
+            if code == HEARTBEAT_COPY {
+                return Ok(Response::default());
+            }
         }
         RequestCode::CONTROLLER_GET_METADATA_INFO => return Ok(metadata(controller)),
         RequestCode::GET_CONTROLLER_CONFIG => {

@@ -8,11 +8,12 @@ use crate::metrics::Counters;
 use crate::newcomer::{self, Joined, Newcomer};
 use crate::peers::{Peer, Peers};
 use crate::pending_checks::PendingChecks;
+use crate::presence::Presences;
 use crate::raft::{self, Change, LogStore, Machine, Membership, Network, Raft, StateMachine};
 use crate::survey::{self, Stage, Status};
 use crate::{reconfigure, requests};
 use openraft::error::Fatal;
-use openraft::{LogId, ServerState, SnapshotPolicy, StorageHelper};
+use openraft::{LogId, ServerState, SnapshotPolicy, StorageHelper, Vote};
 use protocol::frame::Frame;
 use protocol::response_code::ResponseCode;
 use remoting::access::Gate;
@@ -31,8 +32,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Raft heartbeat interval and election timeout. A leader election takes roughly one additional election timeout.
-const HEARTBEAT_MS: u64 = 100;
-const ELECTION_MS: std::ops::Range<u64> = 300..600;
+pub(crate) const HEARTBEAT_MS: u64 = 100;
+pub(crate) const ELECTION_MS: std::ops::Range<u64> = 300..600;
 /// A leader that has had no response from a majority for this long stops acting as leader.
 const QUORUM_TIMEOUT_MS: u64 = 1000;
 /// The number of log entries between snapshots, and the number retained after a snapshot for lagging controllers.
@@ -106,7 +107,12 @@ pub struct Controller {
     /// Relays each change of Raft's metrics. Raft's own channel wakes waiters in random order, which would make
     /// simulations nondeterministic.
     pub(crate) metrics_changed: Notify,
-    log: LogStore,
+    /// The vote whose leader has timed out. Raft keeps reporting that leader until an election starts.
+    pub(crate) expired_vote: Cell<Option<Vote<u64>>>,
+    /// Set while this controller transfers its leadership.
+    pub(crate) resigns_until: Cell<Option<Instant>>,
+    pub(crate) presences: RefCell<Presences>,
+    pub(crate) log: LogStore,
     pub(crate) states: StateMachine,
     pub(crate) liveness: RefCell<Liveness>,
     /// The groups that have changed, have no active master, have lost a connection, or whose master hands over.
@@ -182,7 +188,7 @@ impl Controller {
             election_timeout_max: ELECTION_MS.end,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_ENTRIES),
             max_in_snapshot_log_to_keep: KEPT_ENTRIES,
-            enable_elect: votes,
+            enable_elect: false,
             ..openraft::Config::default()
         };
         let config = config.validate().map_err(|error| StartError::Raft(Box::new(error)))?;
@@ -206,6 +212,9 @@ impl Controller {
             ended: RefCell::default(),
             has_ended: Notify::new(),
             metrics_changed: Notify::new(),
+            expired_vote: Cell::new(None),
+            resigns_until: Cell::new(None),
+            presences: RefCell::default(),
             log,
             election_checks: Rc::clone(&states.changed),
             states,
@@ -225,6 +234,7 @@ impl Controller {
             runtime::spawn(Rc::clone(&controller).relay_metrics()),
             runtime::spawn(Rc::clone(&controller).join_and_follow()),
             runtime::spawn(Rc::clone(&controller).watch()),
+            runtime::spawn(Rc::clone(&controller).run_election_timer()),
         ]);
         tracing::info!(%address, peers = controller.options.peers.borrow().text(), "controller started");
         Ok(controller)
@@ -236,11 +246,13 @@ impl Controller {
         SocketAddr::new(self.options.bind_address, self.options.peers.borrow().own_port())
     }
 
-    /// Stops the background tasks and Raft, then closes all connections.
+    /// Transfers the leadership, stops the background tasks and Raft, then closes all connections.
     pub async fn stop(&self) {
+        self.transfer_leadership(&self.other_voters()).await;
         for task in self.tasks.take() {
             task.abort();
         }
+        self.presences.take();
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "failed to shut down the controller cleanly");
         }
@@ -343,8 +355,8 @@ impl Controller {
     /// The Raft id of the leader, if this controller knows it.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
-        self.is_up_to_date()
-            .then(|| self.raft.metrics().borrow().current_leader)?
+        let has_expired = self.expired_vote.get() == Some(self.raft.metrics().borrow().vote);
+        (self.is_up_to_date() && !has_expired).then(|| self.raft.metrics().borrow().current_leader)?
     }
 
     /// Whether Raft's metrics are recent. Raft publishes none while it is blocked on disk I/O, so the last ones may
@@ -359,7 +371,7 @@ impl Controller {
     /// Whether this controller is the leader and a majority has recently acknowledged it.
     #[must_use]
     pub fn leads(&self) -> bool {
-        if !self.is_up_to_date() {
+        if !self.is_up_to_date() || self.resigns_until.get().is_some_and(|until| Instant::now() < until) {
             return false;
         }
         let metrics = self.raft.metrics();

@@ -3,6 +3,8 @@
 //! They check that each epoch has one master under any faults, that the other in-sync broker quickly takes over when
 //! the master dies (alone or with the Raft leader), and that committed state survives power loss.
 
+mod network_faults;
+
 use crate::{Controller, Options, Peers};
 use bytes::Bytes;
 use protocol::body::controller::SyncStateSet;
@@ -19,7 +21,7 @@ use runtime::sim::{FaultKind, Faults, MILLION, NodeId, Simulation};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 const PEERS: &str = "n0-10.0.0.1:9878;n1-10.0.0.2:9878;n2-10.0.0.3:9878";
@@ -37,16 +39,19 @@ fn ip(last: u8) -> IpAddr {
 /// The master of each epoch, as reported to any broker.
 type Masters = Rc<RefCell<BTreeMap<i32, i64>>>;
 
+type Running = Rc<RefCell<Weak<Controller>>>;
+
 struct Cluster {
     simulation: Simulation,
     controllers: Vec<NodeId>,
     leads: Vec<Rc<Cell<bool>>>,
+    running: Vec<Running>,
     /// Indexed by broker id minus 1.
     brokers: Vec<NodeId>,
     masters: Masters,
 }
 
-async fn controller(number: usize, leads: Rc<Cell<bool>>) {
+async fn controller(number: usize, leads: Rc<Cell<bool>>, running: Running) {
     let options = Options {
         group: "g".to_owned(),
         peers: Rc::new(Peers::parse(PEERS, &format!("n{number}")).unwrap().into()),
@@ -58,6 +63,7 @@ async fn controller(number: usize, leads: Rc<Cell<bool>>) {
         peer_authentication: crate::PeerAuthentication::Auto,
     };
     let controller = Controller::start(options).await.unwrap();
+    running.replace(Rc::downgrade(&controller));
     loop {
         leads.set(controller.leads());
         runtime::sleep(Duration::from_millis(10)).await;
@@ -160,10 +166,11 @@ impl Cluster {
         };
         let simulation = Simulation::new(seed, options);
         let leads: Vec<Rc<Cell<bool>>> = (0..3).map(|_number| Rc::default()).collect();
+        let running: Vec<Running> = (0..3).map(|_number| Rc::default()).collect();
         let controllers = leads.iter().enumerate().map(|(number, leads)| {
             let node = simulation.node(&format!("controller-{number}"), ip(1 + u8::try_from(number).unwrap()));
-            let leads = Rc::clone(leads);
-            simulation.start(node, move || controller(number, Rc::clone(&leads)));
+            let (leads, running) = (Rc::clone(leads), Rc::clone(&running[number]));
+            simulation.start(node, move || controller(number, Rc::clone(&leads), Rc::clone(&running)));
             node
         });
         let controllers = controllers.collect();
@@ -179,6 +186,7 @@ impl Cluster {
             simulation,
             controllers,
             leads,
+            running,
             brokers,
             masters,
         }

@@ -1,5 +1,6 @@
 //! Raft transport: openraft's messages as JSON in remoting frames, on the port that brokers and mqadmin also use.
 
+use crate::consent::{Proposal, Reply};
 use crate::groups::Refused;
 use crate::members::Identity;
 use crate::peers::{Peer, Peers};
@@ -51,6 +52,8 @@ impl Rpc {
     pub(crate) const HAS_BEGUN: RequestCode = RequestCode(19_204);
     /// The response is a [`crate::survey::Status`].
     pub(crate) const STATUS: RequestCode = RequestCode(19_205);
+    /// The request is a [`Proposal`].
+    pub(crate) const CONSENT: RequestCode = RequestCode(19_209);
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -120,6 +123,26 @@ impl Network {
             _ => {}
         }
         response
+    }
+
+    pub(crate) async fn propose(&self, id: u64, proposal: &Proposal) -> Reply {
+        let Some(peer) = self.peers.borrow().get(id).cloned() else {
+            return Reply::Unreachable;
+        };
+        let body = serde_json::to_vec(proposal).expect("a proposal is JSON");
+        let Ok(response) = self.invoke(id, &peer, Rpc::CONSENT, body.into()).await else {
+            return Reply::Unreachable;
+        };
+        match response.response_code() {
+            ResponseCode::SUCCESS if response.body()[..] == *b"true" => Reply::Agrees,
+            ResponseCode::SUCCESS => Reply::Objects,
+            // A follower of version 0.1 responds to every unknown request that it is not the leader.
+            ResponseCode::REQUEST_CODE_NOT_SUPPORTED | ResponseCode::CONTROLLER_NOT_LEADER => {
+                self.observe(id, &response);
+                Reply::Unsupported
+            }
+            _ => Reply::Unreachable,
+        }
     }
 
     fn observe(&self, sender: u64, frame: &Frame) {
@@ -259,6 +282,10 @@ pub(crate) async fn handle_request(controller: &Controller, request: &Frame) -> 
             return Ok(if begun { b"yes".to_vec() } else { Vec::new() });
         }
         Rpc::STATUS => serde_json::to_vec(&controller.status().await.map_err(io::Error::other)?),
+        Rpc::CONSENT => {
+            let agrees = controller.handle_proposal(serde_json::from_slice(body)?).await;
+            serde_json::to_vec(&agrees.map_err(io::Error::other)?)
+        }
         Rpc::APPEND => {
             let request: AppendEntriesRequest<Types> = serde_json::from_slice(body)?;
             check_sender(&request.vote)?;

@@ -1,0 +1,181 @@
+//! Keeps a master in its role while a majority of the controllers hears it.
+//!
+//! A broker whose heartbeat gets no prompt response sends copies to all controllers. Before the leader replaces a master
+//! that has timed out, a quorum must confirm that it does not hear that master either. A master's exit closes its
+//! connections, so this adds only one round trip to a failover.
+
+use crate::consent::{Proposal, Reply, senders_of};
+use crate::incarnation::Report;
+use crate::server::Controller;
+use protocol::frame::Frame;
+use protocol::header::Header as _;
+use protocol::header::controller::ControllerHeartbeat;
+use protocol::header::name_server::BrokerHeartbeatRequest;
+use protocol::request_code::RequestCode;
+use remoting::{Connection, ConnectionId};
+use runtime::{Instant, JoinHandle};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A copy of a heartbeat. Every controller accepts it, and it shows only that the broker is alive.
+pub const HEARTBEAT_COPY: RequestCode = RequestCode(19_210);
+/// The heartbeat field by which a broker announces that it sends copies.
+pub const SENDS_COPIES: &str = "sendsCopies";
+/// The interval between copies, and the delay of the first. Two of these and a heartbeat interval must be shorter than
+/// the minimum heartbeat timeout.
+pub const COPY_INTERVAL: Duration = Duration::from_millis(250);
+/// A broker of an earlier release tries the other controllers only after its request has timed out.
+const WAIT_WITHOUT_COPIES: Duration = Duration::from_secs(1);
+/// How long a quorum's consent is valid.
+const CONSENT_AGE_MAX: Duration = Duration::from_millis(500);
+/// After this many failed proposals, the leader resigns in favor of a controller that hears the master.
+const PROPOSALS_MAX: usize = 2;
+
+/// This controller's contact with each master, by brokerName.
+pub(crate) type Presences = BTreeMap<String, Presence>;
+
+#[derive(Debug)]
+pub(crate) struct Presence {
+    master_epoch: i32,
+    state: State,
+}
+
+#[derive(Debug)]
+enum State {
+    Heard {
+        connection: ConnectionId,
+        until: Instant,
+    },
+    /// This task requests consent to replace the master.
+    Suspected(JoinHandle<()>),
+    /// A quorum has agreed.
+    Absent {
+        until: Instant,
+    },
+}
+
+impl Drop for Presence {
+    fn drop(&mut self) {
+        if let State::Suspected(task) = &self.state {
+            task.abort();
+        }
+    }
+}
+
+impl Controller {
+    /// Records a heartbeat or its copy. Returns `None` if it is not from a current master.
+    pub(crate) fn note_presence(&self, connection: &Connection, request: &Frame) -> Option<()> {
+        let header = BrokerHeartbeatRequest::decode(request.ext()).ok()?;
+        let machine = self.machine();
+        let group = machine.groups.get(&header.broker_name)?;
+        let master_epoch = group.master_epoch;
+        if group.master? != header.broker_id?
+            || Report::decode(request)
+                .ok()?
+                .is_some_and(|report| report.held_epoch != master_epoch)
+            || ControllerHeartbeat::decode(request.ext()).ok()?.hands_over
+        {
+            return None;
+        }
+        let timeout = Duration::from_millis(header.heartbeat_timeout_mills?.clamp(0, 600_000).unsigned_abs());
+        let mut until = Instant::now() + timeout;
+        if request.ext().get(SENDS_COPIES).is_none() && !self.other_voters().is_empty() {
+            until = until + WAIT_WITHOUT_COPIES;
+        }
+        let state = State::Heard {
+            connection: connection.id(),
+            until,
+        };
+        let mut presences = self.presences.borrow_mut();
+        let is_new = presences
+            .insert(header.broker_name, Presence { master_epoch, state })
+            .is_none();
+        // Only an occasional insertion pays for removing the deleted groups.
+        if is_new && presences.len().is_power_of_two() {
+            presences.retain(|name, _presence| machine.groups.get(name).is_some());
+        }
+        Some(())
+    }
+
+    pub(crate) fn hears_master(&self, name: &str, master_epoch: i32) -> bool {
+        self.presences
+            .borrow()
+            .get(name)
+            .is_some_and(|presence| match presence.state {
+                State::Heard { connection, until } => {
+                    let is_open = self
+                        .connections
+                        .get(connection)
+                        .is_some_and(|connection| !connection.is_closed());
+                    presence.master_epoch == master_epoch && is_open && Instant::now() < until
+                }
+                State::Suspected(_) | State::Absent { .. } => false,
+            })
+    }
+
+    /// Whether an automatic election may end this epoch now. If it needs consent, requests it in the background, and
+    /// triggers another check of the group when it arrives.
+    pub(crate) fn may_replace_master(self: &Rc<Self>, name: &str, master_epoch: i32) -> bool {
+        let (master, now) = (
+            self.machine().groups.get(name).and_then(|group| group.master),
+            Instant::now(),
+        );
+        let has_timed_out = master.is_some_and(|id| self.liveness.borrow().alive(name, id, now).is_none());
+        if !has_timed_out || self.other_voters().is_empty() {
+            return true;
+        }
+        if self.hears_master(name, master_epoch) {
+            return false;
+        }
+        let mut presences = self.presences.borrow_mut();
+        let known = presences
+            .get(name)
+            .filter(|presence| presence.master_epoch == master_epoch);
+        match known.map(|presence| &presence.state) {
+            Some(State::Absent { until }) if now < *until => return true,
+            Some(State::Suspected(task)) if !task.is_finished() => {}
+            _ => {
+                let task = runtime::spawn(Rc::clone(self).confirm_absence(name.to_owned(), master_epoch));
+                presences.insert(
+                    name.to_owned(),
+                    Presence {
+                        master_epoch,
+                        state: State::Suspected(task),
+                    },
+                );
+            }
+        }
+        false
+    }
+
+    /// A heartbeat from the master cancels this task.
+    async fn confirm_absence(self: Rc<Self>, name: String, master_epoch: i32) {
+        let proposal = Proposal::ReplaceMaster {
+            broker_name: name.clone(),
+            master_epoch,
+        };
+        let mut witnesses = Vec::new();
+        for _attempt in 0..PROPOSALS_MAX {
+            let replies = self.propose_to_voters(&proposal).await;
+            if self.has_consent(&replies) {
+                if let Some(presence) = self.presences.borrow_mut().get_mut(&name) {
+                    presence.state = State::Absent {
+                        until: Instant::now() + CONSENT_AGE_MAX,
+                    };
+                }
+                return self.election_checks.add(&name);
+            }
+            witnesses = senders_of(&replies, Reply::Objects).collect();
+        }
+        // Without the leader, the master could not remove a failed slave from its SyncStateSet.
+        if self.leads() && !witnesses.is_empty() {
+            runtime::mark!("leader resigns for a master that others hear");
+            tracing::warn!(
+                broker_name = name,
+                "only other controllers receive this master's heartbeats; resigning as leader"
+            );
+            self.transfer_leadership(&witnesses).await;
+        }
+    }
+}

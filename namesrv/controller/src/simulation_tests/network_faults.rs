@@ -1,0 +1,121 @@
+//! Leader changes, faulty links and moved addresses. The mock brokers send no copies, like those of earlier releases.
+
+use super::*;
+
+impl Cluster {
+    fn settled(seed: u64) -> (Cluster, usize) {
+        let cluster = Cluster::new(seed, Faults::none());
+        cluster.settle();
+        let leader = cluster.leader().unwrap();
+        (cluster, leader)
+    }
+
+    fn leader(&self) -> Option<usize> {
+        (0..3).find(|number| self.simulation.is_running(self.controllers[*number]) && self.leads[*number].get())
+    }
+
+    fn inspect<T>(&self, number: usize, work: impl FnOnce(Rc<Controller>) -> T) -> T {
+        self.simulation.on(self.controllers[number], || {
+            work(self.running[number].borrow().upgrade().unwrap())
+        })
+    }
+
+    fn term(&self, number: usize) -> u64 {
+        self.inspect(number, |controller| controller.raft.metrics().borrow().current_term)
+    }
+
+    fn await_successor(&self, leader: usize, limit: Duration) -> usize {
+        let successor = || self.leader().filter(|successor| *successor != leader);
+        self.simulation.run_until(|| successor().is_some(), limit).unwrap();
+        successor().unwrap()
+    }
+}
+
+#[test]
+fn a_follower_with_a_faulty_network_starts_no_election() {
+    for seed in 0..3 {
+        let (cluster, leader) = Cluster::settled(seed);
+        let (simulation, faulty, term) = (&cluster.simulation, (leader + 1) % 3, cluster.term(leader));
+        simulation.partition(cluster.controllers[faulty], cluster.controllers[leader]);
+        simulation.run_for(Duration::from_secs(2));
+        assert_eq!(cluster.inspect(faulty, |controller| controller.leader()), None);
+        simulation.heal_all();
+        cluster.settle();
+        assert!(cluster.inspect(faulty, |controller| controller.leader()).is_some());
+        for other in [leader, (leader + 2) % 3] {
+            simulation.set_packet_loss(cluster.controllers[faulty], cluster.controllers[other], MILLION / 3);
+        }
+        simulation.run_for(Duration::from_secs(30));
+        assert_eq!((cluster.leader(), cluster.term(faulty)), (Some(leader), term));
+    }
+}
+
+#[test]
+fn a_leader_that_alone_misses_a_master_resigns_instead_of_replacing_it() {
+    for seed in 0..3 {
+        let (cluster, leader) = Cluster::settled(seed);
+        let (epoch, master) = cluster.master().unwrap();
+        cluster
+            .simulation
+            .partition(cluster.controllers[leader], cluster.node_of(master));
+        cluster.await_successor(leader, Duration::from_secs(8));
+        assert_eq!(cluster.settle(), (epoch, master));
+    }
+}
+
+#[test]
+fn a_stopping_leader_is_replaced_without_an_election_timeout() {
+    for seed in 0..3 {
+        let (cluster, leader) = Cluster::settled(seed);
+        let before = cluster.master().unwrap();
+        cluster.inspect(leader, |controller| {
+            drop(runtime::spawn(async move { controller.stop().await }))
+        });
+        cluster.await_successor(leader, Duration::from_millis(200));
+        assert_eq!(cluster.settle(), before);
+    }
+}
+
+#[test]
+fn a_new_leader_knows_the_release_of_a_controller_that_is_down() {
+    let (cluster, leader) = Cluster::settled(1);
+    let all_are_new = |number| cluster.inspect(number, |controller| controller.peers_keep_sync_state_sets());
+    assert!(all_are_new(leader) && !all_are_new((leader + 1) % 3));
+    cluster.simulation.crash(cluster.controllers[(leader + 1) % 3]);
+    cluster.simulation.restart(cluster.controllers[leader]);
+    cluster.settle();
+    assert!(all_are_new(cluster.leader().unwrap()));
+
+    let (cluster, leader) = Cluster::settled(2);
+    cluster.simulation.crash(cluster.controllers[leader]);
+    let successor = cluster.await_successor(leader, Duration::from_millis(1300));
+    assert!(cluster.inspect(successor, |controller| controller.peers_keep_sync_state_sets()));
+}
+
+#[test]
+fn a_controller_is_not_counted_as_the_previous_owner_of_its_address() {
+    let (cluster, leader) = Cluster::settled(1);
+    let (simulation, moved, other) = (&cluster.simulation, (leader + 1) % 3, (leader + 2) % 3);
+    let address = |number: usize| ip(u8::try_from(number + 1).unwrap());
+    simulation.set_host("moved.test", &[address(other)]);
+    let list = PEERS.replace(&address(moved).to_string(), "moved.test");
+    cluster.inspect(leader, |controller| {
+        controller
+            .options
+            .peers
+            .replace_with(|peers| peers.moved(&list).unwrap())
+    });
+    simulation.kill(cluster.node_of(cluster.master().unwrap().1));
+    let replicated = |number: usize| {
+        let metrics = cluster.inspect(leader, |controller| controller.raft.metrics().borrow().clone());
+        metrics.replication.unwrap()[&(number as u64)]
+    };
+    cluster.settle();
+    assert!(replicated(moved) < replicated(other));
+
+    // Each lookup outlasts the request that starts it.
+    simulation.set_lookup_delay(cluster.controllers[leader], Duration::from_secs(5));
+    simulation.set_host("moved.test", &[address(moved)]);
+    cluster.settle();
+    assert_eq!(replicated(moved), replicated(other));
+}
