@@ -50,6 +50,9 @@ pub(crate) struct Arguments {
     /// With --operator: add tiered storage, whose requests fail, are slow or have an unknown outcome.
     #[arg(long, requires = "operator")]
     pub(crate) tiered: bool,
+    /// Run two replica groups through power failures and double faults, which they must survive without an operator.
+    #[arg(long, conflicts_with_all = ["replicated", "elected", "waiting", "canary", "operator", "transient"])]
+    pub(crate) correlated: bool,
     /// Disable an action of --operator or --transient. May be repeated.
     #[arg(long, value_name = "ACTION")]
     pub(crate) without: Vec<Action>,
@@ -95,6 +98,7 @@ impl Arguments {
             transient: self.transient,
             tiered: self.tiered,
             without: self.without.iter().copied().collect(),
+            correlated: self.correlated,
             log: self.log,
         }
     }
@@ -122,6 +126,7 @@ impl Arguments {
         words.extend(self.operator.then(|| "--operator".to_owned()));
         words.extend(self.transient.then(|| "--transient".to_owned()));
         words.extend(self.tiered.then(|| "--tiered".to_owned()));
+        words.extend(self.correlated.then(|| "--correlated".to_owned()));
         let without = self.without.iter().filter_map(ValueEnum::to_possible_value);
         words.extend(without.flat_map(|action| ["--without".to_owned(), action.get_name().to_owned()]));
         words

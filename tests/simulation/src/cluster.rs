@@ -434,7 +434,11 @@ pub(crate) fn parse(name: &str, address: IpAddr, cores: usize, text: &str) -> Br
 }
 
 /// Scales sizes and intervals down, so that a run of seconds reaches the states that take a real broker days.
-fn store_options(config: &BrokerConfig, (segment_size, cores): (u64, usize), retention: bool) -> StoreOptions {
+pub(crate) fn store_options(
+    config: &BrokerConfig,
+    (segment_size, cores): (u64, usize),
+    retention: bool,
+) -> StoreOptions {
     let retention = Retention {
         reserved: if retention {
             Duration::from_secs(2)

@@ -4,10 +4,12 @@
 //! [`run`] runs one seed: [`cluster`] builds the machines, [`producers`] and [`consumers`] generate and record the
 //! workload, [`nemesis`] injects faults, and [`verify`] waits for recovery, reads all messages back and checks them.
 //! The seed selects the faults ([`plan`]): each kind is enabled in half of the seeds. [`operator`] is a second scenario
-//! with its own workload and stronger properties, for `--operator` and `--transient`.
+//! with its own workload and stronger properties, for `--operator` and `--transient`. [`correlated`] is a third, in
+//! which several things fail at once and the cluster must repair itself.
 
 pub mod cluster;
 pub mod consumers;
+pub mod correlated;
 pub mod coverage;
 pub mod nemesis;
 pub mod operator;

@@ -31,7 +31,9 @@ pub struct Options {
     pub tiered: bool,
     /// Disabled actions of that scenario.
     pub without: BTreeSet<Action>,
-    /// That scenario writes the servers' log to standard error.
+    /// Runs the scenario of [`crate::correlated`].
+    pub correlated: bool,
+    /// Those two scenarios write the servers' log to standard error.
     pub log: bool,
 }
 
@@ -48,6 +50,7 @@ impl Default for Options {
             transient: false,
             tiered: false,
             without: BTreeSet::new(),
+            correlated: false,
             log: false,
         }
     }

@@ -37,6 +37,9 @@ pub struct Outcome {
 /// If the code under test panics, which also counts as a failure.
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Outcome {
+    if options.correlated {
+        return crate::correlated::run(seed, options);
+    }
     if options.operator || options.transient {
         return crate::operator::run(seed, options);
     }

@@ -73,8 +73,12 @@ fn verdict(arguments: &Arguments, totals: &Totals, failures: usize) -> Result<()
     if failures > 0 {
         return Err(format!("{failures} of {} seeds failed", totals.get("seeds")));
     }
-    let missing = totals.missing();
-    if totals.get("seeds") >= COVERAGE_SEEDS && arguments.option_words().is_empty() && !missing.is_empty() {
+    let missing = match &arguments.option_words()[..] {
+        [] => totals.missing(),
+        [_only] if arguments.correlated => totals.missing_in_correlated_mode(),
+        _ => Vec::new(),
+    };
+    if totals.get("seeds") >= COVERAGE_SEEDS && !missing.is_empty() {
         return Err(format!(
             "these faults and marks were never hit, so they are untested: {}",
             missing.join(", ")

@@ -49,7 +49,7 @@ impl Totals {
             self.count(&format!("fault:{kind}"), *count);
         }
         for (mark, count) in &world.marks {
-            self.count(&format!("mark:{}", mark.replace(' ', "_")), *count);
+            self.count(&mark_name(mark), *count);
         }
         for (cause, count) in &messages.duplicates {
             self.count(&format!("duplicate:{cause:?}"), *count);
@@ -85,9 +85,20 @@ impl Totals {
     #[must_use]
     pub fn missing(&self) -> Vec<String> {
         let kinds = kinds().into_iter().map(|kind| format!("fault:{kind}"));
-        let marks = MARKS.iter().map(|mark| format!("mark:{}", mark.replace(' ', "_")));
+        let marks = MARKS.map(mark_name);
         kinds.chain(marks).filter(|name| self.get(name) == 0).collect()
     }
+
+    /// The marks of correlated mode that were never hit.
+    #[must_use]
+    pub fn missing_in_correlated_mode(&self) -> Vec<String> {
+        let marks = crate::correlated::marks().into_iter().map(mark_name);
+        marks.filter(|name| self.get(name) == 0).collect()
+    }
+}
+
+fn mark_name(mark: &str) -> String {
+    format!("mark:{}", mark.replace(' ', "_"))
 }
 
 impl fmt::Display for Totals {

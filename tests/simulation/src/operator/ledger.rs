@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Identifies a message; it is part of the body.
-pub(super) type Id = usize;
+pub(crate) type Id = usize;
 /// A queue id and a queue offset.
-pub(super) type Place = (i32, i64);
+pub(crate) type Place = (i32, i64);
 
 /// How a message was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -434,23 +434,23 @@ impl Stream {
 }
 
 /// The start of a message's body, by which it can also be found in a commitlog file.
-pub(super) const MARKER: &str = "<message ";
+pub(crate) const MARKER: &str = "<message ";
 
-pub(super) fn body(id: Id, size: usize) -> Bytes {
+pub(crate) fn body(id: Id, size: usize) -> Bytes {
     let mut body = format!("{MARKER}{id:06} {size:06}>").into_bytes();
     body.resize(size.max(body.len()), id.to_le_bytes()[0]);
     body.into()
 }
 
 /// The id at the start of these bytes, and the size of the body.
-pub(super) fn parse_header(bytes: &[u8]) -> Option<(Id, usize)> {
+pub(crate) fn parse_header(bytes: &[u8]) -> Option<(Id, usize)> {
     let fields = std::str::from_utf8(bytes.strip_prefix(MARKER.as_bytes())?.get(..13)?).ok()?;
     let (id, size) = fields.split_once(' ')?;
     Some((id.parse().ok()?, size.parse().ok()?))
 }
 
 /// The id of an intact body.
-pub(super) fn id_of(bytes: &[u8]) -> Option<Id> {
+pub(crate) fn id_of(bytes: &[u8]) -> Option<Id> {
     parse_header(bytes)
         .filter(|(id, size)| body(*id, *size) == bytes)
         .map(|(id, _size)| id)

@@ -9,11 +9,11 @@ use tracing::{Event, Level, Metadata, Subscriber};
 
 /// One warning or error.
 #[derive(Clone, Debug)]
-pub(super) struct Line {
+pub(crate) struct Line {
     pub(super) at: Instant,
-    pub(super) node: String,
-    pub(super) is_error: bool,
-    pub(super) text: String,
+    pub(crate) node: String,
+    pub(crate) is_error: bool,
+    pub(crate) text: String,
 }
 
 impl Line {
@@ -27,14 +27,14 @@ impl Line {
 
 /// The log of all nodes of one seed.
 #[derive(Clone, Debug)]
-pub(super) struct Logs {
+pub(crate) struct Logs {
     lines: Arc<Mutex<Vec<Line>>>,
     /// Also write the servers' events from `info` up, and the clients' history, to standard error.
     print: bool,
 }
 
 impl Logs {
-    pub(super) fn new(print: bool) -> Logs {
+    pub(crate) fn new(print: bool) -> Logs {
         Logs {
             lines: Arc::default(),
             print,
@@ -42,7 +42,7 @@ impl Logs {
     }
 
     /// The newest line since that time that matches.
-    pub(super) fn find(&self, since: Instant, matches: impl Fn(&Line) -> bool) -> Option<Line> {
+    pub(crate) fn find(&self, since: Instant, matches: impl Fn(&Line) -> bool) -> Option<Line> {
         let lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         let recent = lines.iter().rev().take_while(|line| line.at >= since);
         recent.into_iter().find(|line| matches(line)).cloned()
