@@ -9,6 +9,7 @@ use delivery::Delivery;
 use delivery::incoming::Incoming;
 use delivery::long_polling::HeldPull;
 use forwarder::Forwarder;
+use metadata::clients::producer_groups::ProducerGroups;
 use replication::replica::Replica;
 use replication::stop::StopSignal;
 use shard::context::{Context, PerCore};
@@ -38,6 +39,8 @@ pub(crate) struct Core {
     pub(crate) broadcast_offsets: RefCell<BroadcastOffsets>,
     /// The consumer groups whose members have yet to be notified of a membership change. Used only on core 0.
     pub(crate) changed_groups: RefCell<BTreeSet<Arc<str>>>,
+    /// Producers that are known from their request messages instead of a heartbeat. Used only on core 0.
+    pub(crate) requesters: RefCell<ProducerGroups>,
     pub(crate) waiting_sends: WaitingSends,
     /// When the last send arrived at this core.
     pub(crate) last_send: std::cell::Cell<Option<runtime::Instant>>,
@@ -93,6 +96,7 @@ impl Core {
                 forwarder: Forwarder::default(),
                 broadcast_offsets: RefCell::default(),
                 changed_groups: RefCell::default(),
+                requesters: RefCell::default(),
                 last_send: std::cell::Cell::default(),
                 waiting_sends: WaitingSends::default(),
                 route,

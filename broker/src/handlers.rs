@@ -6,6 +6,7 @@ pub(crate) mod assignment;
 pub(crate) mod clients;
 pub(crate) mod cold_reads;
 pub(crate) mod connections;
+pub(crate) mod counterpart;
 pub(crate) mod drain;
 pub(crate) mod epochs;
 pub(crate) mod group;
@@ -15,6 +16,7 @@ pub(crate) mod limits;
 mod listing;
 pub(crate) mod lite_info;
 pub(crate) mod lock;
+mod members;
 pub(crate) mod offset;
 pub(crate) mod progress;
 pub(crate) mod pull;
@@ -24,6 +26,7 @@ pub(crate) mod quotas;
 pub(crate) mod rate_history;
 pub(crate) mod relay;
 pub(crate) mod reply;
+pub(crate) mod requesters;
 pub(crate) mod reset;
 pub(crate) mod send;
 pub(crate) mod send_back;
@@ -34,12 +37,29 @@ pub(crate) mod topic;
 pub(crate) mod transaction;
 
 use crate::core::Core;
+use metadata::clients::{Channel, Client};
 use metadata::error::Error;
 use protocol::body::topic::TopicConfig;
 use protocol::model::names;
 use shard::control::Control;
+use shard::requests::Request;
 use std::rc::Rc;
 use std::sync::Arc;
+
+/// Describes the sender of a request for a table of clients.
+fn client_of(request: &Request, client_id: Arc<str>) -> Client<Channel> {
+    Client {
+        channel: Channel {
+            core: request.origin.core,
+            connection: request.origin.connection,
+        },
+        client_id,
+        principal: request.principal.without_waiver(),
+        address: request.origin.peer,
+        language: request.frame.language(),
+        version: request.frame.version(),
+    }
+}
 
 /// Returns the control tables. Fails on any core other than core 0.
 fn control_of(core: &Core) -> Result<Rc<Control>, Error> {

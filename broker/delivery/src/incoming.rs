@@ -29,6 +29,7 @@ pub struct Incoming {
     transaction_half: bool,
     priority: Option<i64>,
     in_order: bool,
+    names_requester: bool,
     lmqs: Option<Range<usize>>,
     lite_topic: Option<Range<usize>>,
 }
@@ -50,7 +51,7 @@ impl Incoming {
         fill(&mut self.sent);
         (self.unique_id, self.keys, self.timing) = (None, None, Timing::default());
         (self.tag_hash, self.wait, self.transaction_half) = (0, true, false);
-        (self.priority, self.in_order) = (None, false);
+        (self.priority, self.in_order, self.names_requester) = (None, false, false);
         (self.lmqs, self.lite_topic) = (None, None);
         let sent = std::mem::take(&mut self.sent);
         let taken = properties::iter(&sent).try_for_each(|(name, value)| self.take(name, value));
@@ -97,6 +98,7 @@ impl Incoming {
             names::CHECK_IMMUNITY_TIME_IN_SECONDS => drop(number::<i64>(name, value)?),
             names::PRIORITY => self.priority = Some(number(name, value)?),
             names::SHARDING_KEY => self.in_order = true,
+            names::REPLY_TO_CLIENT => self.names_requester = true,
             // The authorized value must be the one that is read when the message is delivered.
             names::INNER_MULTI_DISPATCH if self.lmqs.is_some() => {
                 return Err(Error::MessageIllegal(format!(
@@ -190,6 +192,12 @@ impl Incoming {
     #[must_use]
     pub fn wait(&self) -> bool {
         self.wait
+    }
+
+    /// Whether this is a request or a reply of request-reply messaging.
+    #[must_use]
+    pub fn names_requester(&self) -> bool {
+        self.names_requester
     }
 
     /// Whether this is a half message.

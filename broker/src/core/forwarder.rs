@@ -1,9 +1,13 @@
-//! The state with which one core forwards requests to the master.
+//! The state with which one core forwards requests to other brokers of its group.
 
 use remoting::RpcClient;
+use runtime::Instant;
 use shard::requests::Request;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
+
+/// The header field that counts how often a request was forwarded, to end loops while roles change.
+pub(crate) const FORWARDED: &str = "handedOver";
 
 #[derive(Debug, Default)]
 pub(crate) struct Forwarder {
@@ -14,6 +18,10 @@ pub(crate) struct Forwarder {
     pub(crate) is_running: Cell<bool>,
     /// The master that received the last request. Each request in flight to it holds a reference.
     pub(crate) destination: RefCell<Rc<Option<String>>>,
+    /// For requests between a new and a former master, which must not wait behind forwarded sends.
+    pub(crate) counterpart: OnceCell<RpcClient>,
+    /// When the counterpart last failed to list the members of a consumer group.
+    pub(crate) members_failed_at: Cell<Option<Instant>>,
 }
 
 impl Forwarder {

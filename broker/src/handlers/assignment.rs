@@ -28,9 +28,14 @@ pub(crate) async fn query(
     let Json(query) = call.parameters;
     let mode = mode_of(&core, &control, &query);
     let queues = queues_of(&core, &control, &query.topic).await;
-    let own = match core.settings().config.server_load_balancer_enable {
-        true => queues.and_then(|queues| share_of(&control, &query, &mode, queues)),
-        false => queues,
+    let is_divided =
+        core.settings().config.server_load_balancer_enable && query.message_model != MessageModel::Broadcasting;
+    let own = match queues {
+        Some(queues) if is_divided => {
+            let members = super::members::client_ids(&core, &control, &call.request, &query.consumer_group).await;
+            members.and_then(|members| share_of(&members, &query, &mode, queues))
+        }
+        all => all,
     };
     let assignments = own.map(|queues| {
         let assigned = queues.into_iter().map(|message_queue| MessageQueueAssignment {
@@ -94,21 +99,17 @@ async fn queues_of(core: &Core, control: &Control, topic: &str) -> Option<Vec<Wi
 }
 
 fn share_of(
-    control: &Control,
+    members: &[String],
     query: &QueryAssignmentRequestBody,
     mode: &SetMessageRequestModeRequestBody,
     queues: Vec<WireQueue>,
 ) -> Option<Vec<WireQueue>> {
-    if query.message_model == MessageModel::Broadcasting {
-        return Some(queues);
-    }
-    let members = control.consumer_groups.borrow().client_ids(&query.consumer_group)?;
     if mode.mode == RequestMode::Pull {
-        return assign(&query.strategy_name, &queues, &members, &query.client_id);
+        return assign(&query.strategy_name, &queues, members, &query.client_id);
     }
     let shares = usize::try_from(mode.pop_share_queue_num).unwrap_or(0);
     if shares > 0 && shares + 1 < members.len() {
-        return assign_shared(&query.strategy_name, &queues, &members, &query.client_id, shares);
+        return assign_shared(&query.strategy_name, &queues, members, &query.client_id, shares);
     }
     // Every consumer pops from any queue (-1) of every broker.
     let mut brokers: Vec<WireQueue> = queues

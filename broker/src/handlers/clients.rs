@@ -74,17 +74,7 @@ impl Parameters for Heartbeat {
 /// HEART_BEAT: registers or refreshes a client in its groups, and creates missing groups and retry topics.
 pub(crate) async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<Heartbeat>) -> Outcome {
     let Heartbeat { beat: Json(beat), page } = call.parameters;
-    let client = Client {
-        channel: Channel {
-            core: call.request.origin.core,
-            connection: call.request.origin.connection,
-        },
-        client_id: Arc::from(beat.client_id.as_str()),
-        principal: call.request.principal.without_waiver(),
-        address: call.request.origin.peer,
-        language: call.request.frame.language(),
-        version: call.request.frame.version(),
-    };
+    let client = super::client_of(&call.request, Arc::from(beat.client_id.as_str()));
     let (mut subscription_changed, mut failed) = (false, None);
     let mut slice = runtime::TimeSlice::start();
     for data in beat.consumer_data_set {
@@ -215,13 +205,12 @@ pub(crate) async fn unregister(core: Rc<Core>, control: Rc<Control>, call: Call<
 
 /// GET_CONSUMER_LIST_BY_GROUP: returns the members of a group. Consumers use this list to rebalance.
 pub(crate) async fn members(
-    _core: Rc<Core>,
+    core: Rc<Core>,
     control: Rc<Control>,
     call: Call<GetConsumerListByGroupRequest>,
 ) -> Outcome {
     let header = call.parameters;
-    let members = control.consumer_groups.borrow().client_ids(&header.consumer_group);
-    let members = members.filter(|members| !members.is_empty());
+    let members = super::members::client_ids(&core, &control, &call.request, &header.consumer_group).await;
     let consumer_id_list =
         members.ok_or_else(|| Error::System(format!("no consumer for this group, {}", header.consumer_group)))?;
     Ok(Response::body(to_java_json(&GetConsumerListByGroupResponseBody {
@@ -246,6 +235,7 @@ pub(crate) fn disconnected(core: &Rc<Core>, owner_core: usize, connection: Conne
         connection,
     };
     control.producer_groups.borrow_mut().on_close(channel);
+    core.requesters.borrow_mut().on_close(channel);
     control.proxied_clients.borrow_mut().on_close(channel);
     let changes = control.consumer_groups.borrow_mut().on_close(channel);
     apply_changes(core, changes);

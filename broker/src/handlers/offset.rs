@@ -1,6 +1,7 @@
 //! Queue offsets and consumer offsets. Runs on the queue's home core.
 
 use crate::core::Core;
+use crate::handlers::counterpart;
 use engine::{Boundary, QueueSlot};
 use metadata::error::Error;
 use protocol::header::offset::{
@@ -28,6 +29,10 @@ pub(crate) async fn update(core: Rc<Core>, call: Call<UpdateConsumerOffsetReques
     }
     let (shard, queue_id) = queue_of(&core, &header.topic, header.queue_id)?;
     shard.commit_consumer_offset(&header.consumer_group, &header.topic, queue_id, header.commit_offset);
+    if core.is_slave() && shard.slave_state.connected.get() {
+        // The master also merges this slave's offsets, but later, and only those that advance.
+        counterpart::repeat(&core, &call.request).await;
+    }
     if !call.request.frame.is_oneway() {
         shard.save_consumer_offsets().await?;
     }

@@ -9,6 +9,7 @@ mod filters;
 mod quotas;
 
 use crate::core::Core;
+use crate::handlers::counterpart;
 use crate::handlers::static_topics::MOVE_PAUSE;
 use config::settings::Settings;
 use delivery::lmq;
@@ -326,7 +327,7 @@ fn serve(core: &Rc<Core>, accepted: Accepted) {
         return broadcast::serve(core, accepted);
     }
     if let Some(target) = accepted.reset {
-        return respond_reset(core, &accepted, target);
+        return complete_reset(core, accepted, target);
     }
     if let Some(result) = accepted.read_past_end() {
         return respond(core, accepted, result);
@@ -364,6 +365,19 @@ fn read(core: &Rc<Core>, accepted: Accepted, on_read: impl FnOnce(&ReadResult) +
                 }
             },
         }
+    });
+}
+
+/// Redirects a pull to the target of a reset. A slave first repeats the pull at its master, which would otherwise keep
+/// the reset pending and rewind the consumer again.
+fn complete_reset(core: &Rc<Core>, accepted: Accepted, target: i64) {
+    if !core.is_slave() || !accepted.shard.slave_state.connected.get() || accepted.request.logical.is_some() {
+        return respond_reset(core, &accepted, target);
+    }
+    let core = Rc::clone(core);
+    runtime::spawn(async move {
+        counterpart::repeat(&core, &accepted.request).await;
+        respond_reset(&core, &accepted, target);
     });
 }
 

@@ -1,16 +1,18 @@
 //! Request-reply messaging: the broker pushes a consumer's reply to the producer that is waiting for it.
 //!
-//! The producer must be connected to the broker that receives the reply. If this broker rejects the reply, the
+//! The producer must be connected to the master that receives the reply, or to its [`counterpart`]. The broker that has
+//! the connection authorizes and pushes the reply, and the master stores it. If the master rejects the reply, the
 //! consumer's client retries on another broker.
 
 use crate::core::Core;
-use crate::handlers::{connections, send};
+use crate::handlers::{connections, counterpart, requesters, send};
 use metadata::error::Error;
 use protocol::header::Header;
 use protocol::header::send::{ReplyMessageRequest, SendHeader};
 use protocol::header_writer::HeaderWriter;
 use protocol::message::properties::{self, names};
 use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
 use shard::admission;
 use shard::requests::Request;
 use shard::response::Response;
@@ -23,7 +25,7 @@ pub(crate) fn serve(core: &Rc<Core>, request: Request) {
     }
     let core = Rc::clone(core);
     runtime::spawn(async move {
-        let stores = core.settings().config.store_reply_message_enable;
+        let stores = core.settings().config.store_reply_message_enable && !counterpart::is_local_only(&request);
         // Create the topic before the push: a send that creates its topic is rerouted, and would push the reply twice.
         let has_topic = if stores {
             core.ensure_topic_of(&request).await
@@ -77,11 +79,27 @@ async fn push(core: &Rc<Core>, request: &Request) -> Result<i32, Error> {
         ))
     })?;
     let id = client_id.clone();
-    let client = core
+    let mut client = core
         .with_control(move |control| async move { Ok(control.producer_groups.borrow().client(&id).cloned()) })
         .await?;
-    let client =
-        client.ok_or_else(|| Error::System(format!("push reply message fail, channel of <{client_id}> not found.")))?;
+    let not_found = || format!("push reply message fail, channel of <{client_id}> not found.");
+    if client.is_none() {
+        if let Some(response) = counterpart::repeat(core, request).await {
+            let (code, text) = (
+                response.response_code(),
+                response.remark().unwrap_or_default().into_owned(),
+            );
+            if code == ResponseCode::SUCCESS {
+                return Ok(header.queue_id);
+            }
+            // ACL 1.0 denies a request with the same code as for an unknown client.
+            if code == core.settings().guard.refusal_code() && text != not_found() {
+                return Err(Error::Denied { code, text });
+            }
+        }
+        client = requesters::find(core, client_id.clone()).await;
+    }
+    let client = client.ok_or_else(|| Error::System(not_found()))?;
     admission::decide(core, request, |guard, rights| {
         guard.check_reply(rights, (&request.principal, &client.principal), &header.topic)
     })?;
@@ -89,7 +107,7 @@ async fn push(core: &Rc<Core>, request: &Request) -> Result<i32, Error> {
     let fill = move |out: &mut HeaderWriter<'_>| header.encode(out);
     let code = RequestCode::PUSH_REPLY_MESSAGE_TO_CLIENT;
     let response = connections::invoke(core, &client, code, fill, request.frame.body().clone()).await?;
-    if response.response_code() == protocol::response_code::ResponseCode::SUCCESS {
+    if response.response_code() == ResponseCode::SUCCESS {
         return Ok(queue_id);
     }
     let remark = response.remark().unwrap_or_default().into_owned();

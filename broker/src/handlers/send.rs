@@ -4,7 +4,7 @@
 //! response is sent when its group commit completes ([`shard::core_shard::commits`]).
 
 use crate::core::Core;
-use crate::handlers::static_topics;
+use crate::handlers::{requesters, static_topics};
 use auth::{Need, Permit};
 use config::settings::Settings;
 use delivery::destination::{Destination, retry_or_dead_letter};
@@ -137,6 +137,9 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
         |id| core.make_unique_id(id),
     )?;
     check_key(incoming, &topic)?;
+    if incoming.names_requester() {
+        requesters::note(core, request);
+    }
     let by_priority = queue_of_priority(incoming, &topic).filter(|_queue_id| !is_reply(request.code()));
     // In a static topic, only the client chooses the queue.
     let by_priority = by_priority.filter(|_queue_id| core.tables.borrow().static_topic(&header.topic).is_none());

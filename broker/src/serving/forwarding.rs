@@ -7,7 +7,9 @@
 //! connection to one queue keep their order. When the master changes, later requests wait for the forwarded ones.
 
 use crate::core::Core;
+use crate::core::forwarder::FORWARDED;
 use crate::handlers::relay::{relay_fields, relay_response};
+use crate::handlers::{counterpart, requesters, send};
 use crate::serving::request_table::{Home, Row, row_of};
 use crate::serving::send_quotas;
 use metadata::error::Error;
@@ -26,8 +28,6 @@ const HELD_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a request waits for a promotion, or for the requests that were forwarded to the previous master.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// The header field that counts how often a request was forwarded, to end loops while roles change.
-const FORWARDED: &str = "handedOver";
 const HOPS_MAX: i64 = 4;
 /// Limit on the requests that wait on one core. No connection limit applies to one-way requests.
 const WAITING_BYTES_MAX: usize = 256 << 20;
@@ -36,7 +36,7 @@ const WAITING_BYTES_MAX: usize = 256 << 20;
 pub(crate) fn serve(core: &Rc<Core>, row: &Row, request: Request) {
     let forwarder = &core.forwarder;
     let may_wait = core.is_slave() || forwarder.is_running.get() || forwarder.has_in_flight();
-    if !may_wait || !needs_master(core, row) {
+    if !may_wait || !needs_master(core, row, &request) {
         return serve_here(core, row, request);
     }
     let bytes = forwarder.waiting_bytes.get() + size_of::<Request>() + request.frame.size();
@@ -51,12 +51,13 @@ pub(crate) fn serve(core: &Rc<Core>, row: &Row, request: Request) {
     }
 }
 
-fn needs_master(core: &Core, row: &Row) -> bool {
+fn needs_master(core: &Core, row: &Row, request: &Request) -> bool {
     if core.settings().assigned_identity.is_none() {
         // Admin tools send changes of the control tables to every broker in a cluster.
         return row.masters_only && row.home == Home::Control;
     }
     row.masters_only
+        || (send::is_reply(row.code) && !counterpart::is_local_only(request))
         || matches!(
             row.code,
             Code::SEND_MESSAGE
@@ -153,6 +154,7 @@ fn forward(core: &Rc<Core>, row: &Row, mut request: Request, connection: Result<
     if let Err(error) = (row.check)(core, &request) {
         return core.refuse(&request.reply_to(), &error);
     }
+    requesters::note(core, &request);
     let room = send_quotas::uncount_forwarded(core, &mut request);
     let (to, request) = (request.reply_to(), &request);
     let fill = |header: &mut HeaderWriter<'_>| {

@@ -1,6 +1,7 @@
 //! Selects a pull's filter: the expression in the request, or the subscription that its group registered by heartbeat.
 
 use crate::core::Core;
+use crate::handlers::counterpart;
 use crate::handlers::pull::{Forbidden, Refused};
 use delivery::filters::allowed;
 use filter::Filter;
@@ -27,6 +28,15 @@ pub(super) fn of_pull(core: &Core, header: &PullHeader<'_>, group: &Subscription
     }
     let tables = core.tables.borrow();
     let Some(registered) = tables.subscriptions(&header.consumer_group) else {
+        // A consumer can reach a new master before its heartbeat does. It filters by tag itself, so its pull is served
+        // unless the heartbeat could restrict it in another way.
+        let may_be_restricted = !is_tag_type(expression_type)
+            || !group.consume_broadcast_enable
+            || tables.forbidden(&header.consumer_group, &header.topic)
+            || (config.filter_support_retry && header.topic.starts_with(RETRY_PREFIX));
+        if !may_be_restricted && counterpart::awaits_heartbeats(core) {
+            return Ok(Arc::new(Filter::All));
+        }
         return Err(Error::GroupInfoNotExist(header.consumer_group.to_string()).into());
     };
     if !group.consume_broadcast_enable && registered.broadcasting {
