@@ -251,6 +251,11 @@ impl Checkpointer {
         self.log.check_fence()?;
         self.signal.set_dirty(false);
         let position = self.log.confirmed();
+        let previous = self.signal.taken_at();
+        assert!(
+            previous <= position,
+            "the committed position {position} is before the last checkpoint at {previous}"
+        );
         // The fallback start for recovery is the end of the committed batches.
         let end = (position, self.log.confirmed_crc());
         let mut next = self.last.borrow().clone();
@@ -275,6 +280,12 @@ impl Checkpointer {
             return taken;
         }
         self.signal.set_taken_at(position.max(self.signal.taken_at()));
+        assert!(
+            next.start >= self.deletable_to(),
+            "recovery would start at {}, but retention may have deleted the log below {}",
+            next.start,
+            self.deletable_to()
+        );
         self.deletable_to.set(self.last.borrow().start.min(next.start));
         self.log.drop_boundaries_below(next.start);
         self.signal.set_snapshot_bytes(snapshot_bytes);
@@ -351,6 +362,13 @@ impl Checkpointer {
         let min = self.log.min();
         next.damage.retain(|range| range.to > min);
         next.unsynced_max = self.log.layout().unsynced_reach();
+        assert!(
+            next.start <= next.end && next.end <= next.synced,
+            "a checkpoint must describe durable data, but has start {}, end {} and synced {}",
+            next.start,
+            next.end,
+            next.synced
+        );
         runtime::mark!("checkpoint taken");
         let fields = next.clone();
         let bytes = blocking(move || fields.encode_with(&metadata)).await;
@@ -360,6 +378,11 @@ impl Checkpointer {
     /// Writes the queue floors file for a log that starts at `log_start`. The caller must hold the checkpoint lock and
     /// must have raised the queue bounds.
     pub(crate) async fn write_floors(&self, log_start: u64) -> Result<(), Error> {
+        let synced = self.log.synced();
+        assert!(
+            log_start <= synced,
+            "the log would start at {log_start}, after its durable end {synced}"
+        );
         self.floors_dirty.set(false);
         let chunks = self.indexes.encode_floors().await;
         let (store_id, shard) = (self.log.layout().store_id(), self.log.id().get());

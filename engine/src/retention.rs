@@ -335,6 +335,10 @@ impl LogRetention {
     /// Deletes segments below `wanted`, taking checkpoints first if necessary. Only data below the last two checkpoints
     /// may be deleted, and a shard that accepts no messages takes no checkpoints on its own.
     async fn catch_up_and_delete(&self, wanted: u64, recycle: bool) -> Result<usize, Error> {
+        assert!(
+            wanted == self.log.base_of(wanted) && wanted <= self.log.confirmed(),
+            "retention chose {wanted}, which is not the end of a committed segment"
+        );
         let needed_from = self.watermarks.lowest().map_or(u64::MAX, |(_, position)| position);
         let end = wanted.min(self.log.base_of(needed_from));
         let before = self.log.min();
@@ -346,6 +350,10 @@ impl LogRetention {
             self.checkpointer.take_checkpoint().await?;
             count = self.delete_below(end, recycle).await?;
         }
+        assert!(
+            count == 0 || self.log.min() > before,
+            "{count} segments were deleted, but the log still starts at {before}"
+        );
         if count > 0 && self.signal.note_deletion(before..self.log.min(), self.log.written()) {
             self.watermarks.pause_relocating();
             tracing::warn!(

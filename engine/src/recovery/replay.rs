@@ -85,7 +85,15 @@ impl<'a> Replay<'a> {
         let after = boundaries.partition_point(|(start, _)| *start <= from);
         let boundary = after.checked_sub(1).and_then(|at| boundaries.get(at));
         let mut position = boundary.map_or(log.base_of(from), |(start, _)| *start).max(found.min);
+        assert!(
+            position <= from,
+            "the replay would start at {position}, but records are missing from {from}"
+        );
+        let mut previous = None;
         while position < self.end {
+            // A second pass over a range would repeat its metadata records, and count its lost messages twice.
+            assert!(previous < Some(position), "the replay has returned to {position}");
+            previous = Some(position);
             if let Some(to) = corrupt_range_end(damage, position) {
                 self.count_corrupt_range(position, to);
                 position = to;
@@ -145,7 +153,11 @@ impl<'a> Replay<'a> {
         }
         let queues = &self.indexes.queues;
         let before = |slot| self.passed_before.get(&slot).copied().unwrap_or(0);
-        let skipped = queues.skip_offsets(self.end, |slot| self.passed - before(slot));
+        let skipped = queues.skip_offsets(self.end, |slot| {
+            let lost = self.passed - before(slot);
+            assert!(lost >= 0, "the offsets of a queue would move backward");
+            lost
+        });
         if skipped > 0 {
             runtime::mark!("queue offsets skipped behind damage");
             note(found, || {

@@ -58,6 +58,11 @@ impl LogRetention {
     }
 
     async fn delete_expired_files(&self, recycle: bool) -> Result<(), Error> {
+        let (log_start, recovery_start) = (self.log.min(), self.checkpointer.recovery_start());
+        assert!(
+            log_start <= recovery_start,
+            "the log below {log_start} would be deleted, but recovery starts at {recovery_start}"
+        );
         self.deletion_unfinished.set(true);
         while let Some(base) = self.log.segments().delete_first_expired(recycle).await? {
             runtime::mark!("segment deleted");
