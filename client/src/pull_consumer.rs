@@ -348,10 +348,24 @@ impl PullConsumer {
             commit_offset: offset,
         };
         let address = self.address(queue, 0).await?;
-        self.client
-            .invoke(&address, RequestCode::UPDATE_CONSUMER_OFFSET, &header, Bytes::new())
-            .await
-            .map(drop)
+        let (request, limit) = (RequestCode::UPDATE_CONSUMER_OFFSET, self.client.request_limit());
+        let write = |writer: &mut protocol::header_writer::HeaderWriter<'_>| {
+            header.encode(writer);
+            // For a static topic, the name would make the broker read the queue ID as a logical one.
+            if !self.client.is_static(&queue.topic) {
+                writer.put("bname", &queue.broker_name);
+            }
+        };
+        let response = self
+            .client
+            .rpc()
+            .invoke(&address, request, write, Bytes::new(), limit)
+            .await;
+        let response = response.map_err(|error| no_response(request, &address, error))?;
+        match response.response_code() {
+            ResponseCode::SUCCESS => Ok(()),
+            _ => Err(Error::refused(request, &address, &response)),
+        }
     }
 
     async fn invoke<A: Header>(

@@ -6,6 +6,7 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod added_queues;
+pub mod addressee;
 pub mod admission;
 pub mod checked_engine;
 pub mod consumer_offsets;

@@ -22,7 +22,7 @@ const NAME_MAX: usize = 512;
 pub(crate) async fn lock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<LockBatchRequestBody>>) -> Outcome {
     let Json(body) = call.parameters;
     check_replicable(&core, &body)?;
-    let (group, client_id, queues) = (&body.consumer_group, &body.client_id, checked(body.mq_set)?);
+    let (group, client_id, queues) = (&body.consumer_group, &body.client_id, checked(&core, body.mq_set)?);
     let granted = core
         .delivery
         .locks
@@ -50,7 +50,7 @@ pub(crate) async fn lock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<L
 pub(crate) async fn unlock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<LockBatchRequestBody>>) -> Outcome {
     let Json(body) = call.parameters;
     check_replicable(&core, &body)?;
-    let (group, client_id, queues) = (&body.consumer_group, &body.client_id, checked(body.mq_set)?);
+    let (group, client_id, queues) = (&body.consumer_group, &body.client_id, checked(&core, body.mq_set)?);
     core.delivery.locks.table.borrow_mut().unlock(group, client_id, &queues);
     replicate(
         &core,
@@ -109,9 +109,10 @@ async fn replicate(core: &Core, control: &Control, mut changes: impl Iterator<It
 }
 
 /// Validates the queues of a request. Queues that cannot exist are skipped, since they can never be locked.
-fn checked(queues: Vec<WireQueue>) -> Result<Vec<MessageQueue>, Error> {
+fn checked(core: &Core, queues: Vec<WireQueue>) -> Result<Vec<MessageQueue>, Error> {
     let mut checked = Vec::with_capacity(queues.len());
     for queue in queues {
+        shard::addressee::check(core, &queue.broker_name)?;
         checked.extend(queue.check()?);
     }
     Ok(checked)

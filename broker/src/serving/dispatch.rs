@@ -2,6 +2,7 @@
 
 use crate::core::Core;
 use crate::handlers::{self, static_topics};
+use crate::serving::broker_names::BrokerNames;
 use crate::serving::request_table::{self, Home, Row};
 use crate::serving::{admission, forwarding, send_quotas};
 use auth::{Peer, Principal};
@@ -27,6 +28,7 @@ pub(crate) struct Service {
     fast_port: bool,
     /// Maps each connection opened by a proxy to the client whose traffic it relays.
     relayed: RefCell<HashMap<ConnectionId, Peer>>,
+    broker_names: BrokerNames,
 }
 
 impl Service {
@@ -37,6 +39,7 @@ impl Service {
             core,
             fast_port,
             relayed: RefCell::new(hash_map()),
+            broker_names: BrokerNames::new(),
         })
     }
 
@@ -81,6 +84,9 @@ impl Handler for Service {
                 return self.core.refuse(&request.reply_to(), &error);
             }
             connection.recognize();
+            if let Err(error) = self.broker_names.check(&self.core, &request) {
+                return self.core.refuse(&request.reply_to(), &error);
+            }
             if self.core.quotas.in_use() {
                 match send_quotas::admit(&self.core, request) {
                     Some(admitted) => request = admitted,
@@ -104,6 +110,7 @@ impl Handler for Service {
     fn on_close(&self, connection: &Rc<Connection>, _reason: &CloseReason) {
         let (core, id) = (self.core.index, connection.id());
         self.relayed.borrow_mut().remove(&id);
+        self.broker_names.forget(id);
         self.core.run_on(CONTROL_CORE, move |control| {
             handlers::clients::disconnected(control, core, id)
         });

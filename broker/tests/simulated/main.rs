@@ -5,6 +5,7 @@
 mod admin;
 mod apache_master;
 mod backup;
+mod broker_names;
 mod checkpoints;
 mod clients;
 mod clock_steps;

@@ -90,6 +90,7 @@ async fn acknowledge_here(pops: &Rc<Pops>, header: &AckMessageRequest) -> Result
 /// BATCH_ACK_MESSAGE: acknowledges many messages, in queues on any core.
 pub async fn acknowledge_batch(pops: Rc<Pops>, call: Call<Json<BatchAckMessageRequestBody>>) -> Outcome {
     let Json(body) = call.parameters;
+    shard::addressee::check(&pops, &body.broker_name)?;
     let mut by_core = BTreeMap::<usize, Vec<(String, BatchAck)>>::new();
     for ack in body.acks {
         let kind = PopTopic::of_flag(&ack.retry).ok_or_else(|| {
