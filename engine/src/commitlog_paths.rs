@@ -6,6 +6,7 @@
 
 use crate::error::Error;
 use crate::log::segmented_log::base_of_name;
+use crate::rollback_guard;
 use crate::store::shard_name;
 use protocol::model::{ShardCount, ShardId};
 use runtime::file::{self, DiskSpace};
@@ -131,7 +132,7 @@ pub(crate) async fn check_listed(
 }
 
 /// Makes `paths` the listed paths. Call this after [`check_listed`], and before any of them receives a segment.
-pub(crate) async fn update_list(root: &Path, paths: &[CommitlogPath]) -> Result<(), Error> {
+pub(crate) async fn update_list(root: &Path, shards: ShardCount, paths: &[CommitlogPath]) -> Result<(), Error> {
     if paths.len() == 1 && read_list(root).await?.is_none() {
         return Ok(());
     }
@@ -146,10 +147,20 @@ pub(crate) async fn update_list(root: &Path, paths: &[CommitlogPath]) -> Result<
     }
     let path = root.join(PATH_LIST_NAME);
     let text = serde_json::to_vec_pretty(&listed).map_err(|error| Error::io("write", &path)(error.into()))?;
-    if read_if_exists(&path).await?.as_ref() == Some(&text) {
-        return Ok(());
+    if read_if_exists(&path)
+        .await?
+        .is_none_or(|found| found.trim_ascii_end() != text)
+    {
+        if paths.len() == 1 {
+            let removed = rollback_guard::remove_links(root, shards).await;
+            removed.map_err(Error::io("remove the rollback guard of", root))?;
+        }
+        file::replace(&path, text).await.map_err(Error::io("write", &path))?;
     }
-    file::replace(&path, text).await.map_err(Error::io("write", &path))
+    if paths.len() > 1 {
+        rollback_guard::set(root, shards).await;
+    }
+    Ok(())
 }
 
 async fn ensure_id(directory: &Path) -> Result<String, Error> {

@@ -37,10 +37,13 @@ mod recovery;
 mod reserve;
 mod retention;
 mod role;
+mod rollback_guard;
 mod shard;
 mod signals;
 mod stats;
 mod store;
+pub mod store_files;
+mod store_state;
 #[cfg(test)]
 mod tests;
 mod transitions;
@@ -65,10 +68,11 @@ pub use options::{FlushMode, Retention, StoreIdentity, StoreOptions, TransferLim
 pub use queue_floors::InvalidFloors;
 pub use read::{Boundary, KeyRequest, KeyResult, ReadRequest, ReadResult, ReadStatus};
 pub use read_failure::{Corrupt, ReadFailure, Unavailable};
-pub use recovery::{Damage, Recovered};
+pub use recovery::{Damage, Recovered, boot_id};
 pub use retention::shared_disk::DiskShare;
 pub use role::{EpochStart, Role};
 pub use shard::Shard;
 pub use stats::ShardStats;
 pub use store::{StoreLayout, finish_import, prepare_store, prepare_store_on_paths, prepare_store_with_limits};
+pub use store_state::{Incomplete, StoreState};
 pub use writer::copied_log::CopyError;

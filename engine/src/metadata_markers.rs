@@ -2,20 +2,35 @@
 
 use crate::error::Error;
 use crate::log::segmented_log::remove_if_exists;
+use crate::store_files::{METADATA_LOST as LOST, METADATA_WANTED as WANTED};
 use runtime::file;
 use std::path::{Path, PathBuf};
 
-/// All metadata must be fetched from the master again.
-const WANTED: &str = "metadata-wanted";
-/// With [`WANTED`]: the metadata was lost with the checkpoints. An operator accepts that by deleting this file.
-const LOST: &str = "metadata-lost";
+/// The content of [`WANTED`] for [`Completeness::Accepted`]. Earlier releases only test whether the file exists.
+const ACCEPTED: &[u8] = b"accepted\n";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Completeness {
     #[default]
     Complete,
+    /// The shard has become a master without the wanted metadata, so it has the state that its clients see. If it
+    /// becomes a slave, it still fetches the metadata, because that master may have more.
+    Accepted,
     Wanted,
     Lost,
+}
+
+impl Completeness {
+    /// Interprets the content of [`WANTED`], and whether [`LOST`] exists.
+    pub(crate) fn of(wanted: Option<&[u8]>, is_lost: bool) -> Completeness {
+        match wanted {
+            // An earlier release that has fetched the metadata leaves the other file behind.
+            None => Completeness::Complete,
+            Some(_) if is_lost => Completeness::Lost,
+            Some(ACCEPTED) => Completeness::Accepted,
+            Some(_) => Completeness::Wanted,
+        }
+    }
 }
 
 pub(crate) fn lost_path(directory: &Path) -> PathBuf {
@@ -35,17 +50,29 @@ pub(crate) async fn mark_lost(directory: &Path) -> Result<(), Error> {
     mark_wanted(directory).await
 }
 
-/// A marker that cannot be inspected counts as present.
-pub(crate) async fn read(directory: &Path) -> Completeness {
-    let exists = async |name| file::try_exists(&directory.join(name)).await.unwrap_or(true);
-    if !exists(WANTED).await {
-        // An earlier release that has fetched the metadata leaves the other file behind.
-        Completeness::Complete
-    } else if exists(LOST).await {
-        Completeness::Lost
-    } else {
-        Completeness::Wanted
+/// Records that a shard in this state has become a master, and returns its new state.
+pub(crate) async fn accept(directory: &Path, state: Completeness) -> Completeness {
+    if state != Completeness::Wanted {
+        return state;
     }
+    let path = directory.join(WANTED);
+    match file::replace(&path, ACCEPTED.to_vec()).await {
+        Ok(()) => Completeness::Accepted,
+        Err(error) => {
+            tracing::warn!(path = %path.display(), %error, "failed to record the accepted loss of metadata; backups are refused until the next start");
+            state
+        }
+    }
+}
+
+pub(crate) async fn read(directory: &Path) -> Result<Completeness, Error> {
+    let exists = async |path: &Path| file::try_exists(path).await.map_err(Error::io("inspect", path));
+    let path = directory.join(WANTED);
+    if !exists(&path).await? {
+        return Ok(Completeness::Complete);
+    }
+    let wanted = file::read(&path).await.map_err(Error::io("read", &path))?;
+    Ok(Completeness::of(Some(&wanted), exists(&lost_path(directory)).await?))
 }
 
 pub(crate) async fn clear(directory: &Path) -> Result<(), Error> {

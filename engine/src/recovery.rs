@@ -153,7 +153,10 @@ pub(crate) async fn open_shard(
     if checkpoint.is_none() && found.min > 0 {
         metadata_markers::mark_lost(&directory).await?;
     }
-    let completeness = metadata_markers::read(&directory).await;
+    let mut completeness = metadata_markers::read(&directory).await?;
+    if !layout.options().copies {
+        completeness = metadata_markers::accept(&directory, completeness).await;
+    }
     found.shown = checkpoint
         .as_ref()
         .map_or(end.end, |last| last.shown.unwrap_or(last.end).min(end.end));
@@ -297,7 +300,10 @@ impl CorruptRange {
 }
 
 /// The id of the current boot; empty if the system provides none.
-pub(crate) async fn boot_id() -> Result<Vec<u8>, Error> {
+///
+/// # Errors
+/// An I/O error.
+pub async fn boot_id() -> Result<Vec<u8>, Error> {
     let path = Path::new("/proc/sys/kernel/random/boot_id");
     match file::read(path).await {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {

@@ -8,7 +8,7 @@
 //! ```
 //! With a separate commitlog directory, segments are in `<commitlog directory>/shard-NN/`. That directory also holds a
 //! `lock` and a copy of `store.json`, so that directories of different stores cannot be mixed up. A store can have
-//! several such directories ([`crate::commitlog_paths`]).
+//! several such directories ([`crate::commitlog_paths`]). [`crate::store_files`] lists every file.
 
 use crate::admission::commits::CommitAdmission;
 use crate::admission::reads::ReadAdmission;
@@ -19,6 +19,8 @@ use crate::limits::ResourceLimits;
 use crate::log::LogIdentity;
 use crate::options::{StoreIdentity, StoreOptions};
 use crate::retention::shared_disk::SharedDisk;
+use crate::store_files::UNFINISHED;
+use crate::store_state::StoreState;
 use crate::writer::preallocation::allocation_step;
 use protocol::model::{OffsetForm, ShardCount, ShardId};
 use runtime::file::{self, DirectoryLock};
@@ -284,7 +286,7 @@ pub async fn prepare_store_on_paths(
         locks.push(lock_directory(commitlog).await?);
         check_commitlog(commitlog, &options.root, &description, store_id).await?;
     }
-    commitlog_paths::update_list(&options.root, &paths).await?;
+    commitlog_paths::update_list(&options.root, shards, &paths).await?;
     if description.shards != options.shards || description.segment_size != options.segment_size {
         tracing::warn!(
             store = %options.root.display(),
@@ -323,15 +325,15 @@ pub async fn prepare_store_on_paths(
     })))
 }
 
-/// The marker file of a store whose import is in progress.
-const UNFINISHED: &str = "import-unfinished";
-
 /// Checks the import marker. A store with an unfinished import can be opened only in import mode, and import mode
 /// rejects every other existing store.
 async fn check_import(options: &StoreOptions, exists: bool) -> Result<(), Error> {
     let unfinished = options.root.join(UNFINISHED);
     let directory = options.root.clone();
-    match (options.importing, path_exists(&unfinished).await?) {
+    let state = StoreState::read(&directory)
+        .await
+        .map_err(Error::io("inspect", &directory))?;
+    match (options.importing, state == StoreState::Unfinished) {
         (false, true) => Err(Error::UnfinishedImport { directory }),
         (true, false) if exists => Err(Error::NotEmpty { directory }),
         (true, false) => {

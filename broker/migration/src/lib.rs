@@ -4,6 +4,7 @@
 
 mod access;
 mod compacted;
+mod delays;
 mod ha_mode;
 mod identity;
 mod inner_batch;
@@ -20,6 +21,7 @@ mod transactions;
 
 pub use access::{ACCESS_FILE, ACCOUNTS_FILE, Access, Protection, convert_accounts};
 pub use compacted::{COMPACTED_VALUES_FILE, is_compacted, renumbered};
+pub use delays::{DELAY_LEVELS_FILE, SourceDelays};
 pub use ha_mode::{DLEDGER_STEPS, HaMode};
 pub use identity::{Identity, destination};
 pub use inner_batch::inner_messages;

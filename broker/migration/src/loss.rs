@@ -51,6 +51,8 @@ pub enum Loss {
     MissingTables,
     /// Messages that do not match their checksums.
     CorruptMessages,
+    /// The due times of messages with a delay level.
+    DelayLevels,
 }
 
 impl Loss {
@@ -76,6 +78,7 @@ impl Loss {
         Loss::MissingConsumeQueues,
         Loss::MissingTables,
         Loss::CorruptMessages,
+        Loss::DelayLevels,
     ];
 
     /// The name that an operator specifies to accept this loss.
@@ -102,6 +105,7 @@ impl Loss {
             Loss::MissingConsumeQueues => "missing-consume-queues",
             Loss::MissingTables => "missing-tables",
             Loss::CorruptMessages => "corrupt-messages",
+            Loss::DelayLevels => "delay-levels",
         }
     }
 
@@ -184,6 +188,10 @@ impl Loss {
             Loss::CorruptMessages => (
                 "the new broker would not have their original content",
                 "list them with mqstore verify, and migrate a replica if it is intact",
+            ),
+            Loss::DelayLevels => (
+                "delayed messages and retries would be delivered too early or too late",
+                "set messageDelayLevel as on the Apache broker, and pass the same value to an import with --delay-levels",
             ),
             Loss::MissingConsumeQueues => (
                 "they would be skipped, as Apache's broker does not serve them either",

@@ -12,7 +12,7 @@
 //!
 //! A slave of a RingMQ master stores that master's log, but this slave writes its own from the start. To take over,
 //! stop the Apache master permanently and restart on the same store with brokerRole=ASYNC_MASTER and brokerId=0. The
-//! file [`MARKER_FILE`] marks a store that has not taken over yet. After the takeover, the store never replicates an
+//! file [`COPIES_APACHE`] marks a store that has not taken over yet. After the takeover, the store never replicates an
 //! Apache master again.
 
 mod accounts;
@@ -24,6 +24,7 @@ mod deletions;
 mod empty_queues;
 mod epochs;
 mod error;
+mod former_master;
 mod ha;
 mod losses;
 mod pages;
@@ -36,6 +37,8 @@ pub use error::Error;
 
 use crate::replica::Replica;
 use bytes::Bytes;
+use engine::StoreState;
+use engine::store_files::COPIES_APACHE;
 use migration::HaMode;
 use protocol::body::lenient;
 use protocol::body::stats::KvTable;
@@ -48,11 +51,9 @@ use runtime::file;
 use serde::de::DeserializeOwned;
 use shard::context::PerCore;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The marker file of a store that replicates an Apache master.
-const MARKER_FILE: &str = "copies-apache-master";
 const NOTE: &str =
     "This store replicates an Apache RocketMQ master. This file is deleted when the broker starts as a master.\n";
 /// A runtime info key that only RingMQ brokers report.
@@ -135,13 +136,29 @@ async fn request(
     })
 }
 
+/// The path of a file in the store's `config/`.
+fn config_path(replica: &Replica, name: &str) -> PathBuf {
+    crate::table_files::folder(&replica.settings().config.store_path_root_dir).join(name)
+}
+
+/// Saves a fact about the master in `config/`, for the checks of the takeover.
+async fn record(replica: &Replica, name: &str, content: Vec<u8>) -> Result<(), Error> {
+    let directory = crate::table_files::folder(&replica.settings().config.store_path_root_dir);
+    let path = directory.join(name);
+    let written = async {
+        file::create_directory(&directory).await?;
+        file::replace(&path, content).await
+    };
+    written.await.map_err(|source| Error::File { path, source })
+}
+
 /// Marks the directory as a replica of an Apache master. Call this before the store is created.
 ///
 /// # Errors
 /// An I/O error.
 pub async fn mark(root: &Path) -> io::Result<()> {
     file::create_directory(root).await?;
-    file::replace(&root.join(MARKER_FILE), NOTE.as_bytes().to_vec()).await
+    file::replace(&root.join(COPIES_APACHE), NOTE.as_bytes().to_vec()).await
 }
 
 /// Whether the store replicates an Apache master and has not taken over yet.
@@ -149,5 +166,5 @@ pub async fn mark(root: &Path) -> io::Result<()> {
 /// # Errors
 /// An I/O error.
 pub async fn is_marked(root: &Path) -> io::Result<bool> {
-    file::try_exists(&root.join(MARKER_FILE)).await
+    Ok(StoreState::read(root).await? == StoreState::CopyingApache)
 }

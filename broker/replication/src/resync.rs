@@ -14,6 +14,7 @@ use crate::persisted_sync_state::PersistedSyncState;
 use crate::replica::Replica;
 use crate::{join, state_files};
 use config::settings::Settings;
+use engine::store_files::RESYNC as MARKER;
 use remoting::{Connections, Limits, NoRequests, RpcClient};
 use runtime::file;
 use serde::{Deserialize, Serialize};
@@ -29,7 +30,6 @@ use std::time::Duration;
 /// The part of a master's rejection that identifies this case. Every release sends it.
 pub(crate) const REMARK: &str = "the range between them was deleted";
 
-const MARKER: &str = "resync.json";
 pub(crate) const STALE_PREFIX: &str = "stale-";
 /// A file in a stale directory that allows deleting it.
 pub(crate) const DISPOSABLE: &str = "disposable";

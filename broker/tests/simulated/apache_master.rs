@@ -512,6 +512,80 @@ fn a_copy_that_has_not_caught_up_does_not_take_over() {
     pair.assert_replicated();
 }
 
+#[test]
+fn a_running_master_and_then_its_later_messages_prevent_the_takeover() {
+    const CLUSTER: &str = r#"{"brokerAddrTable":{"broker-a":{"brokerAddrs":{0:"10.0.0.3:10911"},"brokerName":"broker-a","cluster":"c"}},"clusterAddrTable":{}}"#;
+    for is_only_registered in [false, true] {
+        let pair = Pair::new(10);
+        let (world, simulation) = (&pair.world, &pair.world.simulation);
+        pair.apache.config.replace("brokerName=broker-a\n".to_owned());
+        pair.await_replication();
+        world.stop();
+        if is_only_registered {
+            let mut disk = simulation.backup(world.broker);
+            disk.remove("/store/config/apacheMaster.json".as_ref()).unwrap();
+            simulation.set_disk(world.broker, disk);
+            pair.apache.extra.replace(Some(Box::new(|request| {
+                let is_lookup = request.request_code() == RequestCode::GET_BROKER_CLUSTER_INFO;
+                is_lookup.then(|| (ResponseCode::SUCCESS, Vec::new(), CLUSTER.into()))
+            })));
+        }
+        pair.put_some(10);
+        world.configure(MASTER);
+        let assert_refused = |text: &str| {
+            world.restart();
+            let error = world.await_end().unwrap_err();
+            assert!(error.contains(text), "{error}");
+        };
+        assert_refused("10.0.0.3:10911 is still running");
+        simulation.kill(pair.master);
+        assert_refused("the master's log had reached");
+        simulation.restart(pair.master);
+        world.configure(SLAVE);
+        world.restart();
+        pair.await_replication();
+        // The address now belongs to another group.
+        pair.apache.config.replace("brokerName=broker-b\n".to_owned());
+        world.restart_with(MASTER);
+        pair.assert_replicated();
+    }
+}
+
+#[test]
+fn a_copy_that_fell_behind_while_connected_does_not_take_over() {
+    let pair = Pair::new(10);
+    pair.await_replication();
+    pair.apache.extra.replace(Some(Box::new(|request| {
+        let info = r#"{"table":{"commitLogMinOffset":"0","commitLogMaxOffset":"999999"}}"#;
+        let is_info = request.request_code() == RequestCode::GET_BROKER_RUNTIME_INFO;
+        is_info.then(|| (ResponseCode::SUCCESS, Vec::new(), info.into()))
+    })));
+    pair.world.run_for(12);
+    assert_eq!(pair.apache.connections.get(), 1);
+    pair.world.simulation.kill(pair.master);
+    assert!(refused_takeover(&pair.world).contains("had reached 999999"));
+}
+
+#[test]
+fn other_delay_levels_stop_replication_and_the_takeover() {
+    const LEVELS: &str = "messageDelayLevel=60m 2h 3h\n";
+    let pair = Pair::new(10);
+    let world = &pair.world;
+    pair.apache.config.replace("messageDelayLevel=1h 2h\n".to_owned());
+    world.run_for(5);
+    assert_eq!(pair.apache.connections.get(), 0);
+    world.restart_with(&format!("{SLAVE}{LEVELS}"));
+    pair.await_replication();
+    world.simulation.kill(pair.master);
+    assert!(refused_takeover(world).contains("messageDelayLevel is 3600s, not 1s"));
+    world.configure(&format!("{MASTER}{LEVELS}"));
+    world.restart();
+    pair.assert_replicated();
+    // After the takeover, the levels may change.
+    world.restart_with(MASTER);
+    pair.assert_replicated();
+}
+
 fn refused_takeover(world: &World) -> String {
     world.stop();
     world.configure(MASTER);

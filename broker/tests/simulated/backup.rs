@@ -30,6 +30,7 @@ pub(crate) fn back_up_and_restore(store: &Path, to: &Path) {
 
 /// Backs up the store of a running broker, and returns a disk with the restored store.
 pub(crate) fn restored_disk(simulation: &Simulation, broker: NodeId) -> DiskImage {
+    crate::world::assert_files_registered(simulation, broker);
     let (directory, disk) = (tempfile::tempdir().unwrap(), simulation.disk(broker));
     let (store, restored) = (directory.path().join("store"), directory.path().join("restored"));
     for (path, _length) in disk.files() {

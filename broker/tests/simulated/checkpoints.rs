@@ -150,4 +150,11 @@ fn a_master_without_checkpoints_starts_only_with_its_whole_log_or_with_consent()
     accept_metadata_loss(&world.simulation, world.broker, 0);
     world.restart();
     assert!(!has_topic());
+    // The store with the accepted loss can be backed up.
+    create_topic(&world, "late", 1, "");
+    let restored = crate::backup::restored_disk(&world.simulation, world.broker);
+    world.simulation.kill(world.broker);
+    world.simulation.set_disk(world.broker, restored);
+    world.restart();
+    assert!(lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "\"late\""));
 }

@@ -129,6 +129,24 @@ impl Drop for World {
         // Simulated sockets must be dropped inside the simulation.
         let rpc = self.rpc.take();
         self.simulation.on(self.client, || drop(rpc));
+        if !std::thread::panicking() {
+            for broker in self.slave.into_iter().chain([self.broker]) {
+                assert_files_registered(&self.simulation, broker);
+            }
+        }
+    }
+}
+
+/// Fails if a broker's store has a file whose handling by backups, reshards and exports is not decided.
+pub(crate) fn assert_files_registered(simulation: &Simulation, broker: NodeId) {
+    for (path, _length) in simulation.disk(broker).files() {
+        if let Ok(name) = path.strip_prefix(STORE) {
+            assert!(
+                engine::store_files::find(name).is_some(),
+                "add {} to engine/src/store_files.rs",
+                name.display()
+            );
+        }
     }
 }
 

@@ -569,6 +569,19 @@ pub async fn remove(path: &Path) -> io::Result<()> {
     crate::task::blocking(move || std::fs::remove_file(path)).await
 }
 
+/// Creates the symbolic link `path`. It is durable once its directory is synced.
+///
+/// # Errors
+/// Same as symlink(2). A simulated disk has no links, and returns [`io::ErrorKind::Unsupported`].
+pub async fn symlink(target: &Path, path: &Path) -> io::Result<()> {
+    #[cfg(feature = "sim")]
+    if is_simulated() {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
+    let (target, path) = (target.to_owned(), path.to_owned());
+    crate::task::blocking(move || std::os::unix::fs::symlink(target, path)).await
+}
+
 /// Whether `path` exists. Returns false if that cannot be determined, so use [`try_exists`] for decisions that affect
 /// stored data.
 pub async fn exists(path: &Path) -> bool {

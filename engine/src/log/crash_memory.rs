@@ -163,10 +163,11 @@ pub(crate) async fn settle(
     boot_id: &[u8],
     found: &mut Recovered,
 ) -> Result<(), Error> {
-    let path = directory.join("crash-memory");
+    let path = directory.join(crate::store_files::CRASH_MEMORY);
     let handle = match file::read(&path).await {
         Ok(bytes) => Handle::decode(&bytes),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        // The second error comes from the link of the rollback guard.
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => return Ok(()),
         Err(error) => return Err(Error::io("read", &path)(error)),
     };
     let Some(handle) = handle.filter(|handle| handle.boot_id == boot_id) else {

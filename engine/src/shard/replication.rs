@@ -99,12 +99,12 @@ impl Shard {
     }
 
     /// Whether all metadata must be fetched from the master again, because the log was truncated or does not start at
-    /// the beginning. Also true if that cannot be determined.
-    pub async fn metadata_wanted(&self) -> bool {
-        metadata_markers::read(&self.directory()).await != Completeness::Complete
+    /// the beginning.
+    pub fn metadata_wanted(&self) -> impl Future<Output = bool> {
+        std::future::poll_fn(|_context| self.lacks_metadata().into())
     }
 
-    /// Like [`Shard::metadata_wanted`], but needs no I/O.
+    /// Like [`Shard::metadata_wanted`], but not asynchronous.
     #[must_use]
     pub fn lacks_metadata(&self) -> bool {
         self.0.metadata.get() != Completeness::Complete
@@ -117,7 +117,7 @@ impl Shard {
         (self.0.metadata.get() == Completeness::Lost).then(|| metadata_markers::lost_path(&self.directory()))
     }
 
-    fn directory(&self) -> PathBuf {
+    pub(super) fn directory(&self) -> PathBuf {
         self.0.log.layout().shard_dir(self.id())
     }
 

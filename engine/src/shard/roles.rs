@@ -2,6 +2,7 @@
 
 use super::Shard;
 use crate::error::Error;
+use crate::metadata_markers;
 use crate::role::{EpochStart, Role};
 
 impl Shard {
@@ -23,7 +24,10 @@ impl Shard {
     /// [`Error::OldEpoch`] if the log has a later epoch; an I/O error; [`Error::Fenced`]. The role is then
     /// unchanged.
     pub async fn lead(&self, epoch: u32) -> Result<(), Error> {
-        self.0.transitions.lead(epoch).await
+        self.0.transitions.lead(epoch).await?;
+        let metadata = &self.0.metadata;
+        metadata.set(metadata_markers::accept(&self.directory(), metadata.get()).await);
+        Ok(())
     }
 
     /// Makes the shard a slave. It refuses local appends at once. On return, earlier appends are committed and durable,

@@ -188,3 +188,35 @@ fn a_missing_segment_below_the_checkpoint_is_corrupt_until_it_returns() {
         assert!(recovered.damage.is_empty(), "{recovered:?}");
     });
 }
+
+#[test]
+fn only_a_release_that_knows_the_list_of_paths_passes_the_rollback_guard() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path().join("store");
+    let both = [None, Some(directory.path().join("disk"))].map(CommitlogPath::writable);
+    let handle = root.join("shard-00/crash-memory");
+    let stops_old_releases = || std::fs::read(&handle).unwrap_err().kind() != std::io::ErrorKind::NotFound;
+    run(async {
+        let prepare = async |paths: &[CommitlogPath]| {
+            prepare_store_on_paths(&options(&root), ResourceLimits::default(), paths.to_vec())
+                .await
+                .unwrap()
+        };
+        prepare(&both).await;
+        assert!(stops_old_releases());
+        prepare(&both[..1]).await;
+        assert!(!stops_old_releases() && !handle.is_symlink());
+        prepare(&both).await;
+        // Release 0.2.0 replaces a list that differs from its own text.
+        let list = root.join(PATH_LIST_NAME);
+        let found = file::read(&list).await.unwrap();
+        let own = serde_json::to_vec_pretty(&serde_json::from_slice::<Vec<ListedPath>>(&found).unwrap()).unwrap();
+        assert_ne!(found, own);
+        file::replace(&list, own).await.unwrap();
+        assert!(!stops_old_releases());
+        let layout = prepare(&both).await;
+        let (shard, _) = Shard::open(&layout, ShardId::ZERO, Hooks::default()).await.unwrap();
+        shard.close().await.unwrap();
+        assert!(stops_old_releases());
+    });
+}

@@ -342,6 +342,11 @@ fn a_failing_disk_loses_no_durable_data_in_either_mode() {
         checked += model.borrow().messages_checked;
         fenced += model.borrow().fenced;
     }
+    // A small sample of seeds may draw no failed sync.
+    let failing_syncs = Faults::power_cuts_only().with(FaultKind::SyncError, runtime::sim::MILLION / 50);
+    for (seed, flush) in [(2, FlushMode::Sync), (3, FlushMode::Async)] {
+        fenced += run_processes(seed, flush, &failing_syncs).borrow().fenced;
+    }
     assert!(checked > 500 && fenced > 0, "{checked} messages, {fenced} fences");
 }
 

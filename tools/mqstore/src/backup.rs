@@ -56,8 +56,8 @@ pub enum Error {
     Corrupt { path: PathBuf, reason: String },
     #[error("{} is missing", .0.display())]
     Missing(PathBuf),
-    #[error("{} shows that the store's import is incomplete; fix: finish it and start the broker once", .0.display())]
-    Importing(PathBuf),
+    #[error(transparent)]
+    Incomplete(#[from] engine::Incomplete),
     /// The broker changed the store in a way that invalidates the cut. A later attempt may succeed.
     #[error(
         "failed to take a consistent backup of shard {shard}: {reason}; fix: run the command again, with a higher --rate if one is set"

@@ -15,7 +15,7 @@ use super::migrate::saved_tables::REQUEST_MODES;
 use super::reshard::{self, stopped::StoppedStore};
 use super::verify::{Queues, queue_mut};
 use auth::Account;
-use engine::MetaRecord;
+use engine::{MetaRecord, StoreState};
 use metadata::meta::Meta;
 use migration::ACCOUNTS_FILE;
 use protocol::body::to_java_json;
@@ -207,9 +207,8 @@ impl Export {
         (summary.timers, summary.transactions, summary.redeliveries) = output.pending.counts();
         (summary.bytes, summary.files) = output.log.finish()?;
         summary.tables = self.copy_tables(&output.renumbering, &output.pending)?;
-        let control_records = source.metadata().next().unwrap_or_default();
         let path = runtime::probe::IoPath::Blocking(runtime::probe::Refusal::Configured);
-        let written = self.write_logged_tables(control_records, &mut summary);
+        let written = self.write_logged_tables(source, &mut summary);
         runtime::core::run_here(&path, written).map_err(Error::Loop)??;
         Ok(summary)
     }
@@ -235,8 +234,8 @@ impl Export {
     }
 
     /// Writes the users and request modes.
-    async fn write_logged_tables(&self, records: &[MetaRecord], summary: &mut Summary) -> Result<(), Error> {
-        let logged = LoggedTables::of(records);
+    async fn write_logged_tables(&self, source: &StoppedStore, summary: &mut Summary) -> Result<(), Error> {
+        let logged = LoggedTables::of(source.metadata().next().unwrap_or_default());
         let logged = logged.map_err(|kind| Error::Tables(format!("a metadata record of kind {kind} is invalid")))?;
         summary.skipped_quotas = logged.quotas.len();
         let accounts: Vec<Account> = logged.accounts.into_values().collect();
@@ -247,7 +246,7 @@ impl Export {
         ] {
             // The file exists between an import and the end of the first start.
             let imported = table(&self.from.join("config"), name).map_err(|error| Error::Tables(error.to_string()))?;
-            let is_loaded = !self.from.join("config/import-unfinished").exists();
+            let is_loaded = source.state() != StoreState::TablesUnloaded;
             let Some(text) = imported.filter(|_text| !is_loaded).or(logged) else {
                 continue;
             };

@@ -2,8 +2,8 @@
 //! unaffected.
 
 use super::commitlog_paths;
-use engine::CommitlogPath;
 use engine::inspect::Description;
+use engine::{CommitlogPath, StoreState, store_files};
 use protocol::model::ShardId;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -117,7 +117,7 @@ impl StoreFiles {
     pub fn check_memory(&self) -> Result<(), Error> {
         let mut bytes = 0;
         for shard in self.description.shards.shards() {
-            let handle = read_if_exists(&self.shard_dir(shard).join("crash-memory"))?;
+            let handle = read_marker(&self.shard_dir(shard).join(store_files::CRASH_MEMORY))?;
             let left = |handle: Vec<u8>| engine::inspect::left_in_memory(&handle, self.description.store_id, shard);
             bytes += handle.map_or(0, left);
         }
@@ -129,12 +129,20 @@ impl StoreFiles {
         }
     }
 
+    /// Reads the current state of the store.
+    ///
+    /// # Errors
+    /// [`Error::Io`]
+    pub fn state(&self) -> Result<StoreState, Error> {
+        StoreState::inspect(&self.root, self.description.shards, read_marker)
+    }
+
     /// Checks that no import, reshard or restore was interrupted. Its files would be intact, but lack messages.
     ///
     /// # Errors
     /// [`Error::Unfinished`], [`Error::Io`].
     pub fn check_finished(&self) -> Result<(), Error> {
-        if exists(&self.root.join("import-unfinished"))? {
+        if self.state()? == StoreState::Unfinished {
             let directory = self.root.clone();
             return Err(Error::Unfinished { directory });
         }
@@ -190,6 +198,11 @@ pub fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, Error> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(Error::io("read", path)(error)),
     }
+}
+
+/// Like [`read_if_exists`], but a path that leads through a regular file does not exist either.
+fn read_marker(path: &Path) -> Result<Option<Vec<u8>>, Error> {
+    if exists(path)? { read_if_exists(path) } else { Ok(None) }
 }
 
 /// Reads up to `size` bytes at `position`; fewer at the end of the file.

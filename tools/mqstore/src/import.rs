@@ -44,9 +44,6 @@ use std::path::{Path, PathBuf};
 pub(super) const ACCEPT_OPTION: &str = "--accept-loss=";
 /// Bytes of the source log per chunk. Each chunk is one group commit per shard.
 const CHUNK_SIZE: usize = 1 << 20;
-/// Marker file indicating that the metadata files have not been loaded yet. Without it, the broker would assume that a
-/// non-empty store has already loaded them.
-const TABLES_UNFINISHED: &str = "import-unfinished";
 
 /// An import failure.
 #[derive(Debug, thiserror::Error)]
@@ -276,7 +273,8 @@ impl Import {
             }
             layout = Some(opened);
         }
-        let found = inspect::inspect(self, log, progress)?;
+        let mut found = inspect::inspect(self, log, progress)?;
+        found.delays.check(&self.delay_levels, &mut found.plan);
         found.plan.check(&self.accepted_losses, ACCEPT_OPTION)?;
         let layout = match layout {
             Some(layout) => layout,
@@ -398,11 +396,16 @@ impl Import {
         let to = self.to.join("config");
         let made = runtime::file::create_directory(&to).await;
         made.map_err(io_error("create directory", &to))?;
-        let unfinished = to.join(TABLES_UNFINISHED);
+        // Without the marker, the broker would assume that a store with messages has loaded its tables.
+        let unfinished = self.to.join(engine::store_files::TABLES_UNLOADED);
         let marked = runtime::file::replace(&unfinished, Vec::new()).await;
         marked.map_err(io_error("write", &unfinished))?;
         let mut written = Vec::new();
         for (name, text) in files {
+            debug_assert!(
+                engine::store_files::find(&Path::new("config").join(&name)).is_some(),
+                "add config/{name} to engine/src/store_files.rs"
+            );
             let path = to.join(&name);
             written.push((name, crc32fast::hash(&text)));
             // Some tables have passwords.

@@ -73,12 +73,8 @@ pub enum Error {
     )]
     CorruptIndex { directory: PathBuf, shard: ShardId },
     /// A marker file shows that the source is incomplete.
-    #[error("{} exists, so {meaning}; fix: {fix}", path.display())]
-    Incomplete {
-        path: PathBuf,
-        meaning: &'static str,
-        fix: &'static str,
-    },
+    #[error(transparent)]
+    Incomplete(#[from] engine::Incomplete),
     #[error(
         "shard {shard} has a metadata record that this version cannot carry over: {cause}; fix: use the mqstore of the \
          newest version that has written to the store"

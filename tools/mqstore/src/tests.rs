@@ -8,6 +8,7 @@ mod keys;
 mod losses;
 mod pending;
 mod secrets;
+mod store_files;
 mod verification;
 
 use super::diff::{self, Compared, Piece};

@@ -1,30 +1,40 @@
 //! Refuses the takeover by a copy that is known to be incomplete.
 //!
-//! The master is normally gone by then, so each connection records the end of its log in a file.
+//! The master is normally gone by then, so each connection records the end of its log in a file, and updates it while
+//! the copy lags.
 
-use crate::apache::Error;
-use crate::apache::commitlog::positions;
+use crate::apache::commitlog::{Bounds, positions};
+use crate::apache::{Error, config_path, record};
 use crate::replica::Replica;
 use crate::state_files;
-use crate::table_files::folder;
+use remoting::RpcClient;
 use runtime::file;
-use std::path::PathBuf;
+use std::time::Duration;
 
 const FILE: &str = "apacheLogEnd.json";
-
-fn directory(replica: &Replica) -> PathBuf {
-    folder(&replica.settings().config.store_path_root_dir)
-}
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Records that the master's log reaches `end`.
 pub(super) async fn expect(replica: &Replica, end: u64) -> Result<(), Error> {
-    let directory = directory(replica);
-    let path = directory.join(FILE);
-    let written = async {
-        file::create_directory(&directory).await?;
-        file::replace(&path, end.to_string().into_bytes()).await
-    };
-    written.await.map_err(|source| Error::File { path, source })
+    record(replica, FILE, end.to_string().into_bytes()).await
+}
+
+/// Records each end of the master's log that the copy has not reached one interval later. Returns only on an error.
+pub(super) async fn watch(
+    replica: &Replica,
+    rpc: &RpcClient,
+    master: &str,
+    replicated: impl Fn() -> u64,
+) -> Result<(), Error> {
+    let mut end = 0;
+    loop {
+        runtime::sleep(POLL_INTERVAL).await;
+        if replicated() < end {
+            expect(replica, end).await?;
+        }
+        // A stopping master closes its client port first, and the rest of its log must still arrive.
+        end = Bounds::of(rpc, master).await.map_or(end, |bounds| bounds.max);
+    }
 }
 
 /// Checks that every shard has replicated up to the recorded end, and then deletes the record.
@@ -33,7 +43,7 @@ pub(super) async fn check(replica: &Replica) -> Result<(), Error> {
     if positions.iter().all(|(_shard, at)| at.is_none()) {
         return Err(Error::NeverReplicated);
     }
-    let path = directory(replica).join(FILE);
+    let path = config_path(replica, FILE);
     let failed = |source| Error::File {
         path: path.clone(),
         source,

@@ -93,6 +93,7 @@ async fn run_connection(replica: &Rc<Replica>, rpc: &RpcClient) -> Result<(), Er
         checked => checked?,
     };
     losses::check_master(replica, rpc, &master).await?;
+    super::former_master::remember(replica, &master).await?;
     super::catch_up::expect(replica, bounds.max).await?;
     record_start(replica, &positions, begin).await?;
     super::compacted::copy(replica, rpc, &master, bounds.min).await?;
@@ -139,10 +140,11 @@ async fn run_connection(replica: &Rc<Replica>, rpc: &RpcClient) -> Result<(), Er
         };
         comparison.run().await;
     };
-    match race(working, restore_queues).await {
-        Either::First(Either::First(ended)) => ended,
+    let watch_lag = super::catch_up::watch(replica, rpc, &master, || replicator.acknowledged.position.get());
+    match race(working, race(restore_queues, watch_lag)).await {
+        Either::First(Either::First(ended)) | Either::Second(Either::Second(ended)) => ended,
         Either::First(Either::Second(ended)) => ended.map_err(|source| Error::Report { address, source }),
-        Either::Second(()) => Ok(()),
+        Either::Second(Either::First(())) => Ok(()),
     }
 }
 

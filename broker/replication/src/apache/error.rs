@@ -117,6 +117,18 @@ pub enum Error {
          or delete the store to start empty"
     )]
     NeverReplicated,
+    #[error(
+        "the master at {master} is still running, so both brokers would accept messages; fix: start this broker as a \
+         slave again, let it catch up, and stop that master before the takeover"
+    )]
+    MasterRunning { master: String },
+    /// The master's address accepts connections, but the server there does not identify itself.
+    #[error(
+        "the master may still be running: {source}; fix: stop it; if another server has its address now, delete {} and \
+         wait until the name servers no longer list it",
+        path.display()
+    )]
+    MasterUnidentified { path: PathBuf, source: Box<Error> },
     /// A takeover was attempted while replication was refused or behind. `path` is the file that records this.
     #[error(
         "this store is not a complete copy of the Apache master; fix: start it as a slave again and let it catch up, \

@@ -5,9 +5,9 @@
 //! last of these checks succeeded.
 
 use crate::apache::pages::Pages;
-use crate::apache::{Error, compacted, empty_queues, fetch, runtime_info};
+use crate::apache::{Error, compacted, empty_queues, fetch, record, runtime_info};
 use crate::replica::Replica;
-use migration::{Loss, Plan, Unrecognized};
+use migration::{DELAY_LEVELS_FILE, Loss, Plan, SourceDelays, Unrecognized};
 use protocol::body::topic::TopicConfigAndMappingSerializeWrapper;
 use protocol::request_code::RequestCode;
 use remoting::RpcClient;
@@ -50,6 +50,10 @@ pub(super) async fn check_master(replica: &Replica, rpc: &RpcClient, master: &st
     // Apache writes one unescaped `key=value` per line.
     let config = String::from_utf8_lossy(&config);
     migration::check_settings(config.lines().filter_map(|line| line.split_once('=')), &mut plan);
+    if let Some(delays) = SourceDelays::of_config(&config) {
+        delays.check(&replica.settings().delay_levels, &mut plan);
+        record(replica, DELAY_LEVELS_FILE, delays.encode()).await?;
+    }
     if let Some(version) = runtime_info(rpc, master).await?.table.get("brokerVersionDesc") {
         migration::check_version(version, &mut plan);
     }

@@ -4,8 +4,9 @@
 //! second may have messages here but no configuration, which would make them unreadable. It is recreated with the
 //! queues that exist.
 
-use crate::apache::{Error, is_marked, losses, pending};
+use crate::apache::{Error, former_master, is_marked, losses, pending};
 use crate::replica::Replica;
+use crate::table_files::folder;
 use metadata::meta::Meta;
 use metadata::topics::{GroupTopic, Needed};
 use runtime::file;
@@ -19,7 +20,7 @@ use std::rc::Rc;
 /// interrupted, it runs again at the next startup.
 ///
 /// # Errors
-/// Some of the Apache master's state would be lost, or a write to the log or the file system failed.
+/// The Apache master is still running, some of its state would be lost, or a write failed.
 #[runtime::boxed(?Send)]
 pub async fn take_over(replica: &Rc<Replica>, control: &Control) -> Result<(), Error> {
     let root = replica.settings().config.store_path_root_dir.clone();
@@ -31,6 +32,7 @@ pub async fn take_over(replica: &Rc<Replica>, control: &Control) -> Result<(), E
         return Ok(());
     }
     losses::check_takeover(replica).await?;
+    former_master::check_stopped(replica).await?;
     super::catch_up::check(replica).await?;
     tracing::info!("this broker takes over from the Apache master");
     pending::carry_over(replica, pending::Source::Master).await?;
@@ -40,11 +42,13 @@ pub async fn take_over(replica: &Rc<Replica>, control: &Control) -> Result<(), E
 }
 
 async fn unmark(root: &Path) -> std::io::Result<()> {
-    match file::remove(&root.join(super::epochs::FILE)).await {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-        _removed => {}
+    for path in [root.join(super::epochs::FILE), folder(root).join(former_master::FILE)] {
+        match file::remove(&path).await {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
+            _removed => {}
+        }
     }
-    file::remove(&root.join(super::MARKER_FILE)).await?;
+    file::remove(&root.join(super::COPIES_APACHE)).await?;
     file::sync_directory(root).await
 }
 

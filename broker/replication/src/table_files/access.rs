@@ -1,13 +1,13 @@
 //! Keeps a migrated broker from being more open than its source, unless `migrationAcceptLoss` says so.
 //!
 //! `mqstore import` and the live copy both record the source's access control in [`ACCESS_FILE`]. Every start checks
-//! the configuration against it, until one has done so as a master.
+//! the configuration against it, until one has done so as a master. That start also checks [`DELAY_LEVELS_FILE`].
 
 use super::import::{ImportError, invalid, read, remove};
 use crate::replica::Replica;
 use crate::table_files::folder;
 use config::settings::Settings;
-use migration::{ACCESS_FILE, Access, Loss, Plan, Protection, Refusal};
+use migration::{ACCESS_FILE, Access, DELAY_LEVELS_FILE, Loss, Plan, Protection, Refusal, SourceDelays};
 
 /// The checks that this broker applies to requests.
 pub(crate) fn protection(settings: &Settings) -> Protection {
@@ -30,14 +30,21 @@ pub(crate) fn check_accepted(settings: &Settings, plan: &Plan) -> Result<(), Ref
 pub(super) async fn check_start(replica: &Replica) -> Result<(), ImportError> {
     let settings = replica.settings();
     let folder = folder(&settings.config.store_path_root_dir);
-    let Some(text) = read(&folder, ACCESS_FILE).await? else {
-        return Ok(());
-    };
-    let access: Access = serde_json::from_str(&text).map_err(|error| invalid(&folder, ACCESS_FILE, &error))?;
     let mut plan = Plan::default();
-    access.check_protection(protection(&settings), &mut plan);
-    if !settings.starts_as_slave() {
-        access.check_users(&mut plan);
+    if let Some(text) = read(&folder, ACCESS_FILE).await? {
+        let access: Access = serde_json::from_str(&text).map_err(|error| invalid(&folder, ACCESS_FILE, &error))?;
+        access.check_protection(protection(&settings), &mut plan);
+        if !settings.starts_as_slave() {
+            access.check_users(&mut plan);
+        }
+    }
+    // A slave compares its levels with those that the master has now.
+    if !settings.starts_as_slave()
+        && let Some(text) = read(&folder, DELAY_LEVELS_FILE).await?
+    {
+        let delays: SourceDelays =
+            serde_json::from_str(&text).map_err(|error| invalid(&folder, DELAY_LEVELS_FILE, &error))?;
+        delays.check(&settings.delay_levels, &mut plan);
     }
     Ok(check_accepted(&settings, &plan)?)
 }
@@ -45,11 +52,13 @@ pub(super) async fn check_start(replica: &Replica) -> Result<(), ImportError> {
 /// Ends the checks, once this broker has started as a master.
 ///
 /// # Errors
-/// The file cannot be removed.
+/// A file cannot be removed.
 pub async fn finish(replica: &Replica) -> Result<(), ImportError> {
     let settings = replica.settings();
     if settings.starts_as_slave() {
         return Ok(());
     }
-    remove(&folder(&settings.config.store_path_root_dir), ACCESS_FILE).await
+    let folder = folder(&settings.config.store_path_root_dir);
+    remove(&folder, DELAY_LEVELS_FILE).await?;
+    remove(&folder, ACCESS_FILE).await
 }

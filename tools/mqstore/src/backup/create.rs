@@ -8,7 +8,7 @@ use super::cut::{self, ShardCut};
 use super::manifest::{Chunk, DataFile, Manifest, ShardCopy, Summary, VERSION};
 use super::repository::Repository;
 use super::{Error, Progress};
-use crate::files::{StoreFiles, exists};
+use crate::files::StoreFiles;
 use crate::overlap::check_separate;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -22,8 +22,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const WRITE_WAIT: Duration = Duration::from_millis(100);
 /// Limits the unsynced data that the copy leaves in the page cache.
 const CHUNK_BYTES: u64 = 64 << 20;
-/// Files whose content an imported store has not yet written to its log.
-const IMPORT_FILES: [&str; 3] = ["import-unfinished", "config/queueEnds.json", "config/accounts.json"];
 
 /// The parameters of a backup.
 #[derive(Clone, Debug, Default)]
@@ -107,11 +105,7 @@ impl Backup {
         let commitlogs = commitlogs.iter().flat_map(|list| list.split(',')).map(PathBuf::from);
         let sources: Vec<PathBuf> = commitlogs.chain([self.store.clone()]).collect();
         check_separate(&sources, &self.to)?;
-        for path in IMPORT_FILES.map(|name| self.store.join(name)) {
-            if exists(&path)? {
-                return Err(Error::Importing(path));
-            }
-        }
+        cut::check_state(&files)?;
         Ok(files)
     }
 

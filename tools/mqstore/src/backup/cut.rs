@@ -17,6 +17,7 @@ use super::Error;
 use super::cursor::Cursor;
 use super::repository::names_in;
 use crate::files::{StoreFiles, exists, read_if_exists};
+use engine::StoreState;
 use engine::inspect::{Checkpoint, Metadata, RecordKind, records_in};
 use metadata::meta::Meta;
 use protocol::model::ShardId;
@@ -74,6 +75,15 @@ pub(crate) fn take(files: &StoreFiles, pause: &mut dyn FnMut()) -> Result<Vec<Sh
     Ok(cuts)
 }
 
+/// Refuses an incomplete store, unless it only lacks metadata, which a running slave receives within moments.
+pub(super) fn check_state(files: &StoreFiles) -> Result<StoreState, Error> {
+    let state = files.state()?;
+    if !matches!(state, StoreState::LacksMetadata(_)) {
+        state.check_ready(files.root())?;
+    }
+    Ok(state)
+}
+
 /// Whether a batch creates or changes a topic.
 fn has_topic(batch: &[u8]) -> bool {
     records_in(batch)
@@ -128,9 +138,11 @@ impl ShardCut {
             .checkpoint
             .as_ref()
             .map_or((0, 0), |last| (last.start, last.synced));
-        let reason = if exists(&files.shard_dir(self.shard).join("metadata-wanted"))? {
-            "the slave has not received its master's metadata yet"
-        } else if self.end < synced || truncations(files, self.shard)? != self.truncations {
+        if let StoreState::LacksMetadata(shard) = check_state(files)? {
+            let (shard, reason) = (shard.get(), "the slave has not received its master's metadata yet");
+            return Err(Error::Changed { shard, reason });
+        }
+        let reason = if self.end < synced || truncations(files, self.shard)? != self.truncations {
             "the log was truncated"
         } else if replay_start < self.start {
             "no checkpoint covers the deleted start of the log"

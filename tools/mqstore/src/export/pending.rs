@@ -6,7 +6,7 @@ use super::Error;
 use super::in_flight::{Redeliveries, Relocated};
 use crate::reshard::stopped::StoppedStore;
 use bytes::{Bytes, BytesMut};
-use engine::MetaRecord;
+use engine::{Incomplete, MetaRecord};
 use migration::{REVIVE_TOPIC_PREFIX, is_pop_timer};
 use protocol::body::from_slice;
 use protocol::body::offset::ConsumerOffsetSerializeWrapper;
@@ -16,9 +16,6 @@ use protocol::message::waiting::{IN_FLIGHT_TOPIC, Progress, TRANSACTIONS_GROUP, 
 use protocol::model::names as topics;
 use std::collections::BTreeSet;
 use std::path::Path;
-
-/// Files that exist until a broker has taken over the pending messages of an Apache store.
-const NOT_TAKEN_OVER: [&str; 2] = ["config/import-unfinished", "copies-apache-master"];
 
 /// Whether the export relocates this topic's messages: each is either moved to queue 0 or skipped.
 pub(super) fn is_moved(topic: &str) -> bool {
@@ -36,13 +33,10 @@ pub(super) fn is_moved(topic: &str) -> bool {
 
 /// Refuses a store in which it is not yet decided which of Apache's messages are pending.
 pub(super) fn check_taken_over(root: &Path, source: &StoppedStore) -> Result<(), Error> {
-    for marker in NOT_TAKEN_OVER.map(|name| root.join(name)) {
-        let exists = marker.try_exists().map_err(super::io_error("inspect", &marker))?;
-        if exists && has_moved_messages(source) {
-            return Err(Error::NotTakenOver { marker });
-        }
+    match source.state().check_ready(root) {
+        Err(Incomplete { marker, .. }) if has_moved_messages(source) => Err(Error::NotTakenOver { marker }),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 fn has_moved_messages(source: &StoppedStore) -> bool {

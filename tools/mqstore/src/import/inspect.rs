@@ -8,13 +8,13 @@ use super::source::{self, ApacheLog};
 use super::{CHUNK_SIZE, ConfigFiles, Error, Import, Progress, converted, next_record, tables, view_of};
 use crate::apache_store::ApacheStore;
 use crate::migrate::inventory::{KnownFiles, MessageCounts, Tables};
-use migration::{Loss, Plan, Unrecognized};
+use migration::{DELAY_LEVELS_FILE, Loss, Plan, SourceDelays, Unrecognized};
 use protocol::message::record::RecordView;
 use protocol::model::names;
 use std::path::Path;
 
 /// The entries that Apache RocketMQ 4.9 to 5.5 create in a store.
-const KNOWN: KnownFiles = KnownFiles {
+const KNOWN: KnownFiles<'_> = KnownFiles {
     root: &[
         "abort",
         "batchconsumequeue",
@@ -70,6 +70,8 @@ pub(super) struct Inspection {
     pub(super) files: ConfigFiles,
     pub(super) queues: SourceQueues,
     pub(super) outside_of_queues: u64,
+    /// The delays that the consume queues show.
+    pub(super) delays: SourceDelays,
 }
 
 /// What the scan finds besides queues and pending work.
@@ -124,6 +126,10 @@ pub(super) fn inspect(import: &Import, log: &ApacheLog, progress: Progress<'_>) 
     };
     let has_run = checkpoint.is_some() && !import.after_crash;
     let has_queues = queues.has_entries();
+    let delays = std::mem::take(&mut queues.delays);
+    let difference = delays.difference(&import.delay_levels);
+    plan.notes
+        .extend(difference.map(|found| format!("{found}; the import needs the broker's --delay-levels")));
     let mut queues = queues.finish(reader.position(), &evidence, &mut plan);
     let tables_are_present = check_tables(&parsed, &queues, has_queues, has_run, &mut plan);
     if ends_early && !plan.losses().contains(&Loss::IncompleteCommitlog) {
@@ -145,6 +151,7 @@ pub(super) fn inspect(import: &Import, log: &ApacheLog, progress: Progress<'_>) 
     }
     compacted.finish(root, &mut plan, &mut files)?;
     freshness.finish(root, &mut plan)?;
+    files.extend(delay_levels_file(import, &queues));
     let outside_of_queues = records.outside_of_queues;
     records.finish(&mut plan);
     let mut named = log.directories().to_vec();
@@ -156,7 +163,19 @@ pub(super) fn inspect(import: &Import, log: &ApacheLog, progress: Progress<'_>) 
         files,
         queues,
         outside_of_queues,
+        delays,
     })
+}
+
+/// Records the delays with which the import indexes delayed messages, for the check at the broker's first start.
+fn delay_levels_file(import: &Import, queues: &SourceQueues) -> Option<(String, Vec<u8>)> {
+    let queues = queues.expected.get(names::SCHEDULE_TOPIC)?;
+    let in_use = queues.iter().filter(|(_id, queue)| queue.digest.messages > 0);
+    let levels = in_use.map(|(id, _queue)| 1_i32.saturating_add_unsigned(*id));
+    Some((
+        DELAY_LEVELS_FILE.to_owned(),
+        SourceDelays::of(&import.delay_levels, levels).encode(),
+    ))
 }
 
 impl Records {

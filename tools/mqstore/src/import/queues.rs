@@ -10,7 +10,7 @@ use crate::apache_store::consume_queue::{QueueKind, QueueName, Slot};
 use crate::files;
 use crate::migrate::digest::{Differences, Digest};
 use crate::verify::{Queues, queue_mut};
-use migration::{Loss, Plan, listed};
+use migration::{Loss, Plan, SourceDelays, listed};
 use mqadmin::output::counted;
 use protocol::message::record::RecordView;
 use protocol::model::names;
@@ -84,6 +84,8 @@ struct Entries {
     /// The positions of the first and the last entry that have not expired.
     positions: Option<RangeInclusive<u64>>,
     sum: EntrySum,
+    /// The tag field of the last entry. For a delay level, it is the due time.
+    last_tag_hash: i64,
     /// The offset of the next message.
     end: i64,
 }
@@ -105,6 +107,8 @@ struct Queue {
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
     queues: Queues<Queue>,
+    /// The delay of the newest message of each delay level.
+    pub(super) delays: SourceDelays,
     /// The end of the last record that has an entry, or 0 if all entries have expired.
     dispatched_to: u64,
     expired: u64,
@@ -142,6 +146,7 @@ impl Comparison {
             kind: name.kind,
             positions: None,
             sum: EntrySum::default(),
+            last_tag_hash: 0,
             end: queue.next_offset().map_err(unreadable())?,
         };
         while slot < end {
@@ -155,6 +160,7 @@ impl Comparison {
                     let size = u64::from(entry.record_size);
                     let offset = (name.kind == QueueKind::Single).then_some(slot);
                     entries.sum.add(entry.position, size, offset);
+                    entries.last_tag_hash = entry.tag_hash;
                     let first = entries.positions.map_or(entry.position, |known| *known.start());
                     entries.positions = Some(first..=entry.position);
                     self.dispatched_to = self.dispatched_to.max(entry.position.saturating_add(size));
@@ -191,6 +197,12 @@ impl Comparison {
         queue.expected.digest.add(offset, record);
         let is_first_of_batch = queue.last_position.replace(position) != Some(position);
         let entries = queue.entries.as_ref();
+        if record.topic == names::SCHEDULE_TOPIC
+            && let Some(entries) = entries
+            && entries.positions.as_ref().is_some_and(|all| *all.end() == position)
+        {
+            self.delays.observe(record, entries.last_tag_hash);
+        }
         match entries.filter(|entries| entries.positions.as_ref().is_some_and(|all| all.contains(&position))) {
             Some(entries) if entries.kind == QueueKind::Single => {
                 queue.implied.add(position, size as u64, offset.try_into().ok());

@@ -227,12 +227,12 @@ fn is_internal(topic: &str) -> bool {
 /// The entries that a kind of store may have. A name that ends with `*` is a prefix. Backups and temporary files of
 /// known entries are known too.
 #[derive(Debug)]
-pub(crate) struct KnownFiles {
-    pub(crate) root: &'static [&'static str],
-    pub(crate) config: &'static [&'static str],
+pub(crate) struct KnownFiles<'a> {
+    pub(crate) root: &'a [&'a str],
+    pub(crate) config: &'a [&'a str],
 }
 
-impl KnownFiles {
+impl KnownFiles<'_> {
     /// Adds the other entries of a store to the plan. `expected` are directories that the command line names.
     pub(crate) fn check(&self, root: &Path, expected: &[PathBuf], plan: &mut Plan) -> Result<(), Error> {
         let expected: Vec<PathBuf> = expected.iter().filter_map(|path| path.canonicalize().ok()).collect();

@@ -3,6 +3,8 @@
 use super::{Error, Reshard};
 use crate::files::{self, StoreFiles, exists, read_if_exists};
 use crate::overlap::check_separate;
+use engine::StoreState;
+use engine::store_files::{self, Handling};
 use protocol::body::offset::ConsumerOffsetSerializeWrapper;
 use protocol::body::{from_slice, to_java_json};
 use protocol::model::{ShardId, names as topics};
@@ -10,49 +12,14 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Marker files of an incomplete migration from Apache, with their meaning and the fix.
-const MIGRATION_MARKERS: [(&str, &str, &str); 2] = [
-    (
-        "config/import-unfinished",
-        "no broker has loaded the imported topics and offsets yet",
-        "start a broker on the store and stop it, or repeat the import with the wanted --shards",
-    ),
-    (
-        "copies-apache-master",
-        "the store still replicates an Apache broker",
-        "complete the takeover first, or repeat the migration into an empty store with the wanted number of shards",
-    ),
-];
-/// Marks a slave's shard whose metadata is incomplete.
-const METADATA_WANTED: &str = "metadata-wanted";
 const OVERRIDES: &str = "config-overrides.properties";
 const CONSUMER_OFFSETS: &str = "consumerOffset.json";
-/// The prefix of the files in `config/` with the offsets that a slave's shard has not passed on to its master.
-const SLAVE_OFFSETS: &str = "offsetsForMaster-";
-/// The files of a store that are copied, or that the new store has its own version of.
-const IN_ROOT: [&str; 7] = [
-    engine::PATH_LIST_NAME,
-    "lock",
-    "store.json",
-    "reshard.json",
-    "replicaState.json",
-    "config",
-    OVERRIDES,
-];
-/// The same for a shard, as prefixes.
-const IN_SHARD: [&str; 6] = [
-    "commitlog",
-    "consumequeue",
-    "index",
-    "checkpoint",
-    "queue-floors",
-    "reserve",
-];
 
 /// The source store. No broker can start on it while this value exists.
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) files: StoreFiles,
+    pub(super) state: StoreState,
     _lock: Option<File>,
 }
 
@@ -62,13 +29,11 @@ impl Source {
         let outputs = std::iter::once(&reshard.to).chain(&reshard.to_commitlog);
         let outputs: Vec<&Path> = outputs.map(PathBuf::as_path).collect();
         let source = Source::lock(&reshard.from, reshard.from_commitlog.as_deref(), &outputs)?;
-        for (name, meaning, fix) in MIGRATION_MARKERS {
-            refuse_if_exists(reshard.from.join(name), meaning, fix)?;
-        }
+        source.state.check_ready(&reshard.from)?;
         Ok(source)
     }
 
-    /// Opens a complete store that no broker is using. `outputs` must be outside it.
+    /// Opens a store with complete logs that no broker is using. `outputs` must be outside it.
     pub(super) fn lock(root: &Path, commitlog: Option<&Path>, outputs: &[&Path]) -> Result<Source, Error> {
         let files = StoreFiles::find(root, commitlog)?;
         let mut sources = crate::commitlog_paths::split(commitlog);
@@ -77,20 +42,16 @@ impl Source {
             check_separate(&sources, output)?;
         }
         let lock = lock(root)?;
-        refuse_if_exists(
-            root.join("import-unfinished"),
-            "the store holds an unfinished import or reshard",
-            "run that command again first",
-        )?;
-        for shard in files.description.shards.shards() {
-            refuse_if_exists(
-                files.shard_dir(shard).join(METADATA_WANTED),
-                "this replica lacks metadata of its master",
-                "use the store of the master",
-            )?;
+        let state = files.state()?;
+        if !state.awaits_takeover() {
+            state.check_ready(root)?;
         }
         files.check_memory()?;
-        Ok(Source { files, _lock: lock })
+        Ok(Source {
+            files,
+            state,
+            _lock: lock,
+        })
     }
 
     /// Whether the broker maintains a key index (messageIndexEnable).
@@ -135,10 +96,9 @@ impl Source {
         for name in names_in(root)? {
             let path = root.join(&name);
             if shard_dirs.contains(&path) {
-                let mut names = names_in(&path)?;
-                names.retain(|file| !IN_SHARD.iter().any(|known| file.starts_with(known)));
-                left.extend(names.iter().map(|file| Path::new(&name).join(file)));
-            } else if !IN_ROOT.contains(&name.as_str()) {
+                let inside = names_in(&path)?.into_iter().map(|file| Path::new(&name).join(file));
+                left.extend(inside.filter(|file| stays_behind(file)));
+            } else if name != "config" && stays_behind(Path::new(&name)) {
                 left.push(name.into());
             }
         }
@@ -150,15 +110,14 @@ impl Source {
     }
 }
 
-fn refuse_if_exists(path: PathBuf, meaning: &'static str, fix: &'static str) -> Result<(), Error> {
-    if exists(&path)? {
-        return Err(Error::Incomplete { path, meaning, fix });
-    }
-    Ok(())
+fn stays_behind(path: &Path) -> bool {
+    store_files::find(path).is_none_or(|file| file.reshard == Handling::Dropped)
 }
 
+/// Files that an operator has put into `config/` are copied too.
 fn is_copied_from_config(path: &Path, name: &str) -> bool {
-    !path.is_dir() && !name.starts_with(SLAVE_OFFSETS)
+    let listed = store_files::find(&Path::new("config").join(name));
+    !path.is_dir() && listed.is_none_or(|file| file.reshard == Handling::Carried)
 }
 
 /// Removes the progress in the half and op queues, which are renumbered, from an exported offset table. The broker

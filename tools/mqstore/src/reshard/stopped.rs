@@ -4,7 +4,7 @@ use super::Error;
 use super::merge::Merge;
 use super::source::Source;
 use super::survey::Survey;
-use engine::MetaRecord;
+use engine::{MetaRecord, StoreState};
 use protocol::message::record::RecordView;
 use std::path::Path;
 
@@ -41,6 +41,11 @@ impl StoppedStore {
         let source = Source::lock(root, commitlog, &[output])?;
         let survey = Survey::of(&source.files, progress)?;
         Ok(StoppedStore { source, survey })
+    }
+
+    /// The store is ready, or awaits its takeover from Apache.
+    pub(crate) fn state(&self) -> StoreState {
+        self.source.state
     }
 
     /// The metadata records of each shard.

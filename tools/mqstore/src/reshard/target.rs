@@ -11,6 +11,7 @@ use super::{Error, Reshard};
 use crate::files::{self, exists, read_if_exists};
 use crate::verify::checkpoint_of;
 use bytes::Bytes;
+use engine::store_files::UNFINISHED;
 use engine::{Hooks, ImportWriter, MetaRecord, ResourceLimits, StoreLayout, StoreOptions};
 use protocol::message::delay_levels::DelayLevels;
 use protocol::message::waiting::tag_hash_field;
@@ -21,8 +22,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 const MARKER: &str = "reshard.json";
-/// The engine's marker, which keeps brokers from opening the store.
-const UNFINISHED: &str = "import-unfinished";
 /// The prefixes of the files that a run may leave before it has written [`MARKER`].
 const BEFORE_MARKER: [&str; 5] = ["lost+found", "lock", UNFINISHED, "store.json", MARKER];
 /// The bytes of records per append.

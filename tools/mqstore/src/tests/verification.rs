@@ -322,3 +322,31 @@ fn an_export_is_compared_with_its_source() {
         .to_string();
     assert!(error.contains("they differ in 1 queue"), "{error}");
 }
+
+#[test]
+fn an_import_needs_the_delay_levels_that_the_consume_queues_show() {
+    let mut source = TestStore::filled();
+    source.send(Sent::new(protocol::model::names::SCHEDULE_TOPIC, 0, b""));
+    let due_ms = 1_700_000_000_000 + source.messages.last().unwrap().start + 3_600_000;
+    let mut migration = Migration::of(source, &["Orders", "Bills"]);
+    migration.write("config/delayOffset.json", r#"{"offsetTable":{}}"#);
+    let queue = migration
+        .source
+        .path("consumequeue/SCHEDULE_TOPIC_XXXX/0/00000000000000000000");
+    let mut entries = fs::read(&queue).unwrap();
+    entries[12..20].copy_from_slice(&due_ms.to_be_bytes());
+    fs::write(queue, entries).unwrap();
+    assert!(
+        migration
+            .plan()
+            .notes
+            .iter()
+            .any(|note| note.contains("--delay-levels"))
+    );
+    let refusal = migration.run().unwrap_err().to_string();
+    assert!(refusal.contains("is 3600s, not 1s"), "{refusal}");
+    migration.import.delay_levels = DelayLevels::parse("1h 2h").unwrap();
+    migration.run().unwrap();
+    let recorded = fs::read_to_string(migration.import.to.join("config/apacheDelayLevels.json"));
+    assert_eq!(recorded.unwrap(), r#"{"1":3600}"#);
+}

@@ -155,6 +155,13 @@ pub(super) async fn plan(client: &Client, address: &str) -> Result<Plan, Error> 
             "only LMQs with consumer offsets are counted above",
         );
     }
+    if let Some(levels) = config
+        .get("messageDelayLevel")
+        .filter(|levels| *levels != protocol::message::delay_levels::DEFAULT)
+    {
+        plan.notes
+            .push(format!("the new broker needs messageDelayLevel={levels}"));
+    }
     pending(&admin, address, &queues, &mut plan).await?;
     migration::check_settings(
         config.iter().map(|(key, value)| (key.as_str(), value.as_str())),

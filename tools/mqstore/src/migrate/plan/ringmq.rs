@@ -7,8 +7,8 @@ use crate::open::Store;
 use crate::pending::{Pending, TopicPending};
 use crate::scan::Item;
 use crate::verify::{Queues, RunError, checkpoint_of, queue_mut};
-use engine::MetaRecord;
 use engine::inspect::{Metadata, deletion_of};
+use engine::{Incomplete, MetaRecord, StoreState, store_files};
 use migration::{Loss, Plan, Unrecognized};
 use protocol::body::lenient;
 use protocol::body::topic::TopicConfigAndMappingSerializeWrapper;
@@ -17,34 +17,6 @@ use protocol::message::waiting::{IN_FLIGHT_TOPIC, TRANSACTIONS_GROUP};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// The entries that RingMQ creates in a store.
-const KNOWN: KnownFiles = KnownFiles {
-    root: &[
-        "apache-*",
-        "brokerIdentity.json",
-        "commitlog",
-        engine::PATH_LIST_NAME,
-        "config",
-        "config-overrides.properties",
-        "controller",
-        "controllerGroup.json",
-        "controllers.json",
-        "copies-apache-master",
-        "import-*",
-        "lock",
-        "quarantine.json",
-        "repair-*",
-        "replicaState.json",
-        "reshard.json",
-        "shard-*",
-        "slaves.json",
-        "stale-*",
-        "store.json",
-    ],
-    // An operator may have copied all tables of an Apache broker there, and the log has the broker's state.
-    config: &["*"],
-};
-
 /// The message count and the next offset of a queue.
 type QueueSize = (u64, i64);
 
@@ -52,6 +24,11 @@ type QueueSize = (u64, i64);
 pub(crate) fn plan(root: &Path, commitlog: Option<&Path>, progress: Progress<'_>) -> Result<Plan, RunError> {
     let store = StoreFiles::find(root, commitlog)?;
     store.check_finished()?;
+    let state = store.state()?;
+    if !state.awaits_takeover() {
+        let refusal = |incomplete| crate::export::Error::from(crate::reshard::Error::Incomplete(incomplete));
+        state.check_ready(root).map_err(refusal)?;
+    }
     let store = Store::RingMq(store);
     let (mut plan, mut unrecognized) = (Plan::default(), Unrecognized::default());
     let tables = tables(root)?;
@@ -101,10 +78,10 @@ pub(crate) fn plan(root: &Path, commitlog: Option<&Path>, progress: Progress<'_>
     counts.report(&mut plan);
     let pending = pending.end();
     // A broker finds Apache's pending messages when it first starts as the master.
-    for marker in ["copies-apache-master", "config/import-unfinished"].map(|name| root.join(name)) {
-        if files::exists(&marker)? && queues.keys().any(|topic| is_rewritten(topic)) {
-            return Err(crate::export::Error::NotTakenOver { marker }.into());
-        }
+    if let Err(Incomplete { marker, .. }) = state.check_ready(root)
+        && queues.keys().any(|topic| is_rewritten(topic))
+    {
+        return Err(crate::export::Error::NotTakenOver { marker }.into());
     }
     let sum = |field: fn(&TopicPending) -> u64| Some(pending.values().map(field).sum());
     plan.migrates("pending-timers", sum(|topic| topic.timers), "");
@@ -118,8 +95,21 @@ pub(crate) fn plan(root: &Path, commitlog: Option<&Path>, progress: Progress<'_>
     }
     unrecognized.finish(&mut plan);
     let named: Vec<PathBuf> = crate::commitlog_paths::split(commitlog);
-    KNOWN.check(root, &named, &mut plan)?;
+    check_files(root, &named, &mut plan)?;
     Ok(plan)
+}
+
+/// Adds the entries of the root that RingMQ does not create to the plan.
+fn check_files(root: &Path, named: &[PathBuf], plan: &mut Plan) -> Result<(), files::Error> {
+    let in_root = store_files::FILES
+        .iter()
+        .filter_map(|file| file.pattern.split('/').next());
+    let known = KnownFiles {
+        root: &in_root.collect::<Vec<_>>(),
+        // An operator may have copied all tables of an Apache broker there, and the log has the broker's state.
+        config: &["*"],
+    };
+    known.check(root, named, plan)
 }
 
 /// Whether the broker of the store in `root` was shut down cleanly, so that its tables in `config/` are current.
@@ -142,7 +132,7 @@ fn final_metadata(root: &Path) -> Result<Option<Vec<Vec<MetaRecord>>>, files::Er
         shards.push(checkpoint.map(|checkpoint| checkpoint.metadata));
     }
     // Imported tables are in files until the broker's first start.
-    if files::exists(&root.join("config/import-unfinished"))? {
+    if store.state()? == StoreState::TablesUnloaded {
         return Ok(None);
     }
     Ok(shards.into_iter().collect())
