@@ -391,6 +391,19 @@ impl Cluster {
             .map(|master| master.address.clone())
     }
 
+    /// Whether a master in the cached routes responds.
+    pub(crate) async fn reaches_a_master(&self) -> bool {
+        let addresses: Vec<String> = self
+            .view
+            .masters
+            .lock()
+            .values()
+            .map(|master| master.address.clone())
+            .collect();
+        let probes = addresses.iter().map(|address| self.probe(address, AUTO_CREATE_TOPIC));
+        join_all(probes).await.iter().any(Option::is_some)
+    }
+
     pub(crate) fn is_suspect(&self, address: &str) -> bool {
         if !self.view.suspects.read().contains_key(address) {
             return false;

@@ -128,6 +128,30 @@ fn sends_continue_while_the_name_server_is_down_or_has_restarted_empty() {
 }
 
 #[test]
+fn a_proxy_without_name_servers_is_ready_while_a_known_master_responds() {
+    for fail in FAILURES {
+        let (world, status) = (World::new(), remoting::published::Published::default());
+        world.script.borrow_mut().status = Some(status.clone());
+        world.simulation.restart(world.proxies[0]);
+        world.wait(1);
+        placement(&world);
+        for (node, is_ready) in [
+            (world.name_server, true),
+            (world.brokers[0], true),
+            (world.brokers[2], false),
+        ] {
+            fail(&world.simulation, node);
+            world.wait(30);
+            let status = status.latest().unwrap();
+            assert_eq!(
+                (status.reaches_name_server, status.unready.is_empty()),
+                (false, is_ready)
+            );
+        }
+    }
+}
+
+#[test]
 fn a_dead_master_blocks_only_its_own_message_groups_also_after_a_proxy_restart() {
     for fail in FAILURES {
         let world = World::new();

@@ -22,27 +22,42 @@ pub struct Status {
     pub unready: Vec<String>,
 }
 
+/// The servers that responded to the last probe.
+enum Reach {
+    NameServer,
+    /// The cached routes still work. All proxies lose the name servers together, so clients have no better one.
+    MasterOnly,
+    Nothing(String),
+}
+
 /// Keeps `published` current.
 pub(crate) async fn publish(proxy: &Proxy, published: &Published<Status>) -> Infallible {
-    let unreachable = RefCell::new(Some("no name server has responded yet".to_owned()));
+    let reach = RefCell::new(Reach::Nothing("no name server has responded yet".to_owned()));
     let status = async || {
         let stopping = proxy.shutdown.has_begun().then(|| "shutting down".to_owned());
+        let unreachable = match &*reach.borrow() {
+            Reach::Nothing(reason) => Some(reason.clone()),
+            Reach::NameServer | Reach::MasterOnly => None,
+        };
         Status {
             clients: proxy.clients().count(),
             calls: proxy.shared.calls.load(Ordering::Relaxed),
             calls_in_flight: proxy.shutdown.work().count(),
-            reaches_name_server: unreachable.borrow().is_none(),
-            unready: stopping.into_iter().chain(unreachable.borrow().clone()).collect(),
+            reaches_name_server: matches!(*reach.borrow(), Reach::NameServer),
+            unready: stopping.into_iter().chain(unreachable).collect(),
         }
     };
-    let Either::First(never) = race(published.keep_current(status), keep_probing(proxy, &unreachable)).await;
+    let Either::First(never) = race(published.keep_current(status), keep_probing(proxy, &reach)).await;
     never
 }
 
-async fn keep_probing(proxy: &Proxy, unreachable: &RefCell<Option<String>>) -> Infallible {
+async fn keep_probing(proxy: &Proxy, reach: &RefCell<Reach>) -> Infallible {
     loop {
-        let failure = probe(proxy).await.err();
-        unreachable.replace(failure.map(|error| format!("failed to reach a name server: {error}")));
+        reach.replace(match probe(proxy).await {
+            Ok(()) => Reach::NameServer,
+            Err(_down) if proxy.brokers.cluster().reaches_a_master().await => Reach::MasterOnly,
+            Err(error) => Reach::Nothing(format!("failed to reach a name server: {error}")),
+        });
         runtime::sleep(PROBE_INTERVAL).await;
     }
 }

@@ -56,6 +56,8 @@ pub(super) struct Script {
     pub(super) is_lite: bool,
     /// Replaces the addresses of all brokers, for a test with real sockets.
     pub(super) real_address: Option<SocketAddr>,
+    /// If set, a proxy that starts publishes its status here.
+    pub(super) status: Option<remoting::published::Published<crate::status::Status>>,
     pub(super) received: Received,
 }
 
@@ -125,16 +127,25 @@ impl World {
         let (name_server, brokers) = (server(9), [0, 1, 2].map(server));
         let proxies = [0, 1].map(|number| {
             let node = simulation.node(&format!("proxy {number}"), proxy_address(number, 0).ip());
-            simulation.start(node, move || async move {
-                let mut options = Options::read(&File::parse(file).unwrap(), None).unwrap();
-                options.max_message_size = BODY_MAX;
-                options.own_broker = own_broker.map(str::to_owned);
-                let stopped = async { drop(runtime::signal::terminated().await) };
-                let (proxy, workers) = Proxy::start(options, THREADS).unwrap();
-                for worker in workers {
-                    runtime::spawn(worker.serve());
+            let script = Rc::clone(&script);
+            simulation.start(node, move || {
+                let status = script.borrow().status.clone();
+                async move {
+                    let mut options = Options::read(&File::parse(file).unwrap(), None).unwrap();
+                    options.max_message_size = BODY_MAX;
+                    options.own_broker = own_broker.map(str::to_owned);
+                    let stopped = async { drop(runtime::signal::terminated().await) };
+                    let (proxy, workers) = Proxy::start(options, THREADS).unwrap();
+                    for worker in workers {
+                        runtime::spawn(worker.serve());
+                    }
+                    match status {
+                        Some(status) => {
+                            runtime::sync::race(proxy.serve(stopped), crate::status::publish(&proxy, &status)).await;
+                        }
+                        None => proxy.serve(stopped).await,
+                    }
                 }
-                proxy.serve(stopped).await;
             });
             node
         });
