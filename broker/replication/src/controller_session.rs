@@ -6,6 +6,8 @@
 mod eligibility;
 pub mod handover;
 mod preferred_leader;
+mod promotion;
+mod shutdown;
 mod sync_state_set;
 
 use crate::controller_client::{ControllerClient, ControllerError, GroupState};
@@ -13,11 +15,13 @@ use crate::heartbeat::{self, Heartbeat};
 use crate::known_controllers;
 use crate::persisted_sync_state::PersistedSyncState;
 use crate::phase::{Phase, Shutdown};
-use crate::replica::{Replica, advance_epoch, promote, set_fenced};
+use crate::replica::{Replica, advance_epoch, set_fenced};
 use crate::replica_state::ReplicaState;
+use crate::tail_recovery::TailRecovery;
 use config::settings::{AssignedIdentity, Settings};
 use controller::incarnation::{DUPLICATE, NOT_ADMITTED, Report};
-use eligibility::{Circumstances, Eligibility, Health, STALL_TIMEOUT, Unfit, eligibility, health};
+use controller::succession::Succession;
+use eligibility::{Circumstances, Eligibility, Health, Unfit, eligibility, health};
 use protocol::frame::Frame;
 use protocol::header::controller::ControllerHeartbeat;
 use protocol::header_writer::HeaderWriter;
@@ -38,8 +42,6 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long startup waits for the broker's role before it registers with the name servers.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a stopping master waits for the election of its successor.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Triggers a heartbeat on a notification from a controller, or when a connection closes. Also serves a controller's
 /// request for a handover.
@@ -90,6 +92,10 @@ pub struct ControllerSession {
     controllers: ControllerClient,
     /// The group state that the controllers last reported.
     known: RefCell<GroupState>,
+    succession: RefCell<Succession>,
+    recovery: TailRecovery,
+    /// The epochs of the group state with which this broker was promoted.
+    promoted_in: Cell<(i32, i32)>,
     /// A proposed SyncStateSet, which the controllers may commit at any moment.
     proposed: RefCell<Option<BTreeSet<i64>>>,
     persisted: RefCell<PersistedSyncState>,
@@ -139,6 +145,9 @@ pub async fn start(
         settings,
         identity,
         known: RefCell::default(),
+        succession: RefCell::default(),
+        recovery: TailRecovery::default(),
+        promoted_in: Cell::default(),
         proposed: RefCell::default(),
         persisted: RefCell::default(),
         persist_failed: Cell::new(false),
@@ -192,10 +201,6 @@ impl ControllerSession {
 
     async fn run(self: Rc<Self>) {
         self.load_persisted().await;
-        if self.replica_state.has_lost_tail() {
-            // Until the lost tail is persisted, the controllers can only remember it by shrinking the SyncStateSet.
-            let _elapsed = runtime::timeout(STALL_TIMEOUT, self.replica_state.save(&self.replica)).await;
-        }
         let (mut registered, mut last_logged) = (false, String::new());
         loop {
             let outcome = async {
@@ -253,6 +258,7 @@ impl ControllerSession {
         let circumstances = Circumstances {
             shutdown: self.shutdown.get(),
             is_learner: self.settings.is_learner(),
+            had_master: !self.persisted.borrow().in_sync.is_empty(),
             is_election_blocked: self.obstacle.borrow().is_some(),
         };
         let eligibility = eligibility(cores, circumstances);
@@ -285,13 +291,18 @@ impl ControllerSession {
         }
         if self.outdated.get().is_none() {
             let stored = self.persisted.borrow();
-            let missed_epoch = stored.history == state.history && stored.master_epoch < state.master_epoch;
+            // A member need not know of the elections that only kept it in the set.
+            let confirmed_in = ruling.succession.inherited_from.unwrap_or(state.master_epoch);
+            let missed_epoch = stored.history == state.history && stored.master_epoch < confirmed_in;
             self.outdated.set(Some(in_sync && missed_epoch));
         }
         if self.obstacle.replace(ruling.obstacle.clone()) != ruling.obstacle
             && let Some(obstacle) = &ruling.obstacle
         {
             tracing::error!("the controllers cannot elect a master: {obstacle}");
+        }
+        if self.succession.replace(ruling.succession.clone()) != ruling.succession {
+            self.replica.slaves_changed.notify_one();
         }
         // This incarnation must not use the epoch of another.
         let master = state.master.filter(|_own| !ruling.awaits_election);
@@ -334,6 +345,7 @@ impl ControllerSession {
                 duplicate: !verified && self.duplicate.get(),
                 ineligible: eligibility.is_excluded,
                 can_hand_over: true,
+                can_inherit: true,
                 ..heartbeat::report(&self.settings, &self.identity)
             },
         }
@@ -428,6 +440,7 @@ impl ControllerSession {
         if state.epochs() < self.known.borrow().epochs() {
             return self.check_for_rollback(&state).await;
         }
+        let state = self.with_inherited_set(state);
         *self.replica.group.borrow_mut() = Some(state.clone());
         let before = self.known.replace(state.clone());
         if before != state || !self.is_persisted() {
@@ -440,6 +453,9 @@ impl ControllerSession {
             match role {
                 Role::Master { .. } if self.replica.phase() == Phase::HandingOver => {}
                 Role::Master { .. } => self.step_down("the controllers started a newer epoch"),
+                Role::Slave if state.master.is_some() && self.replica.phase() == Phase::Recovering => {
+                    self.step_down("another broker was elected during tail recovery");
+                }
                 Role::Slave if state.master.is_some() => {
                     let endpoint =
                         |state: &GroupState| (state.master, state.master_epoch, state.master_ha_address.clone());
@@ -465,25 +481,10 @@ impl ControllerSession {
                 }
                 return;
             }
-            Role::Slave => {
-                tracing::warn!(epoch, "this broker is master now");
-                if self.replica_state.is_restored() && before.in_sync.len() < 2 {
-                    tracing::warn!(
-                        "this store is a copy and no other replica could be compared with it: messages acknowledged \
-                         after the copy was made, if any, are lost"
-                    );
-                }
-                self.replica_state.set_lost_tail(false);
-                let others = self.others_in_sync();
-                let promote_core = move |replica: Rc<Replica>| {
-                    let others = others.clone();
-                    async move {
-                        promote(&replica, epoch, &others).await;
-                        replica.start_as_master();
-                    }
-                };
-                self.replica.call_all(promote_core).await;
-                self.control.pending_registration.request();
+            Role::Slave => self.take_over(&state, &before).await,
+            // Its slaves may have truncated what they once reported to it.
+            Role::Master { epoch: before } if before + 1 < epoch && state.in_sync.len() > 1 => {
+                return self.step_down("another broker was master in between");
             }
             Role::Master { epoch: before } if before != epoch => {
                 self.replica
@@ -513,8 +514,8 @@ impl ControllerSession {
 
     /// Publishes the current and proposed SyncStateSet members to every core, so that sends wait for all of them.
     async fn publish_sync_state_set(&self) {
-        if self.known.borrow().master != Some(self.own_id()) || self.settings.is_learner() {
-            // The set belongs to another master, so this broker must not acknowledge messages based on it.
+        if self.known.borrow().master != Some(self.own_id()) || self.replica.in_sync().is_none() {
+            // Unless it was promoted and still is the master, this broker must not acknowledge based on that set.
             return;
         }
         let others = self.others_in_sync();
@@ -577,37 +578,5 @@ impl ControllerSession {
         ids.extend(&self.persisted.borrow().in_sync);
         ids.remove(&self.own_id());
         ids.into_iter().filter_map(|id| u32::try_from(id).ok()).collect()
-    }
-
-    /// Begins a shutdown: a master hands over if it can.
-    #[runtime::boxed(?Send)]
-    pub async fn leave(&self) {
-        self.shutdown.update(|before| before.max(Shutdown::Leaving));
-        self.heartbeat_due.notify_one();
-        match self.hand_over_to(None).await {
-            Ok(_) | Err(handover::HandoverError::NotMaster | handover::HandoverError::NoSlave) => {}
-            Err(error) => tracing::warn!(%error, "failed to hand over; requests may fail during the election"),
-        }
-    }
-
-    /// If this broker is still master at its shutdown, lets the controllers elect an in-sync slave.
-    #[runtime::boxed(?Send)]
-    pub async fn resign(&self) {
-        self.shutdown.set(Shutdown::Stopping);
-        let handed = async {
-            while self.replica.role() != Role::Slave && !self.heartbeat_failed.get() {
-                {
-                    let known = self.known.borrow();
-                    if known.master != Some(self.own_id()) || known.in_sync.len() < 2 {
-                        return;
-                    }
-                }
-                self.heartbeat_due.notify_one();
-                runtime::sleep(RETRY_DELAY).await;
-            }
-        };
-        if runtime::timeout(HANDOVER_TIMEOUT, handed).await.is_err() {
-            tracing::warn!("handover timed out; the group has no master until the next election");
-        }
     }
 }

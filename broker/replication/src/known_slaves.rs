@@ -56,7 +56,7 @@ impl KnownSlaves {
     }
 }
 
-fn path(store: &Path) -> PathBuf {
+pub(crate) fn path(store: &Path) -> PathBuf {
     store.join("slaves.json")
 }
 

@@ -1,6 +1,7 @@
 //! The master's side of replication. Any core accepts a slave's connection and transfers it to the core of the shard.
 //! A slave serves its log in the same way, to a master that has lost its tail ([`crate::tail_recovery`]).
 
+use crate::phase::Phase;
 use crate::replica::Replica;
 use crate::wire::{
     Closed, DataFrame, HaConnection, Handshake, HandshakeResponse, HandshakeStatus, MasterPositions, Purpose,
@@ -151,6 +152,7 @@ async fn serve_shard(
     let shard = ShardId::new(handshake.shard).and_then(|id| replica.shard(id)).cloned();
     let shard = shard.ok_or_else(|| io::Error::other("the requested shard is not on this core"))?;
     let begun = async {
+        check_recovered(replica, handshake, peer).await?;
         check_elected(replica, handshake).await?;
         let begin = start_position(&shard, handshake).await?;
         if handshake.purpose != Purpose::Compare {
@@ -169,6 +171,9 @@ async fn serve_shard(
         remark,
     };
     conn.send_response(&response).await?;
+    if status == HandshakeStatus::Diverged {
+        notify_slaves_changed(replica, Some(handshake.broker_id));
+    }
     if handshake.purpose == Purpose::Compare {
         return Ok(());
     }
@@ -191,10 +196,11 @@ async fn serve_shard(
         metadata.retain(|record| record.kind < LATER_META_KINDS);
         renumbering = Renumbering::between(store, handshake.store_format);
     }
+    let is_learner = handshake.learner || is_tail_recovery(handshake);
     let name = shard
         .slaves
-        .add(SlaveConnection::new(handshake.broker_id, peer, begin.position).with_learner(handshake.learner));
-    notify_slaves_changed(replica);
+        .add(SlaveConnection::new(handshake.broker_id, peer, begin.position).with_learner(is_learner));
+    notify_slaves_changed(replica, None);
     let start = Start {
         position: begin.position,
         metadata,
@@ -205,7 +211,7 @@ async fn serve_shard(
     };
     let ended = stream(replica, &shard, &mut conn, start, name).await;
     shard.slaves.remove(name);
-    notify_slaves_changed(replica);
+    notify_slaves_changed(replica, Some(handshake.broker_id));
     ended
 }
 
@@ -224,11 +230,30 @@ fn log_handshake(handshake: &Handshake, response: &HandshakeResponse, peer: Sock
     }
 }
 
-/// In controller mode, rejects the handshake unless this broker is the elected master. Otherwise a slave would truncate
+/// Without controllers, rejects a slave while this master may still need the tail that the slave would truncate.
+async fn check_recovered(
+    replica: &Rc<Replica>,
+    handshake: &Handshake,
+    peer: SocketAddr,
+) -> Result<(), (HandshakeStatus, String)> {
+    if replica.settings().assigned_identity.is_some()
+        || !matches!(replica.phase(), Phase::Recovering | Phase::Promoting)
+    {
+        return Ok(());
+    }
+    // The slave may have returned at another address.
+    record_slave(replica, handshake, peer).await?;
+    Err((
+        HandshakeStatus::Rejected,
+        "this master is recovering its log from its slaves".to_owned(),
+    ))
+}
+
+/// In controller mode, rejects a slave unless this broker is the elected master. Otherwise the slave would truncate
 /// its log to match a log that is not authoritative.
 async fn check_elected(replica: &Replica, handshake: &Handshake) -> Result<(), (HandshakeStatus, String)> {
     let deadline = runtime::Instant::now() + ELECTION_TIMEOUT;
-    while replica.settings().assigned_identity.is_some() && replica.is_slave() {
+    while replica.settings().assigned_identity.is_some() && replica.is_slave() && !is_tail_recovery(handshake) {
         if handshake.purpose == Purpose::Compare || runtime::Instant::now() >= deadline {
             return Err((
                 HandshakeStatus::Rejected,
@@ -240,10 +265,16 @@ async fn check_elected(replica: &Replica, handshake: &Handshake) -> Result<(), (
     Ok(())
 }
 
-/// Triggers a check of the SyncStateSet after a slave connects or disconnects.
-fn notify_slaves_changed(replica: &Replica) {
+/// Triggers a check of the SyncStateSet after a slave connects, or after the slave `failed` disconnects or diverges.
+fn notify_slaves_changed(replica: &Replica, failed: Option<u32>) {
     if replica.in_sync().is_some() {
-        replica.run_on(CONTROL_CORE, |replica| replica.slaves_changed.notify_one());
+        replica.run_on(CONTROL_CORE, move |replica| {
+            replica
+                .expected_slaves
+                .borrow_mut()
+                .retain(|id| Some(*id) != failed.map(i64::from));
+            replica.slaves_changed.notify_one();
+        });
     }
 }
 

@@ -19,11 +19,12 @@ use crate::stop::StopSignal;
 use crate::transfer_schedule::Schedule;
 use delivery::Delivery;
 use runtime::Instant;
-use runtime::sync::Notify;
+use runtime::sync::{Notify, join_all};
 use shard::context::{Context, PerCore, Role};
 use shard::core_shard::CoreShard;
 use shard::store::MessageStore;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -46,6 +47,10 @@ pub struct Replica {
     pub gate: Gate,
     /// On core 0: notified when a slave connects or disconnects.
     pub(crate) slaves_changed: Notify,
+    /// On core 0 of a new master: the inherited members of the SyncStateSet that have neither caught up nor failed.
+    pub(crate) expected_slaves: RefCell<BTreeSet<i64>>,
+    /// On core 0: notified when an operator ends [`Phase::Recovering`].
+    pub(crate) recovery_skipped: Notify,
     /// On core 0: the replica group as the controllers last reported it.
     pub group: RefCell<Option<GroupState>>,
     /// Used only on core 0.
@@ -96,6 +101,8 @@ impl Replica {
             master_changed: Notify::new(),
             gate: Gate::default(),
             slaves_changed: Notify::new(),
+            expected_slaves: RefCell::default(),
+            recovery_skipped: Notify::new(),
             group: RefCell::default(),
             known_slaves: KnownSlaves::new(&store.settings().config.store_path_root_dir),
             transfers: Schedule::default(),
@@ -168,24 +175,30 @@ impl Replica {
     }
 }
 
-/// Promotes this core to master. Its shards then append new messages after the replicated data. `others` are the slaves
-/// that must replicate a message before it is acknowledged.
-pub(crate) async fn promote(replica: &Rc<Replica>, epoch: i32, others: &[u32]) {
+/// Promotes this core to master. Its shards then append new messages after the replicated data. In controller mode,
+/// `others` are the slaves that must replicate a message before it is acknowledged.
+pub(crate) async fn promote(replica: &Replica, epoch: i32, others: Option<&[u32]>) {
     replica.enter(Phase::Promoting);
     runtime::mark!("promotion began");
-    replica.elected_at.set(Some(Instant::now()));
     replica.master_changed.notify_waiters();
+    if let Some(others) = others {
+        replica.elected_at.set(Some(Instant::now()));
+        // Set this before any await, so that it cannot overwrite a later change.
+        replica.set_in_sync(others);
+    }
     for shard in replica.own_shards() {
         shard.slave_state.await_no_writers().await;
     }
-    runtime::mark!("promotion began");
-    // Set this before the first message is accepted.
-    replica.set_in_sync(others);
-    for shard in replica.own_shards() {
+    let promotions = replica.own_shards().map(async |shard| {
         // Controllers that have lost their state count from 1 again, but the epoch of a log never decreases.
-        let epoch = u32::try_from(epoch).unwrap_or(0).max(shard.engine.epoch());
-        promote_shard(shard, epoch).await;
-    }
+        promote_shard(shard, u32::try_from(epoch).unwrap_or(0).max(shard.engine.epoch())).await;
+        if others.is_some() {
+            // Another member may lack this tail, and may be elected next.
+            shard.engine.hide_inherited(shard.acknowledged_position()).await;
+            shard.on_slave_progress();
+        }
+    });
+    join_all(promotions).await;
     replica.set_role(Role::Master { epoch });
     replica.enter(Phase::Master);
 }

@@ -32,6 +32,8 @@ struct Stored {
     store_file: Option<String>,
     /// Whether the log tail was lost. Persisted because a later startup cannot detect this from the store itself.
     lost_tail: bool,
+    /// The boot of the machine in which `lost_tail` was determined.
+    boot_id: Option<String>,
 }
 
 /// The state of this replica. Every core reads it at startup; core 0 maintains it.
@@ -40,6 +42,7 @@ pub struct ReplicaState {
     path: PathBuf,
     stored: RefCell<Stored>,
     store_file: String,
+    boot_id: String,
     restored: Cell<bool>,
     lost_tail: Cell<bool>,
     save_failed: Cell<bool>,
@@ -72,6 +75,7 @@ impl ReplicaState {
             lost_tail: Cell::new(stored.lost_tail),
             stored: RefCell::new(stored),
             store_file,
+            boot_id: String::from_utf8_lossy(&engine::boot_id().await?).trim().to_owned(),
             save_failed: Cell::new(false),
             saving: Semaphore::new(1),
         })
@@ -92,6 +96,16 @@ impl ReplicaState {
     #[must_use]
     pub fn is_restored(&self) -> bool {
         self.restored.get()
+    }
+
+    /// Whether the machine has rebooted since the state was saved. The shards cannot tell after an interrupted start.
+    #[must_use]
+    pub fn has_rebooted(&self) -> bool {
+        self.stored
+            .borrow()
+            .boot_id
+            .as_ref()
+            .is_some_and(|before| *before != self.boot_id)
     }
 
     /// Whether the log may have lost acknowledged messages.
@@ -123,8 +137,8 @@ impl ReplicaState {
         });
     }
 
-    /// Like [`ReplicaState::save`], but does not let a stalled disk delay the exit.
-    pub async fn save_before_exit(&self, replica: &Replica) {
+    /// Like [`ReplicaState::save`], but does not let a stalled disk delay a start or exit.
+    pub async fn save_briefly(&self, replica: &Replica) {
         let _elapsed = runtime::timeout(SAVE_INTERVAL, self.save(replica)).await;
     }
 
@@ -151,6 +165,7 @@ impl ReplicaState {
                 false => Some(self.store_file.clone()),
             },
             lost_tail: self.lost_tail.get(),
+            boot_id: Some(self.boot_id.clone()),
         };
         if stored == before {
             return;

@@ -1,162 +1,148 @@
-//! After an unclean shutdown, a master recovers the tail of its log from its slaves before it serves clients.
+//! A broker that may have lost the tail of its log fetches it from other replicas before it writes as master.
 //!
-//! With ASYNC_FLUSH, a power cut loses the data that was not synced. The slaves have it, and with SYNC_MASTER it was
-//! acknowledged with SEND_OK. A slave serves its log on its HA port as a master does. If its log extends the master's,
-//! it sends the remainder, and the master verifies each batch as a slave would. A shorter or diverged log is ignored.
+//! With ASYNC_FLUSH, a power cut loses the data that was not synced, although it may have been acknowledged. A slave
+//! serves its log on its HA port as a master does. If a shard's log there extends the local one, it sends the
+//! remainder, and each batch is verified as on a slave. A shorter or diverged log is ignored.
 //!
-//! Each slave is tried once. The master waits for unreachable slaves only if acknowledged messages may be lost
-//! (SYNC_MASTER, ASYNC_FLUSH and a power cut), or if the store was restored from a copy.
+//! The controllers name the replicas, or else [`fixed_roles`] does.
 
-use crate::replica::promote_shard;
+pub mod fixed_roles;
+
+use crate::connection;
+use crate::phase::Phase;
+use crate::replica::Replica;
 use crate::wire::{DataFrame, Handshake, HandshakeStatus, Purpose, SlaveReport};
-use crate::{Error, connection, known_slaves};
-use auth::Credentials;
-use config::settings::Settings;
-use config::{BrokerConfig, BrokerRole, FlushDiskType};
-use engine::{Recovered, StoreIdentity};
-use runtime::Instant;
+use controller::succession::TailSource;
+use engine::StoreIdentity;
+use runtime::sync::{Either, join_all, race};
+use shard::context::{PerCore, Role};
 use shard::core_shard::CoreShard;
 use shard::slaves::Progress;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::io;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Timeout for connecting to a slave and completing the handshake.
+/// Timeout for connecting to a replica and completing the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the master waits for unreachable slaves, in total.
-const SLAVES_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_DELAY: Duration = Duration::from_millis(500);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// A shard whose log may have lost its tail.
-#[derive(Debug)]
-pub struct UncleanShard {
-    shard: Rc<CoreShard>,
-    lost_power: bool,
-    restored: bool,
+/// The progress of a recovery. Used on core 0.
+#[derive(Debug, Default)]
+pub(crate) struct TailRecovery {
+    done: RefCell<BTreeSet<i64>>,
+    /// The replicas whose failure has been logged.
+    failed: RefCell<BTreeSet<i64>>,
 }
 
-impl UncleanShard {
-    /// Returns the shard if it was not shut down cleanly, or if its store was restored from a copy.
-    #[must_use]
-    pub fn detect(shard: &Rc<CoreShard>, recovered: &Recovered, restored: bool) -> Option<UncleanShard> {
-        (!recovered.clean || restored).then(|| UncleanShard {
-            restored,
-            shard: Rc::clone(shard),
-            lost_power: !recovered.clean && !recovered.same_boot,
-        })
-    }
+/// Stops replication on all cores, and makes them serve reads only. A promotion ends the recovery at any time.
+pub(crate) async fn begin(replica: &Replica) {
+    let enter = |replica: Rc<Replica>| async move {
+        replica.set_role(Role::Slave);
+        replica.enter(Phase::Recovering);
+        replica.master_changed.notify_waiters();
+    };
+    replica.call_all(enter).await;
 }
 
-/// Whether a message replicated by slaves may have been acknowledged without reaching this broker's disk.
-fn acknowledges_before_sync(config: &BrokerConfig) -> bool {
-    config.broker_role == BrokerRole::SyncMaster && config.flush_disk_type == FlushDiskType::AsyncFlush
-}
+impl TailRecovery {
+    /// The sources whose tails are not durable here yet.
+    pub(crate) fn missing<'a>(&self, sources: &'a [TailSource]) -> Vec<&'a TailSource> {
+        sources
+            .iter()
+            .filter(|source| !self.done.borrow().contains(&source.id))
+            .collect()
+    }
 
-/// Fetches the missing log tails of these shards from the slaves.
-///
-/// # Errors
-/// The slaves may hold acknowledged messages that this broker cannot store now. Those messages would be lost if it
-/// started serving clients.
-#[runtime::boxed(?Send)]
-pub async fn recover_tails(settings: &Settings, store_id: u64, unclean: &[UncleanShard]) -> Result<(), Error> {
-    if unclean.is_empty() {
-        return Ok(());
-    }
-    let (slaves, path) = known_slaves::of_store(&settings.config.store_path_root_dir).await;
-    let slaves = slaves.map_err(|source| Error::SlavesFile {
-        path: path.clone(),
-        source,
-    })?;
-    if slaves.is_empty() {
-        return Ok(());
-    }
-    let deadline = Instant::now() + SLAVES_TIMEOUT;
-    for UncleanShard {
-        shard,
-        lost_power,
-        restored,
-    } in unclean
-    {
-        let waits = *restored || *lost_power && acknowledges_before_sync(&settings.config);
-        let until = if waits { deadline } else { Instant::now() };
-        let sources = match shard.engine.follow().await {
-            Ok(()) => Some(&slaves),
-            Err(error) if waits || acknowledges_before_sync(&settings.config) => return Err(error.into()),
-            Err(error) => {
-                tracing::error!(shard = shard.id.get(), %error, "failed to start tail recovery; skipping it");
-                None
+    /// Tries each missing source once, all shards in parallel. Returns whether none is missing any more.
+    #[runtime::boxed(?Send)]
+    pub(crate) async fn fetch(&self, replica: &Replica, sources: &[TailSource]) -> bool {
+        let (mut missing, mut is_complete) = (self.missing(sources), true);
+        missing.sort_by_key(|source| !source.is_required);
+        for TailSource {
+            id,
+            ha_address,
+            is_required,
+        } in missing
+        {
+            if !is_complete && !is_required {
+                break;
             }
-        };
-        for (broker_id, address) in sources.into_iter().flatten() {
-            let Err(error) = fetch_with_retry(shard, store_id, *address, settings.credentials.as_ref(), until).await
-            else {
-                continue;
-            };
-            let shard = shard.id.get();
-            if waits {
-                runtime::mark!("served without what a slave may have");
-                tracing::error!(
-                    shard, broker_id, slave = %address, %error,
-                    "this master lost power or was restored, and continues without this slave, which may have \
-                     acknowledged messages; if the slave is gone permanently, remove it from {}",
-                    path.display()
-                );
-            } else {
-                tracing::info!(
-                    shard, broker_id, slave = %address, %error,
+            match fetch_from(replica, ha_address.clone()).await {
+                Ok(()) => {}
+                Err(error) if *is_required => {
+                    is_complete = false;
+                    if self.failed.borrow_mut().insert(*id) {
+                        tracing::warn!(broker_id = id, ha_address, %error, "failed to fetch the log tail from a replica; will retry");
+                    }
+                    continue;
+                }
+                Err(error) => tracing::info!(
+                    broker_id = id, slave = ha_address, %error,
                     "failed to fetch the log tail from a slave; continuing without it"
-                );
+                ),
             }
+            self.done.borrow_mut().insert(*id);
         }
-        if let Err(error) = shard.engine.flush().await {
-            tracing::error!(shard = shard.id.get(), %error, "failed to sync the log tail recovered from slaves");
-        }
-        promote_shard(shard, shard.engine.epoch()).await;
-    }
-    Ok(())
-}
-
-/// Fetches the missing tail from one slave, retrying until the deadline.
-async fn fetch_with_retry(
-    shard: &CoreShard,
-    store_id: u64,
-    slave: SocketAddr,
-    credentials: Option<&Credentials>,
-    until: Instant,
-) -> io::Result<()> {
-    loop {
-        let before = shard.engine.log_end().position;
-        let fetched = fetch_tail(shard, store_id, slave, credentials).await;
-        let bytes = shard.engine.log_end().position - before;
-        if bytes > 0 {
-            runtime::mark!("end of the log taken back from a slave");
-            tracing::warn!(
-                shard = shard.id.get(),
-                from = before,
-                bytes,
-                %slave,
-                "recovered the lost tail of the log from a slave"
-            );
-        }
-        if fetched.is_ok() || Instant::now() >= until || shard.engine.is_stopping() {
-            return fetched;
-        }
-        runtime::sleep(RETRY_DELAY).await;
+        is_complete
     }
 }
 
-async fn fetch_tail(
-    shard: &CoreShard,
-    store_id: u64,
-    slave: SocketAddr,
-    credentials: Option<&Credentials>,
-) -> io::Result<()> {
+async fn fetch_from(replica: &Replica, source: String) -> io::Result<()> {
+    let on_core = move |replica: Rc<Replica>| {
+        let source = source.clone();
+        async move {
+            join_all(
+                replica
+                    .own_shards()
+                    .map(|shard| recover_shard(&replica, shard, &source)),
+            )
+            .await
+        }
+    };
+    let cores = replica.call_all(on_core).await;
+    if cores.len() < replica.map.cores() {
+        return Err(io::ErrorKind::Interrupted.into());
+    }
+    cores.into_iter().flatten().collect()
+}
+
+/// Fetches the tail of one shard, and makes it durable.
+async fn recover_shard(replica: &Replica, shard: &CoreShard, source: &str) -> io::Result<()> {
+    shard.slave_state.await_no_writers().await;
+    if replica.phase() != Phase::Recovering {
+        return Err(io::ErrorKind::Interrupted.into());
+    }
+    let before = shard.engine.log_end().position;
+    shard.slave_state.add_writer();
+    let fetched = race(replica.master_changed.notified(), fetch_tail(shard, source)).await;
+    shard.slave_state.remove_writer();
+    let end = shard.engine.log_end().position;
+    if end > before {
+        runtime::mark!("end of the log taken back from a slave");
+        tracing::warn!(
+            shard = shard.id.get(),
+            from = before,
+            bytes = end - before,
+            slave = source,
+            "recovered the lost tail of the log from a slave"
+        );
+        shard.engine.grown_beyond(end - 1).await;
+    }
+    match fetched {
+        Either::Second(fetched) if shard.engine.committed_position() >= end => fetched?,
+        _ => return Err(io::ErrorKind::Interrupted.into()),
+    }
+    shard.engine.flush().await.map_err(io::Error::other)
+}
+
+async fn fetch_tail(shard: &CoreShard, source: &str) -> io::Result<()> {
     let handshake = Handshake {
         store_format: StoreIdentity::FORMAT,
         purpose: Purpose::Replicate,
         shard: shard.id.get(),
-        store_id,
+        store_id: shard.engine.store().store_id,
         end: shard.engine.log_end(),
         broker_id: 0,
         ha_port: 0,
@@ -164,7 +150,7 @@ async fn fetch_tail(
         accepts_unverified: false,
     };
     let exchange_handshake = async {
-        let mut conn = connection::connect(&slave.to_string(), credentials).await?;
+        let mut conn = connection::connect(source, shard.context.settings().credentials.as_ref()).await?;
         let response = connection::exchange_handshake(&mut conn, &handshake).await?;
         Ok::<_, io::Error>((conn, response))
     };
@@ -186,17 +172,22 @@ async fn fetch_tail(
                 .map_err(io::Error::other)?,
             DataFrame::Gap(to) => {
                 // An operator can recover the data after the gap, once they have inspected the loss.
-                return Err(io::Error::other(format!(
+                tracing::error!(
+                    shard = shard.id.get(),
+                    slave = source,
                     "the slave's log is corrupt before {}; nothing after that was recovered",
                     to.position
-                )));
+                );
+                return Ok(());
             }
             DataFrame::Unverified { .. } => {
                 return Err(io::Error::other(
                     "the slave sent unverified bytes that were not requested",
                 ));
             }
-            DataFrame::Heartbeat | DataFrame::OffsetsAck(_) | DataFrame::Metadata { .. } => {}
+            DataFrame::Heartbeat | DataFrame::OffsetsAck(_) => {}
+            // Its positions are not those of the log's end.
+            DataFrame::Metadata { .. } => continue,
         }
         let end = shard.engine.log_end().position;
         if end >= positions.committed {

@@ -4,8 +4,10 @@
 //! between two positions is still a lag in bytes.
 
 use crate::core::Core;
+use metadata::error::Error;
 use protocol::body::ha::{HaClientRuntimeInfo, HaConnectionRuntimeInfo, HaRuntimeInfo};
 use protocol::body::json::to_java_json;
+use replication::tail_recovery::fixed_roles;
 use runtime::Instant;
 use shard::context::PerCore;
 use shard::control::Control;
@@ -41,6 +43,8 @@ struct HaStats {
     /// Whether any shard has refused to truncate its log.
     conflicts: bool,
     last_read_ms: i64,
+    /// The longest time for which a shard has received nothing from the master.
+    silence_ms: i64,
     last_write_ms: i64,
     bytes_per_second: u64,
 }
@@ -73,6 +77,11 @@ impl HaStats {
             stats.conflicts |= replication.conflicts.get();
             stats.connected &= replication.connected.get();
             stats.last_read_ms = stats.last_read_ms.max(replication.last_read_ms.get());
+            if replication.last_read_ms.get() > 0 {
+                stats.silence_ms = stats
+                    .silence_ms
+                    .max(runtime::wall_clock_ms() - replication.last_read_ms.get());
+            }
             stats.last_write_ms = stats.last_write_ms.max(replication.last_write_ms.get());
             stats.bytes_per_second += replication.throughput.borrow().per_second(Instant::now());
         }
@@ -90,6 +99,7 @@ impl HaStats {
         self.conflicts |= other.conflicts;
         self.connected &= other.connected;
         self.last_read_ms = self.last_read_ms.max(other.last_read_ms);
+        self.silence_ms = self.silence_ms.max(other.silence_ms);
         self.last_write_ms = self.last_write_ms.max(other.last_write_ms);
         self.bytes_per_second += other.bytes_per_second;
         for (broker_id, more) in other.slaves {
@@ -185,12 +195,15 @@ pub(crate) async fn put_runtime_info(core: &Core, table: &mut BTreeMap<String, S
         }
     }
     let stats = gather(core).await;
-    if core.is_slave() {
+    if let Some(problem) = fixed_roles::problem(&core.replica) {
+        table.insert("tailRecovery".to_owned(), problem);
+    } else if core.is_slave() {
         table.insert("fenced".to_owned(), core.replica.is_fenced().to_string());
         table.insert("truncationRefused".to_owned(), stats.conflicts.to_string());
         table.insert("asyncLearner".to_owned(), core.settings().is_learner().to_string());
         let lag = stats.master_end.saturating_sub(stats.end);
         table.insert("slaveCopies".to_owned(), stats.connected.to_string());
+        table.insert("masterSilenceMillis".to_owned(), stats.silence_ms.to_string());
         table.insert("slaveBehindBytes".to_owned(), lag.to_string());
         // Apache 4.9 does not report the progress of its slaves.
         if let Some(position) = stats.source_position {
@@ -205,4 +218,13 @@ pub(crate) async fn put_runtime_info(core: &Core, table: &mut BTreeMap<String, S
         let lag = stats.end.saturating_sub(slave.acknowledged);
         table.insert(format!("slave{broker_id}BehindBytes"), lag.to_string());
     }
+}
+
+/// SKIP_TAIL_RECOVERY (`mqadmin broker skip-recovery`). Runs on core 0.
+pub(crate) async fn skip_tail_recovery(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
+    if fixed_roles::skip(&core.replica) {
+        return Ok(Response::success());
+    }
+    let remark = "this broker is not waiting for slaves after a power failure; fix: with controllers, use electMaster";
+    Err(Error::System(remark.to_owned()))
 }

@@ -205,6 +205,7 @@ fn problems_of(core: &Core) -> Vec<String> {
         problems.push("this broker is fenced: another live broker has its identity".to_owned());
     }
     problems.extend(core.replica.registration_status.problem());
+    problems.extend(replication::tail_recovery::fixed_roles::problem(&core.replica).filter(|_problem| core.index == 0));
     for shard in core.own_shards() {
         if shard.slave_state.conflicts.get() {
             problems.push(format!(

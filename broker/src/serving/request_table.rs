@@ -265,6 +265,7 @@ pub const REQUESTS: &[Row] = &[
     row(Code::AUTH_LIST_ACL, Cluster(Get), CONTROL, control!(access::list_acls)),
     row(Code::SWITCH_TIMER_ENGINE, Cluster(Update), CONTROL, task!(timer::switch_engine)),
     row(Code::HAND_OVER_MASTER, Cluster(Update), CONTROL, task!(handover::hand_over)),
+    row(Code::SKIP_TAIL_RECOVERY, Cluster(Update), CONTROL, task!(ha::skip_tail_recovery)),
     row(Code::SET_DRAIN, Cluster(Update), CONTROL, change!(drain::set)).masters_only(),
     row(Code::GET_DRAIN_REPORT, Cluster(Get), CONTROL, control!(drain::report)).masters_only(),
     row(Code::INIT_CONSUMER_OFFSETS, Cluster(Update), CONTROL, change!(drain::init_offsets)).masters_only(),

@@ -23,7 +23,7 @@ use replication::divergence::{Comparison, NotTruncated};
 use replication::replica_state::ReplicaState;
 use replication::stop::StopSignal;
 use replication::table_files::{self, TableFiles, import};
-use replication::tail_recovery::{UncleanShard, recover_tails};
+use replication::tail_recovery::fixed_roles;
 use replication::{apache, controller_session, in_flight, master, registration, slave, slave_offsets};
 use runtime::TcpListener;
 use runtime::mailbox::Mailboxes;
@@ -74,13 +74,12 @@ pub struct Broker {
     has_history: AtomicBool,
     /// The last shutdown of this machine may have lost acknowledged messages.
     lost_messages: AtomicBool,
+    /// A shard was not closed cleanly.
+    is_unclean: AtomicBool,
     origin: Origin,
     /// The source of metrics requests, if any.
     metrics_requests: OnceLock<Monitor>,
 }
-
-/// A core's shards, indexed by shard ID, and the shards that may have lost their log tail.
-type OpenedShards = (Vec<Option<Rc<CoreShard>>>, Vec<UncleanShard>);
 
 /// The result of comparing a slave's shard with its master's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,6 +137,7 @@ impl Broker {
             ready: Notify::new(),
             has_history: AtomicBool::new(false),
             lost_messages: AtomicBool::new(false),
+            is_unclean: AtomicBool::new(false),
             origin,
             metrics_requests: OnceLock::new(),
         })
@@ -187,9 +187,9 @@ impl Broker {
         let gated = Rc::clone(&core);
         runtime::spawn(async move { gated.replica.gate.release_to(|request| gated.reroute(request)).await });
         let replica_state = Rc::new(ReplicaState::read(&self.settings).await?);
-        let (shards, unclean) = self.open_shards(&core, &replica_state).await?;
+        let shards = self.open_shards(&core, &replica_state).await?;
         core.set_shards(shards);
-        if let Err(error) = Arc::clone(&self).serve(&core, control, unclean, &replica_state).await {
+        if let Err(error) = Arc::clone(&self).serve(&core, control, &replica_state).await {
             if matches!(error, StartError::TailRecovery(_)) {
                 // After a clean close, the next start would skip tail recovery.
                 return Err(error);
@@ -210,24 +210,17 @@ impl Broker {
         self: Arc<Self>,
         core: &Rc<Core>,
         control: Option<Rc<Control>>,
-        unclean: Vec<UncleanShard>,
         replica_state: &Rc<ReplicaState>,
     ) -> Result<(), StartError> {
-        if self.origin == Origin::Clients {
-            recover_tails(&self.settings, self.layout.identity().store_id, &unclean)
-                .await
-                .map_err(StartError::TailRecovery)?;
-            if core.own_shards().any(|shard| shard.engine.log_end().position > 0) {
-                self.has_history.store(true, Ordering::Release);
-            }
-        }
-        if let Some(shard) = core.shard(ShardId::ZERO) {
-            core.tiered(shard).check_first_use().await?;
-        }
         self.opened.wait(self.map.cores()).await;
+        let mut recovery = None;
         if let Some(control) = &control {
+            recovery = self.recover_tails(core, replica_state).await?;
+            if let Some(shard) = core.shard(ShardId::ZERO) {
+                core.tiered(shard).check_first_use().await?;
+            }
             // A slave gets all metadata from its master.
-            let empty = !self.has_history.load(Ordering::Acquire) && !self.settings.starts_as_slave();
+            let empty = !self.has_history.load(Ordering::Acquire) && !core.is_slave();
             let carry_over = apache::pending::carry_over(&core.replica, apache::pending::Source::Files);
             import::into_empty_store(&core.replica, control, empty, carry_over).await?;
             if self.origin == Origin::Clients {
@@ -255,6 +248,13 @@ impl Broker {
         if let Some(control) = control {
             let files = TableFiles::new(&core.replica, &control);
             runtime::spawn(Rc::clone(&files).run());
+            if let Some(recovery) = recovery {
+                runtime::spawn(recovery.finish(
+                    Rc::clone(&core.replica),
+                    Rc::clone(&control),
+                    Rc::clone(replica_state),
+                ));
+            }
             self.run_control(core, &control, replica_state).await;
             // A demoted master can no longer complete its deliveries, and must not delay its restart.
             if !self.restart_requested() {
@@ -263,6 +263,31 @@ impl Broker {
             files.write_changed().await;
         }
         Ok(())
+    }
+
+    /// Records whether acknowledged messages may be lost. A master without controllers fetches them from its slaves.
+    async fn recover_tails(
+        &self,
+        core: &Core,
+        state: &ReplicaState,
+    ) -> Result<Option<fixed_roles::Unfinished>, StartError> {
+        let matters =
+            self.settings.assigned_identity.is_some() || fixed_roles::acknowledges_before_sync(&self.settings.config);
+        state.set_lost_tail(matters && (state.has_lost_tail() || self.lost_messages.load(Ordering::Acquire)));
+        let is_suspect = state.has_lost_tail() || state.is_restored() || self.is_unclean.load(Ordering::Acquire);
+        if self.origin != Origin::Clients || !is_suspect {
+            // Until a lost tail is persisted, the controllers can only remember it by shrinking the SyncStateSet.
+            if state.has_lost_tail() {
+                state.save_briefly(&core.replica).await;
+            }
+            return Ok(None);
+        }
+        let recovery = fixed_roles::recover(&core.replica, state).await;
+        let has_log =
+            |core: Rc<Core>| async move { core.own_shards().any(|shard| shard.engine.log_end().position > 0) };
+        self.has_history
+            .fetch_or(core.call_all(has_log).await.contains(&true), Ordering::AcqRel);
+        recovery.map_err(StartError::TailRecovery)
     }
 
     /// Starts the role-specific tasks. A slave replicates from its master. A master accepts slave connections, delivers
@@ -293,7 +318,9 @@ impl Broker {
             Origin::Clients => {}
         }
         self.serve_log(core)?;
-        core.start_as_master();
+        if !core.is_slave() {
+            core.start_as_master();
+        }
         Ok(())
     }
 
@@ -310,8 +337,6 @@ impl Broker {
     }
 
     async fn run_control(self: &Arc<Self>, core: &Rc<Core>, control: &Rc<Control>, replica_state: &Rc<ReplicaState>) {
-        let lost_tail = replica_state.has_lost_tail() || self.lost_messages.load(Ordering::Acquire);
-        replica_state.set_lost_tail(lost_tail && self.settings.assigned_identity.is_some());
         replica_state.start(&core.replica, self.origin == Origin::Master);
         let session = controller_session::start(&core.replica, control, replica_state).await;
         let registration = registration::start(&core.replica, control);
@@ -327,12 +352,12 @@ impl Broker {
         self.ready.notify_one();
         self.stop.requested().await;
         let session = session.filter(|_session| !self.restart_requested());
-        let wait = core
+        let mut wait = core
             .settings()
             .shutdown_wait()
             .filter(|_wait| !self.restart_requested());
         if let Some(session) = &session {
-            session.leave().await;
+            wait = Rc::clone(session).leave(wait).await;
         }
         if let Some(wait) = wait {
             registration.unregister().await;
@@ -350,12 +375,15 @@ impl Broker {
         if !self.restart_requested() {
             let _elapsed = runtime::timeout(DRAIN_TIMEOUT, in_flight::shut(&core.replica)).await;
         }
-        replica_state.save_before_exit(&core.replica).await;
+        replica_state.save_briefly(&core.replica).await;
     }
 
     /// Opens the shards of a core and recovers their metadata.
-    async fn open_shards(&self, core: &Rc<Core>, replica_state: &ReplicaState) -> Result<OpenedShards, StartError> {
-        let mut unclean = Vec::new();
+    async fn open_shards(
+        &self,
+        core: &Rc<Core>,
+        replica_state: &ReplicaState,
+    ) -> Result<Vec<Option<Rc<CoreShard>>>, StartError> {
         let mut shards: Vec<Option<Rc<CoreShard>>> = self.map.shards().shards().map(|_shard| None).collect();
         let mut engines = Vec::new();
         for id in self.map.shards_of(core.index) {
@@ -421,20 +449,20 @@ impl Broker {
                 slave_offsets::restore_pending_offsets(&self.settings, &shard).await;
             }
             let lost_end = !recovered.clean
-                && !recovered.same_boot
+                && (!recovered.same_boot || replica_state.has_rebooted())
                 && self.settings.config.flush_disk_type == FlushDiskType::AsyncFlush;
             // Without its metadata, it would become a master that has no topics.
-            if lost_end || shard.engine.metadata_wanted().await {
+            if lost_end || self.origin == Origin::Master && shard.engine.metadata_wanted().await {
                 self.lost_messages.store(true, Ordering::Release);
             }
             let first = opened.set(Rc::downgrade(&shard));
             assert!(first.is_ok(), "shard {id} was opened twice");
-            unclean.extend(UncleanShard::detect(&shard, &recovered, replica_state.is_restored()));
+            self.is_unclean.fetch_or(!recovered.clean, Ordering::AcqRel);
             if let Some(place) = shards.get_mut(id.index()) {
                 *place = Some(shard);
             }
         }
-        Ok((shards, unclean))
+        Ok(shards)
     }
 
     async fn open_shard(&self, id: ShardId, hooks: Hooks) -> Result<(Shard, Recovered), StartError> {

@@ -3,10 +3,12 @@
 mod confirm_offset;
 mod handover;
 mod maintenance;
+mod mixed_routes;
 mod pops;
 mod quotas;
 mod restores;
 mod stale_logs;
+mod succession;
 mod tiered;
 mod wiped_controllers;
 

@@ -3,6 +3,7 @@
 use crate::pop::{acknowledge, bodies, pop};
 use crate::replication::await_slave;
 use crate::world::{LIMIT, World};
+use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::sim::{FaultKind, Faults, MILLION, Transient};
 
@@ -76,4 +77,47 @@ fn a_master_whose_disk_fails_during_tail_recovery_exits_and_recovers_the_tail_at
     world.restart();
     assert_eq!(bodies(&pop(&world, &[]).1), ["acknowledged"]);
     assert!(hits("end of the log taken back from a slave") > 0);
+}
+
+/// Returns a read-only master that has lost the message "acknowledged". Its slave has it, but is down.
+fn master_without_its_slave() -> World {
+    let lines = format!("brokerRole=SYNC_MASTER\n{RARE_SYNCS}");
+    let world = World::with_slave(&lines, "");
+    world.send("T", 0, b"durable");
+    world.restart_with(&lines);
+    await_slave(&world);
+    world.run_for(1);
+    assert_eq!(world.send("T", 0, b"acknowledged").code(), ResponseCode::SUCCESS);
+    world.simulation.kill(world.slave.unwrap());
+    lose_unsynced_writes(&world);
+    world.run_for(60);
+    assert_eq!(world.send("T", 0, b"early").code(), ResponseCode::SERVICE_NOT_AVAILABLE);
+    assert_eq!(world.pull("reader", "T", 0, 0).number("nextBeginOffset"), 1);
+    world
+}
+
+#[test]
+fn a_sync_master_that_lost_power_waits_for_its_slave_also_across_a_restart() {
+    let world = master_without_its_slave();
+    world.stop();
+    world.restart();
+    world.run_for(60);
+    world.simulation.restart(world.slave.unwrap());
+    world.run_for(5);
+    assert_eq!(world.send("T", 0, b"new").code(), ResponseCode::SUCCESS);
+    assert_eq!(bodies(&pop(&world, &[]).1), ["acknowledged", "durable", "new"]);
+}
+
+#[test]
+fn a_command_or_the_timeout_ends_the_wait_for_a_slave() {
+    let skip = |world: &World| world.request(RequestCode::SKIP_TAIL_RECOVERY, &[], b"").code();
+    for by_command in [true, false] {
+        let world = master_without_its_slave();
+        if by_command {
+            assert_eq!(skip(&world), ResponseCode::SUCCESS);
+        }
+        world.run_for(if by_command { 1 } else { 245 });
+        assert_eq!(world.send("T", 0, b"new").code(), ResponseCode::SLAVE_NOT_AVAILABLE);
+        assert_eq!(skip(&world), ResponseCode::SYSTEM_ERROR);
+    }
 }

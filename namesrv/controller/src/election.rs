@@ -7,6 +7,7 @@
 use crate::groups::Group;
 use crate::incarnation::Report;
 use crate::liveness::{Heartbeat, Liveness};
+use crate::succession::{absent_sources, can_inherit};
 use runtime::Instant;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -105,7 +106,14 @@ pub fn choose(
         .iter()
         .find(|(id, heartbeat)| liveness.holds_epoch(name, group, *id, heartbeat));
     match master {
-        Some((_id, heartbeat)) if !heartbeat.hands_over => return Ok(None),
+        Some(&(id, heartbeat)) if !heartbeat.hands_over => {
+            let absent = absent_sources(name, group, liveness, now);
+            return if absent.is_empty() {
+                Ok(None)
+            } else {
+                Err(Obstacle::Uncompared { id, absent })
+            };
+        }
         None if group.master.is_some() && !settled => return Ok(None),
         _ => {}
     }
@@ -230,9 +238,10 @@ impl Comparison<'_> {
         let Some((id, best)) = longest_log(of_newest.copied()) else {
             return Err(Obstacle::NoCandidate(self.in_sync));
         };
-        let is_suspect =
-            |heartbeat: &Heartbeat| heartbeat.reports(|report| report.lost_tail || report.restored || report.duplicate);
-        let trusted = self.candidates.iter().any(|(_id, heartbeat)| !is_suspect(heartbeat));
+        let trusted = self
+            .candidates
+            .iter()
+            .any(|(_id, heartbeat)| !heartbeat.reports(Report::is_suspect));
         let mut absent = self.in_sync.clone();
         absent.retain(|id| self.alive.iter().all(|(alive, _heartbeat)| alive != id));
         if !absent.is_empty() && !trusted {
@@ -262,7 +271,9 @@ impl Comparison<'_> {
         }
         // The known acknowledged position is only a lower bound, so also compare the logs of non-candidate members.
         let is_longer = |(other, heartbeat): &Candidate<'_>| {
+            let is_fetched = best.reports(Report::only_lost_power) && can_inherit(best) && can_inherit(heartbeat);
             self.in_sync.contains(other)
+                && !is_fetched
                 && (log_epoch(heartbeat), heartbeat.max_offset) > (log_epoch(best), best.max_offset)
         };
         if self.master.is_none()
@@ -280,7 +291,7 @@ impl Comparison<'_> {
 
 /// Returns the electable members of the SyncStateSet. If a broker has seen a later epoch, the controllers' state was
 /// rolled back, and a member is electable only if it is also in that broker's persisted SyncStateSet.
-fn electable(group: &Group, alive: &[Candidate<'_>]) -> BTreeSet<i64> {
+pub(crate) fn electable(group: &Group, alive: &[Candidate<'_>]) -> BTreeSet<i64> {
     let later = alive.iter().map(|(_id, heartbeat)| *heartbeat).filter(|heartbeat| {
         heartbeat.last_epochs > (group.master_epoch, group.in_sync_epoch)
             && heartbeat.reports(|report| report.history == group.history)
@@ -291,7 +302,7 @@ fn electable(group: &Group, alive: &[Candidate<'_>]) -> BTreeSet<i64> {
     }
 }
 
-fn members<'a>(name: &'a str, group: &Group, liveness: &'a Liveness, now: Instant) -> Vec<Candidate<'a>> {
+pub(crate) fn members<'a>(name: &'a str, group: &Group, liveness: &'a Liveness, now: Instant) -> Vec<Candidate<'a>> {
     let alive = liveness.all_alive(name, now);
     alive
         .filter(|(id, _heartbeat)| group.members.contains_key(id))

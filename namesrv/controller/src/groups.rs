@@ -1,8 +1,8 @@
 //! The controllers' replicated state: the members, SyncStateSet, master and epochs of each replica group. It is a
 //! deterministic state machine: the same commands in the same order produce the same state on every controller.
 //!
-//! - Only a member of the SyncStateSet can be elected. The set then contains only the new master, and the other brokers
-//!   rejoin once they have caught up.
+//! - Only a member of the SyncStateSet can be elected. The other members stay in the set if the command names them.
+//!   Earlier releases name none, so their entries keep their meaning.
 //! - Only the master of the current epoch can change the set, and each change names the set epoch that it is based on.
 //!   Submitting the same set again therefore cancels any changes still in flight.
 //! - Broker ids start at 1, and a new broker gets one that was never used. Clients use 0 for the current master.
@@ -17,11 +17,11 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) const IDS_AHEAD: i64 = 1000;
 
 /// All groups, by brokerName.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Groups(BTreeMap<String, Group>);
 
 /// A replica group: the brokers with one brokerName.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Group {
     pub cluster: String,
     /// Keyed by broker id.
@@ -39,10 +39,13 @@ pub struct Group {
     /// A random ID, regenerated whenever the controllers create the group's state from scratch.
     #[serde(default)]
     pub history: String,
+    /// Set while no master has confirmed the SyncStateSet that it inherited: the last epoch whose master did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherited_from: Option<i32>,
 }
 
 /// A broker of a replica group.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Member {
     /// Address for clients.
     pub address: String,
@@ -82,6 +85,9 @@ pub enum Command {
         /// The SyncStateSet epoch that this change is based on.
         in_sync_epoch: i32,
         in_sync: BTreeSet<i64>,
+        /// The command is a [`Group::restatement`], and not the master's.
+        #[serde(default)]
+        is_restated: bool,
     },
     /// Makes a broker the master.
     Elect {
@@ -91,6 +97,9 @@ pub enum Command {
         /// The highest epoch in any broker's log. Controllers that lost their state continue from it.
         #[serde(default)]
         last_epoch: i32,
+        /// The other members that stay in the SyncStateSet.
+        #[serde(default)]
+        kept: BTreeSet<i64>,
     },
     /// Records that a broker has lost messages that it had acknowledged.
     LostMessages { id: i64 },
@@ -238,12 +247,19 @@ impl Group {
                 master_epoch,
                 in_sync_epoch,
                 in_sync,
-            } => self.change_in_sync(*master, (*master_epoch, *in_sync_epoch), in_sync),
+                is_restated,
+            } => {
+                self.change_in_sync(*master, (*master_epoch, *in_sync_epoch), in_sync)?;
+                self.inherited_from
+                    .take_if(|_epoch| !is_restated && self.in_sync_epoch == in_sync_epoch.saturating_add(1));
+                Ok(())
+            }
             Command::Elect {
                 id,
                 master_epoch,
                 last_epoch,
-            } => self.elect(*id, *master_epoch, *last_epoch),
+                kept,
+            } => self.elect(*id, *master_epoch, *last_epoch, kept),
             Command::LostMessages { id } => {
                 self.note_loss(*id);
                 Ok(())
@@ -320,7 +336,7 @@ impl Group {
         self.in_sync_epoch = self.in_sync_epoch.saturating_add(1);
     }
 
-    fn elect(&mut self, id: i64, master_epoch: i32, last_epoch: i32) -> Result<(), Refused> {
+    fn elect(&mut self, id: i64, master_epoch: i32, last_epoch: i32, kept: &BTreeSet<i64>) -> Result<(), Refused> {
         if master_epoch != self.master_epoch {
             return Err(Refused::new(
                 ResponseCode::CONTROLLER_FENCED_MASTER_EPOCH,
@@ -347,8 +363,24 @@ impl Group {
         runtime::mark!("election committed");
         self.master = Some(id);
         self.master_epoch = next_epoch(master_epoch, last_epoch);
-        self.set_in_sync(BTreeSet::from([id]));
+        self.set_in_sync(self.in_sync.intersection(kept).copied().chain([id]).collect());
+        self.inherited_from = self
+            .inherited_from
+            .or(Some(master_epoch))
+            .filter(|_epoch| self.in_sync.len() > 1);
         Ok(())
+    }
+
+    /// The command that must precede any whose result depends on an inherited SyncStateSet. A controller that is rolled
+    /// back to an earlier release ignores the members that an election kept. This command gives it the same state.
+    pub(crate) fn restatement(&self) -> Option<Command> {
+        Some(Command::ChangeInSync {
+            master: self.inherited_from.and(self.master)?,
+            master_epoch: self.master_epoch,
+            in_sync_epoch: self.in_sync_epoch,
+            in_sync: self.in_sync.clone(),
+            is_restated: true,
+        })
     }
 
     /// Removes a broker that lost messages from the SyncStateSet, unless it is the only member.
@@ -454,6 +486,7 @@ mod tests {
             master_epoch: epochs.0,
             in_sync_epoch: epochs.1,
             in_sync: ids.iter().copied().collect(),
+            is_restated: false,
         }
     }
 
@@ -462,6 +495,7 @@ mod tests {
             id,
             master_epoch,
             last_epoch: 0,
+            kept: BTreeSet::new(),
         }
     }
 
@@ -570,6 +604,7 @@ mod tests {
             id: 2,
             master_epoch: 0,
             last_epoch: 7,
+            kept: BTreeSet::new(),
         };
         done(&mut groups, elect);
         let group = groups.get("a").unwrap();

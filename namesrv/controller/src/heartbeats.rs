@@ -6,6 +6,7 @@ use crate::incarnation::{DLEDGER_GROUP, DUPLICATE, INCARNATION, NOT_ADMITTED, Re
 use crate::liveness::{Conflict, Heartbeat};
 use crate::requests::with_group;
 use crate::server::Controller;
+use crate::succession::{self, Succession};
 use protocol::frame::Frame;
 use protocol::header::Header;
 use protocol::header::controller::{ControllerHeartbeat, RegisterBrokerToControllerRequest};
@@ -36,7 +37,7 @@ impl Controller {
             self.changes_for(&name, group, id, &heartbeat, more.lost_messages)
         })?;
         for command in changes {
-            self.change(&name, command).await?;
+            self.change_set(&name, command).await?;
         }
         with_group(self, &name, |group| {
             let mut liveness = self.liveness.borrow_mut();
@@ -67,12 +68,7 @@ impl Controller {
         if !liveness.would_admit(name, group, id, heartbeat) {
             return Ok(changes);
         }
-        // Another restarted member may have lost even more, so both stay in the set and the election compares them.
-        let other_is_intact = liveness
-            .all_alive(name, heartbeat.received_at)
-            .any(|(other, heartbeat)| other != id && group.in_sync.contains(&other) && heartbeat.is_verified());
-        let leaves = other_is_intact || !heartbeat.reports(|report| report.lost_tail);
-        if lost && leaves && group.in_sync.contains(&id) && group.in_sync.len() > 1 {
+        if lost && succession::leaves_after_loss(name, group, &liveness, id, heartbeat) {
             changes.push(Command::LostMessages { id });
         }
         if let Some(report) = &heartbeat.report
@@ -102,6 +98,7 @@ impl Controller {
         Ruling {
             awaits_election: group.master == Some(id) && !liveness.holds_epoch(name, group, id, heartbeat),
             obstacle: liveness.obstacle(name).map(str::to_owned),
+            succession: Succession::of(name, group, &liveness, id, Instant::now()),
         }
     }
 

@@ -3,6 +3,7 @@
 //! None of this enters the Raft log, so controllers of different releases keep identical state machines. A peer that
 //! omits the fields runs an earlier release and is handled by that release's rules.
 
+use crate::succession::Succession;
 use protocol::frame::Frame;
 use protocol::header_writer::HeaderWriter;
 use protocol::response_code::ResponseCode;
@@ -49,12 +50,19 @@ pub struct Report {
     pub ineligible: bool,
     /// The broker serves HAND_OVER_MASTER on its connection to the controller.
     pub can_hand_over: bool,
+    /// The broker can inherit a SyncStateSet, and serves its log to an elected master that has lost its tail.
+    pub can_inherit: bool,
 }
 
 impl Report {
     /// Whether the log tail may have been lost in a power cut, with no sign that the store is a stale copy.
     pub(crate) fn only_lost_power(&self) -> bool {
         self.lost_tail && !self.restored && !self.duplicate
+    }
+
+    /// Whether the store shows a sign that it may lack acknowledged messages.
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.lost_tail || self.restored || self.duplicate
     }
 
     /// Adds the fields to a heartbeat.
@@ -72,6 +80,7 @@ impl Report {
         out.put_bool("duplicate", self.duplicate);
         out.put_bool("ineligible", self.ineligible);
         out.put_bool("canHandOver", self.can_hand_over);
+        out.put_bool("canInherit", self.can_inherit);
     }
 
     /// Decodes the report in a heartbeat. Returns `None` for a broker of an earlier release.
@@ -96,6 +105,7 @@ impl Report {
             duplicate: field(frame, "duplicate")?,
             ineligible: field(frame, "ineligible")?,
             can_hand_over: field(frame, "canHandOver").unwrap_or_default(),
+            can_inherit: field(frame, "canInherit").unwrap_or_default(),
         }))
     }
 }
@@ -108,6 +118,7 @@ pub struct Ruling {
     pub awaits_election: bool,
     /// Why no master can be elected for the group, and how an operator can resolve it.
     pub obstacle: Option<String>,
+    pub succession: Succession,
 }
 
 impl Ruling {
@@ -117,14 +128,24 @@ impl Ruling {
         if let Some(obstacle) = &self.obstacle {
             out.put("electionObstacle", obstacle);
         }
+        if self.succession != Succession::default() {
+            out.put(
+                "succession",
+                &serde_json::to_string(&self.succession).expect("it has only plain values"),
+            );
+        }
     }
 
     /// Decodes the fields of a response. Controllers of earlier releases do not track incarnations and send none.
     #[must_use]
     pub fn decode(frame: &Frame) -> Ruling {
         let awaits_election = frame.ext().get("awaitsElection");
+        let succession = frame.ext().get("succession");
+        let succession = succession.map_or(Ok(Succession::default()), |text| serde_json::from_str(&text.to_cow()));
         Ruling {
-            awaits_election: awaits_election.is_some_and(|text| text.to_cow() != "false"),
+            // A broker that does not know which tails to fetch must not become master.
+            awaits_election: awaits_election.is_some_and(|text| text.to_cow() != "false") || succession.is_err(),
+            succession: succession.unwrap_or_default(),
             obstacle: field(frame, "electionObstacle").ok(),
         }
     }

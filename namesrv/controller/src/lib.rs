@@ -24,6 +24,7 @@ mod reconfigure;
 mod requests;
 mod server;
 mod service;
+pub mod succession;
 mod survey;
 
 pub use access::PeerAuthentication;

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The grace period for a broker to reconnect after losing its connection.
-const RECONNECT_LIMIT: Duration = Duration::from_millis(250);
+pub(crate) const RECONNECT_LIMIT: Duration = Duration::from_millis(250);
 /// How long heartbeats from an exited process may still arrive. If two incarnations overlap for longer, both are alive.
 const OVERLAP_MAX: Duration = Duration::from_millis(500);
 

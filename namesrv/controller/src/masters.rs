@@ -3,6 +3,7 @@
 use crate::election::{self, Objection, Obstacle};
 use crate::groups::{Command, Group, Refused, next_epoch};
 use crate::server::Controller;
+use crate::succession::{self, Chosen};
 use bytes::Bytes;
 use protocol::body::to_java_json;
 use protocol::header::Header;
@@ -11,7 +12,7 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::Connection;
 use runtime::{Instant, TimeSlice};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -31,14 +32,34 @@ impl Controller {
     ///
     /// # Errors
     /// Same as [`Controller::change`].
-    pub(crate) async fn elect(&self, name: &str, id: i64, master_epoch: i32) -> Result<(), Refused> {
+    pub(crate) async fn elect(&self, name: &str, id: i64, master_epoch: i32, chosen: Chosen) -> Result<(), Refused> {
+        let admitted_at = self.liveness.borrow().admitted_at(name, id);
+        let _permit = self.lock_set(name).await?;
+        // A concurrent election must not lose its grant, and another incarnation must not get this one.
+        if self
+            .machine()
+            .groups
+            .get(name)
+            .is_some_and(|group| group.master_epoch != master_epoch)
+            || self.liveness.borrow().admitted_at(name, id) != admitted_at
+        {
+            let remark = format!("{name} changed during the election of broker {id}; fix: retry");
+            return Err(Refused::new(ResponseCode::CONTROLLER_FENCED_MASTER_EPOCH, remark));
+        }
         let last_epoch = self.liveness.borrow().last_epoch(name, Instant::now());
         let epoch = next_epoch(master_epoch, last_epoch);
         self.liveness.borrow_mut().grant(name, id, epoch);
+        let kept = match self.machine().groups.get(name) {
+            Some(group) if self.peers_keep_sync_state_sets() => {
+                succession::kept(name, group, &self.liveness.borrow(), (id, chosen), Instant::now())
+            }
+            _ => BTreeSet::new(),
+        };
         let command = Command::Elect {
             id,
             master_epoch,
             last_epoch,
+            kept,
         };
         let elected = self.change(name, command).await;
         self.counters.borrow_mut().record_election(name, elected.is_ok());
@@ -46,6 +67,28 @@ impl Controller {
             self.liveness.borrow_mut().revoke(name, epoch);
         }
         elected
+    }
+
+    /// Commits a command whose result depends on the SyncStateSet, after the [`Group::restatement`] if one is needed.
+    ///
+    /// # Errors
+    /// Same as [`Controller::change`].
+    pub(crate) async fn change_set(&self, name: &str, command: Command) -> Result<(), Refused> {
+        let _permit = self.lock_set(name).await?;
+        self.change(name, command).await
+    }
+
+    async fn lock_set(&self, name: &str) -> Result<impl Sized + use<'_>, Refused> {
+        let permit = self.set_changes.acquire().await;
+        let restatement = self.machine().groups.get(name).and_then(Group::restatement);
+        // Any other refusal means that the master has changed the set itself.
+        if let Some(restatement) = restatement
+            && let Err(refused) = self.change(name, restatement).await
+            && refused.code == ResponseCode::CONTROLLER_NOT_LEADER.0
+        {
+            return Err(refused);
+        }
+        Ok(permit)
     }
 
     /// Lets a live master hand over to broker `id`, which fails fewer requests than an election without its knowledge.
@@ -81,7 +124,13 @@ impl Controller {
                 ResponseCode::CONTROLLER_BROKER_NOT_ALIVE,
                 format!("broker {id} of {name} sends no heartbeats; fix: start it, or name another one"),
             )),
-            Some(heartbeat) if liveness.holds_epoch(name, group, id, heartbeat) => Ok(None),
+            // Another election ends a winner's wait for the tails of absent members.
+            Some(heartbeat)
+                if liveness.holds_epoch(name, group, id, heartbeat)
+                    && succession::absent_sources(name, group, &liveness, Instant::now()).is_empty() =>
+            {
+                Ok(None)
+            }
             Some(heartbeat) if heartbeat.reports(|report| report.ineligible) => Err(Refused::new(
                 ResponseCode::CONTROLLER_ELECT_MASTER_FAILED,
                 format!(
@@ -159,7 +208,7 @@ impl Controller {
         if !self.may_replace_master(name, master_epoch) {
             return;
         }
-        match self.elect(name, id, master_epoch).await {
+        match self.elect(name, id, master_epoch, Chosen::Automatically).await {
             Ok(()) => {
                 let epoch = self.machine().groups.get(name).map(|group| group.master_epoch);
                 tracing::warn!(broker_name = name, id, epoch, "a broker was elected master");

@@ -302,6 +302,7 @@ async fn change_in_sync(controller: &Controller, request: &Frame) -> Result<Resp
         master_epoch: header.master_epoch,
         in_sync_epoch: body.sync_state_set_epoch,
         in_sync: body.sync_state_set,
+        is_restated: false,
     };
     controller.change(&header.broker_name, command).await?;
     with_group(controller, &header.broker_name, |group| {
@@ -364,7 +365,9 @@ async fn elect(controller: &Controller, request: &Frame) -> Result<Response, Ref
         };
     }
     if let Some(master_epoch) = epoch {
-        controller.elect(name, id, master_epoch).await?;
+        controller
+            .elect(name, id, master_epoch, crate::succession::Chosen::OnRequest)
+            .await?;
     }
     with_group(controller, name, |group| {
         let mut member_group = MemberGroup {
@@ -410,6 +413,8 @@ async fn forget(controller: &Controller, request: &Frame) -> Result<Response, Re
             _ => Ok(()),
         }
     })?;
-    controller.change(&header.broker_name, Command::Forget { ids }).await?;
+    controller
+        .change_set(&header.broker_name, Command::Forget { ids })
+        .await?;
     Ok(Response::default())
 }

@@ -2,7 +2,7 @@
 
 use crate::access::PeerAuthentication;
 use crate::groups::{Command, Outcome, Refused};
-use crate::liveness::Liveness;
+use crate::liveness::{Liveness, RECONNECT_LIMIT};
 use crate::members::{self, Identity, MembershipError};
 use crate::metrics::Counters;
 use crate::newcomer::{self, Joined, Newcomer};
@@ -121,6 +121,8 @@ pub struct Controller {
     pub(crate) leader_since: Cell<Option<Instant>>,
     /// Serializes id assignment for the brokers of a DLedger group.
     pub(crate) dledger_ids: Semaphore,
+    /// Serializes [`Controller::change_set`].
+    pub(crate) set_changes: Semaphore,
     pub(crate) counters: RefCell<Counters>,
     tasks: RefCell<Vec<JoinHandle<()>>>,
     _lock: file::DirectoryLock,
@@ -222,6 +224,7 @@ impl Controller {
             connections: connections.clone(),
             leader_since: Cell::new(None),
             dledger_ids: Semaphore::new(1),
+            set_changes: Semaphore::new(1),
             counters: RefCell::default(),
             tasks: RefCell::default(),
             _lock: lock,
@@ -478,6 +481,14 @@ impl Handler for Requests {
                 .borrow_mut()
                 .note_broken(connection.id(), Instant::now());
             groups.iter().for_each(|name| controller.election_checks.add(name));
+            if !groups.is_empty() {
+                // A failover need not wait for the next periodic check.
+                let checks = Rc::clone(&controller.election_checks);
+                runtime::spawn(async move {
+                    runtime::sleep(RECONNECT_LIMIT).await;
+                    groups.iter().for_each(|name| checks.add(name));
+                });
+            }
         }
     }
 }

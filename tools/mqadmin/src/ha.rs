@@ -29,7 +29,30 @@ pub(super) const COMMANDS: &[Entry] = &[
         "Make a slave the master without failing requests",
         &["-b broker-a", "-b broker-a -i 2"],
     ),
+    Entry::new::<SkipRecovery>(
+        ("", "broker skip-recovery"),
+        "Make a master that lost power accept writes without its slaves",
+        &["-b 127.0.0.1:10911"],
+    ),
 ];
+
+#[derive(Debug, Args)]
+pub(super) struct SkipRecovery {
+    /// Address of the master. It gives up the messages that only its absent slaves have
+    #[arg(short, long = "brokerAddr", value_name = "ADDRESS")]
+    broker_addr: String,
+}
+
+impl Run for SkipRecovery {
+    async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
+        let master = self.broker_addr.trim();
+        context.admin.skip_tail_recovery(master).await?;
+        if context.wants_document() {
+            return context.document(out, &serde_json::json!({"masterAddress": master}));
+        }
+        Ok(writeln!(out, "the master at {master} continues without its slaves")?)
+    }
+}
 
 #[derive(Debug, Args)]
 pub(super) struct HandOver {

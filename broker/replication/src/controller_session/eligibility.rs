@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// A master hands over its role if its disk stalls for this long, just as it does on a full disk. Clients time out
 /// after 3 s.
-pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(1200);
+const STALL_TIMEOUT: Duration = Duration::from_millis(1200);
 
 /// The most serious reason why another broker should be master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +18,8 @@ pub(super) enum Unfit {
     MetadataLost,
     DiskStalled,
     DiskFull,
+    /// A slave has truncated or skipped a part of its log, and has not received the master's metadata since.
+    MetadataOutdated,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +35,8 @@ pub(super) struct Eligibility {
 pub(super) struct Circumstances {
     pub(super) shutdown: Shutdown,
     pub(super) is_learner: bool,
+    /// The controllers have reported a master of the group at some time.
+    pub(super) had_master: bool,
     /// The controllers report that they can elect no broker.
     pub(super) is_election_blocked: bool,
 }
@@ -47,6 +51,10 @@ pub(super) fn eligibility(cores: &[Health], of: Circumstances) -> Eligibility {
         (any(|logs| logs.lost_metadata), Unfit::MetadataLost),
         (any(|logs| logs.stalled), Unfit::DiskStalled),
         (any(|logs| logs.disk_full) && !must_free_disk, Unfit::DiskFull),
+        (
+            of.had_master && any(|logs| logs.awaits_metadata),
+            Unfit::MetadataOutdated,
+        ),
     ];
     let unfit = reasons.into_iter().find_map(|(holds, reason)| holds.then_some(reason));
     let is_excluded = of.shutdown != Shutdown::None || matches!(unfit, Some(Unfit::Learner | Unfit::MetadataLost));
@@ -66,6 +74,7 @@ pub(super) struct Health {
     retention_blocked: bool,
     /// A shard has lost its checkpoints, and has not received the master's metadata since.
     lost_metadata: bool,
+    awaits_metadata: bool,
     /// The sum of the logs' known acknowledged positions.
     pub(super) acknowledged: u64,
     /// See [`is_current`].
@@ -94,6 +103,7 @@ pub(super) fn health(replica: &Replica) -> Health {
         let not_writable = !replica.is_slave() && shard.engine.follows() && replica.gate.is_open();
         health.stalled |= not_writable || shard.engine.is_stopping() || waits_long;
         health.lost_metadata |= shard.engine.lost_metadata_marker().is_some();
+        health.awaits_metadata |= replica.should_replicate() && shard.engine.lacks_metadata();
         health.disk_full |= shard.engine.is_disk_full();
         health.retention_blocked |= shard.engine.is_retention_blocked();
     }

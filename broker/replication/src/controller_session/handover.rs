@@ -16,6 +16,7 @@ use bytes::Bytes;
 use metadata::meta::Meta;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
 use runtime::Instant;
 use shard::context::{PerCore, Role};
 use std::rc::Rc;
@@ -49,8 +50,10 @@ pub enum HandoverError {
     ControllersUnavailable,
     #[error("the SyncStateSet did not replicate the whole log within {HOLD_TIMEOUT:?}; fix: check the slaves")]
     NotReplicated,
-    #[error("the controllers rejected the election: {0}")]
-    Rejected(String),
+    #[error("the controllers rejected the election: {remark}")]
+    Rejected { code: ResponseCode, remark: String },
+    #[error("the broker at {0} was elected but has not taken over; fix: check it and `mqadmin getSyncStateSet`")]
+    SuccessorFailed(String),
     #[error("no election was confirmed within {HOLD_TIMEOUT:?}; fix: check the controllers and retry")]
     NotConfirmed,
 }
@@ -59,7 +62,7 @@ pub enum HandoverError {
 /// core 0. Returns the new state of the group.
 ///
 /// # Errors
-/// The broker keeps its role.
+/// The broker keeps its role, or its successor has failed.
 #[runtime::boxed(?Send)]
 pub async fn hand_over(replica: &Replica, successor: Option<i64>) -> Result<GroupState, HandoverError> {
     let session = replica.local::<ControllerSession>();
@@ -108,12 +111,10 @@ impl ControllerSession {
         };
         self.replica.call_all(open).await;
         let state = self.known.borrow().clone();
-        if elected.is_ok() {
-            runtime::mark!("master handed over");
-            tracing::info!(master = state.master_address, held = ?started.elapsed(), "handed over to a new master");
-            let replaced = registration::await_new_master(&self.replica, &self.controllers.rpc);
-            let _elapsed = runtime::timeout(ROUTE_TIMEOUT, replaced).await;
-        }
+        let outcome = match elected {
+            Ok(()) => self.await_successor(state, started.elapsed()).await,
+            Err(error) => Err(error),
+        };
         let finish = |replica: Rc<Replica>| async move {
             if replica.phase() == Phase::HandedOver {
                 replica.enter(Phase::Slave);
@@ -121,7 +122,21 @@ impl ControllerSession {
         };
         self.replica.call_all(finish).await;
         self.control.pending_registration.request();
-        elected.map(|()| state)
+        outcome
+    }
+
+    /// Waits until the new master accepts this slave, and has replaced it in the routes.
+    async fn await_successor(&self, state: GroupState, held: Duration) -> Result<GroupState, HandoverError> {
+        let mut outcome = Err(HandoverError::SuccessorFailed(state.master_address.clone()));
+        let replaced = async {
+            self.await_all(is_connected).await;
+            runtime::mark!("master handed over");
+            tracing::info!(master = state.master_address, ?held, "handed over to a new master");
+            outcome = Ok(self.known.borrow().clone());
+            registration::await_new_master(&self.replica, &self.controllers.rpc).await;
+        };
+        let _elapsed = runtime::timeout(ROUTE_TIMEOUT, replaced).await;
+        outcome
     }
 
     fn candidates(&self, known: &GroupState, successor: Option<i64>) -> Result<Vec<i64>, HandoverError> {
@@ -186,8 +201,8 @@ impl ControllerSession {
             let code = RequestCode::CONTROLLER_ELECT_MASTER;
             match self.controllers.request(code, fill, Bytes::new()).await {
                 Ok(_elected) => break,
-                Err(ControllerError::Rejected { remark, .. }) if others.is_empty() => {
-                    return Err(HandoverError::Rejected(remark));
+                Err(ControllerError::Rejected { code, remark }) if others.is_empty() => {
+                    return Err(HandoverError::Rejected { code, remark });
                 }
                 Err(ControllerError::Rejected { .. }) => candidates = others,
                 Err(_no_leader) => runtime::sleep(RETRY_DELAY).await,
@@ -208,9 +223,7 @@ impl ControllerSession {
         let rule = self.replica.settings().slave_rule;
         let required = rule.map_or(1, |rule| rule.required);
         let ready = async {
-            // A broker accepts a slave only after its promotion.
-            self.await_all(|replica| replica.own_shards().all(|shard| shard.slave_state.connected.get()))
-                .await;
+            self.await_all(is_connected).await;
             while self.known.borrow().in_sync.len() < required {
                 runtime::sleep(POLL_INTERVAL).await;
             }
@@ -225,6 +238,11 @@ impl ControllerSession {
             runtime::sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+/// A broker accepts a slave only after its promotion.
+fn is_connected(replica: &Replica) -> bool {
+    replica.own_shards().all(|shard| shard.slave_state.connected.get())
 }
 
 /// Ends the master's tasks on one core, and makes its shards refuse appends.

@@ -5,12 +5,16 @@
 //! everything committed earlier, and then proposes the change. Every member of the controllers' set therefore has all
 //! acknowledged messages at all times.
 //!
+//! A new master inherits the set. It removes the members that have departed, gives the others time to connect, and then
+//! confirms the set.
+//!
 //! A master that is handing over never shrinks the set. Its slaves disconnect or lag only because it has nothing to
 //! send, and they are the candidates for the election. For the same reason, a master first checks that it receives a
 //! response from the controllers: if it can only send, every slave seems to lag, yet its proposal would still arrive.
 
 use crate::controller_client::{ControllerError, GroupState};
 use crate::controller_session::ControllerSession;
+use crate::controller_session::eligibility::Unfit;
 use crate::replica::Replica;
 use bytes::Bytes;
 use protocol::body::controller::SyncStateSet;
@@ -19,6 +23,7 @@ use protocol::header::Header;
 use protocol::header::controller::AlterSyncStateSetRequest;
 use protocol::request_code::RequestCode;
 use runtime::Instant;
+use runtime::sync::join_all;
 use shard::context::{PerCore, Role};
 use shard::core_shard::CoreShard;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +34,8 @@ use std::time::Duration;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long sends may wait for a slave that is about to join the SyncStateSet.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a removal waits for the sync of the log. Sends wait meanwhile.
+const SYNC_TIMEOUT: Duration = Duration::from_millis(500);
 /// Delay before a change is proposed again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -102,30 +109,46 @@ impl ControllerSession {
 
     /// Expands and shrinks the SyncStateSet while this broker is master.
     pub(super) async fn maintain_sync_state_set(self: Rc<Self>) {
-        let mut tracker = LagTracker::default();
+        let (mut tracker, mut term) = (LagTracker::default(), ((0, 0), Instant::now()));
         loop {
             let _whichever = runtime::timeout(CHECK_INTERVAL, self.replica.slaves_changed.notified()).await;
             if self.replica.role() == Role::Slave {
-                tracker = LagTracker::default();
                 continue;
+            }
+            if term.0 != self.promoted_in.get() {
+                (tracker, term) = (LagTracker::default(), (self.promoted_in.get(), Instant::now()));
             }
             let lag_max = self.replica.settings().slave_lag_max();
             let caught_up = tracker.sample(&self.shard_progress().await, Instant::now(), lag_max);
-            let is_kept = |id: &i64| *id == self.own_id() || caught_up.contains(id);
+            let may_connect = |id: &i64| term.1.elapsed() < lag_max && !self.succession.borrow().departed.contains(id);
+            self.replica
+                .expected_slaves
+                .borrow_mut()
+                .retain(|id| *id != self.own_id() && !caught_up.contains(id) && may_connect(id));
+            let expected = self.replica.expected_slaves.borrow().clone();
+            let is_kept = |id: &i64| *id == self.own_id() || caught_up.contains(id) || expected.contains(id);
             let would_shrink = !self.known.borrow().in_sync.iter().all(is_kept);
-            if would_shrink && self.fetch_group().await.is_none() {
+            if would_shrink && !self.prepare_removal().await {
                 continue;
             }
             // Check health after sampling the slaves, so that a local failure that made them disconnect is visible.
-            let hands_over = self.eligibility(&self.health().await).unfit.is_some();
+            let unfit = self.eligibility(&self.health().await).unfit;
+            if term.0 != self.promoted_in.get() {
+                continue;
+            }
             let now = self.known.borrow().in_sync.clone();
+            let is_inherited = now.len() > 1 && self.known.borrow().epochs() == term.0
+                || self.succession.borrow().inherited_from.is_some();
+            // A master that was elected with a full disk has no successor, and must serve its consumers.
+            let may_shrink = unfit.is_none() || is_inherited && unfit == Some(Unfit::DiskFull);
             let remaining: BTreeSet<i64> = now.iter().copied().filter(is_kept).collect();
             if self.has_open_proposal() {
                 // Sends wait for all members of the open proposal until this one withdraws it.
                 self.propose(now).await;
                 continue;
             }
-            if remaining != now && !hands_over {
+            if may_shrink && (remaining != now || is_inherited && expected.is_empty()) {
+                self.succession.borrow_mut().inherited_from = None;
                 self.propose(remaining).await;
                 continue;
             }
@@ -135,6 +158,16 @@ impl ControllerSession {
                 self.expand(with_new).await;
             }
         }
+    }
+
+    /// Syncs the log, because tail recovery does not wait for a removed slave. Returns whether the controllers respond.
+    async fn prepare_removal(&self) -> bool {
+        let sync = |replica: Rc<Replica>| async move {
+            join_all(replica.own_shards().map(|shard| shard.engine.flush())).await
+        };
+        // A failed sync fences its shard, which makes this broker unfit.
+        let _synced = runtime::timeout(SYNC_TIMEOUT, self.replica.call_all(sync)).await;
+        self.fetch_group().await.is_some()
     }
 
     /// Adds slaves to the SyncStateSet.
@@ -216,7 +249,7 @@ impl ControllerSession {
             match self.fetch_group().await {
                 Some(state) => {
                     if state.epochs() >= self.known.borrow().epochs() && state.master_epoch == master_epoch {
-                        *self.known.borrow_mut() = state;
+                        self.known.replace(self.with_inherited_set(state));
                     }
                     break;
                 }

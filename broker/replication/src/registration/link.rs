@@ -159,7 +159,7 @@ impl Link {
         let mut period_start = Instant::now();
         loop {
             let period_end = period_start + request::period(&owner.replica.settings().config);
-            let seeks_master = owner.replica.is_slave() && owner.replica.master_ha_address().is_none();
+            let seeks_master = owner.replica.should_replicate() && owner.replica.master_ha_address().is_none();
             let limit = if seeks_master {
                 MASTER_PERIOD
             } else {

@@ -99,10 +99,16 @@ impl Identity {
             Role::Master { epoch } if epoch > 0 => epoch.into(),
             Role::Master { .. } | Role::Slave => control.topics.borrow().version().state_version,
         };
+        let awaits_slaves = replica.is_slave() && replica.advertised_broker_id() == 0;
+        let denied = if awaits_slaves || control.drain().is_some() {
+            perm::WRITE
+        } else {
+            0
+        };
         replica.phase().registers().then(|| Identity {
             broker_id: replica.advertised_broker_id(),
             state_version,
-            permission: replica.settings().permission & !control.drain().map_or(0, |_drain| perm::WRITE),
+            permission: replica.settings().permission & !denied,
             moves_keys: control.drain().is_some_and(|drain| drain.moves_keys),
         })
     }
@@ -243,7 +249,7 @@ impl<'a> Session<'a> {
         self.version = Some(version);
         self.understands_parts = outcome.applied.is_some();
         self.has_master = broker_id != 0 && response.master_addr.as_ref().is_some_and(|address| !address.is_empty());
-        if self.replica.is_slave() && settings.assigned_identity.is_none() {
+        if self.replica.should_replicate() && settings.assigned_identity.is_none() {
             self.record_master(response);
         }
         // After a long stall between the two requests, the name server may have dropped this broker in the meantime.

@@ -184,6 +184,9 @@ fn check_broker(broker: &Broker, limits: &ServerLimits) -> Vec<Finding> {
         let fix = "choose which log to keep: its log line `refusing to truncate the log` has the commands";
         findings.push(error("truncation_refused", &about, what, fix));
     }
+    if let Some((what, fix)) = text("tailRecovery").split_once("; fix: ") {
+        findings.push(error("master_awaits_slaves", &about, what, fix));
+    }
     if text("fenced") == "true" {
         let fix = "stop it if it runs on a copy of another broker's store; its log names that broker";
         findings.push(error(
