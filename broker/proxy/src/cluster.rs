@@ -349,6 +349,7 @@ impl Cluster {
                 "a broker group has a new master"
             );
             self.view.routes.expire_all();
+            self.threads.run_on_main(crate::lite::renew_all);
             let broker_name = broker_name.to_owned();
             self.threads.run_on_all(move |proxy| {
                 runtime::spawn(Rc::clone(proxy.brokers.cluster()).watch_former_master(broker_name, old));

@@ -127,6 +127,25 @@ pub(crate) async fn renew(proxy: &Proxy, client_id: &Arc<str>) -> Outcome<()> {
     renewed.await.ok_or_else(Refusal::stopping)?
 }
 
+/// Sends all subscriptions again, for a new master. Pops do not fail in a handover, and may already be held there.
+pub(crate) fn renew_all(proxy: &Rc<Proxy>) {
+    let proxy = Rc::clone(proxy);
+    runtime::spawn(async move {
+        let pages = proxy.clients().pages().count();
+        for page in 0..pages {
+            let mut ids: Vec<Arc<str>> = proxy.clients().pages().ids(page).cloned().collect();
+            // A client that is marked already may have disconnected, and must not be subscribed until it pops.
+            ids.retain(|id| {
+                let mut clients = proxy.clients();
+                !clients.needs_resync(id) && clients.mark_for_resync(id).is_some()
+            });
+            // After a failure the client stays marked, and its next pop tries again.
+            join_all(ids.iter().map(|id| renew(&proxy, id))).await;
+            runtime::yield_now().await;
+        }
+    });
+}
+
 async fn resync(proxy: &Proxy, client_id: &str) -> Outcome<()> {
     let marked = proxy.clients().take_for_resync(client_id);
     let Some(lite_topics) = marked else { return Ok(()) };

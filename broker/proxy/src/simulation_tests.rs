@@ -423,20 +423,38 @@ fn key_lookups_reach_each_master_also_after_an_election_and_without_a_name_serve
     assert_eq!(responders(), [1, 2]);
 }
 
+async fn subscribe(name: &str) {
+    let request = framed(&wire::SyncLiteSubscriptionRequest {
+        action: wire::LiteSubscriptionAction::PartialAdd.into(),
+        topic: Some(topic()),
+        group: Some(topic()),
+        lite_topic_set: vec![name.to_owned()],
+        ..wire::SyncLiteSubscriptionRequest::default()
+    });
+    let channel = Channel::open(0).await;
+    let call = channel.call::<wire::SyncLiteSubscriptionResponse>("SyncLiteSubscription", request);
+    assert_eq!(call.await.0.unwrap().status.unwrap().code(), Code::Ok);
+}
+
+#[test]
+fn a_new_master_receives_the_lite_subscriptions_without_a_failed_pop() {
+    let world = World::new();
+    world.script.borrow_mut().is_lite = true;
+    world.register("a", 6, &[(0, 1)]);
+    world.run(subscribe("a"));
+    // Only broker 0 records subscriptions.
+    assert!(world.script.borrow_mut().take_received().lite_subscriptions.is_empty());
+    world.register("a", 6, &[(0, 0)]);
+    world.wait(2);
+    let changes = world.script.borrow_mut().take_received().lite_subscriptions;
+    assert!(
+        changes.iter().flat_map(|change| &change.lite_topic_set).eq(["a"]),
+        "{changes:?}"
+    );
+}
+
 #[test]
 fn a_resync_keeps_a_lite_subscription_that_is_in_flight() {
-    async fn subscribe(name: &str) {
-        let request = framed(&wire::SyncLiteSubscriptionRequest {
-            action: wire::LiteSubscriptionAction::PartialAdd.into(),
-            topic: Some(topic()),
-            group: Some(topic()),
-            lite_topic_set: vec![name.to_owned()],
-            ..wire::SyncLiteSubscriptionRequest::default()
-        });
-        let channel = Channel::open(0).await;
-        let call = channel.call::<wire::SyncLiteSubscriptionResponse>("SyncLiteSubscription", request);
-        assert_eq!(call.await.0.unwrap().status.unwrap().code(), Code::Ok);
-    }
     let world = World::new();
     world.script.borrow_mut().is_lite = true;
     world.run(async {
