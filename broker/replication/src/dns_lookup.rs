@@ -1,8 +1,11 @@
 //! Expands host names to all their addresses, for fetchNameSrvAddrByDnsLookup and fetchControllerAddrByDnsLookup.
 
 use remoting::address::resolve_all;
+use runtime::resolver::Lookup;
+use runtime::sync::{Either, join_all, race};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 
@@ -14,10 +17,26 @@ impl DnsLookup {
     /// Resolves these names and evicts all others from the cache.
     pub(crate) async fn refresh(&self, names: &[String]) {
         self.0.borrow_mut().retain(|name, _addresses| names.contains(name));
-        let lookups = names
-            .iter()
-            .map(async |name| self.record(name, resolve_all(name).await));
-        runtime::sync::join_all(lookups).await;
+        let lookups = names.iter().map(async |name| {
+            let (current, previous) = (resolve_all(name), self.seed(name));
+            let Either::First(found) = race(current, previous).await;
+            self.record(name, found);
+        });
+        join_all(lookups).await;
+    }
+
+    /// While a lookup is slow, uses this process's previous result. A client for one request cannot wait for the next.
+    async fn seed(&self, name: &str) -> Infallible {
+        if let Some((host, port)) = config::split_address(name)
+            && let Ok(lookup) = Lookup::start(host)
+            && let Ok(mut found) = lookup.current_or_previous(runtime::sleep).await
+        {
+            let has_ipv4 = found.iter().any(SocketAddr::is_ipv4);
+            found.retain(|address| address.is_ipv4() == has_ipv4);
+            found.iter_mut().for_each(|address| address.set_port(port));
+            self.record(name, Ok(found));
+        }
+        std::future::pending().await
     }
 
     fn record(&self, name: &str, found: io::Result<Vec<SocketAddr>>) {
