@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 
 /// The time that a slave gets after its start to find its master and connect.
 const CONNECT_MS: u64 = 5_000;
+/// A master sends a heartbeat at least every 5 s. A cut connection stays open much longer, for haHousekeepingInterval.
+const SILENCE_MAX_MS: u64 = 6_000;
 
 /// The size and state of a replica group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -163,7 +165,9 @@ fn disconnected_slaves(brokers: &[&Broker]) -> Vec<Finding> {
         let boot_ms = statistic(slave, "bootTimestamp").and_then(|text| text.parse::<i64>().ok());
         let is_starting = boot_ms.is_some_and(|boot_ms| slave.request_ms.abs_diff(boot_ms) < CONNECT_MS);
         let has_conflict = statistic(slave, "truncationRefused") == Some("true");
-        statistic(slave, "slaveCopies") == Some("false") && !is_starting && !has_conflict
+        let silence_ms = statistic(slave, "masterSilenceMillis").and_then(|text| text.parse().ok());
+        let is_cut_off = statistic(slave, "slaveCopies") == Some("false") || silence_ms > Some(SILENCE_MAX_MS);
+        is_cut_off && !is_starting && !has_conflict
     };
     if !brokers.iter().any(is_master) {
         return Vec::new();

@@ -131,6 +131,21 @@ fn a_slave_that_does_not_replicate_is_found_unless_it_has_just_started() {
 }
 
 #[test]
+fn a_connected_slave_is_found_once_it_misses_a_heartbeat() {
+    let after = |silence_ms: &str| {
+        let mut snapshot = cluster(&["a", "b"], &[(0, "a"), (1, "b")]);
+        for broker in &mut snapshot.brokers {
+            let statistics = &mut broker.response.as_mut().unwrap().statistics;
+            statistics.insert("shard0CommitLogMaxOffset".to_owned(), "0".to_owned());
+            statistics.extend((broker.id != 0).then(|| ("masterSilenceMillis".to_owned(), silence_ms.to_owned())));
+        }
+        codes(&snapshot)
+    };
+    assert!(after("5100").is_empty());
+    assert_eq!(after("6100"), ["slave_disconnected"]);
+}
+
+#[test]
 fn a_list_that_cannot_be_read_is_a_finding() {
     let mut snapshot = cluster(&["a"], &[(0, "a")]);
     snapshot
