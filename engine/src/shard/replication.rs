@@ -110,6 +110,12 @@ impl Shard {
         self.0.metadata.get() != Completeness::Complete
     }
 
+    /// Like [`Shard::lacks_metadata`], but false if the shard has been a master since, so that clients saw its state.
+    #[must_use]
+    pub fn has_outdated_metadata(&self) -> bool {
+        self.0.metadata.get() > Completeness::Accepted
+    }
+
     /// If the metadata of the deleted segments was lost with both checkpoints, the file that records this.
     /// [`Shard::metadata_came`] deletes it, and so does an operator who accepts the loss.
     #[must_use]

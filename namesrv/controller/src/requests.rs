@@ -133,10 +133,9 @@ async fn handle(controller: &Controller, connection: &Connection, request: &Fram
             let response = raft::handle_request(controller, request).await;
             let body =
                 response.map_err(|error| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, error.to_string()))?;
-            let releases = controller.network.releases.borrow().encode();
             return Ok(Response::default()
                 .with_body(body)
-                .with_field(raft::releases::FIELD, releases));
+                .with_field(raft::releases::FIELD, true.to_string()));
         }
         RequestCode::BROKER_HEARTBEAT | HEARTBEAT_COPY => {
             controller.note_presence(connection, request);

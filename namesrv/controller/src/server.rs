@@ -385,8 +385,8 @@ impl Controller {
                 .is_some_and(|millis| millis < QUORUM_TIMEOUT_MS)
     }
 
-    /// Whether this controller is the leader, and every member, including learners, was last seen running a release
-    /// whose elections can keep the SyncStateSet.
+    /// Whether this controller is the leader, and no member, including learners, was last seen running a release
+    /// whose elections shrink the SyncStateSet.
     #[must_use]
     pub fn peers_keep_sync_state_sets(&self) -> bool {
         let (own, releases) = (self.identity.borrow().id, self.network.releases.borrow());

@@ -103,9 +103,39 @@ pub(super) fn health(replica: &Replica) -> Health {
         let not_writable = !replica.is_slave() && shard.engine.follows() && replica.gate.is_open();
         health.stalled |= not_writable || shard.engine.is_stopping() || waits_long;
         health.lost_metadata |= shard.engine.lost_metadata_marker().is_some();
-        health.awaits_metadata |= replica.should_replicate() && shard.engine.lacks_metadata();
+        health.awaits_metadata |= replica.should_replicate() && shard.engine.has_outdated_metadata();
         health.disk_full |= shard.engine.is_disk_full();
         health.retention_blocked |= shard.engine.is_retention_blocked();
     }
     health
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_operator_elects_a_truncated_slave_before_it_has_its_metadata() {
+        let cores = [
+            Health::default(),
+            Health {
+                awaits_metadata: true,
+                ..Health::default()
+            },
+        ];
+        let of = Circumstances {
+            shutdown: Shutdown::None,
+            is_learner: false,
+            had_master: true,
+            is_election_blocked: true,
+        };
+        assert_eq!(
+            eligibility(&cores, of),
+            Eligibility {
+                unfit: Some(Unfit::MetadataOutdated),
+                is_excluded: false
+            }
+        );
+        assert_eq!(eligibility(&cores[..1], of).unfit, None);
+    }
 }

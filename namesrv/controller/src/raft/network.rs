@@ -99,7 +99,7 @@ impl Network {
         let header = |out: &mut HeaderWriter<'_>| {
             out.put(FOUNDERS, &self.identity.borrow().founders);
             out.put(RECIPIENT, &peer.name);
-            out.put(releases::FIELD, &self.releases.borrow().encode());
+            out.put_bool(releases::FIELD, true);
         };
         let response = self.rpc.invoke(address, code, header, body, RPC_TIMEOUT).await;
         let response = response.map_err(io::Error::other).and_then(|frame| {
@@ -146,7 +146,7 @@ impl Network {
     }
 
     fn observe(&self, sender: u64, frame: &Frame) {
-        self.releases.borrow_mut().observe(sender, frame, &self.peers.borrow());
+        self.releases.borrow_mut().observe(sender, frame);
     }
 }
 

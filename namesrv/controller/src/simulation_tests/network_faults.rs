@@ -77,12 +77,13 @@ fn a_stopping_leader_is_replaced_without_an_election_timeout() {
 }
 
 #[test]
-fn a_new_leader_knows_the_release_of_a_controller_that_is_down() {
+fn elections_keep_the_sync_state_set_while_a_controller_is_down() {
     let (cluster, leader) = Cluster::settled(1);
     let all_are_new = |number| cluster.inspect(number, |controller| controller.peers_keep_sync_state_sets());
     assert!(all_are_new(leader) && !all_are_new((leader + 1) % 3));
     cluster.simulation.crash(cluster.controllers[(leader + 1) % 3]);
     cluster.simulation.restart(cluster.controllers[leader]);
+    cluster.simulation.restart(cluster.controllers[(leader + 2) % 3]);
     cluster.settle();
     assert!(all_are_new(cluster.leader().unwrap()));
 
