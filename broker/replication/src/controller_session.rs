@@ -282,10 +282,14 @@ impl ControllerSession {
     /// Sends a heartbeat. Returns the group state, and whether the group's master is an earlier incarnation of this
     /// broker.
     async fn send_heartbeat(&self) -> Result<(GroupState, bool), ControllerError> {
-        let heartbeat = self.heartbeat(&self.health().await);
+        let cores = self.health().await;
+        if cores.iter().all(|logs| logs.current && logs.has_written_acknowledged) {
+            self.replica_state.set_lost_tail(false);
+        }
+        let heartbeat = self.heartbeat(&cores);
         let (state, ruling) = heartbeat.send(&self.settings, &self.controllers).await?;
         let in_sync = state.in_sync.contains(&self.own_id());
-        // A member stays suspect until it is elected, which distinguishes a power cut from a restored store.
+        // A member stays suspect until it has caught up or is promoted.
         if !in_sync {
             self.replica_state.set_lost_tail(false);
         }

@@ -211,7 +211,13 @@ async fn serve_shard(
     };
     let ended = stream(replica, &shard, &mut conn, start, name).await;
     shard.slaves.remove(name);
-    notify_slaves_changed(replica, Some(handshake.broker_id));
+    // A slave abandons the connections that wait for a promotion if it learns of another election.
+    let has_other = shard
+        .slaves
+        .list()
+        .iter()
+        .any(|slave| slave.broker_id == handshake.broker_id);
+    notify_slaves_changed(replica, (!has_other).then_some(handshake.broker_id));
     ended
 }
 

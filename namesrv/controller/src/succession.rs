@@ -130,7 +130,9 @@ pub(crate) fn leaves_after_loss(
     let other_is_intact = liveness
         .all_alive(name, heartbeat.received_at)
         .any(|(other, heartbeat)| other != id && group.in_sync.contains(&other) && heartbeat.is_verified());
-    let leaves = other_is_intact || !heartbeat.reports(|report| report.lost_tail);
+    // A new master decides about the members that it inherited. They usually catch up at once.
+    let is_inherited = group.inherited_from.is_some() && group.master != Some(id);
+    let leaves = other_is_intact && !is_inherited || !heartbeat.reports(|report| report.lost_tail);
     leaves && group.in_sync.contains(&id) && group.in_sync.len() > 1
 }
 

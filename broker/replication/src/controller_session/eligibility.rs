@@ -79,6 +79,8 @@ pub(super) struct Health {
     pub(super) acknowledged: u64,
     /// See [`is_current`].
     pub(super) current: bool,
+    /// The acknowledged data that has arrived would survive a kill.
+    pub(super) has_written_acknowledged: bool,
     /// Truncation was refused for at least one log.
     pub(super) conflicts: bool,
 }
@@ -86,6 +88,9 @@ pub(super) struct Health {
 pub(super) fn health(replica: &Replica) -> Health {
     let mut health = Health {
         current: is_current(replica),
+        has_written_acknowledged: replica
+            .own_shards()
+            .all(|shard| shard.engine.committed_position() >= shard.slave_state.acknowledged.get()),
         ..Health::default()
     };
     for shard in replica.own_shards() {

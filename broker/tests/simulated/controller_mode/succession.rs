@@ -114,3 +114,17 @@ fn a_winner_waits_for_a_member_that_fails_during_tail_recovery() {
         group.send_ok(winner, 1);
     }
 }
+
+#[test]
+fn members_that_catch_up_after_a_power_failure_never_leave_the_set() {
+    let (group, master, slave) = Group::pair(RARE_SYNCS);
+    for member in [master, slave] {
+        cut_power(&group, member);
+        group.simulation.restart(member.node);
+    }
+    run_to(&group, "promotion began");
+    for _check in 0..400 {
+        group.simulation.run_for(std::time::Duration::from_millis(5));
+        assert_eq!(group.state().in_sync, 2);
+    }
+}

@@ -331,7 +331,7 @@ impl Model for Rules {
                 );
                 let slaves = up.iter().filter(|id| **id != master);
                 actions.extend(slaves.flat_map(|id| [0, 1].map(|shard| Action::Replicate(*id, shard))));
-                if state.caught_up(master) != group.in_sync {
+                if state.caught_up(master) != group.in_sync || group.inherited_from.is_some() {
                     actions.push(Action::ChangeSet);
                 }
             }
@@ -351,7 +351,7 @@ impl Model for Rules {
                 (slave.logs[shard], slave.synced[shard]) =
                     (logs[shard], common_prefix(slave.synced[shard], logs[shard]));
                 if slave.logs == logs {
-                    slave.run = Run::Verified;
+                    (slave.run, slave.lost_tail) = (Run::Verified, false);
                 }
             }
             Action::Kill(id) => state.stop(id),
