@@ -55,9 +55,10 @@ pub(crate) struct Cluster {
     /// Controller addresses by host.
     controllers: BTreeMap<u8, String>,
     pub(crate) servers: Testbed,
-    /// `programs` and `elects` apply to processes that are started later.
+    /// These three apply to processes that are started later.
     pub(crate) programs: Programs,
     pub(crate) elects: bool,
+    pub(crate) broker_keys: &'static str,
 }
 
 impl Cluster {
@@ -71,6 +72,7 @@ impl Cluster {
             servers: Testbed::new(CLIENTS)?,
             programs,
             elects: true,
+            broker_keys: "",
         })
     }
 
@@ -131,6 +133,27 @@ impl Cluster {
             .remove(&service)
             .expect("the service is running")
             .stop_cleanly(LIMIT);
+    }
+
+    /// Sends SIGTERM to all services of a host and to its proxy at once, and waits until they have exited.
+    pub(crate) fn stop_server(&mut self, host: u8, proxy: Process) {
+        let services = Service::all().filter(|service| service.host() == host);
+        let processes = services.filter_map(|service| self.running.remove(&service));
+        std::thread::scope(|scope| {
+            for process in processes.chain([proxy]) {
+                scope.spawn(|| process.stop_cleanly(LIMIT));
+            }
+        });
+    }
+
+    /// Runs a command that must succeed.
+    pub(crate) fn mqadmin(&self, arguments: &str) {
+        let mut command = self.servers.command(CLIENTS, "mqadmin");
+        command
+            .args(arguments.split(' '))
+            .env("NAMESRV_ADDR", name_servers(&SERVERS));
+        let (status, printed) = Process::start("mqadmin", &mut command).finish(LIMIT);
+        assert!(status.success(), "mqadmin {arguments}: {printed:?}");
     }
 
     /// Destroys a controller and its store, and replaces it with one at another address, as described in
@@ -223,7 +246,7 @@ impl Cluster {
             let controllers = SERVERS.map(controller).join(";");
             text += &format!("enableControllerMode=true\ncontrollerAddr={controllers}\nallAckInSyncStateSet=true\n");
         }
-        text
+        text + self.broker_keys
     }
 
     /// Waits until all brokers are in sync and all routes have the current master. Returns the host and epoch of the

@@ -10,6 +10,7 @@ mod cluster;
 mod drill;
 mod faults;
 mod many_topics;
+mod server_stops;
 
 use cluster::{Cluster, MASTERS, NAME_SERVERS, SLAVES, Service};
 use drill::At::{Leader, Master, MasterAndLeader, Slave};
@@ -185,6 +186,40 @@ fn the_second_release_is_upgraded_then_a_slave_is_replaced_and_a_master_killed()
 #[ignore = "ci: runs earlier releases"]
 fn the_third_release_is_upgraded_then_a_slave_is_replaced_and_a_master_killed() {
     upgrade_with_controllers(Release::THIRD);
+}
+
+#[test]
+#[ignore = "long: restarts every process twice, with six failovers"]
+fn masters_are_killed_during_an_upgrade_from_the_third_release_and_its_rollback() {
+    let mut drill = drill(Programs::Released(Release::THIRD), &[], |_cluster| {});
+    replace_programs(&mut drill, "upgrade", Programs::Current);
+    replace_programs(&mut drill, "rollback", Programs::Released(Release::THIRD));
+    drill.verify();
+}
+
+/// A killed master returns with the new programs, so the second kill hits a group with both versions, under
+/// controllers with both versions. The third follows when all processes are replaced.
+fn replace_programs(drill: &mut Drill, why: &str, programs: Programs) {
+    drill.cluster.programs = programs;
+    let [first, second, third] = NAME_SERVERS;
+    for services in [&[first][..], &[second, MASTERS[1]], &[third, SLAVES[1]]] {
+        for service in services {
+            drill.cluster.await_in_sync();
+            drill.restart(why, [*service]);
+        }
+        drill.inject(&[(Master, Fault::Killed)], SlaveTakesOver);
+    }
+}
+
+#[test]
+#[ignore = "long: measures the failover beside that of the third release"]
+fn the_third_release_fails_over_after_the_same_kills() {
+    for programs in [Programs::Released(Release::THIRD), Programs::Current] {
+        println!("{programs:?}:");
+        let mut drill = drill(programs, &[], |_cluster| {});
+        kill_masters(&mut drill);
+        drill.verify();
+    }
 }
 
 fn upgrade_with_controllers(release: Release) {

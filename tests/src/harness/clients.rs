@@ -119,6 +119,11 @@ impl Client {
         Client::java_program("ringmq.interop.Scene", &["--topic", topic])
     }
 
+    /// Plain, ordered and request-reply clients with default settings, which count their failed sends.
+    pub fn defaults() -> Client {
+        Client::java_program("ringmq.interop.Defaults", &[])
+    }
+
     /// Scenarios in which a cluster with authentication must deny access.
     pub fn unauthorized(topic: &str) -> Client {
         Client::java_program("ringmq.interop.Strangers", &["--topic", topic])
