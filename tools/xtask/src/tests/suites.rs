@@ -7,9 +7,10 @@ use clap::Parser as _;
 use std::fmt;
 
 /// The modes of the simulator, each with its number of fresh seeds.
-const SIMULATIONS: [(&str, u64); 8] = [
+const SIMULATIONS: [(&str, u64); 9] = [
     // With fewer seeds, the simulator does not verify that it has reached every fault and mark.
     ("sim", 2000),
+    ("sim --correlated", 2000),
     ("sim --operator", 300),
     ("sim --operator --tiered", 150),
     ("sim --transient", 150),
