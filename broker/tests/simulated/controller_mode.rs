@@ -4,6 +4,7 @@ mod confirm_offset;
 mod handover;
 mod maintenance;
 mod mixed_routes;
+mod network_faults;
 mod pops;
 mod quotas;
 mod restores;

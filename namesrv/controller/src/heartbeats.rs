@@ -180,7 +180,8 @@ fn heartbeat(
         priority: header.election_priority.unwrap_or(i32::MAX),
         may_be_first: more.may_be_first,
         hands_over: more.hands_over,
-        broken: None,
+        // The connection can close before its last request is handled.
+        broken: connection.is_closed().then(Instant::now),
         report,
     })
 }

@@ -1,7 +1,5 @@
 //! Adding, draining and resynchronizing replica groups in controller mode, with mqadmin's commands.
 
-mod network_faults;
-
 use super::{Group, Member};
 use crate::live_records::SMALL_SEGMENTS;
 use crate::world::LIMIT;
