@@ -1,7 +1,7 @@
 //! Routes each request to its core and handler.
 
 mod admission;
-mod broker_names;
+pub(crate) mod broker_names;
 pub(crate) mod dispatch;
 mod forwarding;
 pub mod request_table;

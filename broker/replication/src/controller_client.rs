@@ -168,7 +168,15 @@ impl ControllerClient {
     /// Sends copies of an overdue heartbeat to all controllers. If the leader's network is at fault, the others then
     /// keep it from replacing this broker.
     async fn send_copies(&self, header: &dyn Fn(&mut HeaderWriter<'_>)) -> Infallible {
-        runtime::sleep(COPY_INTERVAL).await;
+        // The leader suspects a broker sooner if its connection has closed.
+        if self
+            .leader
+            .borrow()
+            .as_ref()
+            .is_some_and(|leader| self.rpc.open_connection(leader).is_some())
+        {
+            runtime::sleep(COPY_INTERVAL).await;
+        }
         let addresses = self.dns.expand(self.known.all());
         let senders = addresses.iter().map(async |address| {
             loop {

@@ -132,7 +132,7 @@ pub async fn start(
 ) -> Option<Rc<ControllerSession>> {
     let settings = replica.settings();
     let identity = settings.assigned_identity.clone()?;
-    let heartbeat_due: Rc<Notify> = Rc::default();
+    let heartbeat_due = Rc::clone(&replica.heartbeat_due);
     let rpc = RpcClient::new(
         Connections::new(Limits::default()).signing(settings.credentials.clone()),
         Rc::new(NotificationHandler(Rc::clone(&heartbeat_due), Rc::downgrade(replica))),

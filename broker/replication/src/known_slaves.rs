@@ -9,9 +9,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// HA addresses by brokerId.
 type Addresses = BTreeMap<u32, SocketAddr>;
+
+/// Keeps a slave in the list while one of its connections is open.
+pub(crate) type Lease = Arc<()>;
 
 /// The persisted list of slaves. Used only on core 0.
 #[derive(Debug)]
@@ -19,6 +23,7 @@ pub(crate) struct KnownSlaves {
     path: PathBuf,
     /// The content of the file; `None` until it is read.
     stored: RefCell<Option<Addresses>>,
+    leases: RefCell<BTreeMap<u32, Lease>>,
     /// Serializes changes.
     lock: Semaphore,
 }
@@ -30,6 +35,7 @@ impl KnownSlaves {
         KnownSlaves {
             path: path(store),
             stored: RefCell::default(),
+            leases: RefCell::default(),
             lock: Semaphore::new(1),
         }
     }
@@ -38,7 +44,8 @@ impl KnownSlaves {
     ///
     /// # Errors
     /// An I/O error. The write is retried when the slave reconnects.
-    pub(crate) async fn record(&self, broker_id: u32, address: SocketAddr) -> io::Result<()> {
+    pub(crate) async fn record(&self, broker_id: u32, address: SocketAddr) -> io::Result<Lease> {
+        let lease = Arc::clone(self.leases.borrow_mut().entry(broker_id).or_default());
         let _permit = self.lock.acquire().await;
         let read = self.stored.borrow().clone();
         let mut all = match read {
@@ -47,8 +54,33 @@ impl KnownSlaves {
         };
         if all.insert(broker_id, address) == Some(address) {
             *self.stored.borrow_mut() = Some(all);
+            return Ok(lease);
+        }
+        self.write(all).await.map(|()| lease)
+    }
+
+    /// Removes the slaves without a lease if another has one, so that no recovery waits for a retired slave. `sync`
+    /// makes everything that they have received durable, and returns whether it succeeded.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub(crate) async fn forget_absent(&self, sync: impl Future<Output = bool>) -> io::Result<()> {
+        let _permit = self.lock.acquire().await;
+        self.leases
+            .borrow_mut()
+            .retain(|_id, lease| Arc::strong_count(lease) > 1);
+        let all = self.stored.borrow().clone().unwrap_or_default().into_iter();
+        let (present, absent): (Addresses, Addresses) =
+            all.partition(|(id, _address)| self.leases.borrow().contains_key(id));
+        if present.is_empty() || absent.is_empty() || !sync.await {
             return Ok(());
         }
+        // Even a failed write may remove them, so they must be recorded again.
+        self.stored.replace(Some(present.clone()));
+        self.write(present).await
+    }
+
+    async fn write(&self, all: Addresses) -> io::Result<()> {
         let text = serde_json::to_vec(&all).map_err(io::Error::other)?;
         file::replace(&self.path, text).await?;
         *self.stored.borrow_mut() = Some(all);
@@ -90,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn slaves_are_persisted_by_id_and_a_corrupt_file_is_rewritten() {
+    fn slaves_are_persisted_until_they_are_replaced_and_a_corrupt_file_is_rewritten() {
         let simulation = Simulation::new(1, Options::default());
         let node = simulation.node("master", IpAddr::from([10, 0, 0, 1]));
         simulation.start(node, std::future::pending::<()>);
@@ -106,6 +138,15 @@ mod tests {
             let again = KnownSlaves::new(store);
             again.record(3, address("[::1]:9")).await.unwrap();
             assert_eq!(of_store(store).await.0.unwrap().len(), 3);
+            for (is_connected, is_synced, left) in [(false, true, 3), (true, false, 3), (true, true, 1)] {
+                let _lease = again
+                    .record(3, address("[::1]:9"))
+                    .await
+                    .ok()
+                    .filter(|_lease| is_connected);
+                again.forget_absent(std::future::ready(is_synced)).await.unwrap();
+                assert_eq!(of_store(store).await.0.unwrap().len(), left);
+            }
             file::replace(&path(store), b"{\"1\":".to_vec()).await.unwrap();
             assert!(of_store(store).await.0.unwrap().is_empty());
             KnownSlaves::new(store)

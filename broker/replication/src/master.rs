@@ -1,6 +1,7 @@
 //! The master's side of replication. Any core accepts a slave's connection and transfers it to the core of the shard.
 //! A slave serves its log in the same way, to a master that has lost its tail ([`crate::tail_recovery`]).
 
+use crate::known_slaves::Lease;
 use crate::phase::Phase;
 use crate::replica::Replica;
 use crate::wire::{
@@ -11,7 +12,7 @@ use crate::{flow_control, gaps, queue_floors, slave_offsets};
 use bytes::Bytes;
 use engine::{LATER_META_KINDS, LogPosition, MetaRecord, ReadError, Renumbering, StoreIdentity};
 use protocol::model::ShardId;
-use runtime::sync::{Notify, race};
+use runtime::sync::{Either, Notify, race};
 use runtime::{Detached, TcpListener};
 use shard::context::PerCore;
 use shard::core_shard::CoreShard;
@@ -151,12 +152,18 @@ async fn serve_shard(
     let mut conn = HaConnection::new(detached.attach()?);
     let shard = ShardId::new(handshake.shard).and_then(|id| replica.shard(id)).cloned();
     let shard = shard.ok_or_else(|| io::Error::other("the requested shard is not on this core"))?;
+    // A slave sends nothing before the response, but may give up. Its old connection must not displace a newer one.
+    let elected = match race(check_elected(replica, handshake), conn.split().0.read_report()).await {
+        Either::First(elected) => elected,
+        Either::Second(closed) => return closed.map(drop),
+    };
+    let mut lease = None;
     let begun = async {
         check_recovered(replica, handshake, peer).await?;
-        check_elected(replica, handshake).await?;
+        elected?;
         let begin = start_position(&shard, handshake).await?;
         if handshake.purpose != Purpose::Compare {
-            record_slave(replica, handshake, peer).await?;
+            lease = record_slave(replica, handshake, peer).await?;
         }
         Ok(begin)
     };
@@ -211,13 +218,8 @@ async fn serve_shard(
     };
     let ended = stream(replica, &shard, &mut conn, start, name).await;
     shard.slaves.remove(name);
-    // A slave abandons the connections that wait for a promotion if it learns of another election.
-    let has_other = shard
-        .slaves
-        .list()
-        .iter()
-        .any(|slave| slave.broker_id == handshake.broker_id);
-    notify_slaves_changed(replica, (!has_other).then_some(handshake.broker_id));
+    drop(lease);
+    notify_slaves_changed(replica, Some(handshake.broker_id));
     ended
 }
 
@@ -271,7 +273,7 @@ async fn check_elected(replica: &Replica, handshake: &Handshake) -> Result<(), (
     Ok(())
 }
 
-/// Triggers a check of the SyncStateSet after a slave connects, or after the slave `failed` disconnects or diverges.
+/// Updates the SyncStateSet or the known slaves after a slave connects or the slave `failed` disconnects or diverges.
 fn notify_slaves_changed(replica: &Replica, failed: Option<u32>) {
     if replica.in_sync().is_some() {
         replica.run_on(CONTROL_CORE, move |replica| {
@@ -281,6 +283,16 @@ fn notify_slaves_changed(replica: &Replica, failed: Option<u32>) {
                 .retain(|id| Some(*id) != failed.map(i64::from));
             replica.slaves_changed.notify_one();
         });
+    } else if !replica.is_slave() {
+        replica.run_on(CONTROL_CORE, |replica| {
+            drop(runtime::spawn(forget_absent_slaves(Rc::clone(replica))))
+        });
+    }
+}
+
+async fn forget_absent_slaves(replica: Rc<Replica>) {
+    if let Err(error) = replica.known_slaves.forget_absent(replica.sync_logs()).await {
+        tracing::info!(%error, "failed to remove absent slaves from the list of slaves");
     }
 }
 
@@ -289,10 +301,10 @@ async fn record_slave(
     replica: &Rc<Replica>,
     handshake: &Handshake,
     peer: SocketAddr,
-) -> Result<(), (HandshakeStatus, String)> {
+) -> Result<Option<Lease>, (HandshakeStatus, String)> {
     let (broker_id, address) = (handshake.broker_id, SocketAddr::new(peer.ip(), handshake.ha_port));
     if handshake.ha_port == 0 || replica.settings().assigned_identity.is_some() {
-        return Ok(());
+        return Ok(None);
     }
     let noted = replica.call(CONTROL_CORE, move |replica| async move {
         replica.known_slaves.record(broker_id, address).await
@@ -304,13 +316,14 @@ async fn record_slave(
                 broker_id, %address, %error,
                 "failed to record the slave; it will not be consulted after a power cut"
             );
-            Ok(())
+            Ok(None)
         }
         Some(Err(error)) => Err((
             HandshakeStatus::Rejected,
             format!("failed to record the slave's address: {error}"),
         )),
-        Some(Ok(())) | None => Ok(()),
+        Some(Ok(lease)) => Ok(Some(lease)),
+        None => Ok(None),
     }
 }
 
@@ -549,6 +562,6 @@ async fn stream(
         }
     };
     match race(send, receive).await {
-        runtime::sync::Either::First(ended) | runtime::sync::Either::Second(ended) => ended,
+        Either::First(ended) | Either::Second(ended) => ended,
     }
 }

@@ -47,6 +47,8 @@ pub struct Replica {
     pub gate: Gate,
     /// On core 0: notified when a slave connects or disconnects.
     pub(crate) slaves_changed: Notify,
+    /// On core 0: triggers an immediate heartbeat to the controllers.
+    pub(crate) heartbeat_due: Rc<Notify>,
     /// On core 0 of a new master: the inherited members of the SyncStateSet that have neither caught up nor failed.
     pub(crate) expected_slaves: RefCell<BTreeSet<i64>>,
     /// On core 0: notified when an operator ends [`Phase::Recovering`].
@@ -101,6 +103,7 @@ impl Replica {
             master_changed: Notify::new(),
             gate: Gate::default(),
             slaves_changed: Notify::new(),
+            heartbeat_due: Rc::default(),
             expected_slaves: RefCell::default(),
             recovery_skipped: Notify::new(),
             group: RefCell::default(),
@@ -130,6 +133,15 @@ impl Replica {
             self.role()
         );
         self.phase.set(phase);
+    }
+
+    /// Syncs the logs of all cores. Returns whether that succeeded.
+    pub(crate) async fn sync_logs(&self) -> bool {
+        let sync = |replica: Rc<Replica>| async move {
+            join_all(replica.own_shards().map(|shard| shard.engine.flush())).await
+        };
+        let cores = self.call_all(sync).await;
+        cores.len() == self.map.cores() && cores.iter().flatten().all(Result::is_ok)
     }
 
     /// Whether this broker should replicate a master's log.

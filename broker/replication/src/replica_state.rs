@@ -34,6 +34,8 @@ struct Stored {
     lost_tail: bool,
     /// The boot of the machine in which `lost_tail` was determined.
     boot_id: Option<String>,
+    /// The address for clients.
+    address: Option<String>,
 }
 
 /// The state of this replica. Every core reads it at startup; core 0 maintains it.
@@ -43,6 +45,8 @@ pub struct ReplicaState {
     stored: RefCell<Stored>,
     store_file: String,
     boot_id: String,
+    /// The store is new or was served at another address, so this address may have belonged to another broker.
+    pub has_new_address: bool,
     restored: Cell<bool>,
     lost_tail: Cell<bool>,
     save_failed: Cell<bool>,
@@ -73,6 +77,9 @@ impl ReplicaState {
             path,
             restored: Cell::new(stored.store_file.as_ref().is_some_and(|before| *before != store_file)),
             lost_tail: Cell::new(stored.lost_tail),
+            has_new_address: stored.address.as_ref().map_or(stored.store_file.is_none(), |before| {
+                *before != settings.store_host.to_string()
+            }),
             stored: RefCell::new(stored),
             store_file,
             boot_id: String::from_utf8_lossy(&engine::boot_id().await?).trim().to_owned(),
@@ -166,6 +173,7 @@ impl ReplicaState {
             },
             lost_tail: self.lost_tail.get(),
             boot_id: Some(self.boot_id.clone()),
+            address: Some(replica.settings().store_host.to_string()),
         };
         if stored == before {
             return;

@@ -180,7 +180,7 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: 
         report_progress(shard, sender, &offsets).await
     };
     let ended = race(
-        receive_frames(shard, &mut receiver, response.store, (&offsets, &preamble)),
+        receive_frames(replica, shard, &mut receiver, response.store, (&offsets, &preamble)),
         reporting,
     )
     .await;
@@ -243,6 +243,7 @@ impl Preamble {
 
 /// Receives and applies frames until the master reports a gap. Returns the end of the gap, which the slave must skip.
 async fn receive_frames(
+    replica: &Replica,
     shard: &Rc<CoreShard>,
     receiver: &mut Receiver<'_>,
     master: StoreIdentity,
@@ -301,8 +302,9 @@ async fn receive_frames(
                 shard.apply_replicated(&record);
             }
         }
-        if note_acknowledged() >= positions.committed && !is_metadata {
-            copying.caught_up.set(true);
+        if note_acknowledged() >= positions.committed && !is_metadata && !copying.caught_up.replace(true) {
+            // The controllers would reject a handover to this slave until they know.
+            replica.run_on(CONTROL_CORE, |replica| replica.heartbeat_due.notify_one());
         }
         if is_metadata {
             // A snapshot has a frame per topic and group, and buffered frames are read without yielding.

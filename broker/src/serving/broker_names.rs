@@ -2,7 +2,7 @@
 //!
 //! A send with another name can be valid: Java's producer retries a failed asynchronous send at another broker, with
 //! the same header. Such a send is therefore rejected only if the client's route may be stale, which requires that this
-//! broker has started recently, and that the connection has had no send that was meant for it.
+//! broker got its address recently, and that the connection has had no send that was meant for it.
 
 use crate::core::Core;
 use metadata::error::Error;
@@ -20,16 +20,16 @@ const STALE_ROUTE_AGE_MAX: Duration = Duration::from_secs(300);
 
 /// The state of the check for one port of a core.
 #[derive(Debug)]
-pub(super) struct BrokerNames {
+pub(crate) struct BrokerNames {
     routes_current_at: Instant,
     /// The connections on which a send has passed the check. The headers of their later sends are not scanned.
     confirmed: RefCell<HashSet<ConnectionId>>,
 }
 
 impl BrokerNames {
-    pub(super) fn new() -> BrokerNames {
+    pub(crate) fn new(has_new_address: bool) -> BrokerNames {
         BrokerNames {
-            routes_current_at: Instant::now() + STALE_ROUTE_AGE_MAX,
+            routes_current_at: Instant::now() + STALE_ROUTE_AGE_MAX * u32::from(has_new_address),
             confirmed: RefCell::new(hash_set()),
         }
     }

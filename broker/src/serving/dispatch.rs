@@ -34,12 +34,12 @@ pub(crate) struct Service {
 impl Service {
     /// Creates the service for one port.
     #[must_use]
-    pub(crate) fn new(core: Rc<Core>, fast_port: bool) -> Rc<Service> {
+    pub(crate) fn new(core: Rc<Core>, fast_port: bool, broker_names: BrokerNames) -> Rc<Service> {
         Rc::new(Service {
             core,
             fast_port,
             relayed: RefCell::new(hash_map()),
-            broker_names: BrokerNames::new(),
+            broker_names,
         })
     }
 

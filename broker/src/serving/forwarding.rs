@@ -16,6 +16,7 @@ use metadata::error::Error;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode as Code;
 use remoting::{Connection, NoRequests, RequestError, RpcClient};
+use replication::tail_recovery::fixed_roles;
 use runtime::sync::{Either, race};
 use shard::requests::Request;
 use std::rc::Rc;
@@ -56,6 +57,10 @@ fn needs_master(core: &Core, row: &Row, request: &Request) -> bool {
         // Admin tools send changes of the control tables to every broker in a cluster.
         return row.masters_only && row.home == Home::Control;
     }
+    writes(row, request) || matches!(row.code, Code::LOCK_BATCH_MQ | Code::UNLOCK_BATCH_MQ)
+}
+
+fn writes(row: &Row, request: &Request) -> bool {
     row.masters_only
         || (send::is_reply(row.code) && !counterpart::is_local_only(request))
         || matches!(
@@ -66,12 +71,16 @@ fn needs_master(core: &Core, row: &Row, request: &Request) -> bool {
                 | Code::CONSUMER_SEND_MSG_BACK
                 | Code::END_TRANSACTION
                 | Code::RECALL_MESSAGE
-                | Code::LOCK_BATCH_MQ
-                | Code::UNLOCK_BATCH_MQ
         )
 }
 
 fn serve_here(core: &Rc<Core>, row: &Row, request: Request) {
+    if core.is_slave()
+        && writes(row, &request)
+        && let Some(problem) = fixed_roles::problem(&core.replica)
+    {
+        return core.refuse(&request.reply_to(), &Error::NotAvailable(problem));
+    }
     if row.masters_only && core.is_slave() {
         let error = Error::NotAvailable("this broker is a slave; send this request to its master".to_owned());
         return core.refuse(&request.reply_to(), &error);

@@ -11,6 +11,7 @@
 use crate::core::Core;
 use crate::handlers::{admin, clients, drain, pull};
 use crate::metrics::Monitor;
+use crate::serving::broker_names::BrokerNames;
 use crate::serving::dispatch::{self, Service};
 use crate::serving::send_quotas;
 use crate::startup::{StartError, plain_acl};
@@ -237,7 +238,7 @@ impl Broker {
         }
         // In every mailbox, the updates of the control tables precede this point.
         self.listening.wait(self.map.cores()).await;
-        self.listen(core)?;
+        self.listen(core, replica_state)?;
         runtime::spawn(send_quotas::release_due(Rc::clone(core), dispatch::proceed));
         core.delivery.start();
         for shard in core.own_shards() {
@@ -555,11 +556,11 @@ impl Broker {
         }
     }
 
-    fn listen(&self, core: &Rc<Core>) -> Result<(), StartError> {
+    fn listen(&self, core: &Rc<Core>, state: &ReplicaState) -> Result<(), StartError> {
         let config = &self.settings.config;
         for (port, fast) in [(config.listen_port, false), (config.vip_port(), true)] {
             let listener = bind(&config.bind_address, port)?;
-            let service = Service::new(Rc::clone(core), fast);
+            let service = Service::new(Rc::clone(core), fast, BrokerNames::new(state.has_new_address));
             runtime::spawn(remoting::serve(listener, core.connections.clone(), service));
         }
         Ok(())

@@ -64,6 +64,8 @@ fn a_retried_send_may_name_the_failed_broker_unless_its_route_may_be_stale() {
         assert_eq!(send_for(&world, name).code(), ResponseCode::SUCCESS);
     }
     world.restart_with("");
+    assert_eq!(send_for(&world, "other").code(), ResponseCode::SUCCESS);
+    world.restart_with("brokerIP1=10.0.0.9\n");
     assert_rejected(&send_for(&world, "other"));
     world.run_for(300);
     assert_eq!(send_for(&world, "other").code(), ResponseCode::SUCCESS);

@@ -92,6 +92,7 @@ fn master_without_its_slave() -> World {
     lose_unsynced_writes(&world);
     world.run_for(60);
     assert_eq!(world.send("T", 0, b"early").code(), ResponseCode::SERVICE_NOT_AVAILABLE);
+    assert!(world.send("T", 0, b"early").remark().contains("skip-recovery"));
     assert_eq!(world.pull("reader", "T", 0, 0).number("nextBeginOffset"), 1);
     world
 }

@@ -219,6 +219,15 @@ seeds! {
 
     /// A truncated slave without its catalog reported its local min offset, so a consumer skipped the tiered messages.
     operator_tiered_3400: Test("broker/tests/simulated/tiered/missing_catalog.rs::a_truncated_slave_lets_no_consumer_skip_the_history_until_its_master_sends_the_catalog");
+
+    /// A master that lost power waited for a slave that had been replaced.
+    operator_17: Test("broker/replication/src/known_slaves.rs::slaves_are_persisted_until_they_are_replaced_and_a_corrupt_file_is_rewritten");
+
+    /// The checker expected a pop to extend the retention of the bucket.
+    operator_tiered_20: TestBug;
+
+    /// Members that had caught up after a power failure were removed from the SyncStateSet.
+    correlated_486: Test("broker/tests/simulated/controller_mode/succession.rs::members_that_catch_up_after_a_power_failure_never_leave_the_set");
 }
 
 /// Returns the seed, the options and the command that a test's name stands for.
@@ -232,6 +241,7 @@ fn parse(name: &str) -> (u64, Options, String) {
             "waiting" => options.waiting = true,
             "operator" => options.operator = true,
             "transient" => options.transient = true,
+            "correlated" => options.correlated = true,
             "tiered" => options.tiered = true,
             _ => panic!("{name}: the simulator has no option --{flag}"),
         }

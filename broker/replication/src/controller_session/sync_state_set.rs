@@ -23,7 +23,6 @@ use protocol::header::Header;
 use protocol::header::controller::AlterSyncStateSetRequest;
 use protocol::request_code::RequestCode;
 use runtime::Instant;
-use runtime::sync::join_all;
 use shard::context::{PerCore, Role};
 use shard::core_shard::CoreShard;
 use std::collections::{BTreeMap, BTreeSet};
@@ -162,11 +161,8 @@ impl ControllerSession {
 
     /// Syncs the log, because tail recovery does not wait for a removed slave. Returns whether the controllers respond.
     async fn prepare_removal(&self) -> bool {
-        let sync = |replica: Rc<Replica>| async move {
-            join_all(replica.own_shards().map(|shard| shard.engine.flush())).await
-        };
         // A failed sync fences its shard, which makes this broker unfit.
-        let _synced = runtime::timeout(SYNC_TIMEOUT, self.replica.call_all(sync)).await;
+        let _synced = runtime::timeout(SYNC_TIMEOUT, self.replica.sync_logs()).await;
         self.fetch_group().await.is_some()
     }
 

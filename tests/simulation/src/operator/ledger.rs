@@ -72,7 +72,7 @@ pub(super) struct Subscription {
     pub(super) consumed: BTreeMap<Id, usize>,
     /// Messages that a broker has confirmed as in flight, with their queue and the time of their delivery.
     pub(super) in_flight: BTreeMap<Id, (i32, Instant)>,
-    /// When each message was first popped, and whether another replica may have deleted it by then.
+    /// When each message was first popped, and whether another replica or the bucket may have deleted it by then.
     pub(super) first_pops: BTreeMap<Id, (Instant, bool)>,
     /// When a pop first got no response. The broker may have served it at any time since.
     pub(super) first_unanswered_pop: Option<Instant>,
@@ -306,6 +306,7 @@ impl Ledger {
     }
 
     /// Each replica runs retention by itself, so a pop does not bring back a message that a slave has already deleted.
+    /// Nor does it extend the retention of the bucket.
     pub(super) fn note_pop(&mut self, (stream, id): (usize, Id), group: Group, now: Instant) {
         self.popped += 1;
         let stream = &mut self.streams[stream];
@@ -314,10 +315,10 @@ impl Ledger {
             .get(&id)
             .is_some_and(|sent| self.retention.may_remove(sent.began, now));
         if let Some(subscription) = stream.subscriptions.get_mut(&group) {
-            subscription
-                .first_pops
-                .entry(id)
-                .or_insert((now, (expirable || self.full_disks > 0) && self.has_failover));
+            subscription.first_pops.entry(id).or_insert((
+                now,
+                (expirable || self.full_disks > 0) && self.has_failover || expirable && stream.may_expire,
+            ));
         }
     }
 
