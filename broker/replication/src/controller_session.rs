@@ -289,8 +289,8 @@ impl ControllerSession {
         let heartbeat = self.heartbeat(&cores);
         let (state, ruling) = heartbeat.send(&self.settings, &self.controllers).await?;
         let in_sync = state.in_sync.contains(&self.own_id());
-        // A member stays suspect until it has caught up or is promoted.
-        if !in_sync {
+        // A member stays suspect until it has caught up or is promoted, also if the controllers have lost the set.
+        if !in_sync && !state.in_sync.is_empty() {
             self.replica_state.set_lost_tail(false);
         }
         if self.outdated.get().is_none() {

@@ -114,11 +114,14 @@ fn a_command_or_the_timeout_ends_the_wait_for_a_slave() {
     let skip = |world: &World| world.request(RequestCode::SKIP_TAIL_RECOVERY, &[], b"").code();
     for by_command in [true, false] {
         let world = master_without_its_slave();
+        world.commit("reader", "T", 0, 1);
+        world.commit("reader", "T", 0, 2);
         if by_command {
             assert_eq!(skip(&world), ResponseCode::SUCCESS);
         }
         world.run_for(if by_command { 1 } else { 245 });
         assert_eq!(world.send("T", 0, b"new").code(), ResponseCode::SLAVE_NOT_AVAILABLE);
+        assert_eq!(world.committed("reader", "T", 0).number("offset"), 1);
         assert_eq!(skip(&world), ResponseCode::SYSTEM_ERROR);
     }
 }

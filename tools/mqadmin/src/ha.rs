@@ -50,7 +50,10 @@ impl Run for SkipRecovery {
         if context.wants_document() {
             return context.document(out, &serde_json::json!({"masterAddress": master}));
         }
-        Ok(writeln!(out, "the master at {master} continues without its slaves")?)
+        Ok(writeln!(
+            out,
+            "the master at {master} continues without its slaves; one that has more messages will refuse to replicate"
+        )?)
     }
 }
 

@@ -227,7 +227,8 @@ fn check_replica_group(config: &BrokerConfig, facts: &Environment, found: &mut V
             "brokerRole",
             "has no slave registered with the name servers: until one connects, sends are stored but get \
              SLAVE_NOT_AVAILABLE",
-            "start a slave with this brokerName, or set inSyncReplicas=1 to stop waiting for slaves",
+            "start a slave with this brokerName, or set inSyncReplicas=1 to stop waiting for slaves, which after a \
+             power failure gives up the messages that only they have",
         ),
         _ => return,
     };

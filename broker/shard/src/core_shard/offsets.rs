@@ -19,6 +19,11 @@ const OFFSETS_RETRY: Duration = Duration::from_secs(1);
 impl CoreShard {
     /// Commits a consumer offset. It is logged shortly afterwards, together with other changes.
     pub fn commit_consumer_offset(&self, group: &str, topic: &str, queue_id: QueueId, queue_offset: i64) {
+        // A restarted broker may have lost these messages, and its promotion would then rewind the group to the start
+        // of the queue. The consumer commits again.
+        if self.may_become_master_with_lost_tail() && queue_offset > self.appended_bounds(topic, queue_id).1 {
+            return;
+        }
         let committed = self
             .consumer_offsets
             .borrow_mut()
@@ -34,6 +39,13 @@ impl CoreShard {
             );
         }
         self.offsets_changed.notify_one();
+    }
+
+    fn may_become_master_with_lost_tail(&self) -> bool {
+        let context = &self.context;
+        context.is_slave()
+            && !self.slave_state.caught_up.get()
+            && (context.settings().assigned_identity.is_some() || context.advertised_broker_id() == 0)
     }
 
     /// Logs consumer offsets shortly after they change. Never returns.

@@ -128,3 +128,19 @@ fn members_that_catch_up_after_a_power_failure_never_leave_the_set() {
         assert_eq!(group.state().in_sync, 2);
     }
 }
+
+#[test]
+fn tails_are_recovered_although_the_controllers_have_forgotten_the_group() {
+    let group = Group::new();
+    let master = group.add(1, RARE_SYNCS, None);
+    group.await_master(master);
+    let learner = group.add(2, "asyncLearner=true\n", None);
+    group.send_ok(master, 3);
+    group.await_that("the learner has the messages", || group.messages(learner) == 3);
+    cut_power(&group, master);
+    let cleaned = group.command(RequestCode::CLEAN_BROKER_DATA, ("isCleanLivingBroker", "true"));
+    assert_eq!(cleaned, ResponseCode::SUCCESS);
+    group.simulation.restart(master.node);
+    group.await_master(master);
+    assert_eq!(group.messages(master), 3);
+}

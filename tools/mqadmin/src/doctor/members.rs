@@ -169,7 +169,10 @@ fn disconnected_slaves(brokers: &[&Broker]) -> Vec<Finding> {
         let is_cut_off = statistic(slave, "slaveCopies") == Some("false") || silence_ms > Some(SILENCE_MAX_MS);
         is_cut_off && !is_starting && !has_conflict
     };
-    if !brokers.iter().any(is_master) {
+    if !brokers
+        .iter()
+        .any(|broker| is_master(broker) && statistic(broker, "tailRecovery").is_none())
+    {
         return Vec::new();
     }
     let fix = "check its log for a replication error, and that it can reach the master's brokerIP2 and haListenPort";
