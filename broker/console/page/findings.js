@@ -36,6 +36,7 @@ const CHINESE = {
   io_uring_unavailable: ["io_uring 不可用：{detail}", "运行 `mqadmin doctor` 查看修复方法；在此之前 Broker 使用阻塞 I/O 线程"],
   limit_near: ["接近 {limit} 的上限：{used} / {max}", "参见 docs/operating/sizing.md"],
   limit_reached: ["已达到 {limit} 的上限：{used} / {max}", "参见 docs/operating/sizing.md"],
+  master_awaits_slaves: ["该主节点曾断电，在与从节点比对日志之前保持只读", "启动其从节点；或运行 `mqadmin broker skip-recovery`，放弃只有从节点才有的消息"],
   master_missing: ["没有主节点", "启动其主节点；使用 Controller 时，Broker 日志中的 `cannot elect a master` 给出了原因和命令"],
   messages_lost: ["数据损坏，{count} 条消息读取失败", "运行 `mqstore verify STORE` 定位损坏；从节点可能有完好的副本"],
   name_server_brokers_differ: ["其 Broker 与 {other} 的不一致：{brokers} 只在其中一个上注册", REGISTER_FIX],

@@ -8,6 +8,8 @@ use crate::Error;
 use crate::replica::Replica;
 use crate::state_files;
 use config::settings::Settings;
+use config::{BrokerRole, FlushDiskType};
+use engine::Recovered;
 use protocol::model::ShardId;
 use runtime::file;
 use runtime::sync::Semaphore;
@@ -34,6 +36,8 @@ struct Stored {
     lost_tail: bool,
     /// The boot of the machine in which `lost_tail` was determined.
     boot_id: Option<String>,
+    /// See [`relies_on_replicas`]. The configuration can change between a power failure and the next start.
+    relies_on_replicas: bool,
     /// The address for clients.
     address: Option<String>,
 }
@@ -105,14 +109,13 @@ impl ReplicaState {
         self.restored.get()
     }
 
-    /// Whether the machine has rebooted since the state was saved. The shards cannot tell after an interrupted start.
+    /// Whether a power failure may have removed acknowledged messages from a shard.
     #[must_use]
-    pub fn has_rebooted(&self) -> bool {
-        self.stored
-            .borrow()
-            .boot_id
-            .as_ref()
-            .is_some_and(|before| *before != self.boot_id)
+    pub fn suspects_loss(&self, settings: &Settings, shard: &Recovered) -> bool {
+        let stored = self.stored.borrow();
+        // After an interrupted start, the shard no longer knows of the reboot.
+        let has_rebooted = !shard.same_boot || stored.boot_id.as_ref().is_some_and(|before| *before != self.boot_id);
+        !shard.clean && has_rebooted && (stored.relies_on_replicas || relies_on_replicas(settings))
     }
 
     /// Whether the log may have lost acknowledged messages.
@@ -173,6 +176,7 @@ impl ReplicaState {
             },
             lost_tail: self.lost_tail.get(),
             boot_id: Some(self.boot_id.clone()),
+            relies_on_replicas: relies_on_replicas(&replica.settings()),
             address: Some(replica.settings().store_host.to_string()),
         };
         if stored == before {
@@ -192,6 +196,12 @@ impl ReplicaState {
     async fn write(&self, stored: &Stored) -> io::Result<()> {
         file::replace(&self.path, serde_json::to_vec(stored)?).await
     }
+}
+
+/// Whether messages are acknowledged because other replicas have them, before they reach this broker's disk.
+pub(crate) fn relies_on_replicas(settings: &Settings) -> bool {
+    let is_synchronous = settings.assigned_identity.is_some() || settings.config.broker_role == BrokerRole::SyncMaster;
+    is_synchronous && settings.config.flush_disk_type == FlushDiskType::AsyncFlush
 }
 
 /// Whether this broker is the master, or the logs of this core have caught up with the master's since startup.

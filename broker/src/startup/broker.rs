@@ -15,8 +15,8 @@ use crate::serving::broker_names::BrokerNames;
 use crate::serving::dispatch::{self, Service};
 use crate::serving::send_quotas;
 use crate::startup::{StartError, plain_acl};
+use config::plan;
 use config::settings::Settings;
-use config::{FlushDiskType, plan};
 use engine::{Hooks, LogPosition, Recovered, Shard, StoreLayout};
 use protocol::model::ShardId;
 use remoting::{Connections, Limits, NoRequests, RpcClient};
@@ -272,8 +272,7 @@ impl Broker {
         core: &Core,
         state: &ReplicaState,
     ) -> Result<Option<fixed_roles::Unfinished>, StartError> {
-        let matters =
-            self.settings.assigned_identity.is_some() || fixed_roles::acknowledges_before_sync(&self.settings.config);
+        let matters = self.settings.assigned_identity.is_some() || self.origin == Origin::Clients;
         state.set_lost_tail(matters && (state.has_lost_tail() || self.lost_messages.load(Ordering::Acquire)));
         let is_suspect = state.has_lost_tail() || state.is_restored() || self.is_unclean.load(Ordering::Acquire);
         if self.origin != Origin::Clients || !is_suspect {
@@ -449,9 +448,7 @@ impl Broker {
             if self.origin == Origin::Master {
                 slave_offsets::restore_pending_offsets(&self.settings, &shard).await;
             }
-            let lost_end = !recovered.clean
-                && (!recovered.same_boot || replica_state.has_rebooted())
-                && self.settings.config.flush_disk_type == FlushDiskType::AsyncFlush;
+            let lost_end = replica_state.suspects_loss(&self.settings, &recovered);
             // Without its metadata, it would become a master that has no topics.
             if lost_end || self.origin == Origin::Master && shard.engine.metadata_wanted().await {
                 self.lost_messages.store(true, Ordering::Release);

@@ -80,7 +80,7 @@ fn a_master_whose_disk_fails_during_tail_recovery_exits_and_recovers_the_tail_at
 }
 
 /// Returns a read-only master that has lost the message "acknowledged". Its slave has it, but is down.
-fn master_without_its_slave() -> World {
+fn master_without_its_slave(changed: &str) -> World {
     let lines = format!("brokerRole=SYNC_MASTER\n{RARE_SYNCS}");
     let world = World::with_slave(&lines, "");
     world.send("T", 0, b"durable");
@@ -89,6 +89,7 @@ fn master_without_its_slave() -> World {
     world.run_for(1);
     assert_eq!(world.send("T", 0, b"acknowledged").code(), ResponseCode::SUCCESS);
     world.simulation.kill(world.slave.unwrap());
+    world.configure(&(lines + changed));
     lose_unsynced_writes(&world);
     world.run_for(60);
     assert_eq!(world.send("T", 0, b"early").code(), ResponseCode::SERVICE_NOT_AVAILABLE);
@@ -98,8 +99,8 @@ fn master_without_its_slave() -> World {
 }
 
 #[test]
-fn a_sync_master_that_lost_power_waits_for_its_slave_also_across_a_restart() {
-    let world = master_without_its_slave();
+fn a_sync_master_that_lost_power_waits_for_its_slave_across_restarts_with_another_flush_mode() {
+    let world = master_without_its_slave("flushDiskType=SYNC_FLUSH\n");
     world.stop();
     world.restart();
     world.run_for(60);
@@ -113,7 +114,7 @@ fn a_sync_master_that_lost_power_waits_for_its_slave_also_across_a_restart() {
 fn a_command_or_the_timeout_ends_the_wait_for_a_slave() {
     let skip = |world: &World| world.request(RequestCode::SKIP_TAIL_RECOVERY, &[], b"").code();
     for by_command in [true, false] {
-        let world = master_without_its_slave();
+        let world = master_without_its_slave("");
         world.commit("reader", "T", 0, 1);
         world.commit("reader", "T", 0, 2);
         if by_command {

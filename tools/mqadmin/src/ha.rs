@@ -32,7 +32,7 @@ pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<SkipRecovery>(
         ("", "broker skip-recovery"),
         "Make a master that lost power accept writes without its slaves",
-        &["-b 127.0.0.1:10911"],
+        &["-b 127.0.0.1:10911", "-b 127.0.0.1:10911 -o json"],
     ),
 ];
 

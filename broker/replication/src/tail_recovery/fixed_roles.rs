@@ -6,10 +6,9 @@
 use super::{RETRY_DELAY, TailRecovery};
 use crate::phase::Phase;
 use crate::replica::{Replica, promote};
-use crate::replica_state::ReplicaState;
+use crate::replica_state::{ReplicaState, relies_on_replicas};
 use crate::{Error, known_slaves};
 use config::settings::Settings;
-use config::{BrokerConfig, BrokerRole, FlushDiskType};
 use controller::succession::TailSource;
 use runtime::Instant;
 use runtime::sync::{join_all, race};
@@ -27,12 +26,6 @@ pub struct Unfinished {
     recovery: TailRecovery,
     slaves: Vec<TailSource>,
     began: Instant,
-}
-
-/// Whether a message replicated by slaves may have been acknowledged without reaching this broker's disk.
-#[must_use]
-pub fn acknowledges_before_sync(config: &BrokerConfig) -> bool {
-    config.broker_role == BrokerRole::SyncMaster && config.flush_disk_type == FlushDiskType::AsyncFlush
 }
 
 async fn slaves(settings: &Settings, is_required: bool) -> Result<Vec<TailSource>, Error> {
@@ -76,7 +69,7 @@ pub async fn recover(replica: &Replica, state: &ReplicaState) -> Result<Option<U
                 runtime::sleep(RETRY_DELAY).await;
             }
         }
-        Err(error) if waits || acknowledges_before_sync(&settings.config) => return Err(engine::Error::into(error)),
+        Err(error) if waits || relies_on_replicas(&settings) => return Err(engine::Error::into(error)),
         Err(error) => tracing::error!(%error, "failed to start tail recovery; skipping it"),
     }
     let needs_slaves = settings.slave_rule.is_some_and(|rule| rule.slaves(0) != Some(0));
