@@ -448,7 +448,7 @@ fn no_single_fault_loses_a_message_or_blocks_an_election() {
 }
 
 #[test]
-#[ignore = "long: explores millions of states"]
+#[ignore = "long: explores 1.4 million states"]
 fn no_two_faults_lose_a_message_or_block_an_election() {
     Rules {
         writes: 2,
