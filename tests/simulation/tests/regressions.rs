@@ -228,6 +228,9 @@ seeds! {
 
     /// Members that had caught up after a power failure were removed from the SyncStateSet.
     correlated_486: Test("broker/tests/simulated/controller_mode/succession.rs::members_that_catch_up_after_a_power_failure_never_leave_the_set");
+
+    /// A Raft connection stayed in TCP's backoff long after its packet loss had ended.
+    correlated_257: Test("namesrv/controller/src/simulation_tests/network_faults.rs::a_follower_returns_promptly_when_its_packet_loss_ends");
 }
 
 /// Returns the seed, the options and the command that a test's name stands for.

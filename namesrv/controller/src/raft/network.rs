@@ -21,10 +21,11 @@ use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::RpcClient;
+use runtime::Instant;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io;
 use std::rc::Rc;
@@ -71,6 +72,8 @@ pub(crate) struct Network {
     identity: Rc<RefCell<Identity>>,
     /// The controllers whose last request failed.
     unreachable: Rc<RefCell<BTreeSet<u64>>>,
+    /// When each controller was sent its first request since its last response.
+    silent_since: Rc<RefCell<BTreeMap<u64, Instant>>>,
     pub(crate) releases: Rc<RefCell<Releases>>,
 }
 
@@ -89,6 +92,7 @@ impl Network {
             peers,
             identity,
             unreachable: Rc::default(),
+            silent_since: Rc::default(),
             releases: Rc::default(),
         }
     }
@@ -101,8 +105,10 @@ impl Network {
             out.put(RECIPIENT, &peer.name);
             out.put_bool(releases::FIELD, true);
         };
+        self.reconnect_if_silent(id, address);
         let response = self.rpc.invoke(address, code, header, body, RPC_TIMEOUT).await;
         let response = response.map_err(io::Error::other).and_then(|frame| {
+            self.silent_since.borrow_mut().remove(&id);
             match frame.response_code() {
                 ResponseCode::SUCCESS => self.observe(id, &frame),
                 WRONG_RECIPIENT => {
@@ -123,6 +129,17 @@ impl Network {
             _ => {}
         }
         response
+    }
+
+    /// After packet loss has ended, TCP's backoff can stall a connection for minutes. This runs before a request,
+    /// because Raft can cancel one before it times out.
+    fn reconnect_if_silent(&self, id: u64, address: &str) {
+        let mut silent = self.silent_since.borrow_mut();
+        let since = silent.entry(id).or_insert_with(Instant::now);
+        if since.elapsed() >= 2 * RPC_TIMEOUT {
+            *since = Instant::now();
+            self.rpc.disconnect(address);
+        }
     }
 
     pub(crate) async fn propose(&self, id: u64, proposal: &Proposal) -> Reply {

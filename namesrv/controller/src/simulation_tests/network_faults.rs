@@ -120,3 +120,17 @@ fn a_controller_is_not_counted_as_the_previous_owner_of_its_address() {
     cluster.settle();
     assert_eq!(replicated(moved), replicated(other));
 }
+
+#[test]
+fn a_follower_returns_promptly_when_its_packet_loss_ends() {
+    let (cluster, leader) = Cluster::settled(1);
+    let (simulation, faulty) = (&cluster.simulation, (leader + 1) % 3);
+    for (loss, has_leader) in [(MILLION, false), (0, true)] {
+        simulation.set_packet_loss(cluster.controllers[faulty], cluster.controllers[leader], loss);
+        simulation.run_for(Duration::from_secs(6));
+        assert_eq!(
+            cluster.inspect(faulty, |controller| controller.leader()).is_some(),
+            has_leader
+        );
+    }
+}

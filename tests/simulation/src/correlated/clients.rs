@@ -28,6 +28,8 @@ pub(super) struct Group {
     pub(super) route: RefCell<String>,
     /// While this is not empty, producers send to these brokers, as with routes of different ages.
     pub(super) former_masters: RefCell<Vec<String>>,
+    /// When this changes, the producers drop their connections and the failures that they remember.
+    pub(super) generation: Cell<u32>,
     /// Messages that were acknowledged or delivered.
     promised: RefCell<BTreeMap<Id, Place>>,
     /// Messages whose last copy was lost in a power cut.
@@ -47,6 +49,7 @@ impl Group {
             plan,
             route: RefCell::default(),
             former_masters: RefCell::default(),
+            generation: Cell::new(0),
             promised: RefCell::default(),
             destroyed: RefCell::default(),
             last_failure: RefCell::default(),
@@ -82,12 +85,15 @@ impl Group {
     }
 
     async fn produce(self: Rc<Self>, queue_id: i32) {
-        let client = new_client();
+        let (mut client, mut generation) = (new_client(), 0);
         loop {
             let (left, pause) = self.burst.get();
             self.burst.set((left.saturating_sub(1), pause));
             let pause = if left > 0 { pause } else { PAUSE } * u32::try_from(random_below(100)).unwrap_or(0) / 100;
             race(runtime::sleep(pause), self.burst_began.notified()).await;
+            if generation != self.generation.get() {
+                (client, generation) = (new_client(), self.generation.get());
+            }
             let id = self.next_id.get();
             let former = self.former_masters.borrow().iter().cycle().nth(id).cloned();
             let address = former.unwrap_or_else(|| self.route.borrow().clone());

@@ -215,6 +215,9 @@ impl Servers<'_> {
 
     /// Waits until all name servers and clients know the masters, so that no earlier incident fails a send.
     pub(super) fn await_routes(&mut self) -> Result<(), String> {
+        for group in &self.groups {
+            group.generation.update(|before| before + 1);
+        }
         self.eventually(|servers| {
             for group in 0..servers.groups.len() {
                 let master = servers.find_master(group)?;
