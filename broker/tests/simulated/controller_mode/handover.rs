@@ -266,6 +266,7 @@ fn an_idle_master_does_not_hand_over_to_a_hung_slave() {
     group.run_for(1);
     group.simulation.pause(slave.node);
     assert_ne!(request_handover(&group, master).code(), ResponseCode::SUCCESS);
+    assert_eq!(group.state().epoch, 1, "the hung slave was not elected");
     group.simulation.kill(slave.node);
     group.await_that("the slave has left", || group.state().in_sync == 1);
     assert_eq!(group.state().master, Some(master.address()));
