@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The timeout of a request, in addition to the time for its payload.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// A transfer that is slower than this times out.
+/// A transfer that is slower than this times out, unless its back end detects stalls.
 const BYTES_PER_SECOND_MIN: u64 = 512 << 10;
 /// A listing takes one request per thousand objects.
 const LIST_TIMEOUT: Duration = Duration::from_secs(300);
@@ -53,6 +53,10 @@ pub trait Backend: Send + Sync {
     fn list(&self, directory: String) -> Response<Vec<Listed>>;
     /// Succeeds also if the object does not exist.
     fn delete(&self, name: String) -> Response<()>;
+    /// Whether it fails a request that makes no progress. Otherwise, [`Bucket`] limits the duration of each request.
+    fn detects_stalls(&self) -> bool {
+        false
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -166,8 +170,11 @@ impl Bucket {
             _ => TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN),
         };
         let began = Instant::now();
-        let result = crate::timeout(limit, response)
-            .await
+        let result = match self.backend.detects_stalls() {
+            true => Ok(response.await),
+            false => crate::timeout(limit, response).await,
+        };
+        let result = result
             .unwrap_or_else(|_elapsed| Err(Error::Unavailable(format!("no response within {} s", limit.as_secs()))));
         if let Some(observer) = &self.observer {
             observer(Completed {
