@@ -427,6 +427,10 @@ impl Checkpointer {
     pub(crate) fn age_of(&self, stored_ms: i64) -> Option<Duration> {
         let mut ages = self.ages.borrow_mut();
         let now_ms = ages.now_ms();
-        ages.age_ms(stored_ms, now_ms).map(Duration::from_millis)
+        ages.age(stored_ms, now_ms)
+    }
+
+    pub(crate) fn ages(&self) -> std::cell::RefMut<'_, Ages> {
+        self.ages.borrow_mut()
     }
 }

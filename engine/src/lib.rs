@@ -10,6 +10,7 @@ pub mod archive;
 pub mod backup;
 mod checkpoint;
 mod checkpointer;
+pub mod clock_gaps;
 mod commitlog_paths;
 mod components;
 pub mod consume_queue;

@@ -56,6 +56,7 @@ impl Transitions {
         } else if epoch > last {
             self.writer.end_batch();
         }
+        self.checkpointer.ages().lead();
         self.writer.set_role(Role::Leader { epoch });
         Ok(())
     }

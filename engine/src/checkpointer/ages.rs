@@ -4,35 +4,47 @@
 //! not count towards the age of anything stored before it. Data stored after a gap ages normally. Checkpoints keep the
 //! gaps, with one exception: a gap of plausible length before a start is accepted as downtime by the next start, if the
 //! shard has stored something in between.
+//!
+//! A slave's data has its master's timestamps. It is therefore never older than by the master's clock, and a promotion
+//! to a clock that is ahead leaves a gap.
 
+use crate::clock_gaps::{ClockGaps, TOLERANCE_MS, between};
 use runtime::Instant;
 use std::ops::Range;
+use std::time::Duration;
 
-/// The tolerated difference between the wall clock and the monotonic clock.
-const TOLERANCE_MS: i64 = 3_600_000;
 /// The maximum plausible downtime. A longer clock gap before startup more likely indicates a wrong clock.
 const DOWNTIME_MAX_MS: i64 = 31 * 24 * 3_600_000;
-/// The maximum number of gaps. Beyond it, the oldest gaps are merged, which can only reduce the computed age of data.
-const GAPS_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(crate) struct Ages {
-    /// The wall clock at `anchor`, in milliseconds since 1970.
-    anchor_ms: i64,
-    anchor: Instant,
-    /// In ascending order, without overlaps.
-    gaps: Vec<Range<i64>>,
+    anchor: Reading,
+    /// On a slave: the time of the last batch that it has replicated.
+    master: Option<Reading>,
+    gaps: ClockGaps,
     /// The clock gap before this startup, if it is short enough to be downtime.
     downtime: Option<Range<i64>>,
+}
+
+/// A wall clock time in milliseconds since 1970, and the moment at which it was known.
+#[derive(Clone, Copy, Debug)]
+struct Reading(i64, Instant);
+
+impl Reading {
+    /// The time that this clock shows now, unless it has jumped.
+    fn expected_ms(self) -> i64 {
+        let elapsed_ms = i64::try_from(self.1.elapsed().as_millis()).unwrap_or(i64::MAX);
+        self.0.saturating_add(elapsed_ms)
+    }
 }
 
 impl Ages {
     /// Resumes from the last checkpoint's wall clock time and recorded gaps.
     pub(crate) fn new(checkpoint_ms: i64, gaps: Vec<Range<i64>>) -> Ages {
         Ages {
-            anchor_ms: checkpoint_ms,
-            anchor: Instant::now(),
-            gaps,
+            anchor: Reading(checkpoint_ms, Instant::now()),
+            master: None,
+            gaps: ClockGaps(gaps),
             downtime: None,
         }
     }
@@ -41,8 +53,8 @@ impl Ages {
     /// past the checkpoint.
     pub(crate) fn start_ms(&mut self, has_grown: bool) -> i64 {
         // The previous process stored data and was killed before its second checkpoint.
-        if has_grown && self.downtime_until(self.anchor_ms).is_some() {
-            self.gaps.pop();
+        if has_grown && self.downtime_until(self.anchor.0).is_some() {
+            self.gaps.0.pop();
         }
         let now_ms = self.now_ms();
         self.downtime = self.downtime_until(now_ms);
@@ -50,14 +62,41 @@ impl Ages {
     }
 
     fn downtime_until(&self, start_ms: i64) -> Option<Range<i64>> {
-        let gap = self.gaps.last()?;
+        let gap = self.gaps.0.last()?;
         (gap.end == start_ms && gap.end.saturating_sub(gap.start) <= DOWNTIME_MAX_MS).then(|| gap.clone())
     }
 
     /// The gaps to persist in a checkpoint. `has_stored` is true if the shard has stored data since startup.
     pub(crate) fn gaps_to_keep(&self, has_stored: bool) -> Vec<Range<i64>> {
         let accepted = self.downtime.as_ref().filter(|_| has_stored);
-        self.gaps.iter().filter(|gap| Some(*gap) != accepted).cloned().collect()
+        let mut gaps = self.gaps.clone();
+        gaps.0.retain(|gap| Some(gap) != accepted);
+        // The next start may be as the master.
+        if let Some(master) = self.master {
+            // A gap that ends exactly at the checkpoint's time would be accepted as downtime.
+            gaps.add_jump(master.expected_ms(), runtime::wall_clock_ms() - 1000);
+        }
+        gaps.0
+    }
+
+    pub(crate) fn gaps(&self) -> &ClockGaps {
+        &self.gaps
+    }
+
+    /// Notes the time at which the master sealed a replicated batch.
+    pub(crate) fn follow(&mut self, sealed_ms: i64) {
+        if let Some(before) = self.master.replace(Reading(sealed_ms, Instant::now())) {
+            self.gaps
+                .add_jump(before.expected_ms(), sealed_ms.min(self.anchor.expected_ms()));
+        }
+    }
+
+    /// Continues with this broker's own clock.
+    pub(crate) fn lead(&mut self) {
+        if let Some(master) = self.master.take() {
+            let now_ms = self.now_ms();
+            self.gaps.add_jump(master.expected_ms(), now_ms);
+        }
     }
 
     /// Reads the wall clock and records a jump, if there was one.
@@ -68,43 +107,30 @@ impl Ages {
     }
 
     fn observe(&mut self, wall_ms: i64) {
-        let elapsed_ms = i64::try_from(self.anchor.elapsed().as_millis()).unwrap_or(i64::MAX);
-        let expected_ms = self.anchor_ms.saturating_add(elapsed_ms);
+        let expected_ms = self.anchor.expected_ms();
         if wall_ms.abs_diff(expected_ms) <= TOLERANCE_MS.unsigned_abs() {
             return;
         }
-        (self.anchor_ms, self.anchor) = (wall_ms, Instant::now());
+        self.anchor = Reading(wall_ms, Instant::now());
         // The clock will run through the times after a backward step again, and they count then.
-        let kept_to = wall_ms.min(expected_ms);
-        self.gaps.retain_mut(|gap| {
-            gap.end = gap.end.min(kept_to);
-            gap.start < gap.end
-        });
+        self.gaps.truncate(wall_ms.min(expected_ms));
         if wall_ms > expected_ms {
             tracing::warn!(
                 from_ms = expected_ms,
                 to_ms = wall_ms,
                 "the wall clock jumped ahead or the broker was stopped; retention does not count this period"
             );
-            self.gaps.push(expected_ms..wall_ms);
-        }
-        if self.gaps.len() > GAPS_MAX {
-            self.gaps[1].start = self.gaps[0].start;
-            self.gaps.remove(0);
+            self.gaps.add_jump(expected_ms, wall_ms);
         }
     }
 
     /// The age of data with timestamp `stored_ms`; `None` if the timestamp is too far in the future to be valid.
-    pub(crate) fn age_ms(&self, stored_ms: i64, now_ms: i64) -> Option<u64> {
-        if stored_ms > now_ms.saturating_add(TOLERANCE_MS) {
-            return None;
-        }
-        let length = |from: i64, to: i64| u64::try_from(to.saturating_sub(from)).unwrap_or(0);
-        let overlaps = self
-            .gaps
-            .iter()
-            .map(|gap| length(gap.start.max(stored_ms), gap.end.min(now_ms)));
-        Some(overlaps.fold(length(stored_ms, now_ms), u64::saturating_sub))
+    pub(crate) fn age(&self, stored_ms: i64, now_ms: i64) -> Option<Duration> {
+        let age = self.gaps.age(stored_ms, now_ms)?;
+        Some(
+            self.master
+                .map_or(age, |master| age.min(between(stored_ms, master.expected_ms()))),
+        )
     }
 }
 
@@ -117,8 +143,7 @@ mod tests {
     const YEAR: i64 = 365 * 24 * HOUR;
 
     fn hours(ages: &Ages, stored_ms: i64, now_ms: i64) -> Option<u64> {
-        ages.age_ms(stored_ms, now_ms)
-            .map(|age_ms| age_ms / HOUR.unsigned_abs())
+        ages.age(stored_ms, now_ms).map(|age| age.as_secs() / 3600)
     }
 
     #[test]
@@ -128,6 +153,15 @@ mod tests {
         assert_eq!(hours(&ages, START - 2 * HOUR, START + YEAR), Some(2));
         assert_eq!(hours(&ages, START - 2 * HOUR, START + YEAR + 5 * HOUR), Some(7));
         assert_eq!(hours(&ages, START + YEAR + HOUR, START + YEAR + 5 * HOUR), Some(4));
+    }
+
+    #[test]
+    fn a_slave_counts_neither_its_own_clock_nor_that_of_a_new_master_being_ahead() {
+        let mut ages = Ages::new(START + YEAR, Vec::new());
+        ages.follow(START);
+        assert_eq!(hours(&ages, START - 2 * HOUR, START + YEAR), Some(2));
+        ages.follow(START + YEAR);
+        assert_eq!(hours(&ages, START - 2 * HOUR, START + YEAR), Some(2));
     }
 
     #[test]

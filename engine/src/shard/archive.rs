@@ -5,6 +5,7 @@
 use super::Shard;
 use crate::QueueSlot;
 use crate::archive::{Archive, ArchivePreference};
+use crate::clock_gaps::ClockGaps;
 use crate::error::ReadError;
 use crate::indexes::ENTRIES_MAX;
 use crate::message::tag_hash_of;
@@ -79,6 +80,13 @@ impl Shard {
     #[must_use]
     pub fn age_of(&self, stored_ms: i64) -> Option<Duration> {
         self.0.checkpointer.age_of(stored_ms)
+    }
+
+    /// The wall clock, and the periods that [`Shard::age_of`] does not count.
+    #[must_use]
+    pub fn retention_clock(&self) -> (i64, ClockGaps) {
+        let mut ages = self.0.checkpointer.ages();
+        (ages.now_ms(), ages.gaps().clone())
     }
 
     #[inline]

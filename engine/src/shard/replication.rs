@@ -177,7 +177,10 @@ impl Shard {
     /// # Errors
     /// The [`CopyError`] of the first rejected batch. [`crate::AppendError::Busy`] is temporary: retry with the rest.
     pub fn append_copied(&self, batches: &mut Bytes) -> Result<(), CopyError> {
-        self.0.writer.append_copied(batches)
+        let checkpointer = &self.0.checkpointer;
+        self.0
+            .writer
+            .append_copied(batches, |seal| checkpointer.ages().follow(seal.wall_clock_ms))
     }
 
     /// Skips a range that the master has lost, and marks it as corrupt. Waits for the batches in flight.

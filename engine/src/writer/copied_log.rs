@@ -93,7 +93,7 @@ impl Writer {
         self.allocation.requested.notify_one();
     }
 
-    pub(crate) fn append_copied(&self, batches: &mut Bytes) -> Result<(), CopyError> {
+    pub(crate) fn append_copied(&self, batches: &mut Bytes, on_seal: impl Fn(&Seal)) -> Result<(), CopyError> {
         while !batches.is_empty() {
             self.check_can_replicate()?;
             let end = self.staging.borrow().log_end();
@@ -109,6 +109,7 @@ impl Writer {
             let batch = self.copied_batch(&seal, batches.slice(..with_blank))?;
             batches.advance(with_blank);
             self.copied_epoch.set(seal.epoch);
+            on_seal(&seal);
             self.staging.borrow_mut().push_copied(batch);
             self.wake_writer();
         }

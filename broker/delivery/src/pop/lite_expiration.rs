@@ -68,9 +68,8 @@ async fn delete_expired(shard: &PopShard) -> Result<(), Error> {
         let last = QueueOffset(candidate.end.0 - 1);
         let stored = shard.engine.store_time_of(candidate.queue, last).await;
         let stored = stored.map_err(|error| Error::store("reading a message's time", &error))?;
-        let age_ms = stored.map(|stored| runtime::wall_clock_ms().saturating_sub(stored));
-        let is_expired = match age_ms {
-            Some(age_ms) => u64::try_from(age_ms).is_ok_and(|age_ms| age_ms > candidate.expires_ms),
+        let is_expired = match stored {
+            Some(stored_ms) => shard.engine.age_of(stored_ms) > Some(Duration::from_millis(candidate.expires_ms)),
             // Retention has deleted its messages, but relocated copies of in-flight ones may remain.
             None => {
                 let (min, end) = shard.engine.committed_bounds(candidate.queue);

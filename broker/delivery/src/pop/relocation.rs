@@ -187,8 +187,9 @@ impl GroupQueue<'_> {
         let ledger = self.shard.pop_ledger.borrow();
         let queue = ledger.queue(self.topic, self.group, self.queue_id);
         let visible_ms = queue.and_then(|queue| queue.visible_at_ms(queue_offset));
-        let oldest_ms = runtime::wall_clock_ms().saturating_sub(self.shard.context.settings().retention_ms());
-        visible_ms.is_some_and(|visible_ms| visible_ms <= oldest_ms)
+        let retention = std::time::Duration::from_millis(self.shard.context.settings().retention_ms().unsigned_abs());
+        let visible_ms = visible_ms.filter(|visible_ms| *visible_ms <= runtime::wall_clock_ms());
+        visible_ms.and_then(|visible_ms| engine.age_of(visible_ms)) >= Some(retention)
     }
 
     /// Appends the relocated copies together with their ledger record. `removals` is the value of the ledger's removal

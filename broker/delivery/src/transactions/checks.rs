@@ -69,7 +69,7 @@ impl Transactions {
         self.update(queue_offset, |half| half.origin = origin.map(|origin| origin.location));
         let settings = self.store.settings();
         let stored_ms = origin.map_or(view.store_timestamp, |origin| origin.stored_ms);
-        let is_too_old = runtime::wall_clock_ms().saturating_sub(stored_ms) > settings.retention_ms();
+        let is_too_old = self.shard.engine.age_of(stored_ms) > Some(millis(settings.retention_ms()));
         if half.checks >= settings.config.transaction_check_max || is_too_old {
             return self.abandon(&view, half.checks).await;
         }
