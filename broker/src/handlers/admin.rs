@@ -444,11 +444,15 @@ pub(crate) async fn update_config(core: Rc<Core>, call: Call<Nothing>) -> Outcom
         }
     })
     .await;
+    let keys = text
+        .lines()
+        .filter_map(|line| line.trim_start().split(['=', ':', ' ', '\t']).next());
+    let keys: Vec<&str> = keys.collect();
     // An unchanged value counts too: it lifts the drain that a former master's value caused.
-    let keys = text.lines().filter_map(|line| line.split(['=', ':']).next());
-    if keys.map(str::trim).any(|key| key == "brokerPermission") {
+    if keys.contains(&"brokerPermission") {
         super::drain::follow_permission(&core).await?;
     }
+    super::tiered::follow_retention(&core, &keys).await?;
     Ok(match remoting::update_remark(&updated.notices) {
         Some(remark) => Response::success().with_code(ResponseCode::SUCCESS, remark),
         None => Response::success(),

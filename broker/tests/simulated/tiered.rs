@@ -2,6 +2,7 @@
 
 mod failures;
 mod missing_catalog;
+mod recorded_retention;
 mod restore;
 mod retention;
 mod uploads;

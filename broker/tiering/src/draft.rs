@@ -1,9 +1,12 @@
 //! The changes for the next manifest. They have no effect until the [`crate::writer`] commits them.
 
 use crate::state::State;
-use std::collections::BTreeMap;
+use crate::writer;
+use runtime::TimeSlice;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use tiered::catalog::{Change, Head, Object, QueueName, hull};
 use tiered::queue::Queue;
 
@@ -13,6 +16,8 @@ pub(crate) struct Draft {
     /// Objects that are uploaded and verified.
     pub(crate) added: Vec<Arc<Object>>,
     pub(crate) removed: Vec<Arc<Object>>,
+    /// The values of `reserve.time` to which a topic was shortened.
+    pub(crate) shortened: BTreeSet<u32>,
     /// `None` removes the queue.
     queues: BTreeMap<QueueName, Option<Arc<Queue>>>,
 }
@@ -24,6 +29,7 @@ impl Draft {
             head,
             added: Vec::new(),
             removed: Vec::new(),
+            shortened: BTreeSet::new(),
             queues: BTreeMap::new(),
         }
     }
@@ -73,11 +79,32 @@ impl Draft {
     /// Applies a change of the topic's `reserve.time` to a queue. Returns whether there was one.
     pub(crate) fn reclassify(&mut self, name: &QueueName, queue: &mut Queue) -> bool {
         let hours = self.state.reserve_hours(name, queue);
+        if self.state.retention(hours) < self.state.retention(queue.reserve_hours) {
+            self.shortened.insert(hours);
+        }
         let has_changed = std::mem::replace(&mut queue.reserve_hours, hours) != hours;
         if has_changed {
             self.revise_later(queue);
         }
         has_changed
+    }
+
+    /// Removes an object whose queues are unknown. Every queue for which `age` is enough expires up to it.
+    pub(crate) async fn remove_unreadable(&mut self, object: &Arc<Object>, age: Option<Duration>) {
+        let (state, mut slice) = (Rc::clone(&self.state), TimeSlice::start());
+        for entry in writer::entries(&state) {
+            if let Change::Queue(name, _) = entry
+                && let Some(queue) = self.queue(&name)
+                && queue.min.position < object.positions.end
+                && age >= Some(state.retention(state.reserve_hours(&name, &queue)))
+            {
+                let mut queue = Arc::unwrap_or_clone(queue);
+                queue.min.position = object.positions.end;
+                self.set_queue(name, queue);
+            }
+            slice.step().await;
+        }
+        self.removed.push(Arc::clone(object));
     }
 
     fn revise_later(&mut self, queue: &Queue) {

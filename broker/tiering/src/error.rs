@@ -21,17 +21,24 @@ pub enum Error {
     Diverged { name: String, uploaded: u64 },
     #[error("waiting for {0}")]
     Waiting(&'static str),
+    #[error("failed to record the retention: {0}")]
+    Retention(#[from] metadata::error::Error),
     #[error("failed to read the commitlog: {0}")]
     Log(#[from] engine::ReadError),
 }
 
 impl Error {
+    pub(crate) fn is_bucket_full(&self) -> bool {
+        use runtime::objects::Error::Full;
+        matches!(self, Error::Bucket(tiered::Error::Request { cause: Full(_), .. }))
+    }
+
     /// Whether only an operator can resolve it.
     pub(crate) fn needs_operator(&self) -> bool {
         match self {
             Error::Bucket(error) => !error.is_transient(),
             Error::NotConfigured | Error::Paused | Error::Diverged { .. } => true,
-            Error::Deposed { .. } | Error::Waiting(_) | Error::Log(_) => false,
+            Error::Deposed { .. } | Error::Waiting(_) | Error::Retention(_) | Error::Log(_) => false,
         }
     }
 }

@@ -6,8 +6,9 @@ use crate::reader::Reader;
 use crate::report::Report;
 use crate::shared::Shared;
 use crate::state::State;
-use crate::{slave_check, task};
+use crate::{retention, slave_check, task};
 use auth::Permit;
+use config::settings::Settings;
 use engine::archive::Archive;
 use metadata::meta::Meta;
 use objects::Priority;
@@ -49,6 +50,9 @@ impl TieredShard {
             catalog: Default::default(),
             watermark: Watermark::new(HOLDER),
             status: Default::default(),
+            started_with: Settings::clone(&shard.context.settings()),
+            master: Default::default(),
+            undeclared: Default::default(),
             is_flush_wanted: Default::default(),
             is_check_started: Default::default(),
             wake: Default::default(),
@@ -92,6 +96,25 @@ impl TieredShard {
         match runtime::timeout(CHECK_TIMEOUT, check).await {
             Ok(Err(error)) if !error.is_transient() && !error.is_damage() => Err(error.into()),
             _ => Ok(()),
+        }
+    }
+
+    /// On a master, applies an operator's values of `tieredStoreFileReservedTime` and `tieredStoreDeleteFileEnable` to
+    /// the replica group.
+    ///
+    /// # Errors
+    /// The change was not logged, or not replicated in time.
+    #[runtime::boxed(?Send)]
+    pub async fn set_retention(&self, hours: Option<u64>, deletes: Option<bool>) -> Result<(), Error> {
+        let (state, end) = (&self.state, || self.state.shard.engine.log_end().position);
+        if state.shard.context.is_slave() || !state.shared.has_bucket() {
+            return Ok(());
+        }
+        retention::update(state, |retention| retention.set(hours, deletes, end())).await?;
+        state.wake.notify_one();
+        match crate::writer::await_safe(state, end()).await {
+            true => Ok(()),
+            false => Err(Error::Waiting("the slaves")),
         }
     }
 
@@ -144,6 +167,7 @@ impl TieredShard {
         let behind_since_ms = behind_since_ms.filter(|_| backlog_bytes > 0);
         let mut report = Report {
             backlog_bytes,
+            retention: head.retention.map(|retention| (retention.hours, retention.deletes)),
             backlog_ms: behind_since_ms.map_or(0, |since_ms| (runtime::wall_clock_ms() - since_ms).max(0)),
             uploaded_ms: Some(uploaded_ms).filter(|time_ms| *time_ms > 0),
             dropped_bytes: if is_master {
@@ -276,6 +300,9 @@ impl Feature for TieredShard {
         let state = &self.state;
         if let Some(position) = state.needed_from() {
             state.watermark.lower(&state.shard.engine, position);
+        }
+        if state.shared.has_bucket() {
+            state.shard.spawn_as_master(retention::run(Rc::clone(state)));
         }
         if state.shared.is_on() || state.catalog.borrow().head().is_some() {
             state.shard.spawn_as_master(task::run(Rc::clone(state)));

@@ -7,7 +7,8 @@ use crate::Error;
 use crate::draft::Draft;
 use crate::state::State;
 use crate::upload::Uploader;
-use crate::writer;
+use crate::writer::Writer;
+use crate::{retention, writer};
 use runtime::TimeSlice;
 use runtime::sync::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use std::time::Duration;
 use tiered::catalog::{Change, Class, Object, ObjectId, QueueName, hull};
 use tiered::messages::{self, Run, RunEntry};
 use tiered::queue::{Point, Queue};
+use tiered::retention::Retention;
 
 /// The objects that are read at a time, and revised for one manifest.
 const OBJECTS_AT_ONCE: usize = 16;
@@ -31,6 +33,9 @@ struct Pass<'a> {
     state: Rc<State>,
     /// The longest retention of any queue.
     longest: Duration,
+    /// For the class that is expiring. Messages stay while the local log has them, because they would not be uploaded
+    /// again for a longer retention.
+    expirable_below: u64,
     /// The number and the size of the objects that were removed, and of those that replace them.
     removed: (usize, u64),
     added: (usize, u64),
@@ -38,26 +43,23 @@ struct Pass<'a> {
 
 pub(crate) async fn run(uploader: &mut Uploader) -> Result<(), Error> {
     let state = Rc::clone(&uploader.writer.state);
+    let retention = retention::update(&state, |_retention| {}).await?;
     let mut pass = Pass {
         uploader,
         longest: state.retention(0),
+        expirable_below: 0,
         state,
         removed: (0, 0),
         added: (0, 0),
     };
-    if pass
-        .state
-        .shard
-        .context
-        .settings()
-        .config
-        .tiered_store_delete_file_enable
-    {
+    if retention.is_some_and(|retention| retention.deletes) {
         pass.reclassify().await?;
         pass.revise_marked().await?;
         let classes: Vec<Class> = pass.state.catalog.borrow().classes().collect();
         for class in classes {
-            pass.expire(class).await?;
+            if let Some(recorded) = retention::update(&pass.state, |_retention| {}).await? {
+                pass.expire(class, &recorded).await?;
+            }
             pass.merge(class).await?;
         }
     }
@@ -71,7 +73,7 @@ pub(crate) async fn run(uploader: &mut Uploader) -> Result<(), Error> {
         );
     }
     pass.release_local_messages();
-    pass.delete_unlisted().await
+    delete_unlisted(&pass.uploader.writer).await
 }
 
 impl Pass<'_> {
@@ -108,12 +110,17 @@ impl Pass<'_> {
     }
 
     /// Objects expire in the order of the log, so that one with a wrong time takes no earlier one with it.
-    async fn expire(&mut self, class: Class) -> Result<(), Error> {
+    async fn expire(&mut self, class: Class, recorded: &Retention) -> Result<(), Error> {
         let Class::Tiered(hours) = class else { return Ok(()) };
         let (retention, mut expired, mut undated) = (self.state.retention(hours), Vec::new(), Vec::new());
-        for object in self.state.catalog.borrow().of_class(class) {
+        let log_start = self.state.shard.engine.log_bounds().0;
+        self.expirable_below = recorded
+            .shortened_below
+            .get(&hours)
+            .map_or(log_start, |end| log_start.max(*end));
+        for object in self.state.catalog.borrow().overlapping(class, 0..self.expirable_below) {
             undated.push(Arc::clone(object));
-            match self.state.shard.engine.age_of(object.newest_ms) {
+            match recorded.clock.age_of(object.newest_ms) {
                 Some(age) if age < retention => break,
                 Some(age) => expired.extend(undated.drain(..).map(|object| (object, Some(age)))),
                 // It is at least as old as the next object with a valid time.
@@ -141,7 +148,7 @@ impl Pass<'_> {
                     Err(error) => self.tolerate_damage(object, error).map(|()| false)?,
                 };
                 if !is_revised && *age >= Some(self.longest) {
-                    self.give_up(&mut draft, object).await;
+                    draft.remove_unreadable(object, *age).await;
                 }
                 if draft.added.len() >= REWRITES_AT_ONCE {
                     self.commit(draft).await?;
@@ -163,6 +170,7 @@ impl Pass<'_> {
         let (mut classes, mut slice) = (BTreeSet::new(), TimeSlice::start());
         for run in runs {
             if let Some(mut queue) = owner(draft, &run.queue, run.since, run.last).map(Arc::unwrap_or_clone)
+                && run.last.position < self.expirable_below
                 && age >= Some(self.state.retention(self.state.reserve_hours(&run.queue, &queue)))
             {
                 queue.expire_through(run.last);
@@ -232,24 +240,6 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Removes a damaged object that is older than any retention. Its queues are unknown, so all of them expire up to it.
-    async fn give_up(&self, draft: &mut Draft, object: &Arc<Object>) {
-        let mut slice = TimeSlice::start();
-        for entry in writer::entries(&self.state) {
-            if let Change::Queue(name, _) = entry
-                && let Some(queue) = draft
-                    .queue(&name)
-                    .filter(|queue| queue.min.position < object.positions.end)
-            {
-                let mut queue = Arc::unwrap_or_clone(queue);
-                queue.min.position = object.positions.end;
-                draft.set_queue(name, queue);
-            }
-            slice.step().await;
-        }
-        draft.removed.push(Arc::clone(object));
-    }
-
     async fn merge(&mut self, class: Class) -> Result<(), Error> {
         for objects in self.groups_to_merge(class) {
             // An upload in between may have removed some.
@@ -310,30 +300,6 @@ impl Pass<'_> {
         }
     }
 
-    async fn delete_unlisted(&mut self) -> Result<(), Error> {
-        let writer = &self.uploader.writer;
-        let existing = writer.prefix.list_objects().await?;
-        let listed = writer::entries(&self.state).map_while(|entry| match entry {
-            Change::Object(object) => Some(object.id),
-            _ => None,
-        });
-        let listed = writer::collect(listed).await;
-        let mut unlisted: Vec<ObjectId> = runtime::low_priority::run(move || {
-            let listed = BTreeSet::from_iter(listed);
-            existing
-                .into_iter()
-                .map(|(id, _size)| id)
-                .filter(|id| !listed.contains(id))
-                .collect()
-        })
-        .await;
-        unlisted.retain(|id| writer.may_delete_unlisted(*id));
-        if !unlisted.is_empty() {
-            runtime::mark!("abandoned object deleted");
-        }
-        Ok(writer.delete(&unlisted).await?)
-    }
-
     async fn commit(&mut self, draft: Draft) -> Result<(), Error> {
         if !draft.is_empty() {
             for (sum, objects) in [(&mut self.removed, &draft.removed), (&mut self.added, &draft.added)] {
@@ -346,9 +312,31 @@ impl Pass<'_> {
     }
 }
 
+/// Deletes abandoned uploads.
+pub(crate) async fn delete_unlisted(writer: &Writer) -> Result<(), Error> {
+    let existing = writer.prefix.list_objects().await?;
+    let listed = writer::entries(&writer.state).map_while(|entry| match entry {
+        Change::Object(object) => Some(object.id),
+        _ => None,
+    });
+    let listed = writer::collect(listed).await;
+    let mut unlisted: Vec<ObjectId> = runtime::low_priority::run(move || {
+        let listed = BTreeSet::from_iter(listed);
+        existing
+            .into_iter()
+            .map(|(id, _size)| id)
+            .filter(|id| !listed.contains(id))
+            .collect()
+    })
+    .await;
+    unlisted.retain(|id| writer.may_delete_unlisted(*id));
+    if !unlisted.is_empty() {
+        runtime::mark!("abandoned object deleted");
+    }
+    Ok(writer.delete(&unlisted).await?)
+}
+
 /// The queue of a run, unless the run has expired or belongs to a deleted queue.
 fn owner(draft: &Draft, name: &QueueName, since: u64, last: Point) -> Option<Arc<Queue>> {
-    draft
-        .queue(name)
-        .filter(|queue| queue.since == since && last.position >= queue.min.position)
+    draft.queue(name).filter(|queue| queue.has_run(since, last))
 }

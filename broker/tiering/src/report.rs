@@ -29,6 +29,8 @@ pub struct Report {
     pub backlog_ms: i64,
     /// The time before which the bucket has everything.
     pub uploaded_ms: Option<i64>,
+    /// The hours of the default retention, and whether expired messages are deleted.
+    pub retention: Option<(u64, bool)>,
     pub bytes: u64,
     pub objects: usize,
     /// The bytes of the log that were deleted without an upload, since the start.
@@ -90,6 +92,7 @@ impl Report {
         self.backlog_bytes += other.backlog_bytes;
         self.backlog_ms = self.backlog_ms.max(other.backlog_ms);
         self.uploaded_ms = self.uploaded_ms.min(other.uploaded_ms);
+        self.retention = self.retention.max(other.retention);
         self.bytes += other.bytes;
         self.objects += other.objects;
         self.dropped_bytes += other.dropped_bytes;

@@ -26,7 +26,7 @@ pub(crate) enum Read {
 /// The contents of whole batches.
 #[derive(Debug, Default)]
 pub(crate) struct Scanned {
-    /// By topic and queue: the messages after the queue's last deletion, split wherever an offset is missing.
+    /// By topic and queue: the messages after the queue's last deletion, split wherever offsets are not consecutive.
     pub(crate) topics: BTreeMap<Arc<str>, BTreeMap<u32, Vec<Vec<Message>>>>,
     /// The deleted topics and queues.
     pub(crate) deletions: Vec<(Arc<str>, Option<u32>)>,
@@ -124,11 +124,6 @@ impl Scanned {
             .last()
             .and_then(|run| run.last())
             .map(|last| last.point.queue_offset);
-        if last >= Some(point.queue_offset) {
-            // Earlier releases could restart an expired queue at offset 0.
-            runs.clear();
-            self.deletions.push((view.topic.into(), Some(view.queue_id.get())));
-        }
         let message = Message { point, record };
         match runs.last_mut().filter(|_| last == Some(point.queue_offset - 1)) {
             Some(run) => run.push(message),

@@ -2,19 +2,21 @@
 
 use crate::report::{Counters, TopicCounters};
 use crate::shared::Shared;
+use config::settings::Settings;
 use protocol::model::names::LMQ_PREFIX;
 use runtime::Instant;
 use runtime::sync::Notify;
 use shard::core_shard::CoreShard;
 use shard::feature::Watermark;
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tiered::catalog::{Catalog, Class, Object, ObjectKey, QueueName};
 use tiered::queue::Queue;
 use tiered::record::Record;
+use tiered::retention::{Master, Retention};
 
 const OBJECT_BYTES_DEFAULT: u64 = 64 << 20;
 const OBJECT_BYTES_MIN: u64 = 4 << 10;
@@ -30,6 +32,12 @@ pub(crate) struct State {
     pub(crate) catalog: RefCell<Catalog>,
     pub(crate) watermark: Watermark,
     pub(crate) status: RefCell<Status>,
+    /// The settings before any runtime update.
+    pub(crate) started_with: Settings,
+    /// See [`crate::retention`].
+    pub(crate) master: OnceCell<Master>,
+    /// The topics that lacked the `reserve.time` of their queues when this master began.
+    pub(crate) undeclared: RefCell<BTreeSet<Arc<str>>>,
     /// Retention needs the rest of the log uploaded now.
     pub(crate) is_flush_wanted: Cell<bool>,
     /// See [`crate::slave_check`].
@@ -132,21 +140,34 @@ impl State {
     /// the previous one.
     pub(crate) fn reserve_hours(&self, name: &QueueName, queue: &Queue) -> u32 {
         match self.class_of(&name.0) {
-            Some(Class::Tiered(hours)) if !self.is_deleted(name, queue, u64::MAX) => hours,
+            Some(Class::Tiered(0))
+                if self.undeclared.borrow().contains(&name.0)
+                    && self.retention(0) <= self.retention(queue.reserve_hours) =>
+            {
+                queue.reserve_hours
+            }
+            Some(Class::Tiered(hours)) if !self.is_deleted(name, queue, u64::MAX) => {
+                if hours > 0 {
+                    self.undeclared.borrow_mut().remove(&name.0);
+                }
+                hours
+            }
             _ => queue.reserve_hours,
         }
     }
 
+    pub(crate) fn recorded_retention(&self) -> Option<Retention> {
+        self.catalog.borrow().head()?.retention.as_deref().cloned()
+    }
+
+    /// The age at which messages with this `reserve.time` expire. Without a recorded retention, they never do.
     pub(crate) fn retention(&self, reserve_hours: u32) -> Duration {
-        let hours = match reserve_hours {
-            0 => {
-                self.shard
-                    .context
-                    .settings()
-                    .config
-                    .tiered_store_file_reserved_time_hours
-            }
-            hours => hours.into(),
+        let catalog = self.catalog.borrow();
+        let recorded = catalog.head().and_then(|head| head.retention.as_ref());
+        let hours = match (recorded.filter(|recorded| recorded.deletes), reserve_hours) {
+            (None, _) => u64::MAX,
+            (Some(recorded), 0) => recorded.hours,
+            (Some(_), hours) => hours.into(),
         };
         Duration::from_secs(hours.saturating_mul(3600))
     }

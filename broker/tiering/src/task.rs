@@ -5,7 +5,7 @@
 use crate::state::State;
 use crate::upload::Uploader;
 use crate::writer::{self, Writer};
-use crate::{Error, maintenance};
+use crate::{Error, full_bucket, maintenance, retention};
 use runtime::Instant;
 use runtime::sync::race;
 use std::rc::Rc;
@@ -23,6 +23,7 @@ struct Task {
     uploader: Option<Uploader>,
     /// A new master's configuration, such as the encryption key, may differ from that of the last snapshot.
     wants_snapshot: bool,
+    has_begun: bool,
     maintained_at: Instant,
     is_maintenance_complete: bool,
     failures: u32,
@@ -53,6 +54,7 @@ pub(crate) async fn run(state: Rc<State>) {
         state,
         uploader: None,
         wants_snapshot: true,
+        has_begun: false,
         maintained_at: Instant::now(),
         is_maintenance_complete: false,
         failures: 0,
@@ -72,38 +74,46 @@ impl Task {
             None => Uploader::new(Writer::open(&self.state).await?, self.wants_snapshot),
         };
         let uploader = self.uploader.insert(uploader);
+        if !self.has_begun {
+            retention::begin(&self.state, &uploader.writer.head()).await?;
+            self.has_begun = true;
+        }
+        full_bucket::remove_freed(uploader, &self.state).await?;
         let has_uploaded = uploader.upload_if_due().await?;
+        uploader.publish_retention().await?;
         self.wants_snapshot = uploader.wants_snapshot();
         let state = &self.state;
-        let interval = Duration::from_millis(
-            state
-                .shard
-                .context
-                .settings()
-                .config
-                .tiered_store_delete_file_interval_ms,
-        );
         let has_garbage = state
             .catalog
             .borrow()
             .head()
             .is_some_and(|head| head.to_revise.is_some());
         let is_urgent = has_garbage || !self.is_maintenance_complete;
-        if self.maintained_at.elapsed()
-            >= if is_urgent {
-                interval.min(MAINTENANCE_SOON)
-            } else {
-                interval
-            }
-        {
+        if self.maintained_at.elapsed() >= maintenance_interval(state, is_urgent) {
             let outcome = maintenance::run(uploader).await;
             (self.maintained_at, self.is_maintenance_complete) = (Instant::now(), outcome.is_ok());
-            if let Err(error) = &outcome {
-                tracing::warn!(shard = state.shard.id.get(), %error, "failed to clean up the bucket; will retry");
+            if outcome.as_ref().is_err_and(Error::is_bucket_full) {
+                self.make_room().await;
             }
-            state.status.borrow_mut().maintenance_error = outcome.err().map(|error| error.to_string());
+            self.note_cleanup(outcome);
         }
         Ok(has_uploaded)
+    }
+
+    async fn make_room(&mut self) {
+        let mut outcome = full_bucket::make_room(&self.state).await;
+        if let Some(uploader) = &self.uploader {
+            outcome = outcome.and(maintenance::delete_unlisted(&uploader.writer).await);
+        }
+        (self.maintained_at, self.is_maintenance_complete) = (Instant::now(), false);
+        self.note_cleanup(outcome);
+    }
+
+    fn note_cleanup(&self, outcome: Result<(), Error>) {
+        if let Err(error) = &outcome {
+            tracing::warn!(shard = self.state.shard.id.get(), %error, "failed to clean up the bucket; will retry");
+        }
+        self.state.status.borrow_mut().maintenance_error = outcome.err().map(|error| error.to_string());
     }
 
     async fn succeeded(&mut self, has_uploaded: bool) {
@@ -136,7 +146,20 @@ impl Task {
                 log_failure(&self.state, error);
             }
         }
+        if error.is_bucket_full() && self.maintained_at.elapsed() >= maintenance_interval(&self.state, true) {
+            self.make_room().await;
+        }
         runtime::sleep(PAUSE_MIN.saturating_mul(1 << self.failures.min(8)).min(PAUSE_MAX)).await;
+    }
+}
+
+fn maintenance_interval(state: &State, is_urgent: bool) -> Duration {
+    let settings = state.shard.context.settings();
+    let interval = Duration::from_millis(settings.config.tiered_store_delete_file_interval_ms);
+    if is_urgent {
+        interval.min(MAINTENANCE_SOON)
+    } else {
+        interval
     }
 }
 

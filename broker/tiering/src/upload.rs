@@ -4,11 +4,11 @@
 
 mod snapshots;
 
-use crate::Error;
 use crate::draft::Draft;
 use crate::scan::{self, Read, Scanned};
 use crate::state::State;
 use crate::writer::{self, Writer};
+use crate::{Error, retention};
 use engine::LogPosition;
 use runtime::sync::join_all;
 use runtime::{Instant, JoinHandle, TimeSlice};
@@ -19,6 +19,7 @@ use std::time::Duration;
 use tiered::catalog::{Change, Class, Head, Object, QueueName};
 use tiered::messages::{self, Message, Run};
 use tiered::queue::Queue;
+use tiered::retention::Retention;
 use tiered::{manifests, tables};
 
 /// The ranges that one manifest covers at most. They are uploaded in parallel as far as memory allows.
@@ -41,6 +42,8 @@ pub(crate) struct Uploader {
     committed_at: Instant,
     wants_snapshot: bool,
     has_failed: bool,
+    /// The retention in this uploader's last manifest.
+    published: Option<Box<Retention>>,
 }
 
 impl Uploader {
@@ -55,6 +58,7 @@ impl Uploader {
             committed_at: Instant::now(),
             wants_snapshot,
             has_failed: false,
+            published: None,
         };
         uploader.advance(&head);
         uploader.state.is_flush_wanted.set(true);
@@ -87,11 +91,22 @@ impl Uploader {
 
     pub(crate) async fn commit(&mut self, mut draft: Draft) -> Result<(), Error> {
         self.settle(&mut draft);
+        let shortened = draft.shortened.iter().map(|hours| (*hours, draft.head.uploaded));
+        let retention = retention::update(&self.state, |retention| retention.shortened_below.extend(shortened));
+        draft.head.retention = retention.await?.map(Box::new);
         let head = draft.head.clone();
         self.writer.commit(draft).await?;
         self.advance(&head);
-        self.committed_at = Instant::now();
+        (self.committed_at, self.published) = (Instant::now(), head.retention);
         Ok(())
+    }
+
+    /// Writes a manifest if a restore would otherwise find an outdated retention.
+    pub(crate) async fn publish_retention(&mut self) -> Result<(), Error> {
+        match (self.state.recorded_retention(), &self.published) {
+            (Some(recorded), Some(published)) if !recorded.differs_from(published) => Ok(()),
+            _ => self.commit(self.draft()).await,
+        }
     }
 
     fn advance(&mut self, head: &Head) {
@@ -255,9 +270,14 @@ impl Uploader {
         for (topic, queues) in scanned.topics {
             let (class, mut count) = (self.state.class_of(&topic).unwrap_or(Class::Tiered(0)), 0);
             for (queue_id, runs) in queues {
-                for messages in runs {
+                let name = (Arc::clone(&topic), queue_id);
+                for mut messages in runs {
+                    self.skip_reused_offsets(draft, &name, &mut messages);
+                    if messages.is_empty() {
+                        continue;
+                    }
                     count += messages.len() as u64;
-                    let (class, run) = add_run(draft, (Arc::clone(&topic), queue_id), class, messages);
+                    let (class, run) = add_run(draft, name.clone(), class, messages);
                     classes.entry(class).or_default().push(run);
                 }
                 slice.step().await;
@@ -278,23 +298,40 @@ impl Uploader {
         encoders
     }
 
+    /// A queue whose offsets go back without a deletion record has lost its floor. That does not justify deleting its
+    /// history, and the bucket cannot hold two messages at one offset, so the later ones stay only in the local log.
+    fn skip_reused_offsets(&self, draft: &mut Draft, name: &QueueName, messages: &mut Vec<Message>) {
+        let Some(queue) = draft.queue(name) else { return };
+        if self.state.is_deleted(name, &queue, messages[0].point.position + 1) {
+            return draft.delete_queue(name);
+        }
+        let count = messages.partition_point(|message| message.point.queue_offset < queue.end());
+        if count > 0 {
+            tracing::error!(
+                topic = &*name.0,
+                queue_id = name.1,
+                count,
+                "tiered storage has other messages at these offsets; skipping their upload"
+            );
+            self.state.status.borrow_mut().dropped_bytes += messages
+                .drain(..count)
+                .map(|message| message.record.len() as u64)
+                .sum::<u64>();
+        }
+    }
+
     /// Continues after a range that cannot be read, in which any queue may have been deleted.
     async fn skip(&self, draft: &mut Draft, position: u64, chain: Option<u32>) {
         runtime::mark!("upload skipped a range");
         (draft.head.uploaded, draft.head.chain, draft.head.complete_from) = (position, chain, position);
-        let (engine, mut slice) = (&self.state.shard.engine, TimeSlice::start());
+        let mut slice = TimeSlice::start();
         for entry in writer::entries(&self.state) {
             if let Change::Queue(name, _) = entry
                 && let Some(queue) = draft.queue(&name)
-            {
-                let local_end = engine
-                    .find_queue(&name.0, name.1)
-                    .map_or(0, |slot| engine.committed_bounds(slot).1.0);
                 // A later deletion is still in the log, and a failover may undo it.
-                let has_restarted = local_end < queue.end() && engine.deleted_at(&name.0, name.1) < position;
-                if has_restarted || self.state.is_deleted(&name, &queue, position) {
-                    draft.delete_queue(&name);
-                }
+                && self.state.is_deleted(&name, &queue, position)
+            {
+                draft.delete_queue(&name);
             }
             slice.step().await;
         }
@@ -315,12 +352,6 @@ fn add_run(draft: &mut Draft, name: QueueName, class: Class, messages: Vec<Messa
     let Class::Tiered(hours) = class else {
         return (class, run);
     };
-    if draft
-        .queue(&name)
-        .is_some_and(|queue| queue.is_deleted || first.queue_offset < queue.end())
-    {
-        draft.delete_queue(&name);
-    }
     let mut queue = draft
         .queue(&name)
         .map_or_else(|| Queue::new(first, hours), Arc::unwrap_or_clone);

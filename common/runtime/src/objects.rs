@@ -27,6 +27,9 @@ pub enum Error {
     /// The configuration is wrong, for example the credentials or the bucket. The text includes the fix.
     #[error("{0}")]
     Refused(String),
+    /// A quota is exceeded, or the server has no space. Deletions still work.
+    #[error("the bucket is full: {0}; fix: enlarge it, or shorten the retention")]
+    Full(String),
     /// A retry may succeed.
     #[error("{0}")]
     Unavailable(String),

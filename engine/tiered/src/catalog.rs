@@ -4,6 +4,7 @@
 
 use crate::pages::Table;
 use crate::queue::Queue;
+use crate::retention::Retention;
 use engine::StoreIdentity;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -77,6 +78,9 @@ pub struct Head {
     /// maintenance pass, and one that a pass has begun.
     pub to_revise: Option<Range<u64>>,
     pub in_revision: Option<Range<u64>>,
+    /// `None` if 0.2.0 wrote the head, or nothing is uploaded yet.
+    #[serde(skip)]
+    pub retention: Option<Box<Retention>>,
 }
 
 /// The store that owns a prefix.
@@ -135,6 +139,10 @@ impl Catalog {
     #[must_use]
     pub fn head(&self) -> Option<&Head> {
         self.head.as_ref()
+    }
+
+    pub(crate) fn head_mut(&mut self) -> Option<&mut Head> {
+        self.head.as_mut()
     }
 
     /// The total size of the objects.

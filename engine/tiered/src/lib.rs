@@ -18,6 +18,7 @@ pub mod prefix;
 pub mod queue;
 pub mod record;
 pub mod restore;
+pub mod retention;
 pub mod tables;
 pub mod verify;
 

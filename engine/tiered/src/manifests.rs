@@ -3,7 +3,7 @@
 //! A manifest lists changes of the catalog. A *full* one lists the whole catalog, so that earlier ones can be deleted.
 //!
 //! ```text
-//! format u8 | Manifest | checksum u32
+//! format u8 | Manifest | Retention, if any | checksum u32
 //! ```
 //!
 //! A manifest is only ever created, so two writers cannot both extend the same one. A writer that was paused for long
@@ -13,6 +13,7 @@
 use crate::catalog::{Catalog, Change, Head};
 use crate::prefix::{MANIFESTS, Prefix};
 use crate::record::encode;
+use crate::retention::Retention;
 use crate::{Error, FORMAT, checksum};
 use bytes::Bytes;
 use runtime::sync::join_all;
@@ -43,6 +44,14 @@ pub struct Chain {
     pub newest: u64,
 }
 
+impl Manifest {
+    fn decode(encoded: &[u8]) -> postcard::Result<Manifest> {
+        let (mut manifest, trailer): (Manifest, _) = postcard::take_from_bytes(encoded)?;
+        manifest.head.retention = Retention::from_trailer(trailer)?;
+        Ok(manifest)
+    }
+}
+
 fn name_of(number: u64) -> String {
     format!("{MANIFESTS}/{number:020}")
 }
@@ -61,7 +70,7 @@ async fn read(prefix: &Prefix, number: u64, size: u64) -> Result<Manifest, Error
     let decode = async |bytes: Bytes| {
         let name = name.clone();
         runtime::low_priority::run(move || match checksum::strip(&name, 0, &bytes)?.split_first() {
-            Some((&FORMAT, encoded)) => postcard::from_bytes(encoded).map(Ok).map_err(|error| error.to_string()),
+            Some((&FORMAT, encoded)) => Manifest::decode(encoded).map(Ok).map_err(|error| error.to_string()),
             Some((&format, _)) => Ok(Err(format)),
             None => Err("it is empty".to_owned()),
         })
@@ -198,6 +207,9 @@ impl Chain {
         };
         let bytes = runtime::low_priority::run(move || {
             let mut bytes = encode(&manifest, vec![FORMAT]);
+            if let Some(retention) = &manifest.head.retention {
+                bytes = encode(retention, bytes);
+            }
             checksum::append(&name_of(newest), &mut bytes, 0);
             Bytes::from(bytes)
         });

@@ -69,6 +69,12 @@ impl Queue {
         self.min.position..self.last.position + 1
     }
 
+    /// Whether a run belongs to this queue and not to a deleted one, and has not expired.
+    #[must_use]
+    pub fn has_run(&self, since: u64, last: Point) -> bool {
+        self.since == since && last.position >= self.min.position
+    }
+
     /// Adds a run, and returns its children, oldest first.
     pub fn push(&mut self, first: Point, last: Point) -> Vec<Mark> {
         let mut root = Mark {

@@ -1,10 +1,11 @@
 //! The log records that keep a copy of the catalog on every replica.
 //!
 //! With the copy, a broker knows the bounds of its queues and what it may delete, even while the bucket is unreachable.
-//! A payload is [`FORMAT`] followed by a [`Record`].
+//! A payload is [`FORMAT`] followed by a [`Record`], and by the [`Retention`] of its head if it has one.
 
 use crate::FORMAT;
 use crate::catalog::{Catalog, Change, Head};
+use crate::retention::Retention;
 use metadata::meta::Meta;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +14,8 @@ const RECORD_SIZE: usize = 8 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
-    /// A master has turned tiered storage on, and has not reached the bucket yet.
+    /// A master has turned tiered storage on, and has not reached the bucket yet. If the head has a retention, only
+    /// that applies; 0.2.0 ignores such a record, because its catalog has a head already.
     Begun(Head),
     /// Some of the changes of this manifest. The last of them sets the head.
     Committed(u64, Vec<Change>),
@@ -29,16 +31,44 @@ pub enum Record {
 pub struct InvalidRecord;
 
 impl Record {
+    /// The record that replaces the retention.
+    #[must_use]
+    pub fn of_retention(retention: Retention) -> Record {
+        Record::Begun(Head {
+            retention: Some(Box::new(retention)),
+            ..Head::default()
+        })
+    }
+
     #[must_use]
     pub fn to_meta(&self) -> Meta {
-        Meta::Tiered(encode(self, vec![FORMAT]))
+        let mut payload = encode(self, vec![FORMAT]);
+        if let Some(retention) = self.clone().head_mut().and_then(|head| head.retention.as_ref()) {
+            payload = encode(retention, payload);
+        }
+        Meta::Tiered(payload)
+    }
+
+    fn head_mut(&mut self) -> Option<&mut Head> {
+        match self {
+            Record::Begun(head) | Record::Reset(Some(head)) => Some(head),
+            Record::Committed(_, changes) => match changes.last_mut()? {
+                Change::Head(head) => Some(head),
+                _ => None,
+            },
+            Record::Reset(None) | Record::Entries(_) => None,
+        }
     }
 
     /// # Errors
     /// [`InvalidRecord`]
     pub fn decode(payload: &[u8]) -> Result<Record, InvalidRecord> {
         let encoded = payload.strip_prefix(&[FORMAT]).ok_or(InvalidRecord)?;
-        postcard::from_bytes(encoded).map_err(|_error| InvalidRecord)
+        let (mut record, trailer): (Record, _) = postcard::take_from_bytes(encoded).map_err(|_error| InvalidRecord)?;
+        if let Some(head) = record.head_mut() {
+            head.retention = Retention::from_trailer(trailer).map_err(|_error| InvalidRecord)?;
+        }
+        Ok(record)
     }
 
     /// A new slave receives a snapshot and then older records. They are ignored, because a catalog that went back would
@@ -46,6 +76,11 @@ impl Record {
     pub fn apply_to(self, catalog: &mut Catalog) {
         let applied = catalog.head().map(|head| head.manifest);
         match self {
+            Record::Begun(begun) if begun.retention.is_some() => {
+                if let Some(head) = catalog.head_mut() {
+                    head.retention = begun.retention;
+                }
+            }
             Record::Begun(head) if applied.is_none() => catalog.apply(Change::Head(head)),
             Record::Committed(manifest, _) if applied >= Some(manifest) => {}
             Record::Begun(_) => {}
@@ -54,10 +89,27 @@ impl Record {
                 head.into_iter().for_each(|head| catalog.apply(Change::Head(head)));
             }
             Record::Committed(_, changes) | Record::Entries(changes) => {
-                changes.into_iter().for_each(|change| catalog.apply(change));
+                for mut change in changes {
+                    if let Change::Head(head) = &mut change {
+                        keep_logged_retention(head, catalog);
+                    }
+                    catalog.apply(change);
+                }
             }
         }
     }
+}
+
+/// The retention changes in the log first, so a manifest's copy only adds what the log has missed.
+fn keep_logged_retention(committed: &mut Head, catalog: &Catalog) {
+    let Some(mut logged) = catalog.head().and_then(|head| head.retention.clone()) else {
+        return;
+    };
+    match &committed.retention {
+        Some(committed) => logged.merge(committed),
+        None => logged.master = None,
+    }
+    committed.retention = Some(logged);
 }
 
 /// Whether the metadata of a checkpoint shows that the shard uses tiered storage.

@@ -14,7 +14,7 @@ use tiered::tables::SecretKey;
 const KEY: &str = "0123456789abcdef";
 
 /// Destroys the broker's disk, and restores its store.
-fn restore(world: &World, key: Option<&'static str>) -> Result<Restored, Error> {
+pub(super) fn restore(world: &World, key: Option<&'static str>) -> Result<Restored, Error> {
     let simulation = &world.simulation;
     simulation.kill(world.broker);
     let run = async move {

@@ -10,7 +10,7 @@ use protocol::response_code::ResponseCode;
 use tiered::catalog::Class;
 
 /// Lets hours pass without simulating them, and then a cleanup.
-fn skip_hours(world: &World, hours: u64) {
+pub(super) fn skip_hours(world: &World, hours: u64) {
     world.simulation.pause(world.broker);
     world.run_for(hours * 3600);
     world.simulation.resume(world.broker);

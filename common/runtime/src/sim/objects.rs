@@ -35,6 +35,7 @@ pub(crate) struct Store {
     /// By the time at which they take effect.
     late: BTreeMap<(u64, u64), Write>,
     faults: ObjectFaults,
+    capacity: Option<usize>,
     requests: BTreeMap<Operation, u64>,
 }
 
@@ -48,10 +49,16 @@ impl Store {
     fn write(&mut self, write: Write) -> Result<(), Error> {
         match write {
             Write::Create(name, _) if self.objects.contains_key(&name) => return Err(Error::AlreadyExists),
+            Write::Create(_, bytes) if !self.has_room(bytes.len()) => return Err(Error::Full("simulated".to_owned())),
             Write::Create(name, bytes) => self.objects.insert(name, bytes),
             Write::Delete(name) => self.objects.remove(&name),
         };
         Ok(())
+    }
+
+    fn has_room(&self, bytes: usize) -> bool {
+        let used = || self.objects.values().map(Bytes::len).sum::<usize>();
+        self.capacity.is_none_or(|capacity| used() + bytes <= capacity)
     }
 
     fn apply_late_writes(&mut self, now: u64) {
@@ -178,6 +185,11 @@ async fn request<T>(operation: Operation, serve: impl FnOnce(&mut Store) -> Resu
 impl Simulation {
     pub fn set_object_faults(&self, faults: ObjectFaults) {
         self.world.objects.borrow_mut().faults = faults;
+    }
+
+    /// Limits the total size of all objects.
+    pub fn set_object_capacity(&self, bytes: usize) {
+        self.world.objects.borrow_mut().capacity = Some(bytes);
     }
 
     /// All objects, by the URL of their bucket followed by a slash and their name.

@@ -152,6 +152,12 @@ fn check_broker(broker: &Broker, limits: &ServerLimits) -> Vec<Finding> {
     };
     let mut findings = capacity::findings(&about, &response.statistics);
     findings.extend(tiered::findings(&about, &response.statistics));
+    if broker.id == 0 {
+        findings.extend(tiered::inherited_retention(
+            (&about, &broker.address),
+            &response.statistics,
+        ));
+    }
     findings.extend(response.incomplete.iter().map(|failure| unchecked(&about, failure)));
     let text = |name: &str| response.statistics.get(name).map_or("", String::as_str);
     for (name, reason) in response.statistics.iter().filter(|(name, _)| name.ends_with("Fenced")) {

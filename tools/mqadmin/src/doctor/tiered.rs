@@ -74,6 +74,26 @@ pub(super) fn findings(about: &str, statistics: &BTreeMap<String, String>) -> Ve
     findings
 }
 
+/// Reports the values of a master that do not apply, because its replica group has a longer retention.
+pub(super) fn inherited_retention(
+    (about, address): (&str, &str),
+    statistics: &BTreeMap<String, String>,
+) -> Vec<Finding> {
+    let finding = |(key, field): (&'static str, &str)| {
+        let own = statistics.get(&format!("config.{key}"))?;
+        let applied = statistics
+            .get(field)
+            .filter(|applied| !applied.eq_ignore_ascii_case(own))?;
+        let cause = format!("it has {key}={own}, but the value {applied} of its replica group keeps more, and applies");
+        let command = format!("mqadmin updateBrokerConfig -b {address} -k {key} -v {applied}");
+        let fix = format!("run `{command}`; with {own} instead, it deletes the older history");
+        let finding = warning("tiered_retention_inherited", about, cause, &fix).with("command", command);
+        Some(finding.with("key", key).with("value", own).with("applied", applied))
+    };
+    let fields = ["tieredStoreRetentionHours", "tieredStoreRetentionDeletes"];
+    RETENTION_KEYS.into_iter().zip(fields).filter_map(finding).collect()
+}
+
 /// An error that needs an operator ends with its own fix.
 fn split_fix(reason: &str) -> (&str, Option<&str>) {
     let parts = reason.split_once("; fix: ");
@@ -110,7 +130,9 @@ pub(super) fn differing_settings(
             (Ok(now_hours), Ok(after_hours)) => after_hours < now_hours,
             _ => after == "true",
         };
-        let cause = format!("it has {key}={after} and its master has {now}, so a failover would change the retention");
+        let cause = format!(
+            "it has {key}={after} and its master has {now}, so the retention can depend on which is the master"
+        );
         let fix = format!("mqadmin updateBrokerConfig -b {address} -k {key} -v {now}");
         let finding = warning("tiered_settings_differ", about, cause, &fix).error_if(deletes_more);
         Some(
@@ -163,6 +185,19 @@ mod tests {
         let pairs = [(&on, &off), (&on, &on), (&off, &on), (&off, &off)];
         let found = pairs.map(|(master, slave)| unprepared_slave(String::new(), master, slave).is_some());
         assert_eq!(found, [true, false, false, false]);
+    }
+
+    #[test]
+    fn a_master_whose_retention_does_not_apply_is_reported() {
+        let count = |applied: &str| {
+            let statistics = [
+                ("config.tieredStoreFileReservedTime", "72"),
+                ("tieredStoreRetentionHours", applied),
+            ];
+            let statistics = statistics.map(|(key, value)| (key.to_owned(), value.to_owned()));
+            inherited_retention(("master", "10.0.0.1:10911"), &statistics.into()).len()
+        };
+        assert_eq!([count("72"), count("2160")], [0, 1]);
     }
 
     #[test]
