@@ -18,6 +18,14 @@ pub fn is_restore_gap(queue_offsets: &Range<i64>) -> bool {
     queue_offsets.end.saturating_sub(queue_offsets.start) >= RESTORE_OFFSET_GAP / 2
 }
 
+/// The messages in a range of a queue's offsets; see [`crate::Shard::backlog`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Backlog {
+    /// The offset of the first one, or the end of the range.
+    pub first: i64,
+    pub count: i64,
+}
+
 /// A read from an archive. [`ReadError::Lost`] is the only error that lets the reader skip messages.
 pub type ArchiveRead<'a, T> = Pin<Box<dyn Future<Output = Result<T, ReadError>> + 'a>>;
 
@@ -43,6 +51,11 @@ pub struct Archived {
 pub trait Archive {
     /// The archived offsets of a queue, which may have holes. `None` if there are none.
     fn offsets(&self, queue: QueueSlot) -> Option<Range<i64>>;
+
+    /// The ranges within [`Archive::offsets`] that restores have skipped, in order. They are found without I/O.
+    fn restore_gaps(&self, _queue: QueueSlot) -> Vec<Range<i64>> {
+        Vec::new()
+    }
 
     fn preference(&self) -> ArchivePreference;
 

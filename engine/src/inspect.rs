@@ -120,6 +120,15 @@ pub fn deletion_of(metadata: &Metadata<'_>) -> Option<Deletion> {
     }
 }
 
+/// The topic, queue id and next offset of a queue, if a metadata record advances it to that offset.
+#[must_use]
+pub fn next_offset_of(metadata: &Metadata<'_>) -> Option<(String, u32, i64)> {
+    match MetadataAdds::of(metadata.kind, metadata.payload) {
+        MetadataAdds::BeginsQueue(begin) => Some((begin.topic, begin.queue_id, begin.queue_offset)),
+        _ => None,
+    }
+}
+
 /// Whether this version of the engine interprets a metadata record itself. Such a record needs no copy in a store that
 /// receives the resulting queues with their messages and offsets.
 #[must_use]

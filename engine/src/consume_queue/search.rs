@@ -42,6 +42,14 @@ impl ConsumeQueues {
         }
     }
 
+    /// The offsets without entries around this one; `None` if it has an entry or is outside the queue.
+    pub(crate) async fn hole_at(&self, slot: QueueSlot, queue_offset: i64) -> Result<Option<Range<i64>>, IndexError> {
+        Ok(match self.locate(slot, queue_offset).await? {
+            Place::Hole { first, end } => Some(first..end),
+            _ => None,
+        })
+    }
+
     /// The first run or corrupt group that has retained entries among these offsets, apart from the tail.
     async fn first_span(&self, slot: QueueSlot, offsets: Range<i64>) -> Result<Option<Span>, IndexError> {
         let mut next = offsets.start;
