@@ -7,6 +7,9 @@
 //! - Every acknowledged message is delivered to each subscribed group, unless retention or an explicit command removed
 //!   it. Retention may not remove pending timers, retries, half messages, in-flight messages or the newest value of a
 //!   compacted key.
+//! - No message that the operator's retention covers is deleted, even if it is consumed, or replicas differ in
+//!   configuration and clock ([`deletions`]).
+//! - Sends resume on a full disk when consuming and expiry can free enough space ([`full_disk`]).
 //! - Queue offsets never go back, one broker acknowledges per epoch, and ordered consumers see FIFO order.
 //! - An acknowledged message is on `minInSyncReplicas` disks.
 //! - Master, slaves, restarted brokers and brokers with rebuilt indexes have the same [`digest`].
@@ -20,9 +23,12 @@
 mod actions;
 mod configuration;
 mod consumers;
+mod deletions;
 mod digest;
 mod endings;
 mod faults;
+mod full_disk;
+mod intent;
 pub(crate) mod ledger;
 mod link;
 pub(crate) mod logs;
@@ -31,6 +37,7 @@ pub mod plan;
 mod producers;
 mod recovery;
 mod site;
+mod static_topic;
 mod tiered;
 mod topics;
 mod verify;
@@ -40,6 +47,25 @@ use crate::run::Outcome;
 use logs::Logs;
 use plan::Plan;
 use site::{Site, Stop};
+
+/// The coverage marks that a run of many seeds must hit.
+pub(crate) const MARKS: [&str; 7] = [
+    "LMQ pulled",
+    "lite topic popped",
+    "static queue moved",
+    "moved static queue pulled",
+    "slave with other settings promoted",
+    "backlog consumed on a full disk",
+    "sends resumed on a disk that was full",
+];
+/// The further marks of `--tiered`.
+pub(crate) const TIERED_MARKS: [&str; 5] = [
+    "history expired in the bucket",
+    "bucket retention changed by a command",
+    "bucket retention changed in the files",
+    "restored with a shorter retention",
+    "restored days later",
+];
 
 /// Runs one seed.
 pub(crate) fn run(seed: u64, options: &Options) -> Outcome {
@@ -87,6 +113,9 @@ impl Site {
         self.wait(self.draw_ms(self.plan.pause_ms));
         self.verify_delivery()?;
         self.verify_equal_state()?;
+        if self.plan.drains_full_disks {
+            self.verify_full_disk_drains()?;
+        }
         if self.plan.tiering.is_some() {
             self.verify_bucket()?;
         }

@@ -76,6 +76,8 @@ fn verdict(arguments: &Arguments, totals: &Totals, failures: usize) -> Result<()
     let missing = match &arguments.option_words()[..] {
         [] => totals.missing(),
         [_only] if arguments.correlated => totals.missing_in_correlated_mode(),
+        [_only] if arguments.operator => totals.missing_in_operator_mode(false),
+        [_operator, _tiered] if arguments.tiered => totals.missing_in_operator_mode(true),
         _ => Vec::new(),
     };
     if totals.get("seeds") >= COVERAGE_SEEDS && !missing.is_empty() {

@@ -89,6 +89,14 @@ impl Totals {
         kinds.chain(marks).filter(|name| self.get(name) == 0).collect()
     }
 
+    /// The marks of operator mode that were never hit.
+    #[must_use]
+    pub fn missing_in_operator_mode(&self, is_tiered: bool) -> Vec<String> {
+        let tiered = crate::operator::TIERED_MARKS.into_iter().filter(|_mark| is_tiered);
+        let marks = crate::operator::MARKS.into_iter().chain(tiered).map(mark_name);
+        marks.filter(|name| self.get(name) == 0).collect()
+    }
+
     /// The marks of correlated mode that were never hit.
     #[must_use]
     pub fn missing_in_correlated_mode(&self) -> Vec<String> {

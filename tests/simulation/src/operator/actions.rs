@@ -21,6 +21,8 @@ impl Site {
         match action {
             Action::Configure => self.configure()?,
             Action::LowerRetention => self.set_retention(self.pick(&[1, 2, 24]).unwrap_or(1)),
+            Action::MisconfigureSlave => self.misconfigure_slave()?,
+            Action::MoveQueue => self.move_queue()?,
             Action::Drain => self.drain_broker(),
             Action::ResizeTopic => self.resize_topic()?,
             Action::RecreateTopic => self.recreate_topic()?,
@@ -58,6 +60,7 @@ impl Site {
             Action::StepClock => self.step_clock(),
             Action::ObjectOutage => self.fail_object_store(),
             Action::ReserveTime => self.change_reserve_time()?,
+            Action::BucketRetention => self.change_bucket_retention(),
         }
         Ok(())
     }
@@ -88,6 +91,7 @@ impl Site {
         let retention = self.ledger.borrow().retention.shortest;
         self.skip_time(retention + HOUR);
         self.wait(self.draw_ms(2_500));
+        self.note_queue_starts();
     }
 
     fn clean(&mut self) {
@@ -192,7 +196,7 @@ impl Site {
     }
 
     /// The id under which the controllers have a live broker at this machine's address.
-    fn broker_id(&self, index: usize) -> Option<i64> {
+    pub(super) fn broker_id(&self, index: usize) -> Option<i64> {
         let group = self.group_at_controllers()?;
         let mut replicas = group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas);
         let replica = replicas.find(|replica| replica.alive && replica.broker_address == self.machines[index].address);
@@ -238,6 +242,7 @@ impl Site {
         }
         self.replace_disk(copy, self.simulation.backup(self.machines[original].node));
         self.machines[copy].backup = None;
+        self.machines[copy].overrides = self.machines[original].overrides.clone();
         self.set_in_service(copy, true);
         Ok(Some((original, copy)))
     }

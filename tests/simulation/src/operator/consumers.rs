@@ -1,12 +1,14 @@
 //! One consumer per group. Consumers pause for long periods, restart from their committed offsets, send messages back,
 //! leave popped messages unacknowledged and repeat old acknowledgements.
 
-use super::ledger::{Id, Kind, Sent};
-use super::link::Link;
+mod lite;
+
+use super::ledger::{Id, Kind, Place, Sent};
+use super::link::{Link, Logical};
 use super::machines::BROKER_NAME;
 use super::plan::Plan;
 use super::producers::{pause, random_level};
-use super::topics::{GROUPS, Group, RETRIES};
+use super::topics::{GROUPS, Group, LITE_NAME, RETRIES, STATIC};
 use bytes::Bytes;
 use client::{Error, ReceivedMessage};
 use protocol::header::Header;
@@ -114,7 +116,7 @@ impl Consumer {
         let master = self.link.master().await?;
         match self.group {
             Group::Pull | Group::Audit => self.pull(&master, stream, queue).await,
-            Group::Pop | Group::Newest | Group::Fifo => self.pop(&master, stream, queue).await,
+            Group::Pop | Group::Newest | Group::Fifo | Group::Lite => self.pop(&master, stream, queue).await,
         }
     }
 
@@ -133,7 +135,7 @@ impl Consumer {
         };
         let code = RequestCode::QUERY_CONSUMER_OFFSET;
         let response: Result<QueryConsumerOffsetResponse, Error> =
-            self.link.client.invoke_for_header(master, code, &header).await;
+            self.link.client.invoke_for_header(master, code, &Logical(header)).await;
         match response {
             Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => Some(0),
             response => Some(self.link.accept(master, response)?.offset),
@@ -146,12 +148,21 @@ impl Consumer {
             None => self.committed_offset(master, stream, queue_id).await?,
         };
         let names = (self.group.name(), self.topic(stream)?);
-        let pulled = self
+        let (pulled, messages) = self
             .link
             .pull(master, names, (queue_id, offset), Duration::ZERO)
             .await?;
-        self.link.ledger.borrow_mut().streams[stream].raise_start(queue_id, pulled.min_offset);
-        for message in pulled.messages().ok()? {
+        // A pull of a static topic reports the bounds of one part, so only a skip shows a deletion.
+        let min_offset = match pulled.min_offset {
+            min_offset if names.1 != STATIC.name => min_offset,
+            min_offset if min_offset > offset => self.link.min_offset(master, names.1, queue_id).await?,
+            _ => 0,
+        };
+        self.link
+            .ledger
+            .borrow_mut()
+            .note_start(master, stream, (queue_id, min_offset));
+        for message in messages {
             let id = self.link.receive(stream, &message)?;
             if !self.draining && message.reconsume_times == 0 && random_below(6) == 0 {
                 self.send_back(master, id, &message).await;
@@ -162,15 +173,20 @@ impl Consumer {
         if pulled.next_begin_offset == offset {
             return Some(false);
         }
+        self.commit(master, stream, (queue_id, pulled.next_begin_offset))
+            .await?;
+        Some(true)
+    }
+
+    async fn commit(&self, master: &str, stream: usize, (queue_id, commit_offset): Place) -> Option<()> {
         let commit = UpdateConsumerOffsetRequest {
             consumer_group: self.group.name().to_owned(),
             topic: self.topic(stream)?.to_owned(),
             queue_id,
-            commit_offset: pulled.next_begin_offset,
+            commit_offset,
         };
-        self.request(master, RequestCode::UPDATE_CONSUMER_OFFSET, &commit)
-            .await?;
-        Some(true)
+        self.request(master, RequestCode::UPDATE_CONSUMER_OFFSET, &Logical(commit))
+            .await
     }
 
     /// If the broker accepts the message, it owes a delivery from the retry topic.
@@ -203,7 +219,11 @@ impl Consumer {
 
     async fn pop(&mut self, master: &str, stream: usize, queue_id: i32) -> Option<bool> {
         let began = Instant::now();
-        let Some(popped) = self.pop_request(master, stream, queue_id).await else {
+        let popped = match self.group {
+            Group::Lite => self.pop_lite_request(master, stream).await,
+            _ => self.pop_request(master, stream, queue_id).await,
+        };
+        let Some(popped) = popped else {
             let mut ledger = self.link.ledger.borrow_mut();
             let subscription = ledger.streams[stream].subscriptions.get_mut(&self.group)?;
             subscription.first_unanswered_pop.get_or_insert(began);
@@ -215,7 +235,7 @@ impl Consumer {
             tracing::info!(id, group = self.group.name(), %receipt, "popped");
             self.link.ledger.borrow_mut().note_pop((stream, id), self.group, began);
             if !self.draining && random_below(4) == 0 {
-                if self.group == Group::Fifo {
+                if matches!(self.group, Group::Fifo | Group::Lite) {
                     break;
                 }
                 self.postpone(master, (stream, id), &receipt, began).await;
@@ -228,7 +248,7 @@ impl Consumer {
                 queue_id: receipt.queue_id,
                 extra_info: receipt.to_string(),
                 offset: receipt.queue_offset,
-                lite_topic: None,
+                lite_topic: (self.group == Group::Lite).then(|| LITE_NAME.to_owned()),
             };
             self.request(master, RequestCode::ACK_MESSAGE, &acknowledgement).await;
             self.receipts.push(acknowledgement);

@@ -73,11 +73,11 @@ impl Site {
             let mut messages = BTreeMap::new();
             for queue in 0..topic.queues_max() {
                 let mut offset = link.min_offset(&address, topic.name, queue).await?;
-                link.ledger.borrow_mut().streams[stream].raise_start(queue, offset);
+                link.ledger.borrow_mut().note_start(&address, stream, (queue, offset));
                 loop {
                     let names = (Group::Audit.name(), topic.name);
-                    let pulled = link.pull(&address, names, (queue, offset), Duration::ZERO).await?;
-                    for message in pulled.messages().ok()? {
+                    let (pulled, found) = link.pull(&address, names, (queue, offset), Duration::ZERO).await?;
+                    for message in found {
                         // One shard of a slave may still lag behind the topic's deletion; the caller tries again.
                         let is_deleted = |id| link.ledger.borrow().is_of_deleted_topic(stream, id);
                         if is_slave && id_of(&message.body).is_some_and(is_deleted) {
@@ -86,7 +86,10 @@ impl Site {
                         messages.insert((queue, message.queue_offset), link.receive(stream, &message)?);
                     }
                     let previous = std::mem::replace(&mut offset, pulled.next_begin_offset);
-                    if offset >= pulled.max_offset || offset == previous && pulled.records.is_empty() {
+                    // A pull of a static topic reports the bounds of one part.
+                    if offset >= pulled.max_offset && !topic.is_static()
+                        || offset == previous && pulled.records.is_empty()
+                    {
                         break;
                     }
                 }
@@ -117,6 +120,7 @@ impl Site {
         let mut digest = read.ok_or_else(unreadable)?;
         for index_of_stream in streams {
             let messages = self.read_stream(index, index_of_stream).ok_or_else(unreadable)?;
+            self.check_kept(index, index_of_stream, &messages)?;
             let stream = &self.ledger.borrow().streams[index_of_stream];
             // Replicas delete expired segments independently, and readers of a compacted topic skip copies by the local
             // queue start.

@@ -2,11 +2,13 @@
 
 use super::machines::{BROKER_MACHINES, DISK_CAPACITY};
 use super::site::{HOUR, Repair, Site};
-use runtime::sim::{Faults, MILLION, Transient};
+use runtime::sim::{Faults, MILLION, NodeId, Transient};
 use std::time::Duration;
 
 /// The furthest that a wall clock is set from the true time.
 pub(super) const CLOCK_OFFSET_MAX: Duration = Duration::from_secs(25 * 3600);
+/// Brokers take a step of up to this size, in either direction, for the true time.
+const CLOCK_TOLERANCE: Duration = HOUR;
 /// A round of forced cleaning may still be running this long after space was freed.
 const CLEANING_ENDS: Duration = Duration::from_secs(2);
 
@@ -39,12 +41,21 @@ impl Site {
             Repair::ObjectStore => self.set_object_faults(false),
             Repair::ResumeTiering => self.set_tiering_paused(false),
             Repair::Heal(one, other) => self.simulation.heal(one, other),
-            Repair::FreeDisk(node) => {
-                self.simulation.fill_disk(node, u64::MAX);
-                let mut ledger = self.ledger.borrow_mut();
-                ledger.retention.pressure_until = Some(self.now() + CLEANING_ENDS);
-                ledger.full_disks -= 1;
-            }
+            Repair::FreeDisk(node) => self.free_disk(node),
+        }
+    }
+
+    /// A full disk excuses deletions only with forced cleaning.
+    pub(super) fn note_full_disk(&self) {
+        self.ledger.borrow_mut().full_disks += usize::from(self.plan.cleans_forcibly);
+    }
+
+    pub(super) fn free_disk(&self, node: NodeId) {
+        self.simulation.fill_disk(node, u64::MAX);
+        if self.plan.cleans_forcibly {
+            let mut ledger = self.ledger.borrow_mut();
+            ledger.retention.pressure_until = Some(self.now() + CLEANING_ENDS);
+            ledger.full_disks -= 1;
         }
     }
 
@@ -130,7 +141,7 @@ impl Site {
         for index in members {
             let node = self.machines[index].node;
             self.simulation.fill_disk(node, DISK_CAPACITY / 100 * free_percent);
-            self.ledger.borrow_mut().full_disks += 1;
+            self.note_full_disk();
             self.repairs.push((
                 self.now() + Duration::from_secs(1) + self.outage(),
                 Repair::FreeDisk(node),
@@ -155,7 +166,6 @@ impl Site {
 
     pub(super) fn step_clock(&mut self) {
         let index = self.pick_server();
-        self.ledger.borrow_mut().retention.clock_error = 2 * CLOCK_OFFSET_MAX;
         for _step in 0..=self.draw(3) {
             let sizes = [Duration::ZERO, Duration::from_secs(3), HOUR, CLOCK_OFFSET_MAX];
             let size = self.pick(&sizes).unwrap_or_default().as_secs().cast_signed() * 1_000;
@@ -170,6 +180,11 @@ impl Site {
         let machine = &mut self.machines[index];
         let by_ms = offset_ms - std::mem::replace(&mut machine.clock_offset_ms, offset_ms);
         if by_ms != 0 {
+            let mut ledger = self.ledger.borrow_mut();
+            ledger.retention.clock_error = 2 * CLOCK_OFFSET_MAX;
+            if let Some(bucket) = &mut ledger.bucket {
+                bucket.clock_error = bucket.clock_error.max(2 * CLOCK_TOLERANCE);
+            }
             self.simulation.shift_wall_clock(machine.node, by_ms);
         }
     }

@@ -5,6 +5,7 @@
 //! start with no known message. A missing deferred message is excused only by such an offset, so one that was destroyed
 //! while pending is detected.
 
+use super::intent::{BucketRetention, Retention, Timeline};
 use super::topics::{Group, Topic};
 use bytes::Bytes;
 use runtime::Instant;
@@ -56,8 +57,8 @@ pub(super) struct Stream {
     /// False from the moment its deletion begins.
     pub(super) live: bool,
     pub(super) queues: i32,
-    /// It was given a `reserve.time` that a seed can outlast.
-    pub(super) may_expire: bool,
+    /// `reserve.time`, where 0 selects the default of the bucket.
+    pub(super) reserve_time: Timeline,
     pub(super) messages: BTreeMap<Id, Sent>,
     pub(super) places: BTreeMap<Place, Id>,
     /// By queue: the highest minimum offset that any replica has reported.
@@ -72,7 +73,7 @@ pub(super) struct Subscription {
     pub(super) consumed: BTreeMap<Id, usize>,
     /// Messages that a broker has confirmed as in flight, with their queue and the time of their delivery.
     pub(super) in_flight: BTreeMap<Id, (i32, Instant)>,
-    /// When each message was first popped, and whether another replica or the bucket may have deleted it by then.
+    /// When each message was first popped, and whether it may have left the log of a replica by then.
     pub(super) first_pops: BTreeMap<Id, (Instant, bool)>,
     /// When a pop first got no response. The broker may have served it at any time since.
     pub(super) first_unanswered_pop: Option<Instant>,
@@ -82,30 +83,6 @@ pub(super) struct Subscription {
     pub(super) recreated: bool,
 }
 
-/// The conditions under which retention may remove messages.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Retention {
-    /// The lowest `fileReservedTime` that was ever requested.
-    pub(super) shortest: Duration,
-    /// When `fileReservedTime` was raised so that nothing expires any more.
-    pub(super) ended: Option<Instant>,
-    /// Until when a disk was full enough for forced cleaning.
-    pub(super) pressure_until: Option<Instant>,
-    /// By how much the ages of messages may appear too high because wall clocks were stepped.
-    pub(super) clock_error: Duration,
-}
-
-impl Retention {
-    fn is_too_old(&self, since: Instant, now: Instant) -> bool {
-        let until = self.ended.unwrap_or(now);
-        since <= until && (until - since) + self.clock_error >= self.shortest
-    }
-
-    pub(super) fn may_remove(&self, began: Instant, now: Instant) -> bool {
-        self.is_too_old(began, now) || self.pressure_until.is_some_and(|until| began <= until)
-    }
-}
-
 /// Everything that clients have observed in one seed.
 #[derive(Debug)]
 pub(super) struct Ledger {
@@ -113,6 +90,9 @@ pub(super) struct Ledger {
     /// By id: the stream to which the message was sent.
     pub(super) origins: Vec<usize>,
     pub(super) retention: Retention,
+    pub(super) bucket: Option<BucketRetention>,
+    /// Without controllers: the master's address, and the lowest `fileReservedTime` that was requested for it.
+    pub(super) fixed_master: Option<(String, Duration)>,
     /// Transactions that stayed open for longer than `fileReservedTime` are moved to a system topic; this is its
     /// length.
     pub(super) given_up: i64,
@@ -120,7 +100,7 @@ pub(super) struct Ledger {
     masters: BTreeMap<String, String>,
     pub(super) violations: Vec<String>,
     pub(super) popped: u64,
-    /// Disks that are full now.
+    /// Disks that are full now, and cleaned forcibly.
     pub(super) full_disks: usize,
     /// Whether another replica can become master.
     pub(super) has_failover: bool,
@@ -138,6 +118,8 @@ impl Ledger {
                 pressure_until: None,
                 clock_error: Duration::ZERO,
             },
+            bucket: None,
+            fixed_master: None,
             given_up: 0,
             masters: BTreeMap::new(),
             violations: Vec::new(),
@@ -148,11 +130,17 @@ impl Ledger {
         }
     }
 
-    pub(super) fn add_stream(&mut self, topic: &'static Topic, queues: i32, groups: impl Iterator<Item = Group>) {
+    pub(super) fn add_stream(
+        &mut self,
+        topic: &'static Topic,
+        queues: i32,
+        groups: impl Iterator<Item = Group>,
+        now: Instant,
+    ) {
         self.streams.push(Stream {
             topic,
             live: true,
-            may_expire: false,
+            reserve_time: Timeline::new(0, now),
             queues,
             messages: BTreeMap::new(),
             places: BTreeMap::new(),
@@ -281,7 +269,7 @@ impl Ledger {
             let unanswered = subscription.first_unanswered_pop.map(|popped| popped.max(sent.began));
             let first_pop = subscription.first_pops.get(&id).map(|(popped, _exposed)| *popped);
             let first_pop = first_pop.into_iter().chain(unanswered).min();
-            let excused = if self.is_in_flight(subscription, id, now) {
+            let excused = if self.is_in_flight(stream, subscription, id, now) {
                 false
             } else if first_pop.is_some_and(|popped| self.retention.is_too_old(popped, now)) {
                 // An abandoned pop expires when retention reaches it, even if the segment then stays.
@@ -305,8 +293,6 @@ impl Ledger {
         owed
     }
 
-    /// Each replica runs retention by itself, so a pop does not bring back a message that a slave has already deleted.
-    /// Nor does it extend the retention of the bucket.
     pub(super) fn note_pop(&mut self, (stream, id): (usize, Id), group: Group, now: Instant) {
         self.popped += 1;
         let stream = &mut self.streams[stream];
@@ -315,21 +301,24 @@ impl Ledger {
             .get(&id)
             .is_some_and(|sent| self.retention.may_remove(sent.began, now));
         if let Some(subscription) = stream.subscriptions.get_mut(&group) {
-            subscription.first_pops.entry(id).or_insert((
-                now,
-                (expirable || self.full_disks > 0) && self.has_failover || expirable && stream.may_expire,
-            ));
+            subscription
+                .first_pops
+                .entry(id)
+                .or_insert((now, expirable || self.full_disks > 0));
         }
     }
 
     /// An unacknowledged pop is kept for one retention period, even if its queue is cleaned or the topic shrinks.
-    pub(super) fn is_in_flight(&self, subscription: &Subscription, id: Id, now: Instant) -> bool {
+    /// Each replica runs retention by itself, so a pop does not bring back a message that a slave has already deleted.
+    /// Nor does it extend the retention of the bucket.
+    pub(super) fn is_in_flight(&self, stream: &Stream, subscription: &Subscription, id: Id, now: Instant) -> bool {
+        let may_be_gone = || self.has_failover || self.may_have_left_bucket(stream, stream.messages[&id].began, now);
         subscription.in_flight.get(&id).is_some_and(|(queue, since)| {
             !subscription.recreated
                 && !subscription
                     .first_pops
                     .get(&id)
-                    .is_some_and(|(_popped, exposed)| *exposed)
+                    .is_some_and(|(_popped, exposed)| *exposed && may_be_gone())
                 && !subscription.resets.contains_key(queue)
                 && !self.retention.is_too_old(*since, now)
         })
@@ -467,7 +456,7 @@ mod tests {
 
     fn ledger_with(kinds: &[Kind], began: Instant) -> Ledger {
         let mut ledger = Ledger::new(HOUR);
-        ledger.add_stream(BULK, 1, [Group::Pop].into_iter());
+        ledger.add_stream(BULK, 1, [Group::Pop].into_iter(), began);
         for kind in kinds {
             let id = ledger.begin(0, 0, *kind, began);
             ledger.acknowledge(0, id);

@@ -2,13 +2,17 @@
 
 use super::ledger::{self, Id, Kind, Ledger};
 use super::machines::BROKER_NAME;
+use super::topics::{LMQ, STATIC};
 use bytes::Bytes;
 use client::{Admin, Client, Decision, Producer, PullConsumer, PullResult, ReceivedMessage};
+use protocol::ext::ExtFields;
 use protocol::frame::Frame;
-use protocol::header::Header;
 use protocol::header::offset::{GetMinOffsetRequest, GetMinOffsetResponse};
 use protocol::header::pull::{PullHeader, pull_flag};
+use protocol::header::topic::DeleteTopicRequest;
 use protocol::header::transaction::CheckTransactionStateRequest;
+use protocol::header::{Header, HeaderError};
+use protocol::header_writer::HeaderWriter;
 use protocol::message::record::RecordView;
 use protocol::request_code::RequestCode;
 use remoting::{Connection, Handler};
@@ -100,14 +104,14 @@ impl Link {
         None
     }
 
-    /// Pulls from a queue offset; the broker may hold the request for `hold`.
+    /// Pulls from a queue offset; the broker may hold the request for `hold`. The messages have logical places.
     pub(super) async fn pull(
         &self,
         address: &str,
         (group, topic): (&str, &str),
         (queue_id, queue_offset): ledger::Place,
         hold: Duration,
-    ) -> Option<PullResult> {
+    ) -> Option<(PullResult, Vec<ReceivedMessage>)> {
         let header = PullHeader {
             consumer_group: group.into(),
             topic: topic.into(),
@@ -130,7 +134,10 @@ impl Link {
         let response = rpc.invoke(
             address,
             request,
-            |out| header.encode(out),
+            |out| {
+                header.encode(out);
+                out.put_bool("lo", true);
+            },
             Bytes::new(),
             REQUEST_LIMIT + hold,
         );
@@ -139,7 +146,29 @@ impl Link {
             address: address.to_owned(),
             error,
         });
-        self.accept(address, response.and_then(|frame| PullConsumer::result(address, frame)))
+        let frame = self.accept(address, response)?;
+        let delta: i64 = frame.ext().number("offsetDelta").unwrap_or(0);
+        let pulled = self.accept(address, PullConsumer::result(address, frame))?;
+        let mut messages = pulled.messages().ok()?;
+        for message in &mut messages {
+            if topic == STATIC.name {
+                (message.queue_id, message.queue_offset) = (queue_id, message.queue_offset + delta);
+            }
+            if delta > 0 {
+                runtime::mark::hit("moved static queue pulled");
+            } else if topic == LMQ.name {
+                runtime::mark::hit("LMQ pulled");
+            }
+        }
+        Some((pulled, messages))
+    }
+
+    pub(super) async fn delete_topic(&self, master: &str, topic: &str) -> Result<(), client::Error> {
+        let header = DeleteTopicRequest {
+            topic: topic.to_owned(),
+        };
+        let code = RequestCode::DELETE_TOPIC_IN_BROKER;
+        self.client.invoke(master, code, &header, Bytes::new()).await.map(drop)
     }
 
     pub(super) async fn min_offset(&self, address: &str, topic: &str, queue_id: i32) -> Option<i64> {
@@ -149,7 +178,7 @@ impl Link {
         };
         let response = self
             .client
-            .invoke_for_header(address, RequestCode::GET_MIN_OFFSET, &header)
+            .invoke_for_header(address, RequestCode::GET_MIN_OFFSET, &Logical(header))
             .await;
         self.accept(address, response)
             .map(|response: GetMinOffsetResponse| response.offset)
@@ -168,6 +197,20 @@ impl Link {
                 .push(format!("corrupt body: {} {place:?}", message.topic)),
         }
         id
+    }
+}
+
+/// A request for the logical queue, if its topic is static.
+pub(super) struct Logical<H>(pub(super) H);
+
+impl<H: Header> Header for Logical<H> {
+    fn decode(ext: ExtFields<'_>) -> Result<Self, HeaderError> {
+        H::decode(ext).map(Logical)
+    }
+
+    fn encode(&self, writer: &mut HeaderWriter<'_>) {
+        self.0.encode(writer);
+        writer.put_bool("lo", true);
     }
 }
 

@@ -3,6 +3,7 @@
 use super::plan::Plan;
 use super::producers::{LEVELS, TIMER_MAX};
 use super::site::Site;
+use super::topics::LMQ_KEYS;
 use crate::cluster::{self, CLUSTER, ProcessState};
 use engine::StoreOptions;
 use runtime::Instant;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 pub(super) const BROKER_NAME: &str = "broker-a";
 pub(super) const DISK_CAPACITY: u64 = 4 << 30;
+pub(super) const SEGMENT_SIZE: u64 = 64 << 10;
 /// Machines for brokers, including spare ones.
 pub(super) const BROKER_MACHINES: usize = 4;
 const STOP_LIMIT: Duration = Duration::from_secs(8);
@@ -165,7 +167,7 @@ impl Site {
         let process = Rc::new(ProcessState::observed());
         cluster::start_process(&self.simulation, machine.node, &process, move || {
             let store = StoreOptions {
-                segment_size: 64 << 10,
+                segment_size: SEGMENT_SIZE,
                 tail_cache_bytes: 16 << 10,
                 cold_cache_bytes: 64 << 10,
                 queue_cache_bytes: 16 << 10,
@@ -200,6 +202,7 @@ impl Site {
                 "deleteWhen={}\ncleanResourceInterval=1000\nslaveTimeout=900",
                 hours.join(";")
             ),
+            format!("cleanFileForciblyEnable={}", plan.cleans_forcibly),
             format!("messageDelayLevel={}", level_setting()),
             format!("timerMaxDelaySec={}", TIMER_MAX.as_secs()),
             "transactionTimeOut=1000\ntransactionCheckInterval=1000\ntransactionCheckMax=100000000".to_owned(),
@@ -214,6 +217,12 @@ impl Site {
             ),
         });
         lines.extend((plan.copies > 1).then(|| format!("minInSyncReplicas={}", plan.copies)));
+        lines.extend(
+            LMQ_KEYS
+                .iter()
+                .filter(|_key| plan.has_lmqs())
+                .map(|key| format!("{key}=true")),
+        );
         lines.extend(plan.tiering.as_ref().map(|tiering| tiering.config.clone()));
         lines.extend(machine.overrides.iter().map(|(key, value)| format!("{key}={value}")));
         lines.join("\n")

@@ -12,6 +12,10 @@ pub enum Action {
     Configure,
     /// Lower `fileReservedTime`.
     LowerRetention,
+    /// Give one slave a shorter retention or another clock, and maybe elect it.
+    MisconfigureSlave,
+    /// Move a queue of the static topic.
+    MoveQueue,
     /// Make a broker read-only for a while.
     Drain,
     /// Change the number of queues of a topic.
@@ -66,12 +70,14 @@ pub enum Action {
     Partition,
     /// Inject a transient system error (`--transient`).
     InjectError,
-    /// Step a wall clock (`--transient`).
+    /// Step a wall clock (`--transient`, `--tiered`).
     StepClock,
     /// Make all object requests fail for a while, or pause tiered storage (`--tiered`).
     ObjectOutage,
     /// Change the `reserve.time` of a topic (`--tiered`).
     ReserveTime,
+    /// Change `tieredStoreFileReservedTime` (`--tiered`).
+    BucketRetention,
 }
 
 /// The actions that `--transient` mixes with its own when `--operator` is not given.
@@ -84,13 +90,15 @@ const WITH_TRANSIENT_ERRORS: [Action; 5] = [
 ];
 
 /// With `--tiered`, each of these is likely, so that most seeds read messages that only the bucket has.
-const WITH_TIERING: [Action; 6] = [
+const WITH_TIERING: [Action; 8] = [
     Action::Expire,
     Action::Expire,
     Action::FillDisk,
     Action::RecreateTopic,
     Action::ObjectOutage,
     Action::ReserveTime,
+    Action::BucketRetention,
+    Action::MisconfigureSlave,
 ];
 
 const NEED_CONTROLLERS: [Action; 6] = [
@@ -152,10 +160,18 @@ pub(super) struct Plan {
     pub(super) faults: Faults,
     /// Whether those include disk errors, after which a shard may be fenced.
     pub(super) disk_errors: bool,
+    /// `cleanFileForciblyEnable`.
+    pub(super) cleans_forcibly: bool,
+    /// Whether the seed includes the check of [`super::full_disk`], which writes more than the rest of it.
+    pub(super) drains_full_disks: bool,
     pub(super) tiering: Option<Tiering>,
 }
 
 impl Plan {
+    pub(super) fn has_lmqs(&self) -> bool {
+        self.topics.iter().any(|topic| topic.is_lmq())
+    }
+
     pub(super) fn new(seed: u64, options: &Options) -> Plan {
         let mut draws = seeded_rng(seed ^ 0x6f70 << 48);
         let controllers = match draws.below(8) {
@@ -192,13 +208,15 @@ impl Plan {
             auto_create_groups: draws.below(2) == 0,
             topics: TOPICS
                 .iter()
-                .filter(|topic| draws.below(2) == 0 || topic.is_required())
+                .filter(|topic| draws.below(if topic.is_ordinary() { 2 } else { 4 }) == 0 || topic.is_required())
                 .collect(),
             steps: (4 + draws.below(8)) * options.length_percent / 100,
             pause_ms: 300 << draws.below(3),
             actions: actions(&mut draws, options, controllers),
             faults: Faults::swarm(seed, &allowed),
             disk_errors,
+            cleans_forcibly: draws.below(4) > 0,
+            drains_full_disks: draws.below(6) == 0 && options.operator,
             tiering: options.tiered.then(|| Tiering::new(seed, &mut draws)),
         }
     }
@@ -208,13 +226,18 @@ impl Plan {
 fn actions(draws: &mut Rng, options: &Options, controllers: u8) -> Vec<Action> {
     let percent = if options.operator { 12 << draws.below(3) } else { 40 };
     let mut actions = <Action as clap::ValueEnum>::value_variants().to_vec();
-    actions.retain(|action| !matches!(action, Action::ObjectOutage | Action::ReserveTime));
+    actions.retain(|action| {
+        !matches!(
+            action,
+            Action::ObjectOutage | Action::ReserveTime | Action::BucketRetention
+        )
+    });
     actions.retain(|action| controllers > 0 || !NEED_CONTROLLERS.contains(action));
     actions.retain(|action| {
         let drawn = draws.below(100) < percent;
         match action {
             Action::InjectError => options.transient,
-            Action::StepClock => options.transient && drawn,
+            Action::StepClock => (options.transient || options.tiered) && drawn,
             _ => drawn && (options.operator || WITH_TRANSIENT_ERRORS.contains(action)),
         }
     });

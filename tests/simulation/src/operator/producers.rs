@@ -4,7 +4,7 @@ use super::ledger::{self, Kind};
 use super::link::{Link, PRODUCER_GROUP, REQUEST_LIMIT};
 use super::machines::BROKER_NAME;
 use super::plan::Plan;
-use super::topics::{BULK, Topic, Traffic};
+use super::topics::{BULK, Form, LITE_NAME, Topic, Traffic};
 use bytes::Bytes;
 use client::{Decision, Message, Producer, RouteQueue, SendResult, SendStatus};
 use protocol::message::id::OffsetMessageId;
@@ -108,18 +108,24 @@ pub(super) async fn send(
         link.set_master(None);
         return None;
     };
-    let (id, topic, end) = {
+    let (id, target, end) = {
         let mut ledger = link.ledger.borrow_mut();
         let target = Some(&ledger.streams[stream]).filter(|target| target.live)?;
-        let (topic, end) = (target.topic.name, target.end(queue_id));
+        let (topic, end) = (target.topic, target.end(queue_id));
         (ledger.begin(stream, queue_id, kind, Instant::now()), topic, end)
     };
+    let topic = target.parent();
     let queue = RouteQueue {
         topic: topic.into(),
         broker_name: BROKER_NAME.into(),
         queue_id,
     };
     let message = with_kind(link, Message::new(topic, ledger::body(id, size)), kind);
+    let message = match target.form {
+        Form::Lmq => message.property(names::INNER_MULTI_DISPATCH, target.name),
+        Form::Lite => message.property(names::LITE_TOPIC, LITE_NAME),
+        Form::Ordinary | Form::Static => message,
+    };
     let invocation = link.producer.start_send(&connection, &queue, &message).ok()?;
     let Ok(Ok(response)) = runtime::timeout(REQUEST_LIMIT, invocation).await else {
         link.client.rpc().disconnect(address);
@@ -133,6 +139,8 @@ pub(super) async fn send(
     tracing::info!(id, topic, queue_id, offset = result.queue_offset, ?kind, "acknowledged");
     link.ledger.borrow_mut().acknowledge(stream, id);
     match kind {
+        // The response has the offset in an LMQ's parent, and none while a static queue moves.
+        Kind::Plain if target.is_lmq() || target.is_static() && result.queue_offset == -1 => {}
         Kind::Plain | Kind::Keyed(_) => {
             let (mut ledger, offset) = (link.ledger.borrow_mut(), result.queue_offset);
             if offset < end && ledger.streams[stream].live {

@@ -99,12 +99,9 @@ impl Site {
     /// Healthy: there is one master, all members are in sync, every shard acknowledges sends, and the controllers
     /// agree.
     fn check_health(&mut self) -> Result<(), String> {
-        let members = self.members();
-        if let Some(index) = members.iter().find(|index| !self.is_ready(**index)) {
-            return Err(format!("{} does not serve", self.machines[*index].name));
-        }
+        self.check_members_serve()?;
         let (mut masters, mut epochs) = (Vec::new(), BTreeSet::new());
-        for index in members {
+        for index in self.members() {
             let (replica, name) = (self.replica(index)?, &self.machines[index].name);
             if let Some(trouble) = self.troubles(index).first() {
                 return Err(format!("{name}: {trouble}"));
@@ -144,6 +141,13 @@ impl Site {
         })?;
         self.controllers_intact = true;
         Ok(())
+    }
+
+    pub(super) fn check_members_serve(&self) -> Result<(), String> {
+        let down = self.members().into_iter().find(|index| !self.is_ready(*index));
+        down.map_or(Ok(()), |index| {
+            Err(format!("{} does not serve", self.machines[index].name))
+        })
     }
 
     fn check_controllers(&self) -> Result<(), String> {

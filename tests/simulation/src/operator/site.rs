@@ -1,6 +1,7 @@
 //! The simulated site as the operator sees it: machines, a supervisor that restarts servers, and a way to send
 //! requests.
 
+use super::intent::{BucketRetention, Timeline};
 use super::ledger::Ledger;
 use super::link::Link;
 use super::logs::Logs;
@@ -95,6 +96,11 @@ impl Site {
         let empty_disk = simulation.backup(client_node);
         let ledger = Rc::new(RefCell::new(Ledger::new(72 * HOUR)));
         ledger.borrow_mut().has_failover = plan.brokers > 1;
+        ledger.borrow_mut().bucket = plan.tiering.as_ref().map(|tiering| BucketRetention {
+            default: Timeline::new(tiering.hours, simulation.now()),
+            lost: None,
+            clock_error: Duration::ZERO,
+        });
         let site = Site {
             link: simulation.on(client_node, || Link::new(&machines::name_servers(&plan), &ledger)),
             machines: machines::create(&simulation, &plan, &empty_disk),
@@ -114,6 +120,9 @@ impl Site {
             simulation,
         };
         site.publish_members();
+        if site.plan.controllers == 0 {
+            site.ledger.borrow_mut().fixed_master = Some((site.machines[0].address.clone(), 72 * HOUR));
+        }
         site
     }
 

@@ -1,11 +1,10 @@
 //! Tiered storage (`--tiered`): its configuration, its faults, and the checks of the bucket.
 //!
-//! With a bucket, local retention excuses nothing: a queue keeps its min offset of 0, unless its topic was given a short
-//! `reserve.time`.
+//! With a bucket, local retention excuses no deletion ([`super::deletions`]).
 
 use super::ledger::id_of;
 use super::machines::{BROKER_NAME, level_setting};
-use super::site::{Repair, Site, Stop};
+use super::site::{HOUR, Repair, Site, Stop};
 use crate::cluster::CLUSTER;
 use crate::plan::Rng;
 use protocol::body::topic::TopicConfig;
@@ -19,8 +18,13 @@ use tiered::restore::{Restore, Users};
 
 const URL: &str = "/bucket";
 const LEVEL_KEY: &str = "tieredStorageLevel";
+pub(super) const RETENTION_KEY: &str = "tieredStoreFileReservedTime";
 /// Longer than any seed.
 const LONG_HOURS: u32 = 100_000;
+/// The retentions of the bucket. A wrong clock can take the ages that seeds reach past the shorter ones.
+const HOURS: [u32; 6] = [2, 20, 90, LONG_HOURS, LONG_HOURS, LONG_HOURS];
+/// Longer than the interval between two cleanups.
+const CLEANUP_RUNS: Duration = Duration::from_secs(5);
 /// Covers the uploader's longest pause, a request timeout and a cleanup.
 const CLEANUP_LIMIT: Duration = Duration::from_secs(40);
 
@@ -28,6 +32,8 @@ const CLEANUP_LIMIT: Duration = Duration::from_secs(40);
 #[derive(Clone, Debug)]
 pub(super) struct Tiering {
     pub(super) config: String,
+    /// The retention at the start.
+    pub(super) hours: u32,
     pub(super) faults: ObjectFaults,
     /// Whether the operator pauses tiered storage in place of each outage.
     pauses: bool,
@@ -36,8 +42,9 @@ pub(super) struct Tiering {
 impl Tiering {
     pub(super) fn new(seed: u64, draws: &mut Rng) -> Tiering {
         let mut pick = |choices: &[u32]| choices[draws.below_usize(choices.len() as u64)];
+        let hours = pick(&HOURS);
         let config = format!(
-            "tieredStoreUrl={URL}\ntieredStoreFileReservedTime={LONG_HOURS}\ntieredStoreGroupCommitTimeout={}\n\
+            "tieredStoreUrl={URL}\n{RETENTION_KEY}={hours}\ntieredStoreGroupCommitTimeout={}\n\
              tieredStoreGroupCommitSize={}\ntieredStoreDeleteFileInterval={}\ntieredStoreCacheBytes={}\n{LEVEL_KEY}={}",
             pick(&[100, 400, 1_500]),
             pick(&[4_096, 65_536, 1 << 20]),
@@ -54,6 +61,7 @@ impl Tiering {
         };
         Tiering {
             config,
+            hours,
             faults,
             pauses: seed % 4 == 1,
         }
@@ -117,14 +125,56 @@ impl Site {
         }
     }
 
+    /// Like [`Site::settle`], and also waits for the first upload, before which the group has no retention to inherit.
+    pub(super) fn settle_with_bucket(&mut self) -> Result<(), Stop> {
+        if self.plan.tiering.is_some() {
+            self.settle()?;
+            let load = |site: &mut Site| {
+                site.call(async {
+                    let loaded = tiered::restore::load_all(&prefix()).await;
+                    loaded
+                        .map(drop)
+                        .map_err(|error| format!("nothing is uploaded: {error}"))
+                })
+            };
+            self.eventually(CLEANUP_LIMIT, load).map_err(Stop::Failed)?;
+        }
+        self.settle()
+    }
+
+    pub(super) fn change_bucket_retention(&mut self) {
+        let hours = self.pick(&HOURS).unwrap_or(LONG_HOURS);
+        self.note(format!("{hours}h"));
+        // A shorter retention would excuse earlier deletions.
+        self.note_queue_starts();
+        if let Some(bucket) = &mut self.ledger.borrow_mut().bucket {
+            bucket.default.request(hours, self.now());
+        }
+        if self.set_everywhere(RETENTION_KEY, hours) {
+            self.mark("bucket retention changed by a command");
+        } else {
+            self.mark("bucket retention changed in the files");
+        }
+        if let Some(bucket) = &mut self.ledger.borrow_mut().bucket {
+            bucket.default.confirm(self.now());
+        }
+    }
+
     pub(super) fn change_reserve_time(&mut self) -> Result<(), Stop> {
-        let Some((stream, topic)) = self.pick_stream() else {
+        let Some((stream, topic)) = self.pick_stream().filter(|(_stream, topic)| topic.is_ordinary()) else {
             return Ok(());
         };
         let hours = self.pick(&[0, 1, LONG_HOURS + 1, LONG_HOURS + 2]).unwrap_or(0);
         self.note(format!("{} {hours}h", topic.name));
+        // In a cluster with faults, a failover can undo the change, and then the earlier value applies.
+        let is_certain = self.draw(2) == 0;
+        if is_certain {
+            self.settle()?;
+        }
         let queues = self.ledger.borrow().streams[stream].queues;
-        self.ledger.borrow_mut().streams[stream].may_expire |= hours == 1;
+        self.ledger.borrow_mut().streams[stream]
+            .reserve_time
+            .request(hours, self.now());
         let config = TopicConfig {
             topic_name: topic.name.to_owned(),
             read_queue_nums: queues,
@@ -134,26 +184,19 @@ impl Site {
         };
         self.insist("change reserve.time", async move |link, master| {
             link.admin().create_topic(&master, &config).await
-        })
+        })?;
+        if is_certain {
+            self.ledger.borrow_mut().streams[stream]
+                .reserve_time
+                .confirm(self.now());
+        }
+        Ok(())
     }
 
     /// Checks that no queue has lost its start, and that the bucket ends up intact, with nothing left over.
     pub(super) fn verify_bucket(&mut self) -> Result<(), Stop> {
         self.note("| verify the bucket");
-        for stream in self
-            .ledger
-            .borrow()
-            .streams
-            .iter()
-            .filter(|stream| !stream.may_expire && !stream.topic.is_compacted())
-        {
-            if let Some(queue) = (0..stream.topic.queues_max()).find(|queue| stream.start(*queue) > 0) {
-                let (topic, start) = (stream.topic.name, stream.start(queue));
-                return Err(Stop::Failed(format!(
-                    "history lost: queue {queue} of {topic} has started at {start}"
-                )));
-            }
-        }
+        self.verify_history_starts()?;
         self.wait(LATE_WRITE_MAX);
         self.eventually(CLEANUP_LIMIT, |site| site.check_bucket())
             .map_err(Stop::Failed)
@@ -206,14 +249,24 @@ impl Site {
         })
     }
 
-    /// Destroys every disk after the last upload. The restored store must have every message.
+    /// From now on, the bucket's ages grow only by the minutes that the restored brokers run.
+    fn stop_ages(&self) {
+        if let Some(bucket) = &mut self.ledger.borrow_mut().bucket {
+            bucket.lost = Some(self.now() + HOUR / 10);
+        }
+    }
+
+    /// Destroys every disk after the last upload. The restored store must have every message that retention covers,
+    /// also if it starts days later or its file has a shorter retention.
     pub(super) fn verify_restore(&mut self) -> Result<(), Stop> {
         self.note("| restore from the bucket");
         self.mark("restored from the bucket");
+        self.stop_ages();
         let streams = self.ledger.borrow().live_streams();
         let kept = |stream: &usize| {
-            let stream = &self.ledger.borrow().streams[*stream];
-            !stream.may_expire && !stream.topic.is_compacted()
+            let ledger = self.ledger.borrow();
+            let stream = &ledger.streams[*stream];
+            ledger.is_tiered(stream) && !ledger.may_have_left_bucket(stream, self.began, self.now())
         };
         let streams: Vec<usize> = streams.into_iter().filter(kept).collect();
         let read = |site: &Site| {
@@ -227,6 +280,15 @@ impl Site {
             .map_err(Stop::Failed)?;
         for index in self.members() {
             self.replace_disk(index, self.empty_disk.clone());
+        }
+        if self.draw(2) == 0 {
+            self.mark("restored with a shorter retention");
+            self.note("with retention 0");
+            self.machines[0].overrides.insert(RETENTION_KEY, "0".to_owned());
+        }
+        if self.draw(2) == 0 {
+            self.mark("restored days later");
+            self.skip_time(100 * HOUR);
         }
         let node = self.machines[0].node;
         self.simulation.start(node, runtime::signal::terminated);
@@ -250,6 +312,12 @@ impl Site {
         self.simulation.crash(node);
         // Its probes would reveal a reused offset to the ledger.
         self.settle()?;
+        if self.draw(2) == 0 {
+            self.note("and restart");
+            self.stop(0);
+            self.settle()?;
+        }
+        self.wait(CLEANUP_RUNS);
         let after = read(self).ok_or_else(|| Stop::Failed("failed to read after the restore".to_owned()))?;
         let mut pairs = before
             .iter()

@@ -1,16 +1,17 @@
 //! The workload's topics and consumer groups, and the operator's actions on them.
 
 use super::site::{Site, Stop};
-use bytes::Bytes;
 use client::ResetTarget;
 use protocol::body::group::SubscriptionGroupConfig;
 use protocol::body::topic::TopicConfig;
-use protocol::header::topic::DeleteTopicRequest;
-use protocol::request_code::RequestCode;
 use std::time::Duration;
 
 /// No topic has more queues.
 pub(super) const QUEUES_MAX: i32 = 3;
+pub(super) const LITE_PARENT: &str = "topic-lite";
+pub(super) const LITE_NAME: &str = "room";
+/// LMQs receive messages only while these are on.
+pub(super) const LMQ_KEYS: [&str; 2] = ["enableLmq", "enableMultiDispatch"];
 /// Longer than a client's packet can be in flight.
 const REQUESTS_ARRIVE: Duration = Duration::from_millis(500);
 
@@ -25,11 +26,20 @@ pub(super) enum Group {
     Newest,
     /// Pops in order.
     Fifo,
+    /// Subscribes to a lite topic, and pops it in order.
+    Lite,
     /// Pulls everything once at the end.
     Audit,
 }
 
-pub(super) const GROUPS: [Group; 5] = [Group::Pull, Group::Pop, Group::Newest, Group::Fifo, Group::Audit];
+pub(super) const GROUPS: [Group; 6] = [
+    Group::Pull,
+    Group::Pop,
+    Group::Newest,
+    Group::Fifo,
+    Group::Lite,
+    Group::Audit,
+];
 
 impl Group {
     pub(super) fn name(self) -> &'static str {
@@ -38,6 +48,7 @@ impl Group {
             Group::Pop => "group-pop",
             Group::Newest => "group-newest",
             Group::Fifo => "group-fifo",
+            Group::Lite => "group-lite",
             Group::Audit => "group-audit",
         }
     }
@@ -56,18 +67,40 @@ pub(super) enum Traffic {
     Retries,
 }
 
+/// How a topic is created and addressed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    Ordinary,
+    Lmq,
+    Lite,
+    Static,
+}
+
 #[derive(Debug)]
 pub(super) struct Topic {
     pub(super) name: &'static str,
     pub(super) traffic: Traffic,
+    pub(super) form: Form,
     groups: &'static [Group],
 }
 
 const fn topic(name: &'static str, traffic: Traffic, groups: &'static [Group]) -> Topic {
-    Topic { name, traffic, groups }
+    Topic {
+        name,
+        traffic,
+        form: Form::Ordinary,
+        groups,
+    }
 }
 
-pub(super) static TOPICS: [Topic; 8] = [
+const fn special(name: &'static str, form: Form, groups: &'static [Group]) -> Topic {
+    Topic {
+        form,
+        ..topic(name, Traffic::Plain, groups)
+    }
+}
+
+pub(super) static TOPICS: [Topic; 11] = [
     topic("topic-bulk", Traffic::Bulk, &[Group::Audit]),
     topic("%RETRY%group-pull", Traffic::Retries, &[Group::Pull]),
     topic(
@@ -84,9 +117,16 @@ pub(super) static TOPICS: [Topic; 8] = [
         &[Group::Pull, Group::Audit],
     ),
     topic("topic-compacted", Traffic::Keyed, &[]),
+    special("%LMQ%topic-light", Form::Lmq, &[Group::Pull, Group::Pop, Group::Audit]),
+    special("%LMQ%$topic-lite$room", Form::Lite, &[Group::Lite, Group::Audit]),
+    special("topic-static", Form::Static, &[Group::Pull, Group::Audit]),
 ];
 pub(super) static BULK: &Topic = &TOPICS[0];
 pub(super) static RETRIES: &Topic = &TOPICS[1];
+pub(super) static LMQ: &Topic = &TOPICS[8];
+pub(super) static STATIC: &Topic = &TOPICS[10];
+/// Exists only to be deleted.
+pub(super) static SPARE: Topic = topic("topic-spare", Traffic::Plain, &[]);
 
 /// Whether a text names one of the topics or groups above. The broker creates its own system topics and groups on first
 /// use.
@@ -108,8 +148,34 @@ impl Topic {
         self.traffic == Traffic::Keyed
     }
 
+    pub(super) fn is_ordinary(&self) -> bool {
+        self.form == Form::Ordinary
+    }
+
+    /// A lite topic is an LMQ too.
+    pub(super) fn is_lmq(&self) -> bool {
+        matches!(self.form, Form::Lmq | Form::Lite)
+    }
+
+    pub(super) fn is_static(&self) -> bool {
+        self.form == Form::Static
+    }
+
+    /// The topic that the operator creates and producers send to. The ledger follows only the copies in an LMQ.
+    pub(super) fn parent(&self) -> &'static str {
+        match self.form {
+            Form::Lmq => "topic-dispatch",
+            Form::Lite => LITE_PARENT,
+            Form::Ordinary | Form::Static => self.name,
+        }
+    }
+
     pub(super) fn queues_max(&self) -> i32 {
-        if self.is_retry() { 1 } else { QUEUES_MAX }
+        if self.is_retry() || self.is_lmq() {
+            1
+        } else {
+            QUEUES_MAX
+        }
     }
 }
 
@@ -123,7 +189,7 @@ impl Site {
             self.write_topic(topic, queues)?;
             self.ledger
                 .borrow_mut()
-                .add_stream(topic, queues, topic.groups.iter().copied());
+                .add_stream(topic, queues, topic.groups.iter().copied(), self.began);
         }
         // A group that starts at the end of a queue must receive the messages sent after its first poll.
         let link = self.link.clone();
@@ -133,7 +199,7 @@ impl Site {
     }
 
     fn draw_queues(&self, topic: &Topic) -> i32 {
-        let fewer = if topic.is_required() {
+        let fewer = if topic.is_required() || !topic.is_ordinary() {
             None
         } else {
             self.pick(&[0, 1, 2])
@@ -143,14 +209,20 @@ impl Site {
 
     pub(super) fn write_topic(&mut self, topic: &'static Topic, queues: i32) -> Result<(), Stop> {
         let config = TopicConfig {
-            topic_name: topic.name.to_owned(),
+            topic_name: topic.parent().to_owned(),
             read_queue_nums: queues,
             write_queue_nums: queues,
             ..TopicConfig::default()
         };
 
         self.insist("create or update a topic", async move |link, master| {
+            if topic.is_static() {
+                return super::static_topic::create(&link, &master).await;
+            }
             let mut config = config.clone();
+            if topic.form == Form::Lite {
+                config.attributes.insert("+message.type".to_owned(), "LITE".to_owned());
+            }
             // The policy can be given only when the topic is created.
             if topic.is_compacted() && link.admin().topic_config(&master, topic.name).await.is_err() {
                 config
@@ -163,20 +235,26 @@ impl Site {
 
     pub(super) fn delete_topic(&mut self, topic: &'static Topic) -> Result<(), Stop> {
         self.insist("delete a topic", async move |link, master| {
-            let header = DeleteTopicRequest {
-                topic: topic.name.to_owned(),
-            };
-            let code = RequestCode::DELETE_TOPIC_IN_BROKER;
-            link.client.invoke(&master, code, &header, Bytes::new()).await.map(drop)
+            // A lite topic is deleted with its parent.
+            link.delete_topic(&master, topic.parent()).await?;
+            if topic.form == Form::Lmq {
+                link.delete_topic(&master, topic.name).await?;
+            }
+            Ok(())
         })
     }
 
     pub(super) fn create_group(&mut self, group: Group) -> Result<(), Stop> {
         self.insist("create a group", async move |link, master| {
-            let config = SubscriptionGroupConfig {
+            let mut config = SubscriptionGroupConfig {
                 group_name: group.name().to_owned(),
                 ..SubscriptionGroupConfig::default()
             };
+            if group == Group::Lite {
+                config
+                    .attributes
+                    .insert("+lite.bind.topic".to_owned(), LITE_PARENT.to_owned());
+            }
             link.admin().create_group(&master, &config).await
         })
     }
@@ -242,7 +320,7 @@ impl Site {
         self.settle()?;
         self.write_topic(topic, queues)?;
         let groups = topic.groups.iter().copied().filter(|group| *group != Group::Newest);
-        self.ledger.borrow_mut().add_stream(topic, queues, groups);
+        self.ledger.borrow_mut().add_stream(topic, queues, groups, self.began);
         Ok(())
     }
 
@@ -269,7 +347,10 @@ impl Site {
         let Some((stream, topic)) = self.pick_stream() else {
             return;
         };
-        let Some(group) = self.pick(topic.groups) else { return };
+        // A reset names physical queues, which the ledger does not follow.
+        let Some(group) = self.pick(topic.groups).filter(|_group| !topic.is_static()) else {
+            return;
+        };
         let queue_id = self.pick(&[0, 1, 2]).unwrap_or(0) % self.ledger.borrow().streams[stream].queues;
         let end = self.ledger.borrow().streams[stream].end(queue_id);
         let offset = self.draw(end.unsigned_abs() + 1).cast_signed();

@@ -17,7 +17,7 @@ const SHORT: Duration = Duration::from_secs(3);
 
 /// Which messages must have been delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+pub(super) enum Phase {
     /// In-flight messages, even those of queues that a smaller topic no longer has.
     InFlight,
     /// Everything that is due.
@@ -102,7 +102,9 @@ impl Site {
                     let topic = link.ledger.borrow().streams[stream].topic;
                     for queue in 0..topic.queues_max() {
                         let min_offset = link.min_offset(&address, topic.name, queue).await?;
-                        link.ledger.borrow_mut().streams[stream].raise_start(queue, min_offset);
+                        link.ledger
+                            .borrow_mut()
+                            .note_start(&address, stream, (queue, min_offset));
                     }
                 }
                 Some(())
@@ -144,7 +146,7 @@ impl Site {
         Ok(())
     }
 
-    fn await_deliveries(&mut self, phase: Phase) -> Result<(), Stop> {
+    pub(super) fn await_deliveries(&mut self, phase: Phase) -> Result<(), Stop> {
         let delivered = self.eventually(DELIVERY_LIMIT, |site| {
             for group in GROUPS {
                 if site.owed_to(group, phase).is_some() {
@@ -182,7 +184,7 @@ impl Site {
         };
         ledger.live_streams().into_iter().find_map(|index| {
             let stream = &ledger.streams[index];
-            let in_flight = |id: Id| ledger.is_in_flight(&stream.subscriptions[&group], id, now);
+            let in_flight = |id: Id| ledger.is_in_flight(stream, &stream.subscriptions[&group], id, now);
             let mut owed = ledger.owed(index, group, now);
             owed.retain(|id| match phase {
                 Phase::InFlight => steady_clock && in_flight(*id),
@@ -203,7 +205,7 @@ impl Site {
         let ledger = self.ledger.borrow();
         let streams = ledger.streams.iter().enumerate();
         for (index, stream) in streams.filter(|(_index, stream)| stream.topic.traffic == Traffic::Plain) {
-            for group in [Group::Fifo, Group::Pull] {
+            for group in [Group::Fifo, Group::Lite, Group::Pull] {
                 if let Some((first, second)) = ledger.reordered(index, group, self.now()) {
                     let (group, topic) = (group.name(), stream.topic.name);
                     return Err(Stop::Failed(format!(

@@ -1,0 +1,100 @@
+//! The check that nothing is deleted which the operator's retention ([`super::intent`]) covers.
+//!
+//! It applies to consumed messages too, and to every min offset that any replica reports, at the time of the report.
+
+use super::intent::Retention;
+use super::ledger::{Id, Ledger, Place, Stream};
+use super::site::{Site, Stop};
+use runtime::Instant;
+use std::collections::BTreeMap;
+
+impl Ledger {
+    /// Records the min offset that the broker at `address` reports for a queue.
+    pub(super) fn note_start(&mut self, address: &str, index: usize, (queue, min_offset): Place) {
+        let (stream, now) = (&self.streams[index], Instant::now());
+        let gone = stream.places.range((queue, 0)..(queue, min_offset.max(0)));
+        let mut gone = gone.filter(|_entry| stream.live).peekable();
+        if gone.peek().is_some() && self.is_tiered(stream) {
+            runtime::mark::hit("history expired in the bucket");
+        }
+        let violation = gone.find_map(|(place, id)| self.wrong_deletion(address, stream, (*place, *id), now));
+        self.violations
+            .extend(violation.filter(|_violation| self.violations.is_empty()));
+        self.streams[index].raise_start(queue, min_offset);
+    }
+
+    /// Describes a message that is missing although it must be kept.
+    fn wrong_deletion(&self, address: &str, stream: &Stream, (place, id): (Place, Id), now: Instant) -> Option<String> {
+        let sent = stream.messages.get(&id).filter(|sent| sent.acknowledged)?;
+        let may_have_left_log = self.local_retention(address, now).may_remove(sent.began, now);
+        let is_restored = self.bucket.as_ref().is_some_and(|bucket| bucket.lost.is_some());
+        let is_allowed = if self.is_tiered(stream) {
+            (may_have_left_log || is_restored) && self.may_have_left_bucket(stream, sent.began, now)
+        } else {
+            may_have_left_log
+        };
+        (!is_allowed).then(|| {
+            let (topic, minutes) = (stream.topic.name, (now - sent.began).as_secs() / 60);
+            format!("deleted within its retention: {address} lacks message {id} at {topic} {place:?}, sent {minutes} min ago")
+        })
+    }
+
+    /// Any replica but a fixed master may have copied its log from the one with the shortest retention.
+    fn local_retention(&self, address: &str, now: Instant) -> Retention {
+        let own = self
+            .fixed_master
+            .as_ref()
+            .filter(|(master, _shortest)| master == address);
+        Retention {
+            shortest: own.map_or(self.retention.shortest, |(_master, shortest)| *shortest),
+            pressure_until: (self.full_disks > 0).then_some(now).or(self.retention.pressure_until),
+            ..self.retention
+        }
+    }
+
+    pub(super) fn is_tiered(&self, stream: &Stream) -> bool {
+        self.bucket.is_some() && !stream.topic.is_compacted() && !stream.topic.is_lmq()
+    }
+
+    pub(super) fn may_have_left_bucket(&self, stream: &Stream, began: Instant, now: Instant) -> bool {
+        let master = self.fixed_master.as_ref().map_or("", |(master, _shortest)| master);
+        let local = self.local_retention(master, now);
+        let bucket = self.bucket.as_ref().filter(|_bucket| self.is_tiered(stream));
+        bucket.is_some_and(|bucket| {
+            bucket.may_remove(&stream.reserve_time, (began, now), |at| local.may_remove(began, at))
+        })
+    }
+}
+
+impl Site {
+    /// Checks a complete read of a stream, because a min offset does not show messages that are missing after it.
+    /// Compaction has its own check.
+    pub(super) fn check_kept(&self, index: usize, stream: usize, read: &BTreeMap<Place, Id>) -> Result<(), String> {
+        let (ledger, address) = (self.ledger.borrow(), &self.machines[index].address);
+        let stream = &ledger.streams[stream];
+        let places = stream.places.iter().filter(|_entry| !stream.topic.is_compacted());
+        let mut missing = places.filter(|(place, _id)| !read.contains_key(place));
+        let violation =
+            missing.find_map(|(place, id)| ledger.wrong_deletion(address, stream, (*place, *id), self.now()));
+        violation.map_or(Ok(()), Err)
+    }
+
+    /// Checks the offsets without a known message too: a tiered queue starts at 0 while all of it is covered.
+    pub(super) fn verify_history_starts(&self) -> Result<(), Stop> {
+        let ledger = self.ledger.borrow();
+        // The first part of a moved queue can be empty.
+        let streams = ledger
+            .streams
+            .iter()
+            .filter(|stream| ledger.is_tiered(stream) && !stream.topic.is_static());
+        for stream in streams.filter(|stream| !ledger.may_have_left_bucket(stream, self.began, self.now())) {
+            if let Some(queue) = (0..stream.topic.queues_max()).find(|queue| stream.start(*queue) > 0) {
+                let (topic, start) = (stream.topic.name, stream.start(queue));
+                return Err(Stop::Failed(format!(
+                    "history lost: queue {queue} of {topic} has started at {start}"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
