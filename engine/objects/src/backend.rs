@@ -1,27 +1,37 @@
 //! Runs the requests of one bucket on its own thread.
 
+use crate::Priority;
 use crate::directory::Directory;
 use crate::location::{Location, Place};
-use crate::{Priority, s3};
+use crate::names::parse;
+use crate::progress::Progress;
+use crate::s3::{PROGRESS, S3};
 use bytes::Bytes;
 use object_store::path::Path;
-use object_store::prefix::PrefixStore;
-use object_store::{ObjectStore, ObjectStoreExt as _, PutMode};
 use runtime::objects::{Backend, Error, Listed, Response};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 /// Limits the threads that a stalled file system can hold.
 const BLOCKING_THREADS_MAX: usize = 16;
+/// The stall limits of a listing. A server's progress shows with each page, and a directory's only at the end.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(15);
+const DIRECTORY_LIST_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) struct Threaded {
-    store: Arc<dyn ObjectStore>,
-    directory: Option<Arc<Directory>>,
+    store: Store,
     event_loop: tokio::runtime::Handle,
     /// Dropping it ends the thread.
     _stop: oneshot::Sender<()>,
+}
+
+#[derive(Clone)]
+enum Store {
+    Directory(Arc<Directory>),
+    S3(Arc<S3>),
 }
 
 struct AbortOnDrop(AbortHandle);
@@ -34,15 +44,9 @@ impl Drop for AbortOnDrop {
 
 impl Threaded {
     pub(crate) fn start(location: &Location, priority: Priority) -> Result<Threaded, Error> {
-        let (store, directory): (Arc<dyn ObjectStore>, _) = match &location.0 {
-            Place::Directory { path, creates } => {
-                let (directory, store) = Directory::open(path, *creates)?;
-                (Arc::new(store), Some(Arc::new(directory)))
-            }
-            Place::S3(server) => (
-                Arc::new(PrefixStore::new(s3::open(server)?, parse(&server.prefix)?)),
-                None,
-            ),
+        let store = match &location.0 {
+            Place::Directory { path, creates } => Store::Directory(Arc::new(Directory::open(path, *creates)?)),
+            Place::S3(server) => Store::S3(Arc::new(S3::open(server)?)),
         };
         let failed = |error| Error::Unavailable(format!("failed to start a thread: {error}"));
         let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -60,124 +64,80 @@ impl Threaded {
         thread.map_err(failed)?;
         Ok(Threaded {
             store,
-            directory,
             event_loop: handle,
             _stop: stop,
+        })
+    }
+
+    pub(crate) fn write(&self, name: String, bytes: Bytes, progress: Progress) -> Response<()> {
+        self.request(name, progress.clone(), async move |store, path| match store {
+            Store::Directory(directory) => directory.create(&path, bytes, progress).await,
+            Store::S3(server) => server.create(&path, bytes).await,
         })
     }
 
     fn request<T, F>(
         &self,
         name: String,
-        make: impl FnOnce(Arc<dyn ObjectStore>, Path) -> F + Send + 'static,
+        progress: Progress,
+        make: impl FnOnce(Store, Path) -> F + Send + 'static,
     ) -> Response<T>
     where
         T: Send + 'static,
-        F: Future<Output = object_store::Result<T>> + Send,
+        F: Future<Output = Result<T, Error>> + Send,
     {
-        let (store, directory) = (Arc::clone(&self.store), self.directory.clone());
-        let task = self.event_loop.spawn(async move {
-            if let Some(directory) = directory {
-                directory.check_mounted().await?;
+        let store = self.store.clone();
+        let task = self.event_loop.spawn(PROGRESS.scope(progress.clone(), async move {
+            if let Store::Directory(directory) = &store {
+                Arc::clone(directory).check_mounted().await?;
             }
-            make(store, parse(&name)?).await.map_err(classify)
-        });
+            make(store, parse(&name)?).await
+        }));
         let abort = AbortOnDrop(task.abort_handle());
         Box::pin(async move {
             let _abort = abort;
-            task.await
-                .unwrap_or_else(|error| Err(Error::Unavailable(error.to_string())))
+            let joined = progress.watch(task).await?;
+            joined.unwrap_or_else(|error| Err(Error::Unavailable(error.to_string())))
         })
     }
 }
 
 impl Backend for Threaded {
     fn create(&self, name: String, bytes: Bytes) -> Response<()> {
-        let directory = self.directory.clone();
-        self.request(name, async move |store, path| {
-            if let Some(directory) = directory {
-                let failed = |error: std::io::Error| object_store::Error::Generic {
-                    store: "directory",
-                    source: error.into(),
-                };
-                directory.create_parents(&path).await.map_err(failed)?;
-            }
-            store
-                .put_opts(&path, bytes.into(), PutMode::Create.into())
-                .await
-                .map(drop)
-        })
+        let progress = Progress::of_write(bytes.len());
+        self.write(name, bytes, progress)
     }
 
     fn get(&self, name: String, range: Range<u64>) -> Response<Bytes> {
-        self.request(name, async move |store, path| {
-            match store.get_range(&path, range.clone()).await {
-                // A range after the end is an error like any other, but a truncated object is corrupt and not unavailable.
-                Err(object_store::Error::Generic { .. }) if ends_before(&*store, &path, range.start).await => {
-                    Ok(Bytes::new())
-                }
-                read => read,
-            }
+        let progress = Progress::of_read(range.end.saturating_sub(range.start));
+        self.request(name, progress.clone(), async move |store, path| match store {
+            Store::Directory(directory) => directory.get(&path, range, progress).await,
+            Store::S3(server) => server.get(&path, range).await,
         })
     }
 
     fn list(&self, name: String) -> Response<Vec<Listed>> {
-        let directory = self.directory.clone();
-        self.request(name, async move |store, path| {
-            if let Some(directory) = directory {
-                directory.remove_abandoned(&path).await;
-            }
-            let objects = store.list_with_delimiter(Some(&path)).await?.objects.into_iter();
-            let listed = objects.map(|object| Listed {
-                name: object.location.filename().unwrap_or_default().to_owned(),
-                size: object.size,
-            });
-            Ok(listed.collect())
+        let progress = Progress::new(match self.store {
+            Store::Directory(_) => DIRECTORY_LIST_TIMEOUT,
+            Store::S3(_) => PAGE_TIMEOUT,
+        });
+        self.request(name, progress, async move |store, path| match store {
+            Store::Directory(directory) => directory.list(&path).await,
+            Store::S3(server) => server.list(&path).await,
         })
     }
 
     fn delete(&self, name: String) -> Response<()> {
-        let response = self.request(name, async move |store, path| store.delete(&path).await);
-        Box::pin(async move {
-            response
-                .await
-                .or_else(|error| if error == Error::NotFound { Ok(()) } else { Err(error) })
+        self.request(name, Progress::of_write(0), async move |store, path| {
+            let deleted = match store {
+                Store::Directory(directory) => directory.delete(&path).await,
+                Store::S3(server) => server.delete(&path).await,
+            };
+            deleted.or_else(|error| if error == Error::NotFound { Ok(()) } else { Err(error) })
         })
     }
-}
 
-async fn ends_before(store: &dyn ObjectStore, path: &Path, position: u64) -> bool {
-    store.head(path).await.is_ok_and(|object| object.size <= position)
-}
-
-fn parse(name: &str) -> Result<Path, Error> {
-    Path::parse(name)
-        .map_err(|error| Error::Refused(format!("{error}; fix: use another brokerClusterName or brokerName")))
-}
-
-fn classify(error: object_store::Error) -> Error {
-    let text = describe(&error);
-    if let Some(refusal) = s3::refusal(&text) {
-        return refusal;
+    fn detects_stalls(&self) -> bool {
+        true
     }
-    match error {
-        object_store::Error::NotFound { .. } => Error::NotFound,
-        object_store::Error::AlreadyExists { .. } | object_store::Error::Precondition { .. } => Error::AlreadyExists,
-        _ => Error::Unavailable(text),
-    }
-}
-
-/// The error on one line, with its root cause, which the library's text omits.
-fn describe(error: &object_store::Error) -> String {
-    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
-    let (text, root) = (
-        error.to_string(),
-        causes.last().map(ToString::to_string).unwrap_or_default(),
-    );
-    let text = if text.contains(&root) {
-        text
-    } else {
-        format!("{text}: {root}")
-    };
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
 }

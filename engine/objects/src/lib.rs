@@ -5,6 +5,8 @@
 mod backend;
 mod directory;
 mod location;
+mod names;
+mod progress;
 mod s3;
 
 pub use location::{APACHE_PLUGIN, InvalidKey, Location};
