@@ -1,5 +1,7 @@
 //! `ringmq check`: validates broker configuration files, individually and against each other.
 
+mod bucket;
+
 use crate::Failure;
 use broker::config::preflight::find_conflicts;
 use broker::config::{BrokerConfig, Finding, Machine, Severity};
@@ -13,11 +15,18 @@ pub(crate) struct Options {
     /// Configuration files of the brokers that will run on this machine
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
+    /// Test each file's tiered storage instead of this machine: write, read and delete a temporary object. The brokers
+    /// may be running
+    #[arg(long)]
+    bucket: bool,
 }
 
 /// # Errors
 /// The configuration would prevent a broker from starting. The diagnostics have already been printed.
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
+    if options.bucket {
+        return bucket::run(&options.files);
+    }
     let mut findings = Vec::new();
     let configs = read(&options.files, &mut findings);
     findings.extend(together(&configs));

@@ -94,8 +94,10 @@ const CHECK_EXAMPLES: &str = "\
 Examples:
   ringmq check broker-a.properties
   ringmq check broker-a.properties broker-b.properties
+  ringmq check --bucket broker-a.properties
 
-Nothing is started. Exit code: 0 if all the brokers could start together, otherwise 253.";
+Nothing is started. Exit code: 0 if all the brokers could start together, or with --bucket if all buckets work,
+otherwise 253.";
 
 /// The failure of a command.
 #[derive(Debug)]

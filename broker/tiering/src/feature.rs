@@ -76,7 +76,7 @@ impl TieredShard {
     /// must start anyway, because sends do not depend on the bucket.
     ///
     /// # Errors
-    /// The credentials or the bucket are wrong, or the prefix belongs to another store.
+    /// The bucket refuses a request that a master needs, or the prefix belongs to another store.
     #[runtime::boxed(?Send)]
     pub async fn check_first_use(&self) -> Result<(), Error> {
         let State {
@@ -91,7 +91,17 @@ impl TieredShard {
         }
         let check = async {
             let prefix = shared.prefix(shard.id.get(), Priority::Low).await?;
-            manifests::check_owner(&prefix, shard.engine.store().store_id).await
+            let is_used = manifests::check_owner(&prefix, shard.engine.store().store_id).await?;
+            // As a task, it deletes its object even if the start no longer waits.
+            let requests = runtime::spawn(async move { prefix.check_requests().await });
+            match requests.await.expect("nothing aborts the check") {
+                // A new slave must be able to join its master meanwhile.
+                Err(tiered::Error::Request {
+                    cause: runtime::objects::Error::Full(_),
+                    ..
+                }) if is_used => Ok(()),
+                checked => checked,
+            }
         };
         match runtime::timeout(CHECK_TIMEOUT, check).await {
             Ok(Err(error)) if !error.is_transient() && !error.is_damage() => Err(error.into()),

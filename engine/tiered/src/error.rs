@@ -33,6 +33,11 @@ pub enum Error {
          supports conditional writes"
     )]
     NoConditionalWrites { name: String },
+    #[error(
+        "{name} was written, but a read or a listing does not return it; fix: use a strongly consistent server, without a \
+         cache in front of it"
+    )]
+    Inconsistent { name: String },
 }
 
 impl Error {

@@ -3,6 +3,7 @@
 //! ```text
 //! CLUSTER/BROKER/shard-NN/manifests/NUMBER
 //! CLUSTER/BROKER/shard-NN/objects/STORE-EPOCH-TERM-NUMBER
+//! CLUSTER/BROKER/shard-00/checks/RANDOM
 //! ```
 //!
 //! A request that fails quickly is repeated a few times. So is a read that fails verification, because the bytes may
@@ -28,6 +29,7 @@ const PARTS_AT_ONCE: usize = 2;
 
 pub(crate) const MANIFESTS: &str = "manifests";
 const OBJECTS: &str = "objects";
+const CHECKS: &str = "checks";
 
 #[derive(Clone, Debug)]
 pub struct Prefix {
@@ -119,6 +121,44 @@ impl Prefix {
             Err(Error::Corrupt { .. }) => Ok(false),
             compared => compared.map(|()| true),
         }
+    }
+
+    /// Tries every request that a master needs on a temporary object. Nothing else uses its directory, so the prefix may
+    /// be in use.
+    ///
+    /// # Errors
+    /// A request failed, or did not have its effect.
+    pub async fn check_requests(&self) -> Result<(), Error> {
+        let name = format!("{CHECKS}/{:016x}", runtime::rng::random_u64());
+        let written = self.check_write(&name).await;
+        // A write that has failed may still have created the object.
+        written.and(self.delete(&name).await)?;
+        if self.lists_check(&name).await? {
+            // A late attempt of the write has this effect too, so it is no proof of a wrong configuration.
+            return Err(Error::Request {
+                action: "delete",
+                name: self.url(&name),
+                cause: objects::Error::Unavailable("it is still listed".to_owned()),
+            });
+        }
+        Ok(())
+    }
+
+    async fn check_write(&self, name: &str) -> Result<(), Error> {
+        let bytes = Bytes::from_static(b"RingMQ has checked this bucket. You can delete this object.\n");
+        let is_stored = match self.create(name, &bytes).await {
+            Err(error) if error.is_missing() => false,
+            created => created? && self.lists_check(name).await?,
+        };
+        if !is_stored {
+            return Err(Error::Inconsistent { name: self.url(name) });
+        }
+        self.check_conditional_writes(name, &bytes).await
+    }
+
+    async fn lists_check(&self, name: &str) -> Result<bool, Error> {
+        let mut listed = self.list(CHECKS).await?.into_iter();
+        Ok(listed.any(|object| format!("{CHECKS}/{}", object.name) == name))
     }
 
     /// Checks that the bucket refuses to create an object that exists with these bytes.

@@ -11,6 +11,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
+mod buckets;
 mod controller_metrics;
 mod deploy;
 mod local_clusters;
