@@ -8,6 +8,22 @@ use tests::servers_on_hosts::{Testbed, name_servers};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
+/// The directory that the samples name. It holds 6 GiB, so a failed test must not leave it behind.
+struct SampleStores;
+
+impl SampleStores {
+    fn emptied() -> SampleStores {
+        drop(SampleStores);
+        SampleStores
+    }
+}
+
+impl Drop for SampleStores {
+    fn drop(&mut self) {
+        drop(std::fs::remove_dir_all("/tmp/rmqstore"));
+    }
+}
+
 #[test]
 fn every_sample_of_masters_and_slaves_runs_unchanged() {
     // The samples set neither port nor path, so master and slave need separate hosts.
@@ -55,7 +71,7 @@ fn send_one(servers: &Testbed) -> Duration {
 fn every_sample_with_an_election_runs_unchanged_and_fails_over() {
     for (name, files) in electing() {
         let servers = Testbed::new(1).unwrap_or_else(|why| skip::because(&why));
-        drop(std::fs::remove_dir_all("/tmp/rmqstore"));
+        let _stores = SampleStores::emptied();
         let begun = Instant::now();
         // Started together, because none is ready before a majority of the controllers is.
         let start = |(program, sample): (&'static str, tests::samples::Sample)| {
@@ -109,8 +125,6 @@ fn every_sample_with_an_election_runs_unchanged_and_fails_over() {
         running.remove(place.expect("the master is one of them")).1.kill();
         let gap = send_one(&servers);
         println!("{name}: all ready after {ready:?}; a new master accepted messages {gap:?} after the kill");
-        drop(running);
-        drop(std::fs::remove_dir_all("/tmp/rmqstore"));
     }
 }
 

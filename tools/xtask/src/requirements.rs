@@ -123,6 +123,21 @@ const EMULATOR: &[Requirement] = &[
     },
 ];
 
+/// Brokers delete segments above 85% disk usage, and refuse sends above 90%. Tests then fail in many unrelated ways.
+pub(crate) fn disk_space() -> Result<(), String> {
+    let directory = std::env::temp_dir().display().to_string();
+    let printed = run::output("df", &["-P", &directory])?;
+    let used = printed
+        .split_whitespace()
+        .find_map(|word| word.strip_suffix('%')?.parse::<u8>().ok());
+    match used {
+        Some(used @ 86..) => Err(format!(
+            "the file system of {directory} is {used}% full, and the tests need less than 85%; fix: free space, or set TMPDIR"
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Installs the missing tools when running as root. For other users the tests that need them are skipped.
 pub(crate) fn clients() -> Result<(), String> {
     install(CLIENTS.iter())

@@ -29,6 +29,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<Tally, String> {
+    requirements::disk_space()?;
     if !options.quick {
         requirements::clients()?;
     }
