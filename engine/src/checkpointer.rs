@@ -226,15 +226,14 @@ impl Checkpointer {
             let waiting = self.indexes.queues().stats().unwritten_bytes;
             let limit = self.log.layout().limits().unwritten_pages_max;
             if waiting > limit {
-                self.writer.set_refusal(AppendError::Busy {
+                self.writer.set_index_refusal(Some(AppendError::Busy {
                     resource: "consume queue pages that could not be written",
                     used: waiting as u64,
                     limit: limit as u64,
-                });
+                }));
             }
         } else {
-            self.writer
-                .clear_refusal_if(|refusal| matches!(refusal, AppendError::Busy { .. }));
+            self.writer.set_index_refusal(None);
         }
         written
     }

@@ -77,3 +77,4 @@ pub use stats::ShardStats;
 pub use store::{StoreLayout, finish_import, prepare_store, prepare_store_on_paths, prepare_store_with_limits};
 pub use store_state::{Incomplete, StoreState};
 pub use writer::copied_log::CopyError;
+pub use writer::disk_pressure::DiskPressure;

@@ -5,11 +5,12 @@
 //! ([`watermarks`]). Space that is allocated but holds no data does not count as used, beyond a small working space.
 
 mod deletion;
+mod free_space;
 pub(crate) mod shared_disk;
 pub(crate) mod watermarks;
 
 use crate::checkpointer::Checkpointer;
-use crate::error::{AppendError, Error};
+use crate::error::Error;
 use crate::indexes::Indexes;
 use crate::log::directories::full_ratio;
 use crate::log::health::Activity;
@@ -19,10 +20,10 @@ use crate::reader::Reader;
 use crate::reserve::Reserve;
 use crate::signals::RetentionSignal;
 use crate::writer::Writer;
+use free_space::FreeSpace;
 use runtime::Instant;
 use runtime::file::DiskSpace;
 use runtime::sync::race;
-use runtime::volume::Volume;
 use shared_disk::Usage;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -35,6 +36,8 @@ const RETRY: Duration = Duration::from_secs(1);
 const CHECKPOINTS_TO_CATCH_UP: usize = 3;
 /// Watermark holders start relocating their records when disk usage is within this margin of the force ratio.
 const RELOCATION_MARGIN: f64 = 0.05;
+/// On a full disk, one relocation covers about the size of the disk divided by this number, or one segment.
+const RELOCATION_PARTS: u64 = 200;
 /// How long other shards wait for the shard with the oldest data when it cannot delete that data.
 const BLOCKED_GRACE: Duration = Duration::from_secs(30);
 /// How long a manually triggered cleanup waits for watermark holders to relocate their records.
@@ -111,35 +114,15 @@ impl Cleaner<'_> {
     async fn round(&mut self) -> Result<bool, Error> {
         let (retention, rules) = (self.retention, self.retention.rules());
         retention.reserve.allocate_if_space_allows().await;
-        let failed = || Error::io("inspect the file system of", retention.log.segments().directory());
-        let device = Volume::of(retention.log.segments().directory())
-            .map_err(failed())?
-            .device;
+        let device = retention.device()?;
         self.publish(device).await;
-        let physical = retention.log.segments().disk_space().await.map_err(failed())?;
-        let space = without_preallocation(
-            physical,
-            retention.log.layout().shared_disk().unused_bytes(device) / retention.writable_paths(),
-            retention.log.layout().shards().get(),
-        );
-        let recycle = physical.used_ratio() < full_ratio(&rules) && !retention.writer.allocation_failed();
-        let cleaned = self.clean(&rules, (device, space), recycle).await;
+        let space = retention.measure(device).await?;
+        let recycle = space.physical.used_ratio() < full_ratio(&rules) && !retention.writer.allocation_failed();
+        let cleaned = self.clean(&rules, space, recycle).await;
         self.publish(device).await;
-        let used = space.used_ratio();
-        let forced = rules.force_ratio.is_some_and(|force| used >= force);
-        // With nothing but live records on the disk, a new message could only be accepted to be deleted at once.
-        let shared_disk = retention.log.layout().shared_disk();
-        let has_only_live_records =
-            retention.watermarks.is_relocating_futile() && !shared_disk.can_any_free_space(device);
-        let full = used >= rules.stop_ratio || (forced && has_only_live_records);
-        if full {
-            retention.writer.set_refusal(retention.log.disk_full(Some(space)));
-        } else {
-            retention
-                .writer
-                .clear_refusal_if(|refusal| matches!(refusal, AppendError::DiskFull { .. }));
-        }
-        cleaned.map(|()| full || forced || retention.writer.allocation_failed())
+        retention.limit_appends(space);
+        let forced = rules.force_ratio.is_some_and(|force| space.log.used_ratio() >= force);
+        cleaned.map(|()| retention.writer.is_disk_full() || forced || retention.writer.allocation_failed())
     }
 
     async fn publish(&self, device: u64) {
@@ -171,13 +154,8 @@ impl Cleaner<'_> {
             .publish(retention.log.id(), Some(usage));
     }
 
-    async fn clean(
-        &mut self,
-        rules: &Retention,
-        (device, space): (u64, DiskSpace),
-        recycle: bool,
-    ) -> Result<(), Error> {
-        let retention = self.retention;
+    async fn clean(&mut self, rules: &Retention, free: FreeSpace, recycle: bool) -> Result<(), Error> {
+        let (retention, device, space) = (self.retention, free.device, free.log);
         retention.finish_deletion(recycle).await?;
         if !recycle {
             retention.log.segments().drop_spares().await?;
@@ -186,6 +164,8 @@ impl Cleaner<'_> {
         let share = retention.log.layout().shared_disk().share(device, capacity);
         let own_space = share.map_or(space, |(own_space, _force)| own_space);
         let is_due = space.used_ratio().max(own_space.used_ratio()) >= rules.clean_ratio
+            || free.index.is_some_and(|index| index.used_ratio() >= rules.clean_ratio)
+            || retention.writer.is_disk_full()
             || rules.delete_hours.contains(&local_hour(rules));
         let expired = if is_due {
             retention.expired_ends(rules.batch_max, rules.reserved).await?
@@ -207,7 +187,7 @@ impl Cleaner<'_> {
         let oldest = retention.oldest_ends(soon, device).await?;
         let forced = oldest.iter().take(needed).next_back();
         if let Some(end) = oldest.last().max(expired.last()) {
-            retention.watermarks.request_relocation(*end);
+            retention.request_relocation(retention.relocation_limit(space).min(*end));
         }
         if let Some(end) = forced {
             retention.watermarks.overrule_expendable(*end);
@@ -308,6 +288,17 @@ impl LogRetention {
         self.rules.borrow().clone()
     }
 
+    /// How far one relocation may reach. Until the originals are deleted, their copies take the room of consumers.
+    fn relocation_limit(&self, space: DiskSpace) -> u64 {
+        match self.watermarks.lowest() {
+            Some((_, needed_from)) if space.used_ratio() >= self.rules.borrow().stop_ratio => {
+                let from = needed_from.min(self.log.confirmed()).max(self.log.min());
+                self.log.end_of(from + space.total / RELOCATION_PARTS)
+            }
+            _ => u64::MAX,
+        }
+    }
+
     /// The number of disks over which segments rotate. Retention measures one of them.
     fn writable_paths(&self) -> u64 {
         self.log.segments().directories().writable().count() as u64
@@ -325,7 +316,7 @@ impl LogRetention {
         let expired = self.expired_ends(usize::MAX, self.rules().reserved).await?;
         let Some(&end) = expired.last() else { return Ok(0) };
         if !self.watermarks.allow(end) {
-            self.watermarks.request_relocation(end);
+            self.request_relocation(end);
             // Whatever has not been released by then is left to a later round.
             let _late = runtime::timeout(RELOCATION_WAIT, self.watermarks.released(end)).await;
         }

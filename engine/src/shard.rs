@@ -11,6 +11,7 @@ use crate::components::Components;
 use crate::error::{AppendError, Error, ReadError};
 use crate::idle::run_idle_release;
 use crate::indexes::run_merger;
+use crate::log::health::Activity;
 use crate::log::tail_size::run_tail_sizer;
 use crate::message::{Appended, Arrival, BatchId, Hooks, NewMessage, NewMetadata, is_brokers_kind};
 use crate::options::{FlushMode, Retention, StoreIdentity, TransferLimit};
@@ -20,7 +21,7 @@ use crate::reader::scrub;
 use crate::recovery::{Damage, Recovered, open_shard};
 use crate::stats::ShardStats;
 use crate::store::StoreLayout;
-use crate::writer::append::Admission;
+use crate::writer::disk_pressure::{Admission, DiskPressure};
 use crate::writer::zeros_ahead::run_zeros_ahead;
 use crate::writer::{self, preallocation, throttle, writeback};
 use crate::{Entry, QueueSlot, checkpointer, retention};
@@ -168,7 +169,24 @@ impl Shard {
         metadata: &[NewMetadata<'_>],
     ) -> Result<(BatchId, Vec<Appended>), AppendError> {
         metadata.iter().for_each(|record| check_kind(record.kind));
-        self.0.writer.append_together(messages, metadata, Admission::Ordinary)
+        self.0.writer.append_together(messages, metadata, Admission::Message)
+    }
+
+    /// Like [`Shard::append_together`], but for messages that continue or end a stored one, such as a due timer or a
+    /// retry. They are accepted above [`Retention::stop_ratio`], until [`DiskPressure::RefusesDeliveries`].
+    ///
+    /// # Errors
+    /// Same as [`Shard::append_together`].
+    ///
+    /// # Panics
+    /// Same as [`Shard::append_metadata`].
+    pub fn append_deliveries(
+        &self,
+        messages: &[NewMessage<'_>],
+        metadata: &[NewMetadata<'_>],
+    ) -> Result<(BatchId, Vec<Appended>), AppendError> {
+        metadata.iter().for_each(|record| check_kind(record.kind));
+        self.0.writer.append_together(messages, metadata, Admission::Delivery)
     }
 
     /// Like [`Shard::append_together`], but for records relocated in response to a [`Shard::relocation_request`]. They
@@ -186,10 +204,10 @@ impl Shard {
         metadata: &[NewMetadata<'_>],
     ) -> Result<(BatchId, Vec<Appended>), AppendError> {
         metadata.iter().for_each(|record| check_kind(record.kind));
-        self.0.writer.append_together(messages, metadata, Admission::Relocated)
+        self.0.writer.append_together(messages, metadata, Admission::Relocation)
     }
 
-    /// Appends a broker's metadata record.
+    /// Appends a broker's metadata record. A full disk accepts it until [`DiskPressure::RefusesMetadata`].
     ///
     /// # Errors
     /// Same as [`Shard::append`].
@@ -212,7 +230,15 @@ impl Shard {
     /// # Errors
     /// The shard is closing, fenced or a replica, or its disk is full.
     pub fn check_writable(&self) -> Result<(), AppendError> {
-        self.0.writer.check_admission(Admission::Ordinary)
+        self.0.writer.check_admission(Admission::Message)
+    }
+
+    /// Like [`Shard::check_writable`], but for metadata, which a full disk accepts for longer than messages.
+    ///
+    /// # Errors
+    /// The shard is closing, fenced or a replica, or only the reserve of its disk is left.
+    pub fn check_metadata_writable(&self) -> Result<(), AppendError> {
+        self.0.writer.check_admission(Admission::Metadata)
     }
 
     /// Waits for a group commit to complete, for callers that do not use [`Hooks::on_commit`].
@@ -426,10 +452,24 @@ impl Shard {
         (self.0.log.min(), self.0.log.confirmed())
     }
 
-    /// Whether appends are refused because the disk is full.
+    /// Whether new messages are refused because the disk is full.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         self.0.writer.is_disk_full()
+    }
+
+    /// Which appends are refused for lack of space.
+    #[must_use]
+    pub fn disk_pressure(&self) -> DiskPressure {
+        self.0.writer.disk_pressure()
+    }
+
+    /// The pressure that follows from the free space now. [`Shard::disk_pressure`] can lag by [`Retention::interval`].
+    ///
+    /// # Errors
+    /// A file system cannot be inspected.
+    pub async fn measure_disk_pressure(&self) -> Result<DiskPressure, Error> {
+        self.0.retention.measure_pressure().await
     }
 
     /// Whether retention wants to delete a segment that a low watermark keeps.
@@ -442,7 +482,14 @@ impl Shard {
     /// when the operation succeeds. A fenced shard is reported by [`crate::ShardStats::fenced`] instead.
     #[must_use]
     pub fn unavailable(&self) -> Option<String> {
-        self.0.log.unavailable()
+        self.0.log.unavailable(None)
+    }
+
+    /// Like [`Shard::unavailable`], but without a lack of space to allocate ahead, which [`Shard::disk_pressure`] grades.
+    #[must_use]
+    pub fn unavailable_to_consumers(&self) -> Option<String> {
+        let is_full = self.0.writer.lacks_space_to_allocate();
+        self.0.log.unavailable(is_full.then_some(Activity::Allocate))
     }
 
     /// The shard's metrics. Each call resets [`ShardStats::commit_time_max_recent`].

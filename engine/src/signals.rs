@@ -97,6 +97,8 @@ pub(crate) struct RetentionSignal {
     /// A watermark blocked the deletion of a segment in the last retention round.
     blocking: Cell<bool>,
     pass: Cell<Pass>,
+    /// The position of the last delivery of a stored message.
+    delivered_at: Cell<Option<u64>>,
     wake: Notify,
 }
 
@@ -134,6 +136,15 @@ impl RetentionSignal {
         }
         pass.relocated_bytes += bytes;
         self.pass.set(pass);
+    }
+
+    pub(crate) fn note_delivery(&self, position: u64) {
+        self.delivered_at.set(Some(position));
+    }
+
+    /// Whether a delivery was appended at or after `position`.
+    pub(crate) fn has_delivery_from(&self, position: u64) -> bool {
+        self.delivered_at.get() >= Some(position)
     }
 
     /// Records that a range of the log was deleted. Returns whether it completes a pass that freed almost nothing, and

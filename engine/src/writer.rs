@@ -15,6 +15,7 @@
 pub(crate) mod append;
 mod commit;
 pub(crate) mod copied_log;
+pub(crate) mod disk_pressure;
 mod imported;
 pub(crate) mod preallocation;
 mod role;
@@ -23,7 +24,7 @@ pub(crate) mod writeback;
 pub(crate) mod zeros_ahead;
 
 use crate::admission::commits::LARGE_WRITE;
-use crate::error::{AppendError, FenceReason, INODES};
+use crate::error::{AppendError, FenceReason};
 use crate::indexes::Indexes;
 use crate::log::CommitLog;
 use crate::log::batches::LogPosition;
@@ -38,6 +39,7 @@ use crate::role::{Epochs, Role};
 use crate::signals::{CheckpointSignal, RetentionSignal};
 use crate::stats::{ShardStats, add};
 use bytes::Bytes;
+use disk_pressure::DiskPressure;
 use preallocation::Allocation;
 use runtime::sync::{Notify, Semaphore, race};
 use std::cell::{Cell, RefCell};
@@ -73,8 +75,12 @@ pub(crate) struct Writer {
     committed_batch: Cell<u64>,
     /// Notified when batches are committed or have failed.
     commit_done: Notify,
-    /// The error returned for appends while retention or the checkpointer blocks them.
-    refusal: RefCell<Option<AppendError>>,
+    /// The error returned for messages while their index entries cannot be written.
+    index_refusal: RefCell<Option<AppendError>>,
+    /// As of the last retention round.
+    measured_pressure: Cell<DiskPressure>,
+    /// The error returned for the appends that the measured pressure refuses.
+    disk_refusal: RefCell<Option<AppendError>>,
     /// The error returned for appends while a write is being retried.
     write_refusal: RefCell<Option<AppendError>>,
     allocation: Allocation,
@@ -189,7 +195,9 @@ impl Writer {
             much_unsynced: Notify::new(),
             committed_batch: Cell::new(0),
             commit_done: Notify::new(),
-            refusal: RefCell::default(),
+            index_refusal: RefCell::default(),
+            measured_pressure: Cell::default(),
+            disk_refusal: RefCell::default(),
             write_refusal: RefCell::default(),
             allocation: Allocation::default(),
             throttle,
@@ -222,14 +230,9 @@ impl Writer {
         self.staging.borrow().size_max()
     }
 
-    /// Refuses appends with this error until it is cleared or replaced.
-    pub(crate) fn set_refusal(&self, refusal: AppendError) {
-        self.refusal.replace(Some(refusal));
-    }
-
-    /// Clears the error set by [`Writer::set_refusal`] if `is_resolved` returns true for it.
-    pub(crate) fn clear_refusal_if(&self, is_resolved: impl FnOnce(&AppendError) -> bool) {
-        self.refusal.borrow_mut().take_if(|refusal| is_resolved(refusal));
+    /// Refuses messages with this error, or accepts them again. Metadata adds nothing to the indexes.
+    pub(crate) fn set_index_refusal(&self, refusal: Option<AppendError>) {
+        self.index_refusal.replace(refusal);
     }
 
     /// Moves the start of the log to `min`, for retention.
@@ -442,15 +445,5 @@ impl Writer {
 
     pub(crate) fn end(&self) -> u64 {
         self.staging.borrow().end()
-    }
-
-    pub(crate) fn is_disk_full(&self) -> bool {
-        let refusals = [&self.refusal, &self.allocation.failure, &self.write_refusal];
-        refusals.iter().any(|refusal| {
-            matches!(
-                &*refusal.borrow(),
-                Some(AppendError::DiskFull { .. } | AppendError::Busy { resource: INODES, .. })
-            )
-        })
     }
 }

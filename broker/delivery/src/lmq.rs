@@ -21,7 +21,7 @@ use protocol::message::properties::{self, names};
 use protocol::message::record::Records;
 use protocol::model::{QueueId, check_topic, names as topics};
 use shard::message::OwnedMessage;
-use shard::store::{MessageStore, Sender};
+use shard::store::{MessageStore, Purpose, Sender};
 use std::rc::Rc;
 
 /// Maximum total size of all copies of a message, in bytes.
@@ -139,7 +139,7 @@ pub fn dispatch_and_respond(store: &Rc<MessageStore>, message: OwnedMessage, sen
             Err(error) => Err(error),
         };
         match stored {
-            Ok(()) => store.store_and_respond(message, sender),
+            Ok(()) => store.store_and_respond(message, Purpose::Send, sender),
             Err(error) => store.refuse_send(&sender, &error),
         }
     });
@@ -152,7 +152,7 @@ pub fn dispatch_and_respond(store: &Rc<MessageStore>, message: OwnedMessage, sen
 async fn store_all(store: &Rc<MessageStore>, messages: Vec<OwnedMessage>) -> Result<(), Error> {
     let spawn = |message| {
         let store = Rc::clone(store);
-        runtime::spawn(async move { store.store(message).await })
+        runtime::spawn(async move { store.store(message, Purpose::Send).await })
     };
     let stored: Vec<_> = messages.into_iter().map(spawn).collect();
     for one in stored {

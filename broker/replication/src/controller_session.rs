@@ -3,6 +3,7 @@
 //! A heartbeat is sent every 250 ms, and immediately when a controller sends a notification or its connection breaks.
 //! The response names the master, so a lost notification delays a role change by only one heartbeat.
 
+mod disk_level;
 mod eligibility;
 pub mod handover;
 mod preferred_leader;
@@ -116,6 +117,7 @@ pub struct ControllerSession {
     obstacle: RefCell<Option<String>>,
     /// As last logged.
     unfit: Cell<Option<Unfit>>,
+    disk_samples: Cell<disk_level::DiskSamples>,
     /// Serializes handovers.
     handover_lock: Semaphore,
     shutdown: Cell<Shutdown>,
@@ -159,6 +161,7 @@ pub async fn start(
         duplicate: Cell::new(false),
         obstacle: RefCell::default(),
         unfit: Cell::default(),
+        disk_samples: Cell::default(),
         handover_lock: Semaphore::new(1),
         shutdown: Cell::default(),
         heartbeat_failed: Cell::new(false),
@@ -166,6 +169,7 @@ pub async fn start(
     .register();
     runtime::spawn(Rc::clone(&session).run());
     runtime::spawn(Rc::clone(&session).maintain_sync_state_set());
+    runtime::spawn(Rc::clone(&session).sample_disk());
     if session.settings.config.enable_dledger_commit_log {
         runtime::spawn(Rc::clone(&session).take_over_if_preferred());
     }
@@ -350,6 +354,7 @@ impl ControllerSession {
                 ineligible: eligibility.is_excluded,
                 can_hand_over: true,
                 can_inherit: true,
+                disk_level: self.disk_level(cores, eligibility.unfit),
                 ..heartbeat::report(&self.settings, &self.identity)
             },
         }

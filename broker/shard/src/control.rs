@@ -9,6 +9,7 @@ pub mod routes;
 
 use crate::context::{Context, PerCore};
 use crate::control::routes::Routes;
+use crate::core_shard::append::EngineAppend;
 use crate::feature::{Deleted, Feature, LiveRecords, Source};
 use crate::map::CONTROL_CORE;
 use crate::store::MessageStore;
@@ -226,14 +227,17 @@ impl Control {
     /// Returns a consumer group, and creates it if it is missing and automatic creation is allowed.
     ///
     /// # Errors
-    /// The name is invalid, the group may not be created, or the log rejects the record.
+    /// The name is invalid, the group may not be created, or the group commit fails.
     #[runtime::boxed(?Send)]
     pub async fn get_or_create_group(&self, group: &str) -> Result<Arc<SubscriptionGroupConfig>, Error> {
         let now_ms = runtime::wall_clock_ms();
         let used = self.subscription_groups.borrow_mut().for_consumer(group, now_ms)?;
         if let Some(change) = used.change() {
             let change = Meta::SubscriptionGroup(change.clone());
-            self.record_and_wait(&change).await?;
+            // Pulls need no log, so a rejected record must not fail their heartbeat. It is logged later.
+            if let Ok(batch) = self.record(&change) {
+                self.await_recorded(batch).await?;
+            }
         }
         Ok(Arc::clone(used.config()))
     }
@@ -310,7 +314,7 @@ impl Control {
         if log.follows() && self.store.is_slave() {
             return Ok(());
         }
-        let writable = self.append_unlogged(log).and_then(|()| log.check_writable());
+        let writable = self.append_unlogged(log).and_then(|()| log.check_metadata_writable());
         writable.map_err(not_durable)
     }
 
@@ -325,11 +329,26 @@ impl Control {
         log.committed(self.last_batch.get()).await.map_err(not_durable)
     }
 
+    /// Appends the rejected changes before a checkpoint. This may use the space reserved for a full disk, because after
+    /// a restart they would be only in the checkpoint, and would never reach the slaves.
+    pub fn log_before_checkpoint(&self) {
+        if let Some(shard) = self.store.shard(ShardId::ZERO)
+            && let Err(error) = self.append_unlogged_with(&shard.engine, engine::Shard::append_relocated)
+        {
+            tracing::debug!(%error, "failed to log rejected table changes before a checkpoint; will retry");
+        }
+    }
+
     fn append_unlogged(&self, log: &engine::Shard) -> Result<(), AppendError> {
+        self.append_unlogged_with(log, engine::Shard::append_together)
+    }
+
+    fn append_unlogged_with(&self, log: &engine::Shard, append: EngineAppend) -> Result<(), AppendError> {
         let mut unlogged = self.unlogged.borrow_mut();
         while let Some(record) = unlogged.front() {
-            match log.append_metadata(record.kind, &record.payload) {
-                Ok(batch) => self.last_batch.set(batch),
+            let (kind, payload) = (record.kind, &*record.payload);
+            match append(log, &[], &[engine::NewMetadata { kind, payload }]) {
+                Ok((batch, _no_messages)) => self.last_batch.set(batch),
                 // A record that can never fit was reported to its requester, and must not block the others.
                 Err(AppendError::TooLarge { .. } | AppendError::Unfit(_)) => {}
                 Err(error) => return Err(error),
@@ -411,6 +430,11 @@ impl Control {
     pub(crate) async fn ensure_topic_of_send(&self, hint: SendHint<'_>) -> Result<(), Error> {
         if self.topics.borrow().get(hint.topic).is_none() {
             self.check_writable()?;
+            // A send that a full disk refuses must not leave its topic behind. A retry is not refused.
+            let log = &self.store.shard(ShardId::ZERO).ok_or_else(Error::stopping)?.engine;
+            if !log.follows() && !hint.topic.starts_with(protocol::model::names::RETRY_PREFIX) {
+                log.check_writable().map_err(not_durable)?;
+            }
         }
         let needed = self.topics.borrow_mut().for_send(hint, runtime::wall_clock_ms())?;
         self.record_if_created(needed).await
@@ -446,7 +470,7 @@ impl Feature for Control {
     }
 
     fn snapshot_tables(self: Rc<Self>) -> Box<dyn Iterator<Item = Meta>> {
-        let [modes, limits, quotas, accounts] = std::array::from_fn(|_table| Rc::clone(&self));
+        let [modes, limits, quotas, accounts, control] = std::array::from_fn(|_table| Rc::clone(&self));
         let records = self
             .topic_records()
             .chain(self.group_records())
@@ -454,7 +478,11 @@ impl Feature for Control {
             .chain(walk(move |last| limits.cold_read_limit_after(last)))
             .chain(walk(move |last| quotas.store.quotas.records_after(last)))
             .chain(walk(move |last| accounts.accounts.borrow().records_after(last)));
-        Box::new(records)
+        // This runs last, so that it covers the changes that were made during the walk.
+        Box::new(records.chain(std::iter::from_fn(move || {
+            control.log_before_checkpoint();
+            None
+        })))
     }
 
     fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>> {

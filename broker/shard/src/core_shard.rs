@@ -1,7 +1,7 @@
 //! A shard as its core sees it: the engine, the responses that wait for commits, consumer offsets and replication
 //! progress.
 
-mod append;
+pub(crate) mod append;
 mod batch_room;
 mod commits;
 mod lifecycle;

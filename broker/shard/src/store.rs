@@ -24,6 +24,15 @@ pub struct MessageStore {
     shards: OnceCell<Vec<Option<Rc<CoreShard>>>>,
 }
 
+/// Why a message is stored, which decides whether a full disk accepts it.
+#[derive(Clone, Copy, Debug)]
+pub enum Purpose {
+    /// A producer's new message.
+    Send,
+    /// The next step of a stored message: its delivery when it is due, a retry or a dead letter.
+    Delivery,
+}
+
 impl MessageStore {
     #[must_use]
     pub fn new(context: Rc<Context>) -> Rc<MessageStore> {
@@ -95,12 +104,12 @@ impl MessageStore {
 
     /// Stores a client's message in its home shard, which may be on another core. The client receives a normal send
     /// response with the queue ID from its request.
-    pub fn store_and_respond(self: &Rc<Self>, message: OwnedMessage, sender: Sender) {
+    pub fn store_and_respond(self: &Rc<Self>, message: OwnedMessage, purpose: Purpose, sender: Sender) {
         let Sender { to, arrived, queue_id } = sender;
         let home = self.home_of(&message);
         let work = move |store: &Rc<MessageStore>| {
             let pending = (Recipient::Client(to), arrived, queue_id);
-            if let Err(error) = store.append_owned(&message, pending) {
+            if let Err(error) = store.append_owned(&message, purpose, pending) {
                 store.refuse_send(&sender, &error);
             }
         };
@@ -116,9 +125,9 @@ impl MessageStore {
     ///
     /// # Errors
     /// The message is rejected, or its group commit fails.
-    pub async fn store(&self, message: OwnedMessage) -> Result<ResponseCode, Error> {
+    pub async fn store(&self, message: OwnedMessage, purpose: Purpose) -> Result<ResponseCode, Error> {
         let stored = self.call(self.home_of(&message), move |store| async move {
-            store.append_for_task(&message)?.outcome().await
+            store.append_for_task(&message, purpose)?.outcome().await
         });
         stored.await.unwrap_or_else(|| Err(Error::stopping()))
     }
@@ -132,7 +141,7 @@ impl MessageStore {
             let mut receipts = Vec::with_capacity(messages.len());
             for message in &messages {
                 let receipt = match &refused {
-                    None => store.append_for_task(message),
+                    None => store.append_for_task(message, Purpose::Delivery),
                     Some(cause) => Err(Error::System(format!("an earlier message was rejected: {cause}"))),
                 };
                 if let (None, Err(error)) = (&refused, &receipt) {
@@ -196,15 +205,16 @@ impl MessageStore {
         self.map.core_of(self.map.home(&message.topic, message.queue_id))
     }
 
-    fn append_for_task(self: &Rc<Self>, message: &OwnedMessage) -> Result<AppendReceipt, Error> {
+    fn append_for_task(self: &Rc<Self>, message: &OwnedMessage, purpose: Purpose) -> Result<AppendReceipt, Error> {
         let (recipient, outcome) = Recipient::task();
-        let (shard, batch) = self.append_owned(message, (recipient, Instant::now(), message.queue_id))?;
+        let (shard, batch) = self.append_owned(message, purpose, (recipient, Instant::now(), message.queue_id))?;
         Ok(AppendReceipt { shard, batch, outcome })
     }
 
     fn append_owned(
         self: &Rc<Self>,
         message: &OwnedMessage,
+        purpose: Purpose,
         (recipient, accepted, queue_id): (Recipient, Instant, QueueId),
     ) -> Result<(Rc<CoreShard>, BatchId), Error> {
         let shard = self.home_shard(&message.topic, message.queue_id)?;
@@ -212,7 +222,14 @@ impl MessageStore {
         let queue = shard.queue(&message.topic, message.queue_id)?;
         let new = message.as_new(queue, self.settings().store_host, &keys);
         shard.check_slaves(true)?;
-        let appended = shard.count_appended(&new, shard.engine.unchecked().append(&new))?;
+        let appended = match purpose {
+            Purpose::Send => shard.engine.unchecked().append(&new),
+            Purpose::Delivery => {
+                let appended = shard.engine.append_deliveries(std::slice::from_ref(&new), &[]);
+                appended.map(|(_batch, mut all)| all.pop().expect("one message was appended"))
+            }
+        };
+        let appended = shard.count_appended(&new, appended)?;
         shard.on_append(message, &appended);
         let info = ResponseInfo {
             recipient,

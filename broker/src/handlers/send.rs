@@ -27,7 +27,7 @@ use shard::admission;
 use shard::message::OwnedMessage;
 use shard::replies::{Recipient, ResponseInfo};
 use shard::requests::Request;
-use shard::store::Sender;
+use shard::store::{Purpose, Sender};
 use smallvec::SmallVec;
 use std::rc::Rc;
 
@@ -201,7 +201,7 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
             return Ok(None);
         }
     }
-    core.store.store_and_respond(message, sent.sender());
+    core.store.store_and_respond(message, Purpose::Send, sent.sender());
     Ok(None)
 }
 
@@ -417,7 +417,7 @@ impl SendRequest<'_> {
                 return store.refuse_send(&sender, &error);
             }
             timers.schedule(&mut message, due_ms);
-            store.store_and_respond(message, sender);
+            store.store_and_respond(message, Purpose::Send, sender);
         });
     }
 
@@ -429,7 +429,7 @@ impl SendRequest<'_> {
         let max = max.filter(|_max| self.request.frame.version() >= Version::V3_4_9);
         runtime::spawn(async move {
             match retry_or_dead_letter(&core.store, &core.delivery.locks, &group, max, message).await {
-                Ok(message) => core.store.store_and_respond(message, sender),
+                Ok(message) => core.store.store_and_respond(message, Purpose::Delivery, sender),
                 Err(error) => core.refuse(&to, &error),
             }
         });

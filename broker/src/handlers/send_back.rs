@@ -19,6 +19,7 @@ use protocol::version::Version;
 use shard::message::{OwnedMessage, decode};
 use shard::requests::{Call, Request};
 use shard::response::{Outcome, Response};
+use shard::store::Purpose;
 use std::rc::Rc;
 
 /// The delay level of the first retry if the consumer specifies none: 10 s.
@@ -138,7 +139,7 @@ async fn to_retry_topic(
 /// Stores a message that a consumer sent back. As in Apache's broker, a replication timeout is an error even though the
 /// message is stored. The consumer then uses its fallback path.
 async fn store(core: &Core, message: OwnedMessage) -> Result<(), Error> {
-    match core.store(message).await? {
+    match core.store(message, Purpose::Delivery).await? {
         ResponseCode::SUCCESS => Ok(()),
         _late => Err(Error::System("FLUSH_SLAVE_TIMEOUT".to_owned())),
     }

@@ -18,6 +18,7 @@ use shard::core_shard::append_error;
 use shard::message::OwnedMessage;
 use shard::requests::Call;
 use shard::response::{Outcome, Response};
+use shard::store::Purpose;
 use std::rc::Rc;
 
 /// Ends a transaction. Idempotent: a repeated request succeeds and has no effect.
@@ -141,6 +142,6 @@ pub(crate) async fn resume_check(core: Rc<Core>, call: Call<ResumeCheckHalfMessa
         )));
     }
     transactions::prepare(&core.map, &mut message);
-    core.store(message).await?;
+    core.store(message, Purpose::Delivery).await?;
     Ok(Response::success())
 }

@@ -213,14 +213,17 @@ fn problems_of(core: &Core) -> Vec<String> {
                 shard.id.get()
             ));
         }
+        // A broker that accepts acknowledgements must stay reachable for its consumers, however full its disk is.
+        let pressure = shard.engine.disk_pressure();
         let stalls = shard.stalls.report().into_iter();
+        let stalls = stalls.filter(|_stall| pressure != engine::DiskPressure::RefusesDeliveries);
         problems.extend(stalls.map(|stall| format!("shard {}: {stall}", shard.id.get())));
         let stats = shard.stats();
         if let Some(reason) = stats.fenced {
             problems.push(format!("shard {} rejects writes: {reason}", shard.id.get()));
-        } else if let Some(error) = shard.engine.unavailable() {
+        } else if let Some(error) = shard.engine.unavailable_to_consumers() {
             problems.push(format!("shard {} is unavailable: {error}", shard.id.get()));
-        } else if stats.disk_full {
+        } else if pressure == engine::DiskPressure::RefusesMetadata {
             problems.push(format!("shard {} rejects writes: its disk is full", shard.id.get()));
         }
     }

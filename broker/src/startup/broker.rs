@@ -660,6 +660,9 @@ async fn close(core: &Rc<Core>) -> Result<(), StartError> {
     core.connections
         .close_all("the broker is stopping", DRAIN_TIMEOUT)
         .await;
+    if let Some(control) = core.control() {
+        control.log_before_checkpoint();
+    }
     for shard in core.own_shards() {
         shard.log_consumer_offsets();
         shard.engine.close().await?;

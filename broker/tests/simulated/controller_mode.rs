@@ -1,6 +1,7 @@
 //! A replica group in controller mode, and operator actions on it: reconfigure, clone, move and restore.
 
 mod confirm_offset;
+mod disk_pressure;
 mod handover;
 mod maintenance;
 mod mixed_routes;

@@ -13,6 +13,7 @@ mod controller_mode;
 mod corruption;
 mod deletion;
 mod disk_full;
+mod disk_pressure;
 mod drain;
 mod filters;
 mod gaps;

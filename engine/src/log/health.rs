@@ -45,11 +45,12 @@ impl fmt::Display for Activity {
 pub(crate) struct Health(RefCell<BTreeMap<Activity, (String, Instant)>>);
 
 impl CommitLog {
-    /// The first system error that is still being retried.
-    pub(crate) fn unavailable(&self) -> Option<String> {
+    /// The first system error that is still being retried, other than that of `ignored`.
+    pub(crate) fn unavailable(&self, ignored: Option<Activity>) -> Option<String> {
         let failures = self.health.0.borrow();
         let (activity, (error, _)) = failures
             .iter()
+            .filter(|(activity, _)| Some(**activity) != ignored)
             .find(|(activity, (_, at))| **activity != Activity::Read || at.elapsed() < READ_FAILURE_LIFETIME)?;
         Some(format!("failed to {activity}: {error}"))
     }

@@ -51,7 +51,7 @@ impl LogRetention {
             return Ok(());
         }
         if !self.watermarks.allow(min) {
-            self.watermarks.request_relocation(min);
+            self.request_relocation(min);
             return Ok(());
         }
         self.delete_expired_files(recycle).await

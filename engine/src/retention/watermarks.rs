@@ -6,6 +6,7 @@
 //! opened needs the whole log.
 
 use super::LogRetention;
+use crate::writer::disk_pressure::DiskPressure;
 use runtime::Instant;
 use runtime::sync::Notify;
 use std::cell::{Cell, RefCell};
@@ -69,10 +70,7 @@ impl Watermarks {
     }
 
     /// Sends a relocation request to every holder that pins a record below `position`.
-    pub(crate) fn request_relocation(&self, position: u64) {
-        if self.is_relocating_futile() {
-            return;
-        }
+    fn request_relocation(&self, position: u64) {
         for holder in self.holders.borrow_mut().iter_mut() {
             if holder.needs_from < position {
                 holder.request = holder.request.max(Some(position));
@@ -110,6 +108,16 @@ impl Watermarks {
 }
 
 impl LogRetention {
+    /// Requests the relocation of the live records below `position`, unless that has recently freed almost nothing.
+    pub(super) fn request_relocation(&self, position: u64) {
+        // A delivery ends a live record, so another pass makes room for the deliveries that wait.
+        let unblocks_deliveries = self.writer.disk_pressure() >= DiskPressure::RefusesDeliveries
+            && self.signal.has_delivery_from(self.log.min());
+        if unblocks_deliveries || !self.watermarks.is_relocating_futile() {
+            self.watermarks.request_relocation(position);
+        }
+    }
+
     pub(crate) fn publish_low_watermark(&self, holder: &str, position: u64) {
         let watermarks = &self.watermarks;
         let first_needed_segment = || watermarks.lowest().map(|(_, position)| self.log.base_of(position));

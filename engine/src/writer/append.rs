@@ -8,17 +8,10 @@ use crate::log::control_record::{KIND_DELETE_QUEUE, KIND_DELETE_TOPIC, META_HEAD
 use crate::message::{Appended, BatchId, NewMessage, NewMetadata};
 use crate::stats::add;
 use crate::writer::Writer;
+use crate::writer::disk_pressure::Admission;
 use protocol::model::{PhysicalOffset, QueueOffset};
 
 const OFFSET_UNKNOWN: i64 = -1;
-
-/// Selects the admission checks for an append.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Admission {
-    Ordinary,
-    /// An append of relocated records, which is accepted even if disk usage exceeds the stop ratio.
-    Relocated,
-}
 
 impl Writer {
     pub(crate) fn append(&self, message: &NewMessage<'_>) -> Result<Appended, AppendError> {
@@ -32,7 +25,7 @@ impl Writer {
     }
 
     pub(crate) fn append_all(&self, messages: &[NewMessage<'_>]) -> Result<Vec<Appended>, AppendError> {
-        Ok(self.append_together(messages, &[], Admission::Ordinary)?.1)
+        Ok(self.append_together(messages, &[], Admission::Message)?.1)
     }
 
     pub(crate) fn append_together(
@@ -64,11 +57,17 @@ impl Writer {
                 .saturating_add(META_HEADER_SIZE)
                 .saturating_add(record.payload.len());
         }
+        let admission = match admission {
+            _ if !messages.is_empty() => admission,
+            Admission::Relocation => Admission::Maintenance,
+            _ => Admission::Metadata,
+        };
         self.make_room_as(size, admission)?;
-        // Metadata alone uses this admission to be accepted on a full disk, and copies nothing.
-        if admission == Admission::Relocated && !messages.is_empty() {
+        if admission == Admission::Relocation {
             self.retention_signal
                 .note_relocated(size as u64, self.log.base_of(self.end()));
+        } else if admission == Admission::Delivery {
+            self.retention_signal.note_delivery(self.end());
         }
         let now = runtime::wall_clock_ms();
         let placed: Result<Vec<Appended>, AppendError> =
@@ -82,7 +81,7 @@ impl Writer {
     }
 
     pub(crate) fn append_meta(&self, kind: u16, payload: &[u8]) -> Result<BatchId, AppendError> {
-        self.make_room(META_HEADER_SIZE.saturating_add(payload.len()))?;
+        self.make_room_as(META_HEADER_SIZE.saturating_add(payload.len()), Admission::Metadata)?;
         let now = runtime::wall_clock_ms();
         let batch = self.staging.borrow_mut().push_meta(kind, payload, now);
         self.wake_writer();
@@ -121,11 +120,16 @@ impl Writer {
 
     /// Ensures that `size` bytes of records fit contiguously into one batch.
     pub(crate) fn make_room(&self, size: usize) -> Result<(), AppendError> {
-        self.make_room_as(size, Admission::Ordinary)
+        self.make_room_as(size, Admission::Message)
     }
 
     /// Runs the admission checks that do not depend on the record size.
     pub(crate) fn check_admission(&self, admission: Admission) -> Result<(), AppendError> {
+        self.check_state(admission)?;
+        self.check_space(admission, self.end() + runtime::BLOCK_SIZE as u64)
+    }
+
+    fn check_state(&self, admission: Admission) -> Result<(), AppendError> {
         if self.log.is_closing() {
             return Err(AppendError::Closing);
         }
@@ -133,8 +137,8 @@ impl Writer {
         if let Some(reason) = self.log.fenced() {
             return Err(AppendError::Fenced(reason));
         }
-        if let Some(refusal) = &*self.refusal.borrow()
-            && !(admission == Admission::Relocated && matches!(refusal, AppendError::DiskFull { .. }))
+        if let Some(refusal) = &*self.index_refusal.borrow()
+            && admission.has_messages()
         {
             return Err(refusal.clone());
         }
@@ -145,7 +149,7 @@ impl Writer {
     }
 
     fn make_room_as(&self, size: usize, admission: Admission) -> Result<(), AppendError> {
-        self.check_admission(admission)?;
+        self.check_state(admission)?;
         let marks = self.marks();
         let mut staging = self.staging.borrow_mut();
         let size_max = staging.size_max();
@@ -165,6 +169,7 @@ impl Writer {
         let rolls = !staging.fits_segment(size);
         let start = if rolls { staging.next_segment() } else { staging.end() };
         let end = start + (size + SEAL_SIZE + RESERVED_SIZE) as u64;
+        self.check_space(admission, end.min(self.log.end_of(start)))?;
         if end > self.allocation.prepared.get() {
             self.check_allocated(end.min(self.log.end_of(start)))?;
         }

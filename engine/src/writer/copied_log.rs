@@ -11,6 +11,7 @@ use crate::log::control_record::{Metadata, RecordKind, Seal, kind_and_size};
 use crate::log::staging::Batch;
 use crate::message::{Arrival, BatchId, MetaRecord};
 use crate::writer::Writer;
+use crate::writer::disk_pressure::Admission;
 use bytes::{Buf as _, Bytes};
 use protocol::message::record::RecordView;
 use runtime::Instant;
@@ -123,10 +124,12 @@ impl Writer {
         if let Some(reason) = self.log.fenced() {
             return Err(AppendError::Fenced(reason));
         }
-        // A slave's watermarks advance only through the master's log, so refusing it would keep the disk full for ever.
-        if let Some(refusal) = &*self.refusal.borrow()
-            && !(self.retention_signal.is_blocking() && matches!(refusal, AppendError::DiskFull { .. }))
-        {
+        // A batch mixes all kinds of append, and the master has already refused those that it had no room for. A slave's
+        // watermarks advance only through the master's log, so refusing that would keep the disk full for ever.
+        if !self.retention_signal.is_blocking() {
+            self.check_space(Admission::Metadata, self.end())?;
+        }
+        if let Some(refusal) = &*self.index_refusal.borrow() {
             return Err(refusal.clone());
         }
         if let Some(refusal) = &*self.write_refusal.borrow() {

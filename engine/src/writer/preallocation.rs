@@ -6,6 +6,7 @@
 use crate::error::{AppendError, Error};
 use crate::log::health::{Activity, is_out_of_space};
 use crate::writer::Writer;
+use crate::writer::disk_pressure::is_full;
 use runtime::BLOCK_SIZE;
 use runtime::sync::{Notify, race};
 use std::cell::{Cell, RefCell};
@@ -52,6 +53,9 @@ pub(crate) async fn run_preparer(writer: Rc<Writer>) {
         writer.log.note_outcome(Activity::Allocate, &prepared);
         if let Err(error) = prepared {
             let refusal = writer.no_segment_error(&error).await;
+            if is_full(&refusal) {
+                writer.use_earlier_allocation().await;
+            }
             if writer.allocation.failure.replace(Some(refusal)).is_none() {
                 writer.retention_signal.wake();
             }
@@ -175,6 +179,18 @@ impl Writer {
             self.retention_signal.wake();
         }
         Ok(())
+    }
+
+    /// Takes the space that was allocated before a restart into use, although it is less than a step.
+    async fn use_earlier_allocation(&self) {
+        let base = self.log.base_of(self.allocation.prepared.get().max(self.end()));
+        // The caller reports its own failure, and retries.
+        if let Some(segment) = self.log.segments().get(base)
+            && self.log.segments().prepare(base, 0).await.is_ok()
+        {
+            let end = base + segment.allocated() / BLOCK_SIZE as u64 * BLOCK_SIZE as u64;
+            self.allocation.prepared.update(|prepared| prepared.max(end));
+        }
     }
 
     /// Rejects an allocation that would use the disk-full reserve. A commitlog on a separate disk does not use that

@@ -17,6 +17,8 @@ use std::time::Duration;
 pub const SETTLE: Duration = Duration::from_millis(700);
 /// How long a restarted broker waits for the rest of the SyncStateSet if its store shows no sign of data loss.
 pub const COMPARISON_WAIT: Duration = Duration::from_secs(5);
+/// How much lower a successor's [`Report::disk_level`] must be. Adjacent levels can be a single byte apart.
+const DISK_LEVELS_APART: u8 = 2;
 
 type Candidate<'a> = (i64, &'a Heartbeat);
 
@@ -105,14 +107,17 @@ pub fn choose(
     let master = alive
         .iter()
         .find(|(id, heartbeat)| liveness.holds_epoch(name, group, *id, heartbeat));
+    // Set if the master's disk is full.
+    let disk_level_max = master.and_then(|(_id, heartbeat)| disk_level(heartbeat).checked_sub(DISK_LEVELS_APART));
     match master {
         Some(&(id, heartbeat)) if !heartbeat.hands_over => {
             let absent = absent_sources(name, group, liveness, now);
-            return if absent.is_empty() {
-                Ok(None)
-            } else {
-                Err(Obstacle::Uncompared { id, absent })
-            };
+            if !absent.is_empty() {
+                return Err(Obstacle::Uncompared { id, absent });
+            }
+            if disk_level_max.is_none() || group.in_sync.is_empty() {
+                return Ok(None);
+            }
         }
         None if group.master.is_some() && !settled => return Ok(None),
         _ => {}
@@ -139,6 +144,7 @@ pub fn choose(
         // A master that restarts with a full disk must still serve its consumers.
         candidates.retain(|(id, _heartbeat)| group.master == Some(*id));
     }
+    candidates.retain(|(_id, heartbeat)| disk_level_max.is_none_or(|max| disk_level(heartbeat) <= max));
     // A master that is handing over still acknowledges sends, so its position is ahead of its slaves' heartbeats.
     let acknowledged = liveness
         .acknowledged(name, group.master_epoch)
@@ -149,7 +155,10 @@ pub fn choose(
         let has_all = Some(heartbeat.max_offset) >= acknowledged;
         heartbeat.is_verified() && group.master != Some(*id) && has_all
     });
-    if let Some((id, _heartbeat)) = longest_log(verified) {
+    let with_room = verified
+        .clone()
+        .filter(|(_id, heartbeat)| disk_level(heartbeat) < DISK_LEVELS_APART);
+    if let Some((id, _heartbeat)) = longest_log(with_room).or_else(|| longest_log(verified)) {
         return Ok(Some(id));
     }
     if !settled {
@@ -166,6 +175,11 @@ pub fn choose(
         Err(_obstacle) if master.is_some() => Ok(None),
         decision => decision,
     }
+}
+
+/// A broker of an earlier release reports no level, and hands over if its disk is full.
+fn disk_level(heartbeat: &Heartbeat) -> u8 {
+    heartbeat.report.as_ref().map_or(0, |report| report.disk_level)
 }
 
 /// The reason for rejecting a manual election. Applies to a broker that has not replicated since it started, so its

@@ -52,6 +52,9 @@ pub struct Report {
     pub can_hand_over: bool,
     /// The broker can inherit a SyncStateSet, and serves its log to an elected master that has lost its tail.
     pub can_inherit: bool,
+    /// How full the disk is: 0 has room, 1 is nearly full, 2 refuses sends, 3 also deliveries, and 4 also metadata.
+    /// A broker that hands over for another reason reports 0.
+    pub disk_level: u8,
 }
 
 impl Report {
@@ -81,6 +84,7 @@ impl Report {
         out.put_bool("ineligible", self.ineligible);
         out.put_bool("canHandOver", self.can_hand_over);
         out.put_bool("canInherit", self.can_inherit);
+        out.put_i64("diskLevel", self.disk_level.into());
     }
 
     /// Decodes the report in a heartbeat. Returns `None` for a broker of an earlier release.
@@ -106,6 +110,7 @@ impl Report {
             ineligible: field(frame, "ineligible")?,
             can_hand_over: field(frame, "canHandOver").unwrap_or_default(),
             can_inherit: field(frame, "canInherit").unwrap_or_default(),
+            disk_level: field(frame, "diskLevel").unwrap_or_default(),
         }))
     }
 }

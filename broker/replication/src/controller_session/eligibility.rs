@@ -3,6 +3,7 @@
 use crate::phase::Shutdown;
 use crate::replica::Replica;
 use crate::replica_state::is_current;
+use engine::DiskPressure;
 use runtime::Instant;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ pub(super) enum Unfit {
     Learner,
     MetadataLost,
     DiskStalled,
+    /// Not even acknowledgements fit. A broker that refuses only messages is fit, and reports its disk level.
     DiskFull,
     /// A slave has truncated or skipped a part of its log, and has not received the master's metadata since.
     MetadataOutdated,
@@ -50,7 +52,10 @@ pub(super) fn eligibility(cores: &[Health], of: Circumstances) -> Eligibility {
         (of.is_learner, Unfit::Learner),
         (any(|logs| logs.lost_metadata), Unfit::MetadataLost),
         (any(|logs| logs.stalled), Unfit::DiskStalled),
-        (any(|logs| logs.disk_full) && !must_free_disk, Unfit::DiskFull),
+        (
+            any(|logs| logs.disk_pressure == DiskPressure::RefusesMetadata) && !must_free_disk,
+            Unfit::DiskFull,
+        ),
         (
             of.had_master && any(|logs| logs.awaits_metadata),
             Unfit::MetadataOutdated,
@@ -70,7 +75,7 @@ pub(super) struct Health {
     pub(super) epoch: i32,
     /// At least one log no longer accepts writes.
     stalled: bool,
-    disk_full: bool,
+    pub(super) disk_pressure: DiskPressure,
     retention_blocked: bool,
     /// A shard has lost its checkpoints, and has not received the master's metadata since.
     lost_metadata: bool,
@@ -109,7 +114,7 @@ pub(super) fn health(replica: &Replica) -> Health {
         health.stalled |= not_writable || shard.engine.is_stopping() || waits_long;
         health.lost_metadata |= shard.engine.lost_metadata_marker().is_some();
         health.awaits_metadata |= replica.should_replicate() && shard.engine.has_outdated_metadata();
-        health.disk_full |= shard.engine.is_disk_full();
+        health.disk_pressure = health.disk_pressure.max(shard.engine.disk_pressure());
         health.retention_blocked |= shard.engine.is_retention_blocked();
     }
     health

@@ -2,6 +2,7 @@
 
 use crate::controller_session::ControllerSession;
 use bytes::Bytes;
+use engine::DiskPressure;
 use protocol::body::properties_text;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
@@ -37,9 +38,11 @@ impl ControllerSession {
             let known = self.known.borrow();
             known.master.is_some_and(|master| master != self.own_id()) && known.in_sync.contains(&self.own_id())
         };
-        is_in_sync
-            && self.replica.settings().config.is_preferred_leader()
-            && self.eligibility(&self.health().await).unfit.is_none()
+        if !is_in_sync || !self.replica.settings().config.is_preferred_leader() {
+            return false;
+        }
+        let cores = self.health().await;
+        self.eligibility(&cores).unfit.is_none() && self.recent_disk_pressure(&cores) < DiskPressure::RefusesMessages
     }
 
     async fn request_election(&self) -> Result<(), TakeOverError> {

@@ -59,12 +59,13 @@ impl CoreShard {
         Ok(appended)
     }
 
-    /// Atomically appends metadata records and messages for this shard's queues, in one group commit.
+    /// Atomically appends metadata records and messages for this shard's queues, in one group commit. This is for
+    /// deliveries of stored messages, which continue on a disk that refuses sends.
     ///
     /// # Errors
     /// Same as [`CoreShard::append`]; an error applies to all the records.
     pub fn append_together(&self, messages: &[OwnedMessage], metadata: &[Meta]) -> Result<BatchId, Error> {
-        let (batch, appended) = self.append_with(messages, metadata, engine::Shard::append_together)?;
+        let (batch, appended) = self.append_with(messages, metadata, engine::Shard::append_deliveries)?;
         for (message, one) in messages.iter().zip(&appended) {
             if message.topic != topics::TRANS_OP_HALF_TOPIC {
                 self.context.stats.put_accepted(&message.topic, one.size);
@@ -73,8 +74,8 @@ impl CoreShard {
         Ok(batch)
     }
 
-    /// Like [`CoreShard::append_together`], but for relocated records. They may use the reserved disk space that sends
-    /// cannot use, and are not counted as new messages.
+    /// Like [`CoreShard::append_together`], but for relocated records. They may use the reserved disk space that
+    /// deliveries cannot use, and are not counted as new messages.
     ///
     /// # Errors
     /// Same as [`CoreShard::append_together`].

@@ -11,7 +11,7 @@ use std::path::Path;
 
 const INVISIBLE_SECONDS: u64 = 60;
 
-fn pop(group: &Group, at: Member) -> Response {
+pub(super) fn pop(group: &Group, at: Member) -> Response {
     let invisible_ms = (INVISIBLE_SECONDS * 1000).to_string();
     let fields = [
         ("consumerGroup", "g"),
@@ -27,12 +27,12 @@ fn pop(group: &Group, at: Member) -> Response {
     response.unwrap()
 }
 
-fn offsets(popped: &Response) -> Vec<i64> {
+pub(super) fn offsets(popped: &Response) -> Vec<i64> {
     let records = Records::new(popped.0.body());
     records.map(|record| record.unwrap().queue_offset.0).collect()
 }
 
-fn acknowledge(group: &Group, at: Member, popped: &Response, queue_offset: i64) -> ResponseCode {
+pub(super) fn acknowledge(group: &Group, at: Member, popped: &Response, queue_offset: i64) -> ResponseCode {
     let receipt = ReceiptHandle {
         start_offset: 0,
         pop_time: popped.number("popTime"),
