@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod admin;
 pub(crate) mod assignment;
+pub(crate) mod bucket_takeover;
 pub(crate) mod clients;
 pub(crate) mod cold_reads;
 pub(crate) mod connections;

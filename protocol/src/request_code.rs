@@ -197,6 +197,8 @@ codes! {
     HAND_OVER_MASTER = 19_420;
     /// Makes a master that waits for its slaves after a power failure accept writes without them.
     SKIP_TAIL_RECOVERY = 19_421;
+    /// Makes a master whose store is a copy the writer of its tiered storage.
+    TAKE_OVER_BUCKET = 19_422;
     /// Drains a replica group, or lifts its drain.
     SET_DRAIN = 19_430;
     /// Returns the data that a master still holds.

@@ -57,6 +57,7 @@ const CHINESE = {
   tables_unchecked: ["它有响应，但其主题和消费组未能全部检查：{error}", "使用更长的 --timeout 再次运行 doctor"],
   tiered_backlog: ["分级存储积压 {backlog}，落后 {seconds} 秒", "检查存储桶的速度和从节点，或调高 tieredStoreUploadConcurrency"],
   tiered_data_dropped: ["已删除 {bytes} 尚未上传的日志", "这些消息已丢失；请增加磁盘空间，或设置 tieredStoreDropWhenDiskFull=false"],
+  tiered_history_left_behind: ["该存储是副本且使用了新的前缀，消费者会跳过原存储桶中 {bytes} 的历史消息", "如需保留这些消息，请改用原存储桶重启，并运行 `mqadmin broker take-over-bucket`"],
   tiered_objects_damaged: ["分级存储中有 {count} 个对象损坏或缺失，例如 {error}", "用 mqstore tiered verify 列出它们，并从存储桶的历史版本或副本恢复"],
   tiered_read_failing: ["读取分级存储消息的消费者正在等待：{error}", "检查存储桶及其凭证；消费者会重试，不会跳过消息"],
   tiered_retention_inherited: ["它的 {key}={value}，但副本组的值 {applied} 保留更久，因此以后者为准", "运行 `{command}`；若改用 {value}，则会删除更早的历史消息"],

@@ -140,7 +140,7 @@ impl ReplicaState {
         let (this, replica) = (Rc::clone(self), Rc::clone(replica));
         runtime::spawn(async move {
             this.save(&replica).await;
-            while replicates || this.save_failed.get() {
+            while replicates || this.save_failed.get() || this.is_restored() {
                 runtime::sleep(SAVE_INTERVAL).await;
                 this.save(&replica).await;
             }
@@ -158,7 +158,12 @@ impl ReplicaState {
         let of_core = |replica: Rc<Replica>| async move {
             let shards = replica.own_shards();
             let positions = shards.map(|shard| (shard.id.get(), shard.acknowledged_position()));
-            (positions.collect::<Vec<_>>(), is_current(&replica))
+            // A master forgets that it is a copy only when its log remembers it.
+            let is_unrecorded = !replica.is_slave()
+                && replica
+                    .own_shards()
+                    .any(|shard| shard.slave_state.is_unrecorded_copy.get());
+            (positions.collect::<Vec<_>>(), is_current(&replica) && !is_unrecorded)
         };
         let cores = replica.call_all(of_core).await;
         if cores.len() < replica.map.cores() {

@@ -35,6 +35,10 @@ pub struct SlaveState {
     pub rejected_at: Cell<Option<u64>>,
     /// Whether the slave has caught up with the master's log end at least once since startup.
     pub caught_up: Cell<bool>,
+    /// The end of the log when the shard was opened or last promoted.
+    pub inherited_end: Cell<u64>,
+    /// The store's files are a copy, and tiered storage has not recorded that in the log yet.
+    pub is_unrecorded_copy: Cell<bool>,
     /// The local log contains acknowledged messages that the master lacks. An operator must choose which log to keep.
     pub conflicts: Cell<bool>,
     /// On shard 0: a resynchronization of the whole store has been requested.

@@ -77,6 +77,7 @@ pub(crate) async fn put_runtime_info(core: &Rc<Core>, table: &mut BTreeMap<Strin
         ("tieredStoreBytes", Some(report.bytes.to_string())),
         ("tieredStoreObjects", Some(report.objects.to_string())),
         ("tieredStoreDroppedBytes", Some(report.dropped_bytes.to_string())),
+        ("tieredStoreLeftBehindBytes", Some(report.left_behind_bytes.to_string())),
         ("tieredStoreDamagedObjects", Some(report.damaged.len().to_string())),
         ("tieredStoreDamage", report.damaged.into_iter().next()),
         ("tieredStoreUploadError", report.upload_error),

@@ -3,8 +3,9 @@
 
 use crate::core::Core;
 use crate::handlers::{
-    access, admin, assignment, clients, cold_reads, connections, drain, epochs, group, ha, handover, lite_info, lock,
-    offset, progress, pull, query, quotas, rate_history, reply, reset, send, send_back, timer, topic, transaction,
+    access, admin, assignment, bucket_takeover, clients, cold_reads, connections, drain, epochs, group, ha, handover,
+    lite_info, lock, offset, progress, pull, query, quotas, rate_history, reply, reset, send, send_back, timer, topic,
+    transaction,
 };
 use crate::serving::admission::audit;
 use delivery::pop::requests as pop;
@@ -266,6 +267,7 @@ pub const REQUESTS: &[Row] = &[
     row(Code::SWITCH_TIMER_ENGINE, Cluster(Update), CONTROL, task!(timer::switch_engine)),
     row(Code::HAND_OVER_MASTER, Cluster(Update), CONTROL, task!(handover::hand_over)),
     row(Code::SKIP_TAIL_RECOVERY, Cluster(Update), CONTROL, task!(ha::skip_tail_recovery)),
+    row(Code::TAKE_OVER_BUCKET, Cluster(Update), CONTROL, task!(bucket_takeover::take_over)).masters_only(),
     row(Code::SET_DRAIN, Cluster(Update), CONTROL, change!(drain::set)).masters_only(),
     row(Code::GET_DRAIN_REPORT, Cluster(Get), CONTROL, control!(drain::report)).masters_only(),
     row(Code::INIT_CONSUMER_OFFSETS, Cluster(Update), CONTROL, change!(drain::init_offsets)).masters_only(),

@@ -420,6 +420,8 @@ impl Broker {
             shard.slave_state.conflicts.set(compared == Compared::Conflict);
             let acknowledged = replica_state.acknowledged(id).min(shard.engine.committed_position());
             shard.slave_state.acknowledged.set(acknowledged);
+            shard.slave_state.inherited_end.set(recovered.end);
+            shard.slave_state.is_unrecorded_copy.set(replica_state.is_restored());
             shard
                 .recover(&recovered.metadata)
                 .map_err(|cause| StartError::Metadata { shard: id, cause })?;

@@ -13,18 +13,39 @@ pub enum Error {
     Paused,
     #[error("a master of epoch {bucket} has written to the bucket, and this broker is in epoch {own}")]
     Deposed { bucket: u32, own: u32 },
-    #[error(
-        "{name} has the log up to position {uploaded}, and this log is shorter or differs; fix: make a replica that has \
-         that position the master, or restore with mqstore tiered restore; first consume what this broker has accepted, \
-         which both discard"
-    )]
-    Diverged { name: String, uploaded: u64 },
+    #[error(transparent)]
+    Refused(#[from] Refusal),
     #[error("waiting for {0}")]
     Waiting(&'static str),
     #[error("failed to record the retention: {0}")]
     Retention(#[from] metadata::error::Error),
     #[error("failed to read the commitlog: {0}")]
     Log(#[from] engine::ReadError),
+}
+
+/// Why a master only reads its bucket.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Refusal {
+    #[error(
+        "{cause}, so it only reads {name}; fix: if no other broker should write there again, run mqadmin broker \
+         take-over-bucket -b {address}"
+    )]
+    NeedsTakeover {
+        cause: &'static str,
+        name: String,
+        address: String,
+    },
+    #[error(
+        "{name} has the log up to position {uploaded}, and this log is shorter or differs; fix: make a replica that has \
+         that position the master, or restore with mqstore tiered restore --take-over; first consume what this broker has \
+         accepted, which both discard; a copy or a restored backup can instead upload to an empty tieredStoreUrl"
+    )]
+    Diverged { name: String, uploaded: u64 },
+    #[error(
+        "the bucket has a newer reserve.time for topic {topic} than this store; fix: run mqadmin topic edit --name {topic} \
+         --attributes +reserve.time={hours}, and then mqadmin broker take-over-bucket"
+    )]
+    ReserveTime { topic: String, hours: u32 },
 }
 
 impl Error {
@@ -37,7 +58,7 @@ impl Error {
     pub(crate) fn needs_operator(&self) -> bool {
         match self {
             Error::Bucket(error) => !error.is_transient(),
-            Error::NotConfigured | Error::Paused | Error::Diverged { .. } => true,
+            Error::NotConfigured | Error::Paused | Error::Refused(_) => true,
             Error::Deposed { .. } | Error::Waiting(_) | Error::Retention(_) | Error::Log(_) => false,
         }
     }

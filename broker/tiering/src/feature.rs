@@ -5,8 +5,9 @@ use crate::lookups::{self, Found};
 use crate::reader::Reader;
 use crate::report::Report;
 use crate::shared::Shared;
+use crate::standing::Standing;
 use crate::state::State;
-use crate::{retention, slave_check, task};
+use crate::{ownership, retention, slave_check, task};
 use auth::Permit;
 use config::settings::Settings;
 use engine::archive::Archive;
@@ -48,6 +49,7 @@ impl TieredShard {
             shard: Rc::clone(shard),
             shared: Arc::clone(shared),
             catalog: Default::default(),
+            standing: Default::default(),
             watermark: Watermark::new(HOLDER),
             status: Default::default(),
             started_with: Settings::clone(&shard.context.settings()),
@@ -57,6 +59,7 @@ impl TieredShard {
             is_check_started: Default::default(),
             wake: Default::default(),
             committed: Default::default(),
+            granted: Default::default(),
         });
         let reader = Reader::new(&state);
         let tiered = Rc::new(TieredShard { state, reader });
@@ -126,6 +129,24 @@ impl TieredShard {
             true => Ok(()),
             false => Err(Error::Waiting("the slaves")),
         }
+    }
+
+    /// Checks, without changing anything, that this master writes to its prefix or could take it over.
+    ///
+    /// # Errors
+    /// The bucket is unavailable, is unrelated, or has messages that this store lacks.
+    #[runtime::boxed(?Send)]
+    pub async fn check_takeover(&self) -> Result<(), Error> {
+        ownership::check_takeover(&self.state).await.map(drop)
+    }
+
+    /// Makes this master the writer of its prefix, even if its store is a copy.
+    ///
+    /// # Errors
+    /// Same as [`TieredShard::check_takeover`], or the takeover did not complete in time.
+    #[runtime::boxed(?Send)]
+    pub async fn take_over(&self) -> Result<(), Error> {
+        ownership::take_over(&self.state).await
     }
 
     /// Looks up messages that only the bucket has, newest first. Call this after the local lookup.
@@ -210,6 +231,7 @@ impl TieredShard {
             .filter(|(key, _)| catalog.objects().contains_key(key));
         (report.bytes, report.objects) = (catalog.bytes(), catalog.objects().len());
         report.dropped_bytes += status.dropped_bytes;
+        report.left_behind_bytes = status.left_behind_bytes;
         report.upload_error = unused
             .or(status.upload_error.clone())
             .or(status.maintenance_error.clone())
@@ -273,6 +295,7 @@ impl TieredShard {
 impl Feature for TieredShard {
     fn apply(&self, record: &Meta, _source: Source) {
         let Meta::Tiered(payload) = record else { return };
+        self.state.standing.update(|last| Standing::decode(payload).or(last));
         match Record::decode(payload) {
             Ok(record) => self.state.apply(record),
             // The watermark stays where it is, so nothing is deleted that this broker could not find in the bucket.
@@ -289,6 +312,7 @@ impl Feature for TieredShard {
     fn snapshot(&self, records: &mut Vec<Meta>) {
         let head = self.state.catalog.borrow().head().cloned();
         records.extend(head.map(|head| Record::Reset(Some(head)).to_meta()));
+        records.extend(self.state.standing().map(Standing::to_meta));
     }
 
     fn snapshot_tables(self: Rc<Self>) -> Box<dyn Iterator<Item = Meta>> {
@@ -316,12 +340,15 @@ impl Feature for TieredShard {
         }
         if state.shared.is_on() || state.catalog.borrow().head().is_some() {
             state.shard.spawn_as_master(task::run(Rc::clone(state)));
+        } else {
+            state.shard.slave_state.is_unrecorded_copy.set(false);
         }
     }
 
     fn on_slave(&self) {
         let mut status = self.state.status.borrow_mut();
         (status.scanned, status.upload_error, status.maintenance_error) = (None, None, None);
+        status.refused = None;
     }
 
     fn on_deleted(&self, deleted: Deleted<'_>) {

@@ -35,6 +35,8 @@ pub struct Report {
     pub objects: usize,
     /// The bytes of the log that were deleted without an upload, since the start.
     pub dropped_bytes: u64,
+    /// The size of the history that a copy has left in the original's bucket, since the start.
+    pub left_behind_bytes: u64,
     pub upload_error: Option<String>,
     pub read_error: Option<String>,
     /// One error for each corrupt or missing object that was found.
@@ -96,6 +98,7 @@ impl Report {
         self.bytes += other.bytes;
         self.objects += other.objects;
         self.dropped_bytes += other.dropped_bytes;
+        self.left_behind_bytes += other.left_behind_bytes;
         self.upload_error = self.upload_error.or(other.upload_error);
         self.read_error = self.read_error.or(other.read_error);
         self.damaged.extend(other.damaged);

@@ -6,7 +6,7 @@ use config::{TieredLevel, plan};
 use objects::{Location, Priority};
 use runtime::objects::Bucket;
 use runtime::sync::Semaphore;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tiered::prefix::Prefix;
 use tiered::tables::SecretKey;
@@ -24,6 +24,8 @@ pub struct Shared {
     pub(crate) upload_slots: Arc<Semaphore>,
     /// The memory of the host, from which default sizes follow.
     pub(crate) memory: u64,
+    /// Whether this broker has become the writer of shard 0.
+    pub(crate) owns_shard_zero: AtomicBool,
     /// By shard: the bucket has everything that the shard stored before this time.
     uploaded_ms: Vec<AtomicI64>,
     requests: Arc<Mutex<Requests>>,
@@ -47,6 +49,7 @@ impl Shared {
             key: key.map(SecretKey::new),
             upload_slots: Arc::new(Semaphore::new(config.tiered_store_upload_concurrency)),
             memory: plan::memory(),
+            owns_shard_zero: AtomicBool::new(false),
             uploaded_ms: (0..shards).map(|_shard| AtomicI64::new(0)).collect(),
             requests: Arc::default(),
         })

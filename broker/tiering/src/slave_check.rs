@@ -43,7 +43,9 @@ async fn run(state: Rc<State>, manifest: u64) {
 
 async fn check(state: &State, manifest: u64) -> Result<(), tiered::Error> {
     let prefix = state.shared.prefix(0, Priority::Normal).await?;
-    if manifests::check_owner(&prefix, state.shard.engine.store().store_id).await? {
+    // Until a restored backup has taken over, the prefix belongs to the original store.
+    let owner = state.catalog.borrow().head().map(|head| head.store.id);
+    if manifests::check_owner(&prefix, owner.unwrap_or(state.shard.engine.store().store_id)).await? {
         return Ok(());
     }
     Err(tiered::Error::MissingManifest {

@@ -1,7 +1,9 @@
 //! A shard's copy of the catalog, and what uploads and reads both need to interpret it.
 
+use crate::error::Refusal;
 use crate::report::{Counters, TopicCounters};
 use crate::shared::Shared;
+use crate::standing::Standing;
 use config::settings::Settings;
 use protocol::model::names::LMQ_PREFIX;
 use runtime::Instant;
@@ -30,6 +32,8 @@ pub(crate) struct State {
     pub(crate) shard: Rc<CoreShard>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) catalog: RefCell<Catalog>,
+    /// The last one in the log. Read it with [`State::standing`].
+    pub(crate) standing: Cell<Option<Standing>>,
     pub(crate) watermark: Watermark,
     pub(crate) status: RefCell<Status>,
     /// The settings before any runtime update.
@@ -45,6 +49,8 @@ pub(crate) struct State {
     /// Wakes the master's task.
     pub(crate) wake: Notify,
     pub(crate) committed: Notify,
+    /// Ends the task's pause after a failure, for a takeover.
+    pub(crate) granted: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -62,15 +68,35 @@ pub(crate) struct Status {
     /// Each damaged object, with the position of the part that failed.
     pub(crate) damaged: BTreeMap<ObjectKey, (u32, String)>,
     pub(crate) dropped_bytes: u64,
+    pub(crate) left_behind_bytes: u64,
+    /// Why this master only reads the bucket, as of this manifest.
+    pub(crate) refused: Option<(u64, Refusal)>,
+    /// An operator is waiting for a takeover.
+    pub(crate) is_granted: bool,
     pub(crate) counters: Counters,
 }
 
 impl State {
     pub(crate) fn apply(&self, record: Record) {
+        if matches!(record, Record::Reset(_)) {
+            self.standing.set(None);
+        }
         record.apply_to(&mut self.catalog.borrow_mut());
         if let Some(position) = self.needed_from() {
             self.watermark.lower(&self.shard.engine, position);
         }
+    }
+
+    pub(crate) fn standing(&self) -> Option<Standing> {
+        let manifest = self.catalog.borrow().head()?.manifest;
+        self.standing.get().filter(|standing| standing.manifest == manifest)
+    }
+
+    /// Whether the catalog was written for the original of this store. A restored backup has a new store id.
+    pub(crate) fn is_copy(&self) -> bool {
+        let owner = self.catalog.borrow().head().map(|head| head.store.id);
+        owner.is_some_and(|owner| owner != self.shard.engine.store().store_id)
+            || self.standing().is_some_and(|standing| standing.is_copy)
     }
 
     /// The position from which retention must keep the log.
@@ -202,7 +228,7 @@ impl State {
     pub(crate) fn note_damage(&self, object: &Object, at: u32, error: &tiered::Error) {
         let (shard, mut status) = (self.shard.id.get(), self.status.borrow_mut());
         // Only a master that has taken over the bucket knows that no other has replaced the object.
-        let may_be_replaced = error.is_missing() && status.scanned.is_none();
+        let may_be_replaced = error.is_missing() && (status.scanned.is_none() || status.refused.is_some());
         if may_be_replaced {
             status.missing = Some((object.key(), (Instant::now(), error.clone())));
         }

@@ -4,8 +4,7 @@
 
 use crate::state::State;
 use crate::upload::Uploader;
-use crate::writer::{self, Writer};
-use crate::{Error, full_bucket, maintenance, retention};
+use crate::{Error, full_bucket, maintenance, ownership, retention, writer};
 use runtime::Instant;
 use runtime::sync::race;
 use std::rc::Rc;
@@ -32,14 +31,12 @@ struct Task {
 pub(crate) async fn run(state: Rc<State>) {
     let (shard, shared) = (&state.shard, &state.shared);
     if shared.is_given_up() {
+        shard.slave_state.is_unrecorded_copy.set(false);
         tracing::warn!(
             shard = shard.id.get(),
             "tiered storage is turned off; forgetting the messages in its bucket"
         );
         return writer::append(&state, Record::Reset(None)).await;
-    }
-    if let Err(error) = shared.location() {
-        return log_failure(&state, &error);
     }
     if state.catalog.borrow().head().is_none() {
         let head = Head {
@@ -49,6 +46,10 @@ pub(crate) async fn run(state: Rc<State>) {
         };
         // From now on the slaves keep their logs too.
         writer::append(&state, Record::Begun(head)).await;
+    }
+    ownership::record_standing(&state).await;
+    if let Err(error) = shared.location() {
+        return log_failure(&state, &error);
     }
     let mut task = Task {
         state,
@@ -71,7 +72,7 @@ impl Task {
     async fn step(&mut self) -> Result<bool, Error> {
         let uploader = match self.uploader.take().filter(Uploader::is_valid) {
             Some(uploader) => uploader,
-            None => Uploader::new(Writer::open(&self.state).await?, self.wants_snapshot),
+            None => Uploader::new(ownership::acquire(&self.state).await?, self.wants_snapshot),
         };
         let uploader = self.uploader.insert(uploader);
         if !self.has_begun {
@@ -149,7 +150,8 @@ impl Task {
         if error.is_bucket_full() && self.maintained_at.elapsed() >= maintenance_interval(&self.state, true) {
             self.make_room().await;
         }
-        runtime::sleep(PAUSE_MIN.saturating_mul(1 << self.failures.min(8)).min(PAUSE_MAX)).await;
+        let pause = PAUSE_MIN.saturating_mul(1 << self.failures.min(8)).min(PAUSE_MAX);
+        race(runtime::sleep(pause), self.state.granted.notified()).await;
     }
 }
 

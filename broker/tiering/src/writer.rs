@@ -8,7 +8,7 @@ use crate::Error;
 use crate::draft::Draft;
 use crate::state::State;
 use bytes::Bytes;
-use objects::Priority;
+use metadata::meta::Meta;
 use runtime::TimeSlice;
 use runtime::sync::join_all;
 use std::rc::Rc;
@@ -32,16 +32,20 @@ pub(crate) struct Writer {
     chain: Option<Chain>,
     /// The last id that was used.
     last_id: ObjectId,
+    /// The position after the record of its first manifest.
+    opened_at: u64,
 }
 
 impl Writer {
-    pub(crate) async fn open(state: &Rc<State>) -> Result<Writer, Error> {
+    /// Call this only through [`crate::ownership`].
+    pub(crate) async fn open(
+        state: &Rc<State>,
+        prefix: Prefix,
+        loaded: &Catalog,
+        mut chain: Chain,
+    ) -> Result<Writer, Error> {
         let engine = &state.shard.engine;
-        let prefix = state.shared.prefix(state.shard.id.get(), Priority::Low).await?;
-        let (loaded, mut chain) = load(state, &prefix).await?;
         let mut head = loaded.head().cloned().expect("a loaded catalog has a head");
-        head.check_owner(&prefix, engine.store().store_id)?;
-        check_log(state, &prefix, &head).await?;
         // A master that was deposed without knowing it gets no acknowledgement, and so does not fence its successor.
         append(state, Record::Entries(Vec::new())).await;
         if !await_safe(state, engine.log_end().position).await {
@@ -54,7 +58,15 @@ impl Writer {
             Vec::new()
         };
         chain.commit(&prefix, &head, entries, true).await?;
-        let difference = collect(difference(state, &loaded)).await;
+        let logged = state.catalog.borrow().head().map_or(0, |head| head.manifest);
+        if head.manifest <= logged {
+            // The log has followed another prefix, and ignores the numbers that it has passed.
+            (chain, head.manifest) = (Chain::broken(logged), logged + 1);
+            chain
+                .commit(&prefix, &head, collect(loaded.entries()).await, false)
+                .await?;
+        }
+        let difference = collect(difference(state, loaded)).await;
         log(state, &head, difference.into_iter().flatten()).await;
         tracing::info!(
             shard = prefix.shard(),
@@ -67,6 +79,7 @@ impl Writer {
             state: Rc::clone(state),
             prefix,
             chain: Some(chain),
+            opened_at: engine.log_end().position,
             last_id: ObjectId {
                 term: head.manifest,
                 number: 0,
@@ -97,6 +110,10 @@ impl Writer {
 
     pub(crate) async fn commit(&mut self, mut draft: Draft) -> Result<(), Error> {
         let state = &self.state;
+        // The next master must know of every writer that has uploaded its log.
+        if !await_safe(state, self.opened_at).await {
+            return Err(Error::Waiting("the slaves"));
+        }
         let mut chain = self.chain.take().ok_or(Error::Waiting("the manifests"))?;
         let before = self.head();
         assert!(
@@ -146,15 +163,15 @@ pub(crate) async fn store(
 
 /// Loads the catalog from the bucket. For an unused prefix, or for corrupt manifests of which the log has a complete
 /// copy, returns the copy.
-async fn load(state: &State, prefix: &Prefix) -> Result<(Catalog, Chain), Error> {
+pub(crate) async fn load(state: &State, prefix: &Prefix) -> Result<(Catalog, Chain), Error> {
     let logged = state.catalog.borrow().head().map_or(0, |head| head.manifest);
     let missing = |number| tiered::Error::MissingManifest {
         name: prefix.url(""),
         number,
     };
     let chain = match manifests::load(prefix).await {
-        Ok((_catalog, chain)) if chain.newest < logged => return Err(missing(logged).into()),
         Ok((catalog, chain)) if chain.newest > 0 => return Ok((catalog, chain)),
+        Ok(_empty) if logged > 0 => return Err(missing(logged).into()),
         Ok((_empty, chain)) => {
             // Shard 0 decides the owner, so that two stores cannot each take some of the shards.
             let store_id = state.shard.engine.store().store_id;
@@ -173,37 +190,9 @@ async fn load(state: &State, prefix: &Prefix) -> Result<(Catalog, Chain), Error>
         }
         Err(error) => return Err(error.into()),
     };
-    let mut copy = state.catalog.borrow().clone();
-    if chain.newest == 0 {
-        // The store's id changes if it is restored from a backup.
-        let store = state.shard.engine.store().into();
-        copy.apply(Change::Head(Head {
-            store,
-            ..copy.head().cloned().unwrap_or_default()
-        }));
-    }
+    let copy = state.catalog.borrow().clone();
+    copy.head().ok_or(Error::Waiting("the catalog"))?;
     Ok((copy, chain))
-}
-
-/// Checks that this log continues the one that was uploaded.
-async fn check_log(state: &State, prefix: &Prefix, head: &Head) -> Result<(), Error> {
-    let engine = &state.shard.engine;
-    if head.epoch > engine.epoch() {
-        return Err(Error::Deposed {
-            bucket: head.epoch,
-            own: engine.epoch(),
-        });
-    }
-    let chain = engine.chain_at(head.uploaded).await?;
-    let (start, end) = engine.log_bounds();
-    let is_unknown = head.chain.is_none() || head.uploaded < start || chain.is_none() && !engine.damage().is_empty();
-    if head.uploaded <= end && (is_unknown || chain == head.chain) {
-        return Ok(());
-    }
-    Err(Error::Diverged {
-        name: prefix.url(""),
-        uploaded: head.uploaded,
-    })
 }
 
 /// The position up to which no crash or failover can change the log.
@@ -267,9 +256,13 @@ pub(crate) async fn collect<T>(items: impl Iterator<Item = T>) -> Vec<T> {
 
 /// Logs and applies the changes of a committed manifest.
 async fn log(state: &State, head: &Head, changes: impl Iterator<Item = Change>) {
-    let (mut changes, mut slice) = (changes.chain([Change::Head(head.clone())]), TimeSlice::start());
+    log_changes(state, head.manifest, changes.chain([Change::Head(head.clone())])).await;
+}
+
+pub(crate) async fn log_changes(state: &State, manifest: u64, mut changes: impl Iterator<Item = Change>) {
+    let mut slice = TimeSlice::start();
     while let Some(chunk) = next_chunk(&mut changes) {
-        append(state, Record::Committed(head.manifest, chunk)).await;
+        append(state, Record::Committed(manifest, chunk)).await;
         slice.step().await;
     }
 }
@@ -277,12 +270,16 @@ async fn log(state: &State, head: &Head, changes: impl Iterator<Item = Change>) 
 /// Appends a record and applies it, however long the log refuses it. It may use the space that sends cannot, because it
 /// lets retention free the disk.
 pub(crate) async fn append(state: &State, record: Record) {
-    let meta = [record.to_meta()];
+    append_meta(state, record.to_meta()).await;
+    state.apply(record);
+}
+
+pub(crate) async fn append_meta(state: &State, meta: Meta) {
+    let meta = [meta];
     while let Err(error) = state.shard.append_relocated(&[], &meta) {
         if !matches!(error, metadata::error::Error::Busy(_)) {
             state.status.borrow_mut().upload_error = Some(format!("failed to log the catalog: {error}"));
         }
         runtime::sleep(APPEND_PAUSE).await;
     }
-    state.apply(record);
 }

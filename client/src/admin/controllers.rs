@@ -92,6 +92,18 @@ impl Admin {
         Ok(String::from_utf8_lossy(response.body()).into_owned())
     }
 
+    /// Makes a master whose store is a copy the writer of its tiered storage, which fences the previous writer.
+    ///
+    /// # Errors
+    /// Same as [`Client::invoke`](crate::Client::invoke).
+    pub async fn take_over_bucket(&self, master: &str) -> Result<(), Error> {
+        let (request, timeout) = (RequestCode::TAKE_OVER_BUCKET, Duration::from_secs(60));
+        let response = self
+            .0
+            .invoke_with_timeout(master, request, &NoFields, Bytes::new(), timeout);
+        success(request, master, response.await?).map(drop)
+    }
+
     /// Makes a master that waits for its slaves after a power failure accept writes without them.
     ///
     /// # Errors

@@ -34,7 +34,30 @@ pub(super) const COMMANDS: &[Entry] = &[
         "Make a master that lost power accept writes without its slaves",
         &["-b 127.0.0.1:10911", "-b 127.0.0.1:10911 -o json"],
     ),
+    Entry::new::<TakeOverBucket>(
+        ("", "broker take-over-bucket"),
+        "Let a copied or restored store write to its tiered storage",
+        &["-b 127.0.0.1:10911", "-b 127.0.0.1:10911 -o json"],
+    ),
 ];
+
+#[derive(Debug, Args)]
+pub(super) struct TakeOverBucket {
+    /// Address of the master. The brokers of the original store can then no longer upload
+    #[arg(short, long = "brokerAddr", value_name = "ADDRESS")]
+    broker_addr: String,
+}
+
+impl Run for TakeOverBucket {
+    async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
+        let master = self.broker_addr.trim();
+        context.admin.take_over_bucket(master).await?;
+        if context.wants_document() {
+            return context.document(out, &serde_json::json!({"masterAddress": master}));
+        }
+        Ok(writeln!(out, "the master at {master} owns its bucket")?)
+    }
+}
 
 #[derive(Debug, Args)]
 pub(super) struct SkipRecovery {

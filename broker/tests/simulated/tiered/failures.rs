@@ -236,7 +236,10 @@ fn a_store_that_is_behind_its_bucket_does_not_report_merged_objects_as_damage() 
     world.simulation.kill(world.broker);
     world.simulation.set_disk(world.broker, old);
     world.restart();
-    assert_eq!(world.pull("g", "T", 0, 0).code(), ResponseCode::SYSTEM_ERROR);
+    world.await_that("the merged object is found", |world| {
+        world.pull("g", "T", 0, 0).code() != ResponseCode::SYSTEM_ERROR
+    });
+    assert_eq!(read_all(&world, "T"), expected(0..3));
     assert_eq!(metric(&world, "ringmq_tiered_damaged_objects"), 0);
 }
 

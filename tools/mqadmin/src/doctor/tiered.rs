@@ -66,6 +66,12 @@ pub(super) fn findings(about: &str, statistics: &BTreeMap<String, String>) -> Ve
                 .with("error", reason),
         );
     }
+    if let bytes @ 1.. = number("tieredStoreLeftBehindBytes") {
+        let bytes = HumanBytes(bytes);
+        let cause = format!("it is a copy with a new prefix, so consumers skip {bytes} in the original's bucket");
+        let fix = "to keep that history, restart with the original's bucket and run mqadmin broker take-over-bucket";
+        findings.push(warning("tiered_history_left_behind", about, cause, fix).with("bytes", bytes));
+    }
     if let bytes @ 1.. = number("tieredStoreDroppedBytes") {
         let cause = format!("it has deleted {} of its log without an upload", HumanBytes(bytes));
         let fix = "those messages are lost; add disk space, or set tieredStoreDropWhenDiskFull=false";
