@@ -113,6 +113,8 @@ impl Cache {
         let is_kept = outcome.as_ref().err().is_none_or(tiered::Error::is_damage);
         self.loading_bytes -= entry.size;
         self.bytes = self.bytes - std::mem::replace(&mut entry.size, size) + size;
+        // On a slow link, the entry would otherwise expire before a consumer that has timed out can retry.
+        entry.used_at = Instant::now();
         entry.slot.outcome.get_or_init(|| outcome);
         entry.slot.completed.notify_waiters();
         if !is_kept {
@@ -148,5 +150,19 @@ impl Cache {
             self.order.remove(&entry.rank);
             self.bytes -= entry.size;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_is_not_idle_while_it_is_being_read() {
+        let (mut cache, key) = (Cache::default(), (ObjectId::default(), 0));
+        cache.reserve(key, 1, (10, 10)).unwrap();
+        let read_at = Instant::now();
+        cache.complete(key, Ok(Item::Lookups(Rc::new([]))), 1, 10);
+        assert!(cache.entries[&key].used_at >= read_at);
     }
 }
