@@ -20,7 +20,8 @@ use super::key_pages;
 use super::key_sums::{Covered, KeySums};
 use super::quarantine::Quarantine;
 use super::walk::{Batch, CorruptRange, LogWalk, Step};
-use engine::inspect::{Checkpoint, Manifest, Metadata, RecordKind, deletion_of, key_entries_of};
+use engine::archive::is_restore_gap;
+use engine::inspect::{Checkpoint, Manifest, Metadata, RecordKind, deletion_of, key_entries_of, next_offset_of};
 use engine::{in_consume_queue, tag_hash_of};
 use protocol::message::record::RecordView;
 use protocol::message::waiting;
@@ -319,7 +320,8 @@ impl Verify<'_> {
             }
         }
         match expected {
-            Some(expected) if expected != offset => {
+            // A reshard, or a second restore by 0.2.0, copies the gap of a restore without a record.
+            Some(expected) if expected != offset && !is_restore_gap(&(expected..offset)) => {
                 let reason = format!(
                     "queue {} of topic {}: found queue offset {offset}, expected {expected}",
                     record.queue_id, record.topic
@@ -338,6 +340,10 @@ impl Verify<'_> {
         };
         if let Some(deletion) = deletion_of(&metadata) {
             forget(&mut self.seen, &deletion.topic, deletion.queue_id);
+        }
+        if let Some((topic, queue_id, next)) = next_offset_of(&metadata) {
+            let queue = queue_mut(&mut self.seen, &topic, queue_id);
+            queue.next = queue.next.map(|expected| expected.max(next));
         }
         Ok(())
     }
