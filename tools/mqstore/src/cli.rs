@@ -175,8 +175,8 @@ fn extract_to(arguments: &ExtractArgs, out: &mut dyn Write) -> Result<bool, RunE
     let file = File::create_new(&arguments.to).map_err(cannot)?;
     let mut file = io::BufWriter::with_capacity(1 << 20, file);
     let bar = progress_bar(arguments.quiet);
-    let (written, intact) = extract(
-        &store,
+    let extracted = extract(
+        store,
         &shards,
         &arguments.filter.filter(),
         &mut file,
@@ -188,14 +188,30 @@ fn extract_to(arguments: &ExtractArgs, out: &mut dyn Write) -> Result<bool, RunE
     file.flush()?;
     file.get_ref().sync_all()?;
     bar.finish_and_clear();
-    let path = arguments.to.display();
+    let (path, written) = (arguments.to.display(), &extracted.written);
     writeln!(
         out,
         "wrote {} ({} bytes) to {path}",
         counted(written.records, "record"),
         written.bytes
     )?;
-    if !intact {
+    for path in &extracted.lost_paths {
+        writeln!(
+            out,
+            "the commitlog path {} is missing, and its messages were not extracted; unless it is lost, mount it and \
+             pass it with --commitlog",
+            path.display()
+        )?;
+    }
+    for (shard, range) in &extracted.skipped {
+        writeln!(
+            out,
+            "shard {shard}: skipped positions {}..{}: {}",
+            range.from, range.to, range.reason
+        )?;
+    }
+    let intact = extracted.lost_paths.is_empty() && extracted.skipped.is_empty();
+    if !intact && extracted.lost_paths.is_empty() {
         writeln!(
             out,
             "parts of the log are corrupt; all readable records were extracted (mqstore verify lists the corrupt ranges)"

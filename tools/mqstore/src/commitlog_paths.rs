@@ -17,9 +17,28 @@ pub(super) fn split(list: Option<&Path>) -> Vec<PathBuf> {
     }
 }
 
+/// The commitlog paths of a store.
+pub(super) struct Resolved {
+    pub(super) paths: Vec<CommitlogPath>,
+    /// The listed directories that are not among them.
+    pub(super) missing: Vec<PathBuf>,
+    listed: Vec<ListedPath>,
+}
+
+impl Resolved {
+    pub(super) fn check_complete(&self) -> Result<(), Error> {
+        let Some(directory) = self.missing.first().cloned() else {
+            return Ok(());
+        };
+        let all = self.listed.iter().filter_map(|listed| listed.directory.as_deref());
+        let all = all.map(Path::to_string_lossy).collect::<Vec<_>>().join(",");
+        Err(Error::MissingPath { directory, all })
+    }
+}
+
 /// The paths of the store in `root`. The directories in the store's own list are never used, because in a copy of a
 /// store they name the files of the original.
-pub(super) fn resolve(root: &Path, named: &[PathBuf]) -> Result<Vec<CommitlogPath>, Error> {
+pub(super) fn resolve(root: &Path, named: &[PathBuf]) -> Result<Resolved, Error> {
     let default = root.join("commitlog");
     let separate = named.iter().filter(|directory| **directory != default);
     let mut paths: Vec<CommitlogPath> = separate.cloned().map(Some).map(CommitlogPath::writable).collect();
@@ -37,15 +56,10 @@ pub(super) fn resolve(root: &Path, named: &[PathBuf]) -> Result<Vec<CommitlogPat
         ids.extend(id.map(|id| String::from_utf8_lossy(&id).trim().to_owned()));
     }
     let is_missing = |listed: &&ListedPath| listed.id.as_ref().is_some_and(|id| !ids.contains(id));
-    if let Some(missing) = listed.iter().find(is_missing) {
-        let all = listed.iter().filter_map(|listed| listed.directory.as_deref());
-        return Err(Error::MissingPath {
-            directory: missing.directory.clone().unwrap_or(default),
-            all: all.map(Path::to_string_lossy).collect::<Vec<_>>().join(","),
-        });
-    }
+    let directory = |listed: &ListedPath| listed.directory.as_ref().unwrap_or(&default).clone();
+    let missing = listed.iter().filter(is_missing).map(directory).collect();
     if paths.is_empty() || listed.iter().any(|listed| listed.id.is_none()) {
         paths.push(CommitlogPath::writable(None));
     }
-    Ok(paths)
+    Ok(Resolved { paths, missing, listed })
 }

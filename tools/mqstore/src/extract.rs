@@ -1,29 +1,50 @@
 //! `mqstore extract`: copies selected records to a file, consecutively and byte for byte, as in a pull response. It
-//! also saves the readable messages of a corrupt store.
+//! also saves the readable messages of a corrupt store, or of one that has lost a commitlog disk.
 
 use super::filter::Filter;
 use super::open::Store;
 use super::scan::Item;
 use super::stats::{Progress, Share};
 use super::verify::RunError;
+use super::walk::CorruptRange;
 use protocol::message::record::RecordView;
 use protocol::model::ShardId;
 use std::io::Write;
+use std::path::PathBuf;
 
-/// Writes the messages that match `filter` to `out`. Returns their count and size, and whether no corruption was found.
+/// The result of an extraction.
+#[derive(Debug, Default)]
+pub struct Extracted {
+    pub written: Share,
+    /// The commitlog directories that are missing.
+    pub lost_paths: Vec<PathBuf>,
+    /// The parts of the logs that are corrupt or missing.
+    pub skipped: Vec<(ShardId, CorruptRange)>,
+}
+
+/// Writes the messages that match `filter` to `out`.
 ///
 /// # Errors
 /// [`RunError`]
 pub fn extract(
-    store: &Store,
+    mut store: Store,
     shards: &[ShardId],
     filter: &Filter,
     out: &mut dyn Write,
     progress: Progress<'_>,
-) -> Result<(Share, bool), RunError> {
-    let (mut written, mut intact) = (Share::default(), true);
+) -> Result<Extracted, RunError> {
+    let (mut written, mut skipped) = (Share::default(), Vec::new());
+    let lost_paths = match &mut store {
+        Store::RingMq(files) => files.skip_lost_paths()?,
+        Store::Apache(_) => Vec::new(),
+    };
     for &shard in shards {
         let mut scan = store.scan(shard)?;
+        if !lost_paths.is_empty() && scan.position() > 0 {
+            let reason = "these segments have expired or were on a missing path".to_owned();
+            let (from, to) = (0, scan.position());
+            skipped.push((shard, CorruptRange { from, to, reason }));
+        }
         if let Some(positions) = &filter.positions {
             scan.skip_to_segment_of(positions.start);
         }
@@ -40,7 +61,7 @@ pub fn extract(
                             written.bytes += bytes.len() as u64;
                         }
                     }
-                    Item::Corrupt(_) => intact = false,
+                    Item::Corrupt(range) => skipped.push((shard, range.clone())),
                     Item::Metadata(_) | Item::Seal(_) => {}
                 }
                 Ok(())
@@ -51,5 +72,9 @@ pub fn extract(
             }
         }
     }
-    Ok((written, intact))
+    Ok(Extracted {
+        written,
+        lost_paths,
+        skipped,
+    })
 }

@@ -3,7 +3,7 @@
 
 use super::commitlog_paths;
 use engine::inspect::Description;
-use engine::{CommitlogPath, StoreState, store_files};
+use engine::{StoreState, store_files};
 use protocol::model::ShardId;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -25,7 +25,7 @@ pub enum Error {
     #[error("{} is invalid: {reason}; restore a valid copy", path.display())]
     BadDescription { path: PathBuf, reason: String },
     /// One of several commitlog paths was not named, or is not mounted.
-    #[error("the commitlog path {} of this store is missing; fix: mount it, and pass --commitlog {all}", directory.display())]
+    #[error("the commitlog path {} of this store is missing; fix: mount it, and pass --commitlog {all}; if it is lost, mqstore extract saves the messages on the others", directory.display())]
     MissingPath { directory: PathBuf, all: String },
     /// A repair was requested on an Apache store.
     #[error("{} is an Apache RocketMQ store, which is never written to; repair supports only RingMQ stores", directory.display())]
@@ -87,6 +87,7 @@ impl Error {
 pub struct StoreFiles {
     root: PathBuf,
     commitlogs: Vec<PathBuf>,
+    skips_lost_paths: bool,
     /// The content of `store.json`.
     pub description: Description,
 }
@@ -106,6 +107,7 @@ impl StoreFiles {
         Ok(StoreFiles {
             root: root.to_owned(),
             commitlogs: commitlog_paths::split(commitlog),
+            skips_lost_paths: false,
             description,
         })
     }
@@ -159,18 +161,49 @@ impl StoreFiles {
         self.root.join(format!("shard-{:02}", shard.get()))
     }
 
+    /// Lets [`StoreFiles::log`] continue without the commitlog paths that are missing, if any other remains. Returns
+    /// those paths.
+    ///
+    /// # Errors
+    /// [`Error::Io`]
+    pub fn skip_lost_paths(&mut self) -> Result<Vec<PathBuf>, Error> {
+        let resolved = commitlog_paths::resolve(&self.root, &self.commitlogs)?;
+        let mut lost = resolved.missing;
+        for shard in self.description.shards.shards() {
+            for directory in resolved.paths.iter().map(|path| path.of_shard(&self.root, shard)) {
+                if exists(&directory)? {
+                    self.skips_lost_paths = true;
+                } else if self.was_opened(shard)? && !lost.iter().any(|path| directory.starts_with(path)) {
+                    lost.push(directory);
+                }
+            }
+        }
+        Ok(lost)
+    }
+
+    /// A shard that was never opened has neither a commitlog nor a checkpoint.
+    fn was_opened(&self, shard: ShardId) -> Result<bool, Error> {
+        exists(&self.shard_dir(shard).join("checkpoint"))
+    }
+
     /// Lists the segments of a shard.
     ///
     /// # Errors
     /// [`Error::NoCommitlog`], [`Error::Io`].
     pub fn log(&self, shard: ShardId) -> Result<LogFiles, Error> {
-        let paths: Vec<CommitlogPath> = commitlog_paths::resolve(&self.root, &self.commitlogs)?;
-        let directories: Vec<PathBuf> = paths.iter().map(|path| path.of_shard(&self.root, shard)).collect();
-        for directory in &directories {
-            // A shard that was never opened has neither a commitlog nor a checkpoint.
-            if !exists(directory)? && exists(&self.shard_dir(shard).join("checkpoint"))? {
-                let directory = directory.clone();
-                return Err(Error::NoCommitlog { directory });
+        let resolved = commitlog_paths::resolve(&self.root, &self.commitlogs)?;
+        let directories: Vec<PathBuf> = resolved
+            .paths
+            .iter()
+            .map(|path| path.of_shard(&self.root, shard))
+            .collect();
+        if !self.skips_lost_paths {
+            resolved.check_complete()?;
+            for directory in &directories {
+                if !exists(directory)? && self.was_opened(shard)? {
+                    let directory = directory.clone();
+                    return Err(Error::NoCommitlog { directory });
+                }
             }
         }
         LogFiles::find(directories, self.description.segment_size)
