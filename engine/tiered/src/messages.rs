@@ -9,6 +9,10 @@
 //! Both tables are [`crate::pages`]. The second finds blocks by key and by log position. A stored record has its log
 //! position in place of its physical offset, because replicas with different store formats encode that differently.
 
+mod salvage;
+
+pub(crate) use salvage::salvage;
+
 use crate::catalog::{Class, Object, ObjectId, QueueName};
 use crate::pages::{Table, small};
 use crate::prefix::Prefix;

@@ -1,25 +1,31 @@
 //! Creates a store from a bucket, without downloading the tiered messages.
 //!
-//! 1. The catalog and metadata of every shard are read ([`state`]). Nothing is written if that fails.
-//! 2. A manifest in each shard makes the new store the owner, which fences any broker of the old one.
-//! 3. The messages that only the local log had, such as timers, are imported ([`target`]).
+//! 1. Everything that the store needs is read and verified ([`Plan`]). A rehearsal ends here.
+//! 2. The store is written, with the messages that only the local log had, such as timers ([`target`]).
+//! 3. A manifest in each shard makes the new store the owner, which fences any broker of the old one. This is the only
+//!    change to the bucket.
 //!
 //! The new store has a new id, so no surviving replica is truncated for it. Its log and its queues continue far after the
 //! recovery point, so the offsets and ids of lost messages are not reused.
 
+mod plan;
+mod report;
 mod state;
 mod target;
+mod topics;
 
-use crate::catalog::{Catalog, Change, Head, Store};
+pub use plan::Plan;
+pub use report::{Damage, Expiry, Loss, Restored};
+
+use crate::catalog::{Catalog, Head, Store};
 use crate::manifests::{self, Chain};
 use crate::prefix::Prefix;
 use crate::tables::SecretKey;
 use engine::{StoreIdentity, StoreOptions};
+use plan::ShardPlan;
 use protocol::message::delay_levels::DelayLevels;
-use state::State;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 /// The bytes that a restored log skips.
 const POSITION_GAP: u64 = 256 << 30;
@@ -41,6 +47,32 @@ pub enum Error {
          broker used, or pass --without-users"
     )]
     WrongKey,
+    #[error(
+        "objects that a restore needs are corrupt or missing, and nothing was changed; fix: put them back, or restore the \
+         rest with --accept-loss={}",
+        Vec::from_iter(.0.iter().map(|loss| loss.name())).join(",")
+    )]
+    Damaged(BTreeSet<Loss>),
+    #[error("a master keeps replacing the objects of {0} while they are read; fix: run the command again")]
+    Unsteady(String),
+    #[error(
+        "a broker has written to {0} during the restore, and the bucket was not taken over; fix: stop all brokers of the \
+         group, empty the store directory and restore again"
+    )]
+    StillWritten(String),
+    #[error(
+        "the takeover stopped after {done} of {shards} shards, and may have included the next; empty the store directory \
+         and restore again after resolving this: {cause}"
+    )]
+    Takeover {
+        done: usize,
+        shards: usize,
+        cause: crate::Error,
+    },
+    #[error(
+        "the bucket was taken over, but the store is unfinished; empty its directory and restore again after resolving this: {0}"
+    )]
+    Unfinished(engine::Error),
     #[error("the new store rejected the records of shard {}: {}", .0.shard, .0.cause)]
     Rejected(#[from] engine::WriteRejected),
 }
@@ -63,21 +95,6 @@ pub struct Restore {
     pub commitlog: Option<PathBuf>,
     pub users: Users,
     pub delay_levels: DelayLevels,
-}
-
-/// The result of a restore.
-#[derive(Clone, Debug, Default)]
-pub struct Restored {
-    pub store_id: u64,
-    /// The heads before the restore, by shard.
-    pub heads: Vec<Head>,
-    /// The size of the objects that were downloaded, and of those that stay in the bucket.
-    pub downloaded_bytes: u64,
-    pub tiered_bytes: u64,
-    /// Whether the old store had users that the new one lacks.
-    pub lacks_users: bool,
-    /// Topics that have messages, but were created after the recovery point of shard 0.
-    pub undefined_topics: BTreeSet<Arc<str>>,
 }
 
 /// Reads the catalogs of all shards.
@@ -106,64 +123,48 @@ pub async fn load_all(prefix: &Prefix) -> Result<Vec<(Head, Catalog, Chain)>, Er
 }
 
 impl Restore {
+    /// Reads a [`Plan`], and applies it without accepting any loss.
+    ///
+    /// # Errors
+    /// Same as [`Restore::apply`].
+    pub async fn run(&self, progress: &mut dyn FnMut(u64, u64)) -> Result<Restored, Error> {
+        let plan = Plan::read(&self.prefix, &self.users, Expiry::SHORTEST).await?;
+        self.apply(plan, &[], progress).await
+    }
+
     /// Creates the store, which is durable when this returns. Brokers refuse it until then. `progress` receives the
     /// shards that are done and their total.
     ///
     /// # Errors
-    /// [`Error`]. The restore can be repeated into an empty directory.
-    pub async fn run(&self, progress: &mut dyn FnMut(u64, u64)) -> Result<Restored, Error> {
-        let mut shards = load_all(&self.prefix).await?;
-        let heads: Vec<Head> = shards.iter().map(|(head, ..)| head.clone()).collect();
-        let settled_ms = heads.iter().map(|head| head.settled_ms).max().unwrap_or(0);
-        let mut states = Vec::new();
-        for (number, (_head, catalog, _chain)) in (0..).zip(&shards) {
-            states.push(State::read(&self.prefix.of_shard(number), catalog, settled_ms, &self.users).await?);
-        }
+    /// [`Error`]. The bucket is unchanged, except after [`Error::Takeover`] and [`Error::Unfinished`]. The restore can
+    /// always be repeated into an empty directory.
+    #[runtime::boxed(?Send)]
+    pub async fn apply(
+        &self,
+        plan: Plan,
+        accepted: &[Loss],
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<Restored, Error> {
+        plan.check_losses(accepted)?;
+        let Plan {
+            mut shards,
+            report,
+            topics,
+        } = plan;
         let store = Store {
-            id: runtime::rng::random_u64(),
-            ..heads[0].store
+            id: report.store_id,
+            ..report.heads[0].store
         };
         let layout = engine::prepare_store(&self.options(store)).await?;
-        for (number, (head, catalog, chain)) in (0..).zip(&mut shards) {
-            *head = taken_over(head, store, settled_ms);
-            let changes = if chain.needs_full() {
-                catalog.entries().collect()
-            } else {
-                Vec::new()
-            };
-            chain.commit(&self.prefix.of_shard(number), head, changes, true).await?;
-            catalog.apply(Change::Head(head.clone()));
+        for (id, shard) in layout.shards().shards().zip(&mut shards) {
+            progress(id.get().into(), store.shards.into());
+            shard.head = taken_over(&shard.head, store, report.settled_ms());
+            shard.state.add_queues(&shard.catalog, &topics, (id, layout.shards()));
+            target::write(&layout, id, shard, &self.delay_levels).await?;
         }
-        let topics = states[0].topics();
-        let mut restored = Restored {
-            store_id: store.id,
-            heads,
-            ..Restored::default()
-        };
-        for ((id, (head, catalog, _chain)), mut state) in layout.shards().shards().zip(&shards).zip(states) {
-            progress(id.get().into(), shards.len() as u64);
-            state.add_queues(catalog, &topics, (id, layout.shards()));
-            restored.lacks_users |= state.lacks_users;
-            let names = catalog.queues().keys().map(|(topic, _queue_id)| topic);
-            restored
-                .undefined_topics
-                .extend(names.filter(|topic| !topics.contains_key(&***topic)).cloned());
-            let source = target::Source {
-                prefix: self.prefix.of_shard(id.get()),
-                head,
-                catalog,
-                state,
-            };
-            let downloaded = target::write(&layout, id, source, &self.delay_levels).await?;
-            restored.downloaded_bytes += downloaded;
-            restored.tiered_bytes += catalog
-                .tiered_objects(&(0..u64::MAX))
-                .iter()
-                .map(|object| object.size)
-                .sum::<u64>();
-        }
-        engine::finish_import(&layout).await?;
-        Ok(restored)
+        take_over(&mut shards).await?;
+        engine::finish_import(&layout).await.map_err(Error::Unfinished)?;
+        Ok(report)
     }
 
     fn options(&self, store: Store) -> StoreOptions {
@@ -179,6 +180,26 @@ impl Restore {
             ..StoreOptions::for_import(&self.to, store.shards)
         }
     }
+}
+
+async fn take_over(plans: &mut [ShardPlan]) -> Result<(), Error> {
+    // Otherwise a running broker would lose only its idle shards.
+    for shard in &*plans {
+        if manifests::newest(&shard.prefix).await? != shard.chain.newest {
+            return Err(Error::StillWritten(shard.prefix.url("")));
+        }
+    }
+    let shards = plans.len();
+    for (done, shard) in plans.iter_mut().enumerate() {
+        let changes = if shard.chain.needs_full() {
+            shard.catalog.entries().collect()
+        } else {
+            Vec::new()
+        };
+        let committed = shard.chain.commit(&shard.prefix, &shard.head, changes, true).await;
+        committed.map_err(|cause| Error::Takeover { done, shards, cause })?;
+    }
+    Ok(())
 }
 
 fn taken_over(head: &Head, store: Store, settled_ms: i64) -> Head {

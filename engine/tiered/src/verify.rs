@@ -5,6 +5,7 @@ use crate::prefix::Prefix;
 use crate::{Error, manifests, messages, tables};
 use runtime::sync::join_all;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 const OBJECTS_AT_ONCE: usize = 4;
 
@@ -17,6 +18,8 @@ pub struct Verified {
     pub messages: u64,
     /// One error for each corrupt or missing object.
     pub damaged: Vec<Error>,
+    /// The objects of those errors.
+    pub(crate) damaged_objects: Vec<Arc<Object>>,
     /// Objects that no manifest lists: uploads in flight, or abandoned ones that the master will delete.
     pub unlisted: Vec<ObjectId>,
 }
@@ -27,10 +30,24 @@ pub struct Verified {
 /// # Errors
 /// A request failed, or the catalog cannot be loaded.
 pub async fn verify(prefix: &Prefix, reads_all: bool, progress: &mut dyn FnMut(u64, u64)) -> Result<Verified, Error> {
+    verify_classes(prefix, |_class| true, reads_all, progress).await
+}
+
+/// Like [`verify`], for the objects of some classes.
+pub(crate) async fn verify_classes(
+    prefix: &Prefix,
+    is_wanted: fn(Class) -> bool,
+    reads_all: bool,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<Verified, Error> {
     let (catalog, _chain) = manifests::load(prefix).await?;
     let mut sizes: BTreeMap<ObjectId, u64> = prefix.list_objects().await?.into_iter().collect();
     let (mut verified, mut damaged) = (Verified::default(), Vec::new());
-    let objects: Vec<_> = catalog.objects().values().collect();
+    let objects: Vec<_> = catalog
+        .objects()
+        .values()
+        .filter(|object| is_wanted(object.class))
+        .collect();
     for objects in objects.chunks(OBJECTS_AT_ONCE) {
         let checks = objects
             .iter()
@@ -42,7 +59,7 @@ pub async fn verify(prefix: &Prefix, reads_all: bool, progress: &mut dyn FnMut(u
                     verified.bytes += object.size;
                     verified.messages += messages;
                 }
-                Err(error) if error.is_damage() => damaged.push((object.key(), error)),
+                Err(error) if error.is_damage() => damaged.push((Arc::clone(object), error)),
                 Err(error) => return Err(error),
             }
         }
@@ -50,8 +67,8 @@ pub async fn verify(prefix: &Prefix, reads_all: bool, progress: &mut dyn FnMut(u
     }
     // The master may have added and removed objects meanwhile.
     let (newer, _chain) = manifests::load(prefix).await?;
-    damaged.retain(|(key, _error)| newer.objects().contains_key(key));
-    verified.damaged = damaged.into_iter().map(|(_key, error)| error).collect();
+    damaged.retain(|(object, _error)| newer.objects().contains_key(&object.key()));
+    (verified.damaged_objects, verified.damaged) = damaged.into_iter().unzip();
     for object in [&catalog, &newer]
         .into_iter()
         .flat_map(|catalog: &Catalog| catalog.objects().values())
@@ -62,8 +79,8 @@ pub async fn verify(prefix: &Prefix, reads_all: bool, progress: &mut dyn FnMut(u
     Ok(verified)
 }
 
-/// Returns the number of messages that were read.
-async fn check(prefix: &Prefix, object: &Object, size: Option<u64>, reads_all: bool) -> Result<u64, Error> {
+/// `size` is from the bucket's listing.
+pub(crate) fn check_size(prefix: &Prefix, object: &Object, size: Option<u64>) -> Result<(), Error> {
     let name = Prefix::object_name(object.id);
     match size {
         None => Err(Error::Request {
@@ -74,11 +91,17 @@ async fn check(prefix: &Prefix, object: &Object, size: Option<u64>, reads_all: b
         Some(size) if size != object.size => {
             Err(prefix.corrupt(&name, format!("it has {size} bytes instead of {}", object.size)))
         }
-        Some(_) if !reads_all => Ok(0),
-        Some(_) if matches!(object.class, Class::Snapshot | Class::Changes) => {
-            tables::read_object(prefix, object).await.map(|_entries| 0)
-        }
-        Some(_) => {
+        Some(_) => Ok(()),
+    }
+}
+
+/// Returns the number of messages that were read.
+async fn check(prefix: &Prefix, object: &Object, size: Option<u64>, reads_all: bool) -> Result<u64, Error> {
+    check_size(prefix, object, size)?;
+    match object.class {
+        _ if !reads_all => Ok(0),
+        Class::Snapshot | Class::Changes => tables::read_object(prefix, object).await.map(|_entries| 0),
+        Class::Local | Class::Tiered(_) => {
             let runs = messages::read_object(prefix, object).await?;
             Ok(runs.iter().map(|run| run.messages.len() as u64).sum())
         }

@@ -1,27 +1,31 @@
 //! `mqstore tiered`: shows, verifies and restores the bucket of a replica group.
 
 mod broker_file;
+mod restore_report;
 
 use crate::backup::{self, repository};
 use crate::migrate::progress::Reporter;
 use broker_file::BrokerFile;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use indicatif::HumanBytes;
 use mqadmin::output::{self, FAILED, Format, counted, json_line};
+use restore_report::RestoreReport;
 use runtime::probe::{IoPath, Refusal};
 use serde_json::json;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use tiered::catalog::{Class, Head};
+use tiered::catalog::Class;
 use tiered::prefix::Prefix;
-use tiered::restore::{self, Restore, Users};
+use tiered::restore::{self, Loss, Plan, Restore, Users};
 
 /// Arguments of `mqstore tiered`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   mqstore tiered status -c broker.conf
   mqstore tiered verify -c broker.conf
+  mqstore tiered restore -c broker.conf --dry-run
   mqstore tiered restore -c broker.conf /var/lib/ringmq/store --take-over
 
 The broker's configuration file supplies the bucket, its credentials and the names of the cluster and the broker.
@@ -58,22 +62,44 @@ enum Action {
         quick: bool,
     },
     /// Create a store from the bucket, without downloading the tiered messages
-    Restore {
-        #[command(flatten)]
-        source: Source,
-        /// Directory of the new store, which must be empty
-        #[arg(value_name = "DIR")]
-        store: PathBuf,
-        /// Separate commitlog directory of the new store (storePathCommitLog), which must be empty
-        #[arg(long, value_name = "DIR")]
-        commitlog: Option<PathBuf>,
-        /// Confirm that the bucket passes to the new store, so that no broker of the old one can use it again
-        #[arg(long)]
-        take_over: bool,
-        /// Restore no users and ACLs, for example if tieredStoreEncryptionKey is lost
-        #[arg(long)]
-        without_users: bool,
-    },
+    Restore(RestoreArgs),
+}
+
+#[derive(Debug, Args)]
+struct RestoreArgs {
+    #[command(flatten)]
+    source: Source,
+    /// Directory of the new store, which must be empty
+    #[arg(value_name = "DIR", required_unless_present = "dry_run")]
+    store: Option<PathBuf>,
+    /// Separate commitlog directory of the new store (storePathCommitLog), which must be empty
+    #[arg(long, value_name = "DIR")]
+    commitlog: Option<PathBuf>,
+    /// Confirm that the bucket passes to the new store, so that no broker of the old one can use it again
+    #[arg(long)]
+    take_over: bool,
+    /// Restore no users and ACLs, for example if tieredStoreEncryptionKey is lost
+    #[arg(long)]
+    without_users: bool,
+    /// Comma-separated kinds of corrupt or missing data to leave behind
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = loss_parser())]
+    accept_loss: Vec<Loss>,
+    /// Rehearse: report the recovery point, the retention and any damage, and write nothing; the broker can be running
+    #[arg(long)]
+    dry_run: bool,
+    /// In a rehearsal, check only the names and sizes of the history, as a restore does
+    #[arg(long, requires = "dry_run")]
+    quick: bool,
+}
+
+fn loss_parser() -> impl TypedValueParser<Value = Loss> {
+    let named = |name: String| {
+        Loss::ALL
+            .into_iter()
+            .find(|loss| loss.name() == name)
+            .ok_or("unknown name")
+    };
+    PossibleValuesParser::new(Loss::ALL.map(Loss::name)).try_map(named)
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -90,7 +116,7 @@ enum Error {
     Open(#[from] runtime::objects::Error),
     #[error(
         "a restore takes the bucket over, and a surviving broker could never upload to it again; fix: if no replica has \
-         usable data, stop them all and pass --take-over"
+         usable data, stop them all and pass --take-over; to rehearse, pass --dry-run"
     )]
     NotConfirmed,
     #[error(
@@ -127,40 +153,16 @@ struct Command<'a> {
 impl Command<'_> {
     /// Returns whether it found no corruption.
     async fn run(&mut self, action: &Action) -> Result<bool, Error> {
-        let (Action::Status(source) | Action::Verify { source, .. } | Action::Restore { source, .. }) = action;
+        let (Action::Status(source) | Action::Verify { source, .. } | Action::Restore(RestoreArgs { source, .. })) =
+            action;
         let file = BrokerFile::read(&source.config)?;
-        let bucket = objects::open(&file.location.existing(), objects::Priority::Normal).await?;
+        let bucket = objects::open(&file.location.clone().existing(), objects::Priority::Normal).await?;
         let prefix = Prefix::new(bucket, &file.cluster_name, &file.broker_name);
         let mut is_intact = true;
         match action {
             Action::Status(_) => self.status(&prefix).await?,
             Action::Verify { quick, .. } => is_intact = self.verify(&prefix, !quick).await?,
-            Action::Restore { take_over: false, .. } => {
-                self.status(&prefix).await?;
-                return Err(Error::NotConfirmed);
-            }
-            Action::Restore {
-                store,
-                commitlog,
-                without_users,
-                ..
-            } => {
-                if let (None, Some(configured)) = (commitlog, file.commitlog) {
-                    return Err(Error::NoCommitlog(configured));
-                }
-                let restore = Restore {
-                    prefix,
-                    to: store.clone(),
-                    commitlog: commitlog.clone().filter(|path| *path != store.join("commitlog")),
-                    users: if *without_users {
-                        Users::Skip
-                    } else {
-                        Users::Restore(file.key)
-                    },
-                    delay_levels: file.delay_levels,
-                };
-                self.restore(&restore).await?;
-            }
+            Action::Restore(arguments) => is_intact = self.restore(prefix, file, arguments).await?,
         }
         self.out.flush()?;
         Ok(is_intact)
@@ -230,7 +232,52 @@ impl Command<'_> {
         Ok(is_intact)
     }
 
-    async fn restore(&mut self, restore: &Restore) -> Result<(), Error> {
+    /// Returns false if a rehearsal has found damage.
+    async fn restore(&mut self, prefix: Prefix, file: BrokerFile, arguments: &RestoreArgs) -> Result<bool, Error> {
+        let users = if arguments.without_users {
+            Users::Skip
+        } else {
+            Users::Restore(file.key)
+        };
+        let report = RestoreReport {
+            configured: file.expiry,
+            is_json: self.is_json,
+            is_done: false,
+            has_read_history: arguments.dry_run && !arguments.quick,
+        };
+        let Some(store) = arguments.store.as_ref().filter(|_| !arguments.dry_run) else {
+            let mut plan = Plan::read(&prefix, &users, file.expiry).await?;
+            if report.has_read_history {
+                plan.read_history(&mut |done, all| self.reporter.report("verifying", done, all))
+                    .await?;
+            }
+            report.write(self.out, &plan.report)?;
+            plan.check_losses(&arguments.accept_loss)?;
+            return Ok(plan.report.damage.is_empty());
+        };
+        if !arguments.take_over {
+            self.status(&prefix).await?;
+            return Err(Error::NotConfirmed);
+        }
+        if let (None, Some(configured)) = (&arguments.commitlog, file.commitlog) {
+            return Err(Error::NoCommitlog(configured));
+        }
+        let restore = Restore {
+            prefix,
+            to: store.clone(),
+            commitlog: arguments
+                .commitlog
+                .clone()
+                .filter(|path| *path != store.join("commitlog")),
+            users,
+            delay_levels: file.delay_levels,
+        };
+        self.create_store(&restore, &arguments.accept_loss, report)
+            .await
+            .map(|()| true)
+    }
+
+    async fn create_store(&mut self, restore: &Restore, accepted: &[Loss], report: RestoreReport) -> Result<(), Error> {
         let directories: Vec<&Path> = restore
             .commitlog
             .iter()
@@ -238,47 +285,18 @@ impl Command<'_> {
             .map(PathBuf::as_path)
             .collect();
         repository::create_empty(&directories)?;
-        let restored = restore
-            .run(&mut |done, all| self.reporter.report("restoring", done, all))
-            .await?;
-        let settled_ms = restored.heads.iter().map(|head| head.settled_ms).max().unwrap_or(0);
-        if self.is_json {
-            let point = |head: &Head| json!({ "uploadedPosition": head.uploaded, "recoveryPointMs": head.uploaded_ms });
-            let line = json!({
-                "newStoreId": format!("{:016x}", restored.store_id), "shards": Vec::from_iter(restored.heads.iter().map(point)),
-                "progressAsOfMs": settled_ms, "downloadedBytes": restored.downloaded_bytes, "tieredBytes": restored.tiered_bytes,
-                "lacksUsers": restored.lacks_users, "undefinedTopics": restored.undefined_topics,
-            });
-            return Ok(json_line(self.out, &line)?);
+        let plan = Plan::read(&restore.prefix, &restore.users, report.configured).await?;
+        if let Err(refusal) = plan.check_losses(accepted) {
+            report.write(self.out, &plan.report)?;
+            return Err(refusal.into());
         }
-        let (downloaded, tiered) = (HumanBytes(restored.downloaded_bytes), HumanBytes(restored.tiered_bytes));
-        writeln!(
-            self.out,
-            "restored store {:016x}: downloaded {downloaded}; {tiered} of messages stay in the bucket",
-            restored.store_id
-        )?;
-        for (shard, head) in restored.heads.iter().enumerate() {
-            let (time, position) = (time(head.uploaded_ms), head.uploaded);
-            writeln!(
-                self.out,
-                "shard {shard}: lacks what was stored after {time} (log position {position})"
-            )?;
+        let progress = &mut |done, all| self.reporter.report("restoring", done, all);
+        let restored = restore.apply(plan, accepted, progress).await?;
+        Ok(RestoreReport {
+            is_done: true,
+            ..report
         }
-        writeln!(
-            self.out,
-            "consumer progress is as of {}; later deliveries are repeated",
-            time(settled_ms)
-        )?;
-        if restored.lacks_users {
-            writeln!(self.out, "warning: users and ACLs were not restored; create them again")?;
-        }
-        for topic in &restored.undefined_topics {
-            writeln!(
-                self.out,
-                "warning: topic {topic} has messages but no configuration; create it again"
-            )?;
-        }
-        Ok(())
+        .write(self.out, &restored)?)
     }
 }
 

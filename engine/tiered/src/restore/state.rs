@@ -1,11 +1,12 @@
-//! A shard's metadata at its recovery point: the oldest snapshot in the catalog, and the changes since.
+//! A shard's metadata at its recovery point: the oldest intact snapshot in the catalog, and the changes since.
 
-use super::{Error, Users};
-use crate::catalog::{Catalog, Class, QueueName};
+use super::topics::Topics;
+use super::{Damage, Error, Users};
+use crate::catalog::{Catalog, Class, Object, QueueName};
 use crate::prefix::Prefix;
 use crate::tables::{self, Content, Entry};
 use engine::MetaRecord;
-use metadata::meta::{Meta, Restorability};
+use metadata::meta::{OFFSETS_KIND, Restorability};
 use protocol::model::{QueueId, ShardCount, ShardId, home_shard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,6 +28,8 @@ pub(super) struct State {
     log_start: u64,
     pub(super) lacks_users: bool,
     pub(super) downloaded_bytes: u64,
+    /// The objects whose records are lost.
+    pub(super) damage: Vec<Damage>,
 }
 
 impl State {
@@ -36,35 +39,75 @@ impl State {
         settled_ms: i64,
         users: &Users,
     ) -> Result<State, Error> {
-        let snapshot = catalog.of_class(Class::Snapshot).next();
-        let snapshot = snapshot.ok_or_else(|| Error::NoRecoveryPoint(prefix.url("")))?;
-        // Until the upload has passed the snapshot, the bucket may lack the copies of relocated messages.
-        let is_passed = catalog
-            .head()
-            .is_some_and(|head| snapshot.positions.end <= head.uploaded);
-        let mut state = State {
-            from: snapshot.positions.start,
-            log_start: if is_passed { snapshot.log_start } else { 0 },
-            downloaded_bytes: snapshot.size,
-            ..State::default()
-        };
-        for entry in tables::read_object(prefix, snapshot).await? {
-            state.apply(entry, users)?;
-        }
+        let (mut state, mut is_complete) = State::read_snapshot(prefix, catalog, users).await?;
         // Progress in this shard may depend on a message in another one, such as a retry. Without that progress, the
         // original message is delivered again instead of being lost.
         let mut is_settled = true;
-        for object in catalog.overlapping(Class::Changes, snapshot.positions.start..u64::MAX) {
-            state.downloaded_bytes += object.size;
-            for entry in tables::read_object(prefix, object).await? {
-                let is_progress = matches!(entry.content, Content::Record(kind, _) if Restorability::of(kind) == Restorability::Progress);
+        for object in catalog.overlapping(Class::Changes, state.from..u64::MAX) {
+            let entries = state.download(prefix, object).await?;
+            is_complete &= entries.is_some();
+            if entries.is_none() && prefix.shard() == 0 {
+                state.forget_users();
+            }
+            for entry in entries.into_iter().flatten() {
                 is_settled &= entry.time_ms < settled_ms;
-                if entry.position >= snapshot.positions.start && (is_settled || !is_progress) {
+                let applies = match entry.content {
+                    // Only offsets are valid without the earlier records. A pop would skip messages that are in flight.
+                    Content::Record(kind, _) if Restorability::of(kind) == Restorability::Progress => {
+                        is_settled && (is_complete || kind == OFFSETS_KIND)
+                    }
+                    _ => true,
+                };
+                if entry.position >= state.from && applies {
                     state.apply(entry, users)?;
                 }
             }
         }
         Ok(state)
+    }
+
+    /// Also returns whether any snapshot is intact.
+    async fn read_snapshot(prefix: &Prefix, catalog: &Catalog, users: &Users) -> Result<(State, bool), Error> {
+        let mut state = State::default();
+        for snapshot in catalog.of_class(Class::Snapshot) {
+            // Until the upload has passed the snapshot, the bucket may lack the copies of relocated messages.
+            let is_passed = catalog
+                .head()
+                .is_some_and(|head| snapshot.positions.end <= head.uploaded);
+            state = State {
+                log_start: if is_passed { snapshot.log_start } else { state.log_start },
+                ..state
+            };
+            if let Some(entries) = state.download(prefix, snapshot).await? {
+                state.from = snapshot.positions.start;
+                entries.into_iter().try_for_each(|entry| state.apply(entry, users))?;
+                return Ok((state, true));
+            }
+        }
+        if state.damage.is_empty() {
+            return Err(Error::NoRecoveryPoint(prefix.url("")));
+        }
+        state.lacks_users = prefix.shard() == 0;
+        Ok((state, false))
+    }
+
+    /// Returns `None` if the object is damaged.
+    async fn download(&mut self, prefix: &Prefix, object: &Arc<Object>) -> Result<Option<Vec<Entry>>, Error> {
+        self.downloaded_bytes += object.size;
+        match tables::read_object(prefix, object).await {
+            Err(error) if error.is_damage() => {
+                self.damage.push(Damage::new(prefix.shard(), object, error));
+                Ok(None)
+            }
+            read => Ok(Some(read?)),
+        }
+    }
+
+    /// After a change that cannot be read, any user may have permissions or a password that were revoked.
+    fn forget_users(&mut self) {
+        self.records
+            .retain(|record| Restorability::of(record.kind) != Restorability::Secret);
+        self.lacks_users = true;
     }
 
     fn apply(&mut self, entry: Entry, users: &Users) -> Result<(), Error> {
@@ -78,12 +121,7 @@ impl State {
                 self.records.push(MetaRecord { kind, payload });
             }
             (Content::Encrypted(..), Users::Skip) => self.lacks_users = true,
-            (Content::Omitted, _) => {
-                // An older version of that user may have permissions or a password that were revoked.
-                self.records
-                    .retain(|record| Restorability::of(record.kind) != Restorability::Secret);
-                self.lacks_users = true;
-            }
+            (Content::Omitted, _) => self.forget_users(),
             (Content::Deleted(topic, queue_id), _) => {
                 let queues =
                     (Arc::clone(&topic), queue_id.unwrap_or(0))..=(Arc::clone(&topic), queue_id.unwrap_or(u32::MAX));
@@ -118,38 +156,16 @@ impl State {
         is_known && position >= self.log_start.max(deleted_at(None)).max(deleted_at(Some(name.1)))
     }
 
-    /// The topics with their number of queues, if this is shard 0.
-    pub(super) fn topics(&self) -> BTreeMap<String, u32> {
-        let mut topics = BTreeMap::new();
-        for record in &self.records {
-            match Meta::decode_known(record) {
-                Ok(Some(Meta::Topic(change))) => {
-                    let queues = change.config.write_queue_nums.max(change.config.read_queue_nums);
-                    topics.insert(change.config.topic_name.clone(), u32::try_from(queues).unwrap_or(0));
-                }
-                Ok(Some(Meta::TopicDeleted(deletion))) => drop(topics.remove(&deletion.name)),
-                _ => {}
-            }
-        }
-        topics
-    }
-
     /// Adds the ends of the tiered queues, and the queues whose first messages may have been lost.
-    pub(super) fn add_queues(
-        &mut self,
-        catalog: &Catalog,
-        topics: &BTreeMap<String, u32>,
-        (shard, shards): (ShardId, ShardCount),
-    ) {
+    pub(super) fn add_queues(&mut self, catalog: &Catalog, topics: &Topics, (shard, shards): (ShardId, ShardCount)) {
         for (name, queue) in catalog.queues() {
             let end = self.ends.entry(name.clone()).or_default();
             *end = queue.end().max(*end);
         }
-        for (topic, queues) in topics {
-            let topic: Arc<str> = topic.as_str().into();
-            let ids = (0..*queues).filter_map(QueueId::new);
-            for queue_id in ids.filter(|queue_id| home_shard(&topic, *queue_id, shards) == shard) {
-                self.ends.entry((Arc::clone(&topic), queue_id.get())).or_default();
+        for (topic, queues) in topics.queue_counts() {
+            let ids = (0..queues).filter_map(QueueId::new);
+            for queue_id in ids.filter(|queue_id| home_shard(topic, *queue_id, shards) == shard) {
+                self.ends.entry((Arc::clone(topic), queue_id.get())).or_default();
             }
         }
     }

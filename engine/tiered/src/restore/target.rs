@@ -3,35 +3,28 @@
 //! Imported messages keep their queue offsets, so the progress of timers, transactions and consumers stays valid.
 
 use super::Error;
-use super::state::State;
-use crate::catalog::{Catalog, Class, Head, QueueName};
-use crate::messages;
+use super::plan::ShardPlan;
+use crate::catalog::{Class, Object, QueueName};
+use crate::messages::{self, Run};
 use crate::prefix::Prefix;
+use crate::queue::Point;
 use crate::record::{Record, next_chunk};
 use engine::archive::RESTORE_OFFSET_GAP;
 use engine::{Hooks, ImportWriter, MetaRecord, StoreLayout};
 use protocol::message::delay_levels::DelayLevels;
-use protocol::message::waiting::tag_hash_field;
-use protocol::model::{QueueOffset, ShardId};
+use protocol::message::record::RecordView;
+use protocol::message::waiting::{ended_halves, queue_at_home, tag_hash_field};
+use protocol::model::{QueueOffset, ShardId, names};
 use std::collections::BTreeMap;
 use std::slice;
 
-/// What the bucket has of a shard.
-pub(super) struct Source<'a> {
-    pub(super) prefix: Prefix,
-    /// The head after the takeover.
-    pub(super) head: &'a Head,
-    pub(super) catalog: &'a Catalog,
-    pub(super) state: State,
-}
-
-/// Writes and closes the shard. Returns the bytes that were downloaded for it.
+/// Writes and closes the shard, whose head is the one for the takeover.
 pub(super) async fn write(
     layout: &StoreLayout,
     id: ShardId,
-    mut source: Source<'_>,
+    source: &mut ShardPlan,
     levels: &DelayLevels,
-) -> Result<u64, Error> {
+) -> Result<(), Error> {
     let (snapshot, levels) = (source.take_snapshot(), levels.clone());
     let hooks = Hooks {
         snapshot: Box::new(move || snapshot.clone()),
@@ -40,13 +33,14 @@ pub(super) async fn write(
     };
     let writer = ImportWriter::open(layout, id, hooks).await?;
     writer.begin_at(source.head.uploaded)?;
-    let imported = source.import_local_messages(&writer).await?;
+    let half_queue = queue_at_home(names::TRANS_HALF_TOPIC, id, 0, layout.shards());
+    let imported = source.import_local_messages(&writer, half_queue.get()).await?;
     source.set_ends(&writer, imported).await?;
     writer.shard().close().await?;
-    Ok(source.state.downloaded_bytes)
+    Ok(())
 }
 
-impl Source<'_> {
+impl ShardPlan {
     fn take_snapshot(&mut self) -> Vec<MetaRecord> {
         let mut entries = self.catalog.entries();
         let entries = std::iter::from_fn(|| next_chunk(&mut entries)).map(Record::Entries);
@@ -57,34 +51,73 @@ impl Source<'_> {
             .collect()
     }
 
-    /// Returns the next offset of each queue that has received messages.
-    async fn import_local_messages(&mut self, writer: &ImportWriter) -> Result<BTreeMap<QueueName, i64>, Error> {
-        let (mut next, mut count) = (BTreeMap::new(), 0);
+    /// Returns the last message of each queue that has received any.
+    async fn import_local_messages(
+        &mut self,
+        writer: &ImportWriter,
+        half_queue: u32,
+    ) -> Result<BTreeMap<QueueName, Point>, Error> {
+        let (mut imported, mut count) = (BTreeMap::<QueueName, Point>::new(), 0);
         for object in self.catalog.of_class(Class::Local) {
-            self.state.downloaded_bytes += object.size;
-            for run in messages::join_runs(messages::read_object(&self.prefix, object).await?) {
+            for run in messages::join_runs(self.download(object).await?) {
                 for message in &run.messages {
-                    // After an earlier restore, the bucket may have a message twice.
-                    let is_new = next
-                        .get(&run.queue)
-                        .is_none_or(|next| message.point.queue_offset >= *next);
-                    if is_new && self.state.is_live(&run.queue, message.point.position) {
-                        writer
-                            .append(slice::from_ref(&message.record), count..count + 1)
-                            .await?;
-                        next.insert(run.queue.clone(), message.point.queue_offset + 1);
-                        count += 1;
+                    let (point, last) = (message.point, imported.get(&run.queue));
+                    if !last.is_none_or(|last| self.follows(point, *last))
+                        || !self.state.is_live(&run.queue, point.position)
+                    {
+                        continue;
                     }
+                    if last.is_some_and(|last| point.queue_offset > last.queue_offset + 1) {
+                        // The record tells `mqstore verify` that the hole is intended.
+                        writer.committed().await?;
+                        writer
+                            .extend_queue(&run.queue.0, run.queue.1, QueueOffset(point.queue_offset))
+                            .await?;
+                    }
+                    writer
+                        .append(slice::from_ref(&message.record), count..count + 1)
+                        .await?;
+                    imported.insert(run.queue.clone(), point);
+                    count += 1;
+                }
+                // A new half message with the offset of a lost one would count as ended.
+                if let Some(ended) = last_ended_half(&run) {
+                    let end = self
+                        .state
+                        .ends
+                        .entry((names::TRANS_HALF_TOPIC.into(), half_queue))
+                        .or_default();
+                    *end = ended.saturating_add(1).max(*end);
                 }
             }
         }
-        Ok(next)
+        Ok(imported)
     }
 
-    async fn set_ends(&mut self, writer: &ImportWriter, imported: BTreeMap<QueueName, i64>) -> Result<(), Error> {
-        for (name, next) in &imported {
-            let end = self.state.ends.entry(name.clone()).or_default();
-            *end = (*end).max(*next);
+    /// After an earlier restore, the bucket may have a message twice. A newer message at offset 0 is from a recreated
+    /// queue whose deletion record is lost, and the import then deletes the old one.
+    fn follows(&self, point: Point, last: Point) -> bool {
+        let is_recreated = !self.state.damage.is_empty() && point.queue_offset == 0 && point.time_ms > last.time_ms;
+        point.queue_offset > last.queue_offset || is_recreated
+    }
+
+    /// Fails if more is lost than the plan has reported.
+    async fn download(&self, object: &Object) -> Result<Vec<Run>, crate::Error> {
+        let Some(&(size, count)) = self.salvaged.get(&object.id) else {
+            return messages::read_object(&self.prefix, object).await;
+        };
+        let salvage = messages::salvage(&self.prefix, object, size).await?;
+        if salvage.count() < count {
+            let reason = "it has lost more messages during the restore".to_owned();
+            return Err(self.prefix.corrupt(&Prefix::object_name(object.id), reason));
+        }
+        Ok(salvage.runs)
+    }
+
+    async fn set_ends(&mut self, writer: &ImportWriter, imported: BTreeMap<QueueName, Point>) -> Result<(), Error> {
+        for (name, last) in imported {
+            let end = self.state.ends.entry(name).or_default();
+            *end = (*end).max(last.queue_offset + 1);
         }
         // Each restore skips more, because the offsets that an earlier one assigned may not have been uploaded.
         let gap = RESTORE_OFFSET_GAP * i64::from(self.head.restores);
@@ -98,4 +131,17 @@ impl Source<'_> {
         }
         Ok(())
     }
+}
+
+/// The highest offset in this shard's half queue that the messages end. Queue 0 is from Apache RocketMQ, and refers to
+/// another half queue.
+fn last_ended_half(run: &Run) -> Option<i64> {
+    if &*run.queue.0 != names::TRANS_OP_HALF_TOPIC || run.queue.1 == 0 {
+        return None;
+    }
+    let records = run
+        .messages
+        .iter()
+        .flat_map(|message| RecordView::decode(&message.record));
+    records.flat_map(|record| ended_halves(record.body)).max()
 }

@@ -7,6 +7,7 @@ use objects::Location;
 use protocol::message::delay_levels::DelayLevels;
 use remoting::config_table::Origin;
 use std::path::{Path, PathBuf};
+use tiered::restore::Expiry;
 use tiered::tables::SecretKey;
 
 #[derive(Debug)]
@@ -15,6 +16,7 @@ pub(super) struct BrokerFile {
     pub(super) cluster_name: String,
     pub(super) broker_name: String,
     pub(super) key: Option<SecretKey>,
+    pub(super) expiry: Expiry,
     pub(super) delay_levels: DelayLevels,
     /// `storePathCommitLog`, unless it includes the default directory.
     pub(super) commitlog: Option<PathBuf>,
@@ -53,6 +55,10 @@ impl BrokerFile {
         let has_default_commitlog = config.commitlog_paths().iter().any(|path| path.directory.is_none());
         Ok(BrokerFile {
             location,
+            expiry: Expiry {
+                hours: config.tiered_store_file_reserved_time_hours,
+                deletes: config.tiered_store_delete_file_enable,
+            },
             cluster_name: config.broker_cluster_name,
             broker_name: config.broker_name,
             key: config.tiered_store_encryption_key.as_deref().map(SecretKey::new),
