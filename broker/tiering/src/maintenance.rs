@@ -73,7 +73,8 @@ pub(crate) async fn run(uploader: &mut Uploader) -> Result<(), Error> {
         );
     }
     pass.release_local_messages();
-    delete_unlisted(&pass.uploader.writer).await
+    delete_unlisted(&pass.uploader.writer).await?;
+    pass.uploader.check_recovery_point().await
 }
 
 impl Pass<'_> {

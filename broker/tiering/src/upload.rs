@@ -42,6 +42,8 @@ pub(crate) struct Uploader {
     committed_at: Instant,
     wants_snapshot: bool,
     has_failed: bool,
+    /// The next writer replaces them.
+    has_broken_manifests: bool,
     /// The retention in this uploader's last manifest.
     published: Option<Box<Retention>>,
 }
@@ -58,6 +60,7 @@ impl Uploader {
             committed_at: Instant::now(),
             wants_snapshot,
             has_failed: false,
+            has_broken_manifests: false,
             published: None,
         };
         uploader.advance(&head);
@@ -66,7 +69,7 @@ impl Uploader {
     }
 
     pub(crate) fn is_valid(&self) -> bool {
-        self.writer.is_valid()
+        self.writer.is_valid() && !self.has_broken_manifests
     }
 
     pub(crate) fn wants_snapshot(&self) -> bool {

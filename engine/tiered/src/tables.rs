@@ -132,6 +132,19 @@ pub async fn read_object(prefix: &Prefix, object: &Object) -> Result<Vec<Entry>,
     prefix.read(&name, 0..object.size, decode).await
 }
 
+/// Verifies an object's checksum off the core, without decoding it.
+///
+/// # Errors
+/// The object is unavailable or corrupt.
+pub async fn verify_object(prefix: &Prefix, object: &Object) -> Result<(), Error> {
+    let name = Prefix::object_name(object.id);
+    let verify = async |bytes: Bytes| {
+        let name = name.clone();
+        runtime::low_priority::run(move || checksum::strip(&name, 0, &bytes).map(drop)).await
+    };
+    prefix.read(&name, 0..object.size, verify).await
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,16 +1,19 @@
 //! Keeps a recovery point in the bucket: one snapshot of the metadata, and the changes since.
 //!
 //! A new snapshot is ahead of the upload. It replaces the old one only when all shards have been uploaded past it.
+//! That also replaces a snapshot or changes that are damaged.
 
 use super::Uploader;
 use crate::Error;
 use crate::draft::Draft;
 use crate::writer;
 use shard::queue_scan;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tiered::catalog::{Class, Object};
+use tiered::catalog::{Catalog, Class, Object};
 use tiered::tables::{self, Content, Entry};
+use tiered::{manifests, messages};
 
 /// A snapshot is due when the changes since the last one have so many objects, or exceed it and this size.
 const CHANGES_MAX: usize = 64;
@@ -58,11 +61,62 @@ impl Uploader {
         Ok(true)
     }
 
+    /// Verifies what only a restore reads, and replaces damaged metadata and manifests. Messages are read only if their
+    /// object has the wrong size or was damaged before.
+    pub(crate) async fn check_recovery_point(&mut self) -> Result<(), Error> {
+        let (prefix, mut damaged) = (self.writer.prefix.clone(), Vec::new());
+        let listed = prefix.list_objects().await?;
+        let sizes = runtime::low_priority::run(move || BTreeMap::from_iter(listed)).await;
+        for class in [Class::Snapshot, Class::Changes, Class::Local] {
+            let objects: Vec<Arc<Object>> = self.state.catalog.borrow().of_class(class).cloned().collect();
+            for object in objects {
+                let checked = match class {
+                    Class::Local if sizes.get(&object.id) == Some(&object.size) && !self.is_damaged(&object) => {
+                        continue;
+                    }
+                    Class::Local => messages::read_object(&prefix, &object).await.map(drop),
+                    _ => tables::verify_object(&prefix, &object).await,
+                };
+                match checked {
+                    Ok(()) => drop(self.state.status.borrow_mut().damaged.remove(&object.key())),
+                    Err(error) if error.is_damage() => damaged.push((object, error)),
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        }
+        // A successor may have removed the objects.
+        if manifests::newest(&prefix).await? > self.writer.head().manifest {
+            return Ok(());
+        }
+        for (object, error) in damaged {
+            self.state.note_damage(&object, 0, &error);
+            if object.class != Class::Local {
+                self.request_snapshot();
+            }
+        }
+        match manifests::load(&prefix).await {
+            Ok(loaded) => runtime::low_priority::run(move || drop((loaded, sizes))).await,
+            Err(error) if manifests::is_broken(&error) => self.has_broken_manifests = true,
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    fn is_damaged(&self, object: &Object) -> bool {
+        self.state.status.borrow().damaged.contains_key(&object.key())
+    }
+
+    fn intact_snapshots<'a>(&'a self, catalog: &'a Catalog) -> impl DoubleEndedIterator<Item = &'a Arc<Object>> {
+        catalog
+            .of_class(Class::Snapshot)
+            .filter(|snapshot| !self.is_damaged(snapshot))
+    }
+
     fn is_snapshot_due(&self, draft: &Draft) -> bool {
         let catalog = self.state.catalog.borrow();
-        let mut snapshots = catalog.of_class(Class::Snapshot);
+        let mut snapshots = self.intact_snapshots(&catalog);
         let (Some(current), None) = (snapshots.next(), snapshots.next()) else {
-            return catalog.of_class(Class::Snapshot).next().is_none();
+            return self.intact_snapshots(&catalog).next().is_none();
         };
         // The changes within its own range would be needed by the next snapshot too.
         let changes = || catalog.overlapping(Class::Changes, current.positions.end..u64::MAX);
@@ -87,7 +141,7 @@ impl Uploader {
             let is_settled = snapshot.newest_ms < head.settled_ms || snapshot.newest_ms > runtime::wall_clock_ms();
             snapshot.positions.end <= head.uploaded && is_settled
         };
-        let Some(base) = catalog.of_class(Class::Snapshot).rfind(is_complete) else {
+        let Some(base) = self.intact_snapshots(&catalog).rfind(is_complete) else {
             return;
         };
         let before = |class, position| {
