@@ -341,9 +341,9 @@ async fn local_lags(
         let mut slice = TimeSlice::start();
         for (slot, lite_topic, consumer_offset, broker_offset) in queues {
             slice.step().await;
-            let has_lag = consumer_offset < broker_offset;
-            let since = if has_lag {
-                store_time(shard, slot, consumer_offset).await?
+            let backlog = shard.engine.backlog(slot, consumer_offset..broker_offset).await;
+            let since = if backlog.count > 0 {
+                store_time(shard, slot, backlog.first).await?
             } else {
                 None
             };
@@ -351,11 +351,11 @@ async fn local_lags(
             lags.push((
                 LiteLagInfo {
                     earliest_unconsumed_timestamp: since.unwrap_or(-1),
-                    lag_count: (broker_offset - consumer_offset).max(0),
+                    lag_count: backlog.count.max(0),
                     lite_topic,
                 },
                 OffsetWrapper {
-                    broker_offset,
+                    broker_offset: consumer_offset + backlog.count,
                     consumer_offset,
                     last_timestamp: last.unwrap_or(0),
                     pull_offset: 0,

@@ -71,6 +71,9 @@ struct GroupState {
     queue_id: QueueId,
     min: QueueOffset,
     max: QueueOffset,
+    /// The max offset. Tools subtract the consumer offset from it and from `pull_offset`, so both omit the later
+    /// offsets that a restore has skipped.
+    broker_offset: i64,
     /// `None` if the group has no offset in the queue.
     consumer_offset: Option<i64>,
     /// Popped messages that are not yet acknowledged.
@@ -268,7 +271,7 @@ async fn stats_of(
             let consumer_offset = state.consumer_offset.unwrap_or(pair.no_offset);
             let pulled = Some(state.pull_offset).filter(|&offset| offset > 0);
             let offsets = OffsetWrapper {
-                broker_offset: state.max.0,
+                broker_offset: state.broker_offset,
                 consumer_offset,
                 last_timestamp: state.consumed_ms,
                 // Tools display `pull_offset - consumer_offset` as the in-flight count.
@@ -661,10 +664,18 @@ async fn group_state(shard: &PopShard, pair: &Pair, queue_id: QueueId, times: Ti
             .map_err(|error| Error::store("reading a queue", &error))?
             .unwrap_or(0);
     }
+    let (from, mut ends) = (consumer_offset.unwrap_or(0), [max.0, pull_offset]);
+    if let Some(queue) = queue {
+        for end in &mut ends {
+            *end = from + shard.engine.backlog(queue, from..*end).await.count;
+        }
+    }
+    let [broker_offset, pull_offset] = ends;
     Ok(GroupState {
         queue_id,
         min,
         max,
+        broker_offset,
         consumer_offset,
         in_flight,
         pull_offset,

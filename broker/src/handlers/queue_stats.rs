@@ -32,7 +32,8 @@ pub(super) async fn put_windows(core: &Rc<Core>, key: &str) -> Result<Option<Win
                 .await;
             let first = first.map_err(|error| Error::store("searching by time", &error))?.0;
             let end = shard.engine.bounds(queue).1.0;
-            *window = window_of(u64::try_from(end - first).unwrap_or(0), seconds);
+            let count = shard.engine.backlog(queue, first..end).await.count;
+            *window = window_of(u64::try_from(count).unwrap_or(0), seconds);
         }
         Ok(Some(windows))
     });

@@ -101,14 +101,16 @@ impl Scan {
             };
             let (min, max) = shard.engine.bounds(slot);
             let next = consumer_offset.clamp(min.0, max.0);
-            let (delivered, in_flight) = delivered(shard, (topic, group), (queue_id, slot), next, max.0);
-            lag.behind += max.0 - next;
+            let (delivered, in_flight) = delivered(shard, (topic, group), (queue_id, slot), next, max.0).await;
+            let unconsumed = shard.engine.backlog(slot, next..max.0).await;
+            let ready = shard.engine.backlog(slot, delivered..max.0).await;
+            lag.behind += unconsumed.count;
             lag.in_flight += in_flight;
-            if next < max.0 {
-                lag.oldest_ms = earlier(lag.oldest_ms, self.store_time(shard, slot, next).await);
+            if unconsumed.count > 0 {
+                lag.oldest_ms = earlier(lag.oldest_ms, self.store_time(shard, slot, unconsumed.first).await);
             }
-            if delivered < max.0 {
-                lag.oldest_ready_ms = earlier(lag.oldest_ready_ms, self.store_time(shard, slot, delivered).await);
+            if ready.count > 0 {
+                lag.oldest_ready_ms = earlier(lag.oldest_ready_ms, self.store_time(shard, slot, ready.first).await);
             }
         }
         lag
@@ -135,7 +137,7 @@ impl Scan {
 }
 
 /// The offset of a group's first undelivered message, and its number of in-flight messages.
-pub(super) fn delivered(
+pub(super) async fn delivered(
     shard: &PopShard,
     (topic, group): (&str, &str),
     (queue_id, slot): (QueueId, QueueSlot),
@@ -147,7 +149,7 @@ pub(super) fn delivered(
         return (queue.next().clamp(next, max), in_flight);
     }
     let pulled = shard.pull_offsets.borrow().get(group, slot.index()).clamp(next, max);
-    (pulled, pulled - next)
+    (pulled, shard.engine.backlog(slot, next..pulled).await.count)
 }
 
 #[cfg(test)]

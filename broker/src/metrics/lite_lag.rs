@@ -5,6 +5,7 @@ use crate::metrics::Slices;
 use crate::metrics::lag::{self, Lag};
 use delivery::pop::PopShard;
 use engine::QueueSlot;
+use engine::archive::Backlog;
 use protocol::lite_topic;
 use protocol::model::QueueOffset;
 use shard::context::PerCore;
@@ -77,8 +78,9 @@ async fn of_shard(shard: &PopShard, reads_times: bool) -> Vec<Lag> {
             let (min, max) = shard.engine.bounds(slot);
             let offset = lag::offsets_of(shard, name, &group).pop();
             let next = offset.map_or(max.0, |(_queue_id, offset)| offset.clamp(min.0, max.0));
+            let Backlog { first: next, count } = shard.engine.backlog(slot, next..max.0).await;
             let sum = sums.entry((parent.to_owned(), group)).or_default();
-            sum.behind += max.0 - next;
+            sum.behind += count;
             if reads_times
                 && next < max.0
                 && let Ok(Some(position)) = shard.first_position(slot, next).await

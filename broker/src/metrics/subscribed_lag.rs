@@ -140,7 +140,8 @@ impl Sampler {
                 };
                 let (min, max) = shard.engine.bounds(slot);
                 let next = consumer_offset.clamp(min.0, max.0);
-                let (delivered, unacknowledged) = lag::delivered(shard, (topic, group), (queue_id, slot), next, max.0);
+                let (delivered, unacknowledged) =
+                    lag::delivered(shard, (topic, group), (queue_id, slot), next, max.0).await;
                 let sent = self.matches(shard, slot, next..delivered, filter).await?;
                 behind += sent + self.matches(shard, slot, delivered..max.0, filter).await?;
                 in_flight += unacknowledged.min(sent);
@@ -157,9 +158,10 @@ impl Sampler {
         range: std::ops::Range<i64>,
         filter: &Filter,
     ) -> Option<i64> {
-        let (total, mut scanned, mut matched) = (range.end - range.start, 0_i64, 0_i64);
+        let backlog = shard.engine.backlog(slot, range.clone()).await;
+        let (total, mut scanned, mut matched) = (backlog.count, 0_i64, 0_i64);
         // Tiered messages have no entries, so the local ones stand for them.
-        let start = range.start.max(shard.engine.committed_bounds(slot).0.0);
+        let start = backlog.first.max(shard.engine.committed_bounds(slot).0.0);
         if start >= range.end {
             return Some(total);
         }

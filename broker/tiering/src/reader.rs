@@ -212,6 +212,11 @@ impl Archive for Reader {
             .map(|(_name, queue)| queue.min.queue_offset..queue.end())
     }
 
+    fn restore_gaps(&self, queue: QueueSlot) -> Vec<Range<i64>> {
+        self.queue(queue)
+            .map_or_else(Vec::new, |(_name, queue)| queue.restore_gaps().collect())
+    }
+
     fn preference(&self) -> ArchivePreference {
         match self.state.shared.level {
             TieredLevel::Disable | TieredLevel::NotInDisk => ArchivePreference::Never,

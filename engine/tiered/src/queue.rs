@@ -7,7 +7,12 @@
 //! Every child is older than its parent, so expiry never removes a path to a remaining run. A [`Mark`] refers to a run by
 //! its position in the log, so objects can be merged and rewritten without updating other objects.
 
+use engine::archive::is_restore_gap;
 use serde::{Deserialize, Serialize};
+
+/// The height of a mark that refers to the last message before the gap of a restore. No tree reaches it, so the mark stays
+/// a root, and the catalog shows the gap. To a search it is a tree like any other.
+const BEFORE_GAP: u8 = u8::MAX;
 
 /// A reference to a tree of runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,6 +82,14 @@ impl Queue {
 
     /// Adds a run, and returns its children, oldest first.
     pub fn push(&mut self, first: Point, last: Point) -> Vec<Mark> {
+        if is_restore_gap(&(self.end()..first.queue_offset)) {
+            self.roots.push(Mark {
+                first: self.last.queue_offset,
+                first_ms: self.last.time_ms,
+                position: self.last.position,
+                height: BEFORE_GAP,
+            });
+        }
         let mut root = Mark {
             first: first.queue_offset,
             first_ms: first.time_ms,
@@ -91,6 +104,12 @@ impl Queue {
         self.roots.push(root);
         self.last = last;
         children
+    }
+
+    /// The offsets between its runs that restores have skipped.
+    pub fn restore_gaps(&self) -> impl Iterator<Item = std::ops::Range<i64>> {
+        let pairs = self.roots.windows(2).filter(|pair| pair[0].height == BEFORE_GAP);
+        pairs.map(|pair| pair[0].first + 1..pair[1].first)
     }
 
     /// Expires the messages up to and including `last`.
