@@ -1,9 +1,12 @@
 //! Tiered storage: reads of messages that the local log no longer has.
 
+mod copy_matrix;
+mod damaged_restore;
 mod failures;
 mod missing_catalog;
 mod recorded_retention;
 mod restore;
+mod restore_gaps;
 mod retention;
 mod uploads;
 

@@ -27,9 +27,7 @@ pub(super) fn restore(world: &World, key: Option<&'static str>) -> Result<Restor
         };
         restore.run(&mut |_, _| {}).await
     };
-    let host = u8::try_from(simulation.draw(250)).unwrap();
-    let node = simulation.node("restorer", [10, 0, 9, host].into());
-    simulation.start(node, runtime::signal::terminated);
+    let node = super::copy_matrix::new_node(world);
     let restored = simulation.block_on(node, run, LIMIT).unwrap()?;
     simulation.crash(node);
     simulation.set_disk(world.broker, simulation.disk(node));
