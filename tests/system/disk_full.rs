@@ -274,6 +274,27 @@ fn forced_cleaning_frees_a_full_disk_once_enabled() {
 }
 
 #[test]
+fn a_full_index_disk_refuses_sends_while_it_has_room_for_checkpoints() {
+    let (root, log) = (SmallDisk::mount(), SmallDisk::mount());
+    let lines = format!(
+        "cleanFileForciblyEnable=false\nstorePathCommitLog={}\n",
+        log.store().display()
+    );
+    let (_servers, load) = start(&root, &lines);
+    run(load.await_send(0));
+    root.fill_to_leave(4 << 20);
+    let (acknowledged, refusal) = run(load.send_until_refused(1));
+    assert_disk_full_error(&refusal);
+    assert!(
+        refusal.to_string().contains(root.store().to_str().unwrap()),
+        "{refusal}"
+    );
+    assert_all_there(&load, &acknowledged, "on a full index disk");
+    std::fs::remove_file(root.ballast()).unwrap();
+    run(load.await_send(MESSAGES_MAX));
+}
+
+#[test]
 fn segments_fill_every_disk_and_avoid_a_full_one() {
     let (root, disks) = (
         SmallDisk::mount(),

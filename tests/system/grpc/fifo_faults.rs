@@ -3,6 +3,8 @@
 //! The topic is on two broker groups: `a` has a controller and two brokers, `b` has one broker and never fails.
 #![expect(clippy::print_stdout, reason = "the test reports its measurements")]
 
+#[path = "fifo_faults/full_disk.rs"]
+mod full_disk;
 #[path = "fifo_faults/rolling_restart.rs"]
 mod rolling_restart;
 
@@ -83,6 +85,10 @@ impl Cluster {
     }
 
     fn load(&self) -> Process {
+        self.java("FifoLoad", &["orders", "shop"])
+    }
+
+    fn java(&self, class: &str, arguments: &[&str]) -> Process {
         let out = build_maven("Java gRPC client", "tests/clients/grpc", "grpc", "grpc.jar");
         let mut command = Command::new("java");
         command
@@ -91,9 +97,10 @@ impl Cluster {
             .args([
                 "-cp",
                 &format!("{0}/grpc.jar:{0}/lib/*", out.display()),
-                "ringmq.grpc.FifoLoad",
+                &format!("ringmq.grpc.{class}"),
             ])
-            .args([&format!("127.0.0.1:{}", self.ports[0].grpc), "orders", "shop"]);
+            .arg(format!("127.0.0.1:{}", self.ports[0].grpc))
+            .args(arguments);
         Process::start("java", &mut command)
     }
 }
