@@ -1,5 +1,6 @@
 //! Tiered storage: reads of messages that the local log no longer has.
 
+mod copies;
 mod copy_matrix;
 mod damaged_restore;
 mod failures;

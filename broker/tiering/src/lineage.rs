@@ -46,9 +46,10 @@ impl<'a> Lineage<'a> {
         if state.is_copy() && (!is_elected || head.epoch > own_epoch) {
             return Ok(Some(COPY));
         }
+        head.check_owner(self.prefix, own_id)?;
         let has_history = logged.manifest > 0 || logged.restores > 0;
-        if head.store.id != own_id || has_history && head.restores != logged.restores {
-            return Ok(Some("a takeover or restore has separated this store from its bucket"));
+        if has_history && head.restores != logged.restores {
+            return Ok(Some("a copy has taken over, or this store has used another prefix"));
         }
         if head.manifest < logged.manifest {
             return Err(self.missing_manifest());

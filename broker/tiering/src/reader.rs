@@ -112,6 +112,8 @@ impl Reader {
         }
         let number = |offsets: i64| usize::try_from(offsets).unwrap_or(0);
         let (skipped, messages) = (number(from - entry.first), number(end - entry.first));
+        // The bucket's owner may have merged later messages into this block, whose offsets this log uses for others.
+        let count = count.min(number(queue.end() - from));
         assert_eq!(
             block.points().nth(skipped).map(|point| point.queue_offset),
             Some(from),
