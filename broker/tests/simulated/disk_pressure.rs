@@ -157,7 +157,8 @@ fn sends_leave_a_part_of_the_last_allocation_to_consumers_also_after_a_restart()
         while world.send("T", 0, &vec![b'x'; size]).code() == ResponseCode::SUCCESS {}
     }
     consume_one(&world);
-    world.simulation.kill(world.broker);
+    world.stop();
+    resize(&world, 400, 0);
     world.restart();
     assert_eq!(world.send("T", 0, b"m").code(), REFUSED);
     consume_one(&world);
