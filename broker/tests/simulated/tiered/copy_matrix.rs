@@ -20,6 +20,7 @@ use mqstore::reshard::Reshard;
 use mqstore::verify::{Watcher, verify_shard};
 use protocol::message::delay_levels::DelayLevels;
 use protocol::model::{ShardCount, ShardId};
+use protocol::request_code::RequestCode;
 use runtime::file;
 use runtime::sim::NodeId;
 use std::cell::Cell;
@@ -43,7 +44,7 @@ enum Way {
 }
 
 /// The copies that are made one after another, whether the store is tiered, and a part of the refusal.
-const COLUMNS: [(&[Way], bool, Option<&str>); 13] = [
+const COLUMNS: [(&[Way], bool, Option<&str>); 14] = [
     (&[Way::Backup], false, None),
     (&[Way::Backup], true, None),
     (&[Way::Bucket], false, Some("no recovery point")),
@@ -54,6 +55,7 @@ const COLUMNS: [(&[Way], bool, Option<&str>); 13] = [
     (&[Way::Export], true, Some("tiered storage")),
     (&[Way::NewSlave], false, None),
     (&[Way::NewSlave], true, None),
+    (&[Way::Backup, Way::Bucket], true, None),
     (&[Way::Bucket, Way::Bucket], true, None),
     (&[Way::Bucket, Way::Backup], true, None),
     (&[Way::Bucket, Way::NewSlave], true, None),
@@ -88,6 +90,11 @@ fn every_kind_of_state_survives_every_way_of_copying_a_store() {
             }
         }
         assert_eq!(runtime_info(&world, "lostMessages"), "0", "{column}");
+        if is_tiered {
+            world.await_that("the copy uploads", |world| {
+                runtime_info(world, "tieredStoreBacklogBytes") == "0"
+            });
+        }
         assert_verifies(&world);
     }
     assert!(failed.is_empty(), "{failed:#?}");
@@ -106,7 +113,12 @@ fn world_with_every_kind(is_tiered: bool) -> World {
     kinds::create_tables(&world);
     KINDS.iter().for_each(|kind| (kind.store)(&world, "evicted"));
     evict(&world);
-    assert_ne!(runtime_info(&world, "commitLogMinOffset"), "0");
+    let files = world.simulation.disk(world.broker).files();
+    assert!(
+        !files
+            .iter()
+            .any(|(path, _length)| path.ends_with("commitlog/00000000000000000000"))
+    );
     KINDS.iter().for_each(|kind| (kind.store)(&world, "local"));
     world
 }
@@ -144,6 +156,9 @@ fn copy(world: &World, way: Way) -> Result<(), String> {
     simulation.set_disk(world.broker, simulation.backup(node));
     world.restart();
     world.run_for(5);
+    if way == Way::Backup && !simulation.objects().is_empty() {
+        ok(world.request(RequestCode::TAKE_OVER_BUCKET, &[], b""));
+    }
     Ok(())
 }
 
