@@ -1,7 +1,6 @@
 //! The changes for the next manifest. They have no effect until the [`crate::writer`] commits them.
 
 use crate::state::State;
-use crate::writer;
 use runtime::TimeSlice;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -92,7 +91,7 @@ impl Draft {
     /// Removes an object whose queues are unknown. Every queue for which `age` is enough expires up to it.
     pub(crate) async fn remove_unreadable(&mut self, object: &Arc<Object>, age: Option<Duration>) {
         let (state, mut slice) = (Rc::clone(&self.state), TimeSlice::start());
-        for entry in writer::entries(&state) {
+        for entry in state.entries() {
             if let Change::Queue(name, _) = entry
                 && let Some(queue) = self.queue(&name)
                 && queue.min.position < object.positions.end

@@ -94,7 +94,7 @@ async fn unneeded_objects(state: &State, prefix: &Prefix, retention: &Retention)
 /// Whether a deleted topic or a changed `reserve.time` may free an object before its class expires.
 async fn has_pending_revision(state: &State) -> bool {
     let mut slice = TimeSlice::start();
-    for entry in writer::entries(state) {
+    for entry in state.entries() {
         if let Change::Queue(name, queue) = entry
             && (state.is_deleted(&name, &queue, u64::MAX) || state.reserve_hours(&name, &queue) != queue.reserve_hours)
         {

@@ -80,7 +80,7 @@ pub(crate) async fn run(uploader: &mut Uploader) -> Result<(), Error> {
 impl Pass<'_> {
     async fn reclassify(&mut self) -> Result<(), Error> {
         let (mut draft, mut slice) = (self.uploader.draft(), TimeSlice::start());
-        for entry in writer::entries(&self.state) {
+        for entry in self.state.entries() {
             if let Change::Queue(name, queue) = entry {
                 let mut queue = Arc::unwrap_or_clone(queue);
                 let has_changed = draft.reclassify(&name, &mut queue);
@@ -316,7 +316,7 @@ impl Pass<'_> {
 /// Deletes abandoned uploads.
 pub(crate) async fn delete_unlisted(writer: &Writer) -> Result<(), Error> {
     let existing = writer.prefix.list_objects().await?;
-    let listed = writer::entries(&writer.state).map_while(|entry| match entry {
+    let listed = writer.state.entries().map_while(|entry| match entry {
         Change::Object(object) => Some(object.id),
         _ => None,
     });

@@ -16,7 +16,7 @@ pub(crate) async fn follow(state: &State, lineage: &Lineage<'_>, loaded: &Catalo
         return;
     }
     let (mut queues, mut removed, mut end, mut slice) = (Vec::new(), Vec::new(), 0, TimeSlice::start());
-    for entry in writer::entries(state) {
+    for entry in state.entries() {
         match entry {
             Change::Object(object)
                 if matches!(object.class, Class::Tiered(_)) && !loaded.objects().contains_key(&object.key()) =>

@@ -3,7 +3,6 @@
 //! A change is logged first, so that it reaches the slaves during an outage of the bucket. The next manifest repeats it.
 
 use crate::state::State;
-use crate::writer;
 use engine::clock_gaps::TOLERANCE_MS;
 use metadata::error::Error;
 use runtime::TimeSlice;
@@ -95,7 +94,7 @@ fn first(state: &State, head: &Head) -> Retention {
 /// A removal of the attribute therefore applies only if this master has seen the topic with it.
 async fn find_undeclared_topics(state: &State) {
     let mut slice = TimeSlice::start();
-    for entry in writer::entries(state) {
+    for entry in state.entries() {
         if let Change::Queue(name, queue) = entry
             && queue.reserve_hours > 0
             && matches!(state.class_of(&name.0), None | Some(Class::Tiered(0)))

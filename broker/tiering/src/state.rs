@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tiered::catalog::{Catalog, Class, Object, ObjectKey, QueueName};
+use tiered::catalog::{Catalog, Change, Class, Object, ObjectKey, QueueName};
 use tiered::queue::Queue;
 use tiered::record::Record;
 use tiered::retention::{Master, Retention};
@@ -85,6 +85,12 @@ impl State {
         if let Some(position) = self.needed_from() {
             self.watermark.lower(&self.shard.engine, position);
         }
+    }
+
+    /// The entries of the catalog, without a borrow between two of them.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = Change> {
+        let after = |previous: Option<&Change>| self.catalog.borrow().entry_after(previous);
+        std::iter::successors(after(None), move |previous| after(Some(previous)))
     }
 
     pub(crate) fn standing(&self) -> Option<Standing> {

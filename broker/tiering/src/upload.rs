@@ -328,7 +328,7 @@ impl Uploader {
         runtime::mark!("upload skipped a range");
         (draft.head.uploaded, draft.head.chain, draft.head.complete_from) = (position, chain, position);
         let mut slice = TimeSlice::start();
-        for entry in writer::entries(&self.state) {
+        for entry in self.state.entries() {
             if let Change::Queue(name, _) = entry
                 && let Some(queue) = draft.queue(&name)
                 // A later deletion is still in the log, and a failover may undo it.

@@ -122,7 +122,7 @@ impl Writer {
         );
         draft.head.manifest = chain.newest + 1;
         let mut changes = if chain.needs_full() {
-            collect(entries(state)).await
+            collect(state.entries()).await
         } else {
             Vec::new()
         };
@@ -212,12 +212,6 @@ pub(crate) async fn await_safe(state: &State, position: u64) -> bool {
     safe_position(state) >= position
 }
 
-/// The entries of the catalog, without a borrow between two of them.
-pub(crate) fn entries(state: &State) -> impl Iterator<Item = Change> {
-    let after = |previous: Option<&Change>| state.catalog.borrow().entry_after(previous);
-    std::iter::successors(after(None), move |previous| after(Some(previous)))
-}
-
 /// For each entry of either catalog, the change that makes the logged one equal to the loaded one, if it needs any.
 fn difference(state: &State, loaded: &Catalog) -> impl Iterator<Item = Option<Change>> {
     let changed = loaded.entries().map(|entry| {
@@ -234,7 +228,7 @@ fn difference(state: &State, loaded: &Catalog) -> impl Iterator<Item = Option<Ch
             _ => None,
         }
     });
-    let removed = entries(state).map(|entry| match entry {
+    let removed = state.entries().map(|entry| match entry {
         Change::Object(object) if !loaded.objects().contains_key(&object.key()) => {
             Some(Change::ObjectRemoved(object.key()))
         }
