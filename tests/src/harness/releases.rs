@@ -10,8 +10,6 @@ use std::process::Command;
 use std::time::Duration;
 
 const BUILD_LIMIT: Duration = Duration::from_secs(1800);
-/// The programs that tests run from earlier releases.
-const PROGRAMS: [&str; 2] = ["mqbroker", "mqnamesrv"];
 
 /// A release, named by its commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,15 +28,26 @@ impl Release {
     pub fn program(self, name: &str) -> PathBuf {
         let home = clients_dir().join(format!("release-{}", self.0));
         let _one_at_a_time = lock("releases");
-        if !home.exists() {
+        assert!(
+            self.programs().contains(&name),
+            "tests do not install {name} of {self:?}"
+        );
+        let path = home.join(name);
+        if !path.exists() {
             self.install(&home);
         }
-        let path = home.join(name);
-        assert!(path.is_file(), "{name} is not one of {PROGRAMS:?}");
         path
     }
 
-    /// The final rename keeps an interrupted installation from being used.
+    /// The programs that tests run from it.
+    fn programs(self) -> &'static [&'static str] {
+        match self {
+            Release::FIRST | Release::SECOND => &["mqbroker", "mqnamesrv"],
+            _ => &["mqbroker", "mqnamesrv", "mqstore"],
+        }
+    }
+
+    /// Each program is renamed into place, so an interrupted installation leaves no partial file.
     fn install(self, home: &Path) {
         let work = tempfile::tempdir_in(clients_dir()).expect("a temporary directory can be created");
         let programs = match std::env::var_os("RINGMQ_RELEASED") {
@@ -49,13 +58,11 @@ impl Release {
             }
             None => self.build(work.path()),
         };
-        let staged = work.path().join("programs");
-        fs::create_dir(&staged).expect("the temporary directory is writable");
-        for name in PROGRAMS {
-            let moved = fs::rename(programs.join(name), staged.join(name));
+        fs::create_dir_all(home).expect("the programs can be installed");
+        for name in self.programs() {
+            let moved = fs::rename(programs.join(name), home.join(name));
             moved.unwrap_or_else(|error| panic!("release {} has no {name}: {error}", self.0));
         }
-        fs::rename(staged, home).expect("the programs can be installed");
     }
 
     fn build(self, work: &Path) -> PathBuf {
@@ -76,7 +83,7 @@ impl Release {
             .current_dir(work)
             // In the first two releases, most programs are outside the default member.
             .args(["build", "--quiet", "--locked", "--workspace"])
-            .args(PROGRAMS.iter().flat_map(|program| ["--bin", program]))
+            .args(self.programs().iter().flat_map(|program| ["--bin", program]))
             .env("CARGO_INCREMENTAL", "0")
             // CI compiles with clippy, whose findings in an earlier release are not test failures.
             .env_remove("RUSTC_WORKSPACE_WRAPPER")

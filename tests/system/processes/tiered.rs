@@ -6,6 +6,8 @@
 mod bucket;
 #[path = "tiered/group.rs"]
 mod group;
+#[path = "tiered/released.rs"]
+mod released;
 #[path = "tiered/speed.rs"]
 mod speed;
 

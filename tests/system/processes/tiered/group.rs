@@ -6,7 +6,7 @@ use client::{Admin, Client};
 use std::path::PathBuf;
 use tempfile::TempDir;
 use tests::disks::Tmpfs;
-use tests::harness::{Config, PortBlock, Process, Server};
+use tests::harness::{Config, PortBlock, Process, Programs, Server};
 use tests::load::run_on_loop;
 
 /// Field order is drop order.
@@ -22,6 +22,10 @@ pub(super) struct Group {
 impl Group {
     /// Broker 0 becomes the master.
     pub(super) fn start(bucket: &Bucket, disk_size: usize, lines: &str) -> Group {
+        Group::start_using(&Programs::Current, bucket, disk_size, lines)
+    }
+
+    pub(super) fn start_using(programs: &Programs, bucket: &Bucket, disk_size: usize, lines: &str) -> Group {
         let disks = [(); 2].map(|()| Tmpfs::mount(disk_size));
         let (home, ports) = (tempfile::tempdir().unwrap(), [(); 2].map(|()| PortBlock::free()));
         let name_server = Config::name_server_with_controller(&ports[..1], 0, home.path());
@@ -43,7 +47,7 @@ impl Group {
             _home: home,
         };
         for broker in 0..2 {
-            group.start_broker(broker);
+            group.start_broker_using(broker, programs);
             group.await_in_sync(broker + 1);
         }
         group
@@ -66,12 +70,20 @@ impl Group {
     }
 
     pub(super) fn start_broker(&mut self, broker: usize) {
-        self.brokers[broker] = Some(self.servers[broker].boot());
+        self.start_broker_using(broker, &Programs::Current);
+    }
+
+    pub(super) fn start_broker_using(&mut self, broker: usize, programs: &Programs) {
+        self.brokers[broker] = Some(self.servers[broker].clone().using(programs).boot());
+    }
+
+    pub(super) fn kill(&mut self, broker: usize) {
+        self.brokers[broker].take().unwrap().kill();
     }
 
     /// Kills a broker and deletes its store.
     pub(super) fn destroy(&mut self, broker: usize) {
-        self.brokers[broker].take().unwrap().kill();
+        self.kill(broker);
         std::fs::remove_dir_all(self.store(broker)).unwrap();
     }
 
