@@ -10,6 +10,10 @@
 //! could create a number that has since been deleted. It therefore lists the manifests afterwards, and has committed only
 //! if its own is the newest. Nothing is deleted, locally or in the bucket, on the strength of an uncommitted manifest.
 
+mod copies;
+
+pub use copies::load_or_recover;
+
 use crate::catalog::{Catalog, Change, Head};
 use crate::prefix::{MANIFESTS, Prefix};
 use crate::record::encode;
@@ -53,22 +57,26 @@ impl Manifest {
 }
 
 fn name_of(number: u64) -> String {
-    format!("{MANIFESTS}/{number:020}")
+    name_in(MANIFESTS, number)
+}
+
+fn name_in(directory: &str, number: u64) -> String {
+    format!("{directory}/{number:020}")
 }
 
 /// The sizes of the manifests, by number.
-async fn list(prefix: &Prefix) -> Result<BTreeMap<u64, u64>, Error> {
-    let listed = prefix.list(MANIFESTS).await?.into_iter();
+async fn list_in(prefix: &Prefix, directory: &str) -> Result<BTreeMap<u64, u64>, Error> {
+    let listed = prefix.list(directory).await?.into_iter();
     let own = listed.filter(|listed| listed.name.len() == 20);
     Ok(own
         .filter_map(|listed| Some((listed.name.parse().ok()?, listed.size)))
         .collect())
 }
 
-async fn read(prefix: &Prefix, number: u64, size: u64) -> Result<Manifest, Error> {
-    let name = name_of(number);
+async fn read_in(prefix: &Prefix, directory: &str, number: u64, size: u64) -> Result<Manifest, Error> {
+    let name = name_in(directory, number);
     let decode = async |bytes: Bytes| {
-        let name = name.clone();
+        let name = name_of(number);
         runtime::low_priority::run(move || match checksum::strip(&name, 0, &bytes)?.split_first() {
             Some((&FORMAT, encoded)) => Manifest::decode(encoded).map(Ok).map_err(|error| error.to_string()),
             Some((&format, _)) => Ok(Err(format)),
@@ -88,7 +96,7 @@ async fn read(prefix: &Prefix, number: u64, size: u64) -> Result<Manifest, Error
 /// # Errors
 /// The request failed.
 pub async fn newest(prefix: &Prefix) -> Result<u64, Error> {
-    Ok(list(prefix).await?.into_keys().next_back().unwrap_or(0))
+    Ok(list_in(prefix, MANIFESTS).await?.into_keys().next_back().unwrap_or(0))
 }
 
 /// Checks that the prefix is unused or belongs to this store. Returns whether it is used.
@@ -96,10 +104,10 @@ pub async fn newest(prefix: &Prefix) -> Result<u64, Error> {
 /// # Errors
 /// [`Error::OtherStore`], or the newest manifest cannot be read.
 pub async fn check_owner(prefix: &Prefix, store_id: u64) -> Result<bool, Error> {
-    let Some((number, size)) = list(prefix).await?.pop_last() else {
+    let Some((number, size)) = list_in(prefix, MANIFESTS).await?.pop_last() else {
         return Ok(false);
     };
-    read(prefix, number, size)
+    read_in(prefix, MANIFESTS, number, size)
         .await?
         .head
         .check_owner(prefix, store_id)
@@ -140,11 +148,11 @@ pub fn is_broken(error: &Error) -> bool {
 }
 
 async fn load_once(prefix: &Prefix) -> Result<(Catalog, Chain), Error> {
-    let sizes = list(prefix).await?;
+    let sizes = list_in(prefix, MANIFESTS).await?;
     let Some((&newest, &size)) = sizes.last_key_value() else {
         return Ok((Catalog::default(), Chain::default()));
     };
-    let last = read(prefix, newest, size).await?;
+    let last = read_in(prefix, MANIFESTS, newest, size).await?;
     let chain = Chain {
         base: last.base,
         newest,
@@ -152,9 +160,13 @@ async fn load_once(prefix: &Prefix) -> Result<(Catalog, Chain), Error> {
     chain.check_complete(prefix, &sizes)?;
     let earlier = sizes
         .range(chain.base.min(newest)..newest)
-        .map(|(number, size)| read(prefix, *number, *size));
+        .map(|(number, size)| read_in(prefix, MANIFESTS, *number, *size));
     let mut manifests: Vec<Manifest> = join_all(earlier).await.into_iter().collect::<Result<_, _>>()?;
     manifests.push(last);
+    Ok((catalog_of(manifests).await, chain))
+}
+
+async fn catalog_of(manifests: Vec<Manifest>) -> Catalog {
     let catalog = runtime::low_priority::run(move || {
         let mut catalog = Catalog::default();
         for manifest in manifests {
@@ -163,7 +175,7 @@ async fn load_once(prefix: &Prefix) -> Result<(Catalog, Chain), Error> {
         }
         catalog
     });
-    Ok((catalog.await, chain))
+    catalog.await
 }
 
 impl Chain {
@@ -220,7 +232,7 @@ impl Chain {
         if !prefix.create(&name, &bytes).await? {
             return Err(fenced());
         }
-        let sizes = list(prefix).await?;
+        let sizes = list_in(prefix, MANIFESTS).await?;
         if sizes.keys().next_back() > Some(&newest) {
             return Err(fenced());
         }
@@ -236,6 +248,8 @@ impl Chain {
                 .map(async |(number, _size)| prefix.delete(&name_of(*number)).await),
         )
         .await;
+        // The commit stands without it, and the next full manifest gets a new copy.
+        let _optional = copies::write(prefix, next, &bytes).await;
         Ok(())
     }
 
@@ -290,7 +304,7 @@ mod tests {
                 assert!(matches!(commit(&prefix, &mut old, 3).await, Err(Error::Fenced { .. })));
                 assert_eq!(load(&prefix).await.unwrap().0.head().unwrap().uploaded, 2);
             }
-            assert!(list(&prefix).await.unwrap().len() <= 3);
+            assert!(list_in(&prefix, MANIFESTS).await.unwrap().len() <= 3);
         });
     }
 

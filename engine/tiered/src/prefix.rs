@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! CLUSTER/BROKER/shard-NN/manifests/NUMBER
+//! CLUSTER/BROKER/shard-NN/manifest-copies/NUMBER
 //! CLUSTER/BROKER/shard-NN/objects/STORE-EPOCH-TERM-NUMBER
 //! CLUSTER/BROKER/shard-00/checks/RANDOM
 //! ```
@@ -28,6 +29,7 @@ const PART_SIZE: usize = 8 << 20;
 const PARTS_AT_ONCE: usize = 2;
 
 pub(crate) const MANIFESTS: &str = "manifests";
+pub(crate) const MANIFEST_COPIES: &str = "manifest-copies";
 const OBJECTS: &str = "objects";
 const CHECKS: &str = "checks";
 
@@ -175,7 +177,7 @@ impl Prefix {
         }
     }
 
-    async fn put_new(&self, name: &str, bytes: &Bytes) -> Result<(), Error> {
+    pub(crate) async fn put_new(&self, name: &str, bytes: &Bytes) -> Result<(), Error> {
         let request = async || self.bucket.create(&self.path(name), bytes.clone()).await;
         self.retry("write", name, request).await
     }

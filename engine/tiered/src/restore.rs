@@ -109,7 +109,7 @@ pub async fn load_all(prefix: &Prefix) -> Result<Vec<(Head, Catalog, Chain)>, Er
             break;
         }
         let prefix = prefix.of_shard(number);
-        let (catalog, chain) = manifests::load(&prefix).await?;
+        let (catalog, chain) = manifests::load_or_recover(&prefix).await?;
         let head = catalog
             .head()
             .cloned()
@@ -185,7 +185,7 @@ impl Restore {
 async fn take_over(plans: &mut [ShardPlan]) -> Result<(), Error> {
     // Otherwise a running broker would lose only its idle shards.
     for shard in &*plans {
-        if manifests::newest(&shard.prefix).await? != shard.chain.newest {
+        if manifests::newest(&shard.prefix).await? > shard.chain.newest {
             return Err(Error::StillWritten(shard.prefix.url("")));
         }
     }

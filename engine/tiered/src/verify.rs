@@ -30,7 +30,12 @@ pub struct Verified {
 /// # Errors
 /// A request failed, or the catalog cannot be loaded.
 pub async fn verify(prefix: &Prefix, reads_all: bool, progress: &mut dyn FnMut(u64, u64)) -> Result<Verified, Error> {
-    verify_classes(prefix, |_class| true, reads_all, progress).await
+    let mut verified = verify_classes(prefix, |_class| true, reads_all, progress).await?;
+    match manifests::load(prefix).await {
+        Err(error) if manifests::is_broken(&error) => verified.damaged.push(error),
+        loaded => drop(loaded?),
+    }
+    Ok(verified)
 }
 
 /// Like [`verify`], for the objects of some classes.
@@ -40,7 +45,7 @@ pub(crate) async fn verify_classes(
     reads_all: bool,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Verified, Error> {
-    let (catalog, _chain) = manifests::load(prefix).await?;
+    let (catalog, _chain) = manifests::load_or_recover(prefix).await?;
     let mut sizes: BTreeMap<ObjectId, u64> = prefix.list_objects().await?.into_iter().collect();
     let (mut verified, mut damaged) = (Verified::default(), Vec::new());
     let objects: Vec<_> = catalog
@@ -66,7 +71,7 @@ pub(crate) async fn verify_classes(
         progress(verified.bytes, catalog.bytes());
     }
     // The master may have added and removed objects meanwhile.
-    let (newer, _chain) = manifests::load(prefix).await?;
+    let (newer, _chain) = manifests::load_or_recover(prefix).await?;
     damaged.retain(|(object, _error)| newer.objects().contains_key(&object.key()));
     (verified.damaged_objects, verified.damaged) = damaged.into_iter().unzip();
     for object in [&catalog, &newer]

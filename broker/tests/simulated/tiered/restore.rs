@@ -214,3 +214,22 @@ fn a_restore_skips_deleted_messages_whose_deletion_has_left_the_log() {
     restore_from_new_snapshot(&world);
     assert_eq!(read_all(&world, "C"), expected(10..30));
 }
+
+#[test]
+fn a_restore_survives_damage_to_any_one_manifest() {
+    for (third, is_missing) in [0, 1, 2].into_iter().flat_map(|third| [(third, false), (third, true)]) {
+        let world = world("shards=1\n");
+        send(&world, "T", 0..4, true);
+        world.simulation.kill(world.broker);
+        let mut manifests = Vec::from_iter(world.simulation.objects());
+        manifests.retain(|(key, _bytes)| key.contains("/manifests/"));
+        let (key, bytes) = &manifests[(manifests.len() - 1) * third / 2];
+        world
+            .simulation
+            .set_object(key, (!is_missing).then(|| bytes.slice(1..)));
+        assert_eq!(restore(&world, None).unwrap().recovered_manifests, [0], "{key}");
+        send(&world, "T", 4..5, true);
+        assert_eq!(restore(&world, None).unwrap().recovered_manifests, [0; 0], "{key}");
+        assert_eq!(read_all(&world, "T"), expected(0..5), "{key}");
+    }
+}

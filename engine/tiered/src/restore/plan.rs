@@ -38,7 +38,7 @@ impl Plan {
     /// Of the history, it checks only names and sizes. `configured` is from the new broker's file.
     ///
     /// # Errors
-    /// A request failed, a manifest is damaged, or the key is wrong. A damaged object is only reported.
+    /// A request failed, a manifest and its copy are damaged, or the key is wrong. A damaged object is only reported.
     #[runtime::boxed(?Send)]
     pub async fn read(prefix: &Prefix, users: &Users, configured: Expiry) -> Result<Plan, Error> {
         let mut attempts = 1..ATTEMPTS;
@@ -62,6 +62,9 @@ impl Plan {
         for (number, (head, catalog, chain)) in (0..).zip(loaded) {
             let prefix = prefix.of_shard(number);
             let state = State::read(&prefix, &catalog, report.settled_ms(), users).await?;
+            report
+                .recovered_manifests
+                .extend((chain == Chain::broken(chain.newest)).then_some(number));
             report.lacks_users |= state.lacks_users;
             report.downloaded_bytes += state.downloaded_bytes;
             let mut shard = ShardPlan {
@@ -175,7 +178,7 @@ impl ShardPlan {
     /// An object that a running master has removed meanwhile is not damage.
     async fn still_listed(&self, mut damage: Vec<Damage>) -> Result<Vec<Damage>, Error> {
         if !damage.is_empty() {
-            let (newer, _chain) = manifests::load(&self.prefix).await?;
+            let (newer, _chain) = manifests::load_or_recover(&self.prefix).await?;
             let is_listed = |damage: &Damage| newer.objects().contains_key(&damage.object.key());
             if damage
                 .iter()

@@ -20,6 +20,8 @@ pub struct Restored {
     pub rebuilt_topics: BTreeSet<Arc<str>>,
     /// The retention of the topics that do not use the default.
     pub reserve_hours: BTreeMap<Arc<str>, u32>,
+    /// The shards in which a copy stands in for a damaged manifest.
+    pub recovered_manifests: Vec<u8>,
     pub damage: Vec<Damage>,
 }
 

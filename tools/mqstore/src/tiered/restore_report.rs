@@ -49,6 +49,7 @@ impl RestoreReport {
             "downloadedBytes": restored.downloaded_bytes, "tieredBytes": restored.tiered_bytes,
             "lacksUsers": restored.lacks_users, "undefinedTopics": restored.undefined_topics,
             "rebuiltTopics": restored.rebuilt_topics, "retention": retention, "damaged": Vec::from_iter(damaged),
+            "shardsWithRecoveredManifests": restored.recovered_manifests,
         })
     }
 
@@ -103,6 +104,12 @@ impl RestoreReport {
         writeln!(out, "{}{scope}", counted(restored.damage.len(), "damaged object"))?;
         for damage in &restored.damage {
             writeln!(out, "  {}\n    {}", damage.error, effect(damage))?;
+        }
+        for shard in &restored.recovered_manifests {
+            writeln!(
+                out,
+                "warning: a manifest of shard {shard} is corrupt or missing; its copy is intact"
+            )?;
         }
         if restored.lacks_users {
             let verb = if self.is_done { "were not" } else { "would not be" };
