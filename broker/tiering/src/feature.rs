@@ -2,10 +2,10 @@
 
 use crate::Error;
 use crate::lookups::{self, Found};
+use crate::provenance::Provenance;
 use crate::reader::Reader;
 use crate::report::Report;
 use crate::shared::Shared;
-use crate::standing::Standing;
 use crate::state::State;
 use crate::{ownership, retention, slave_check, task};
 use auth::Permit;
@@ -49,7 +49,7 @@ impl TieredShard {
             shard: Rc::clone(shard),
             shared: Arc::clone(shared),
             catalog: Default::default(),
-            standing: Default::default(),
+            provenance: Default::default(),
             watermark: Watermark::new(HOLDER),
             status: Default::default(),
             started_with: Settings::clone(&shard.context.settings()),
@@ -295,7 +295,9 @@ impl TieredShard {
 impl Feature for TieredShard {
     fn apply(&self, record: &Meta, _source: Source) {
         let Meta::Tiered(payload) = record else { return };
-        self.state.standing.update(|last| Standing::decode(payload).or(last));
+        self.state
+            .provenance
+            .update(|last| Provenance::decode(payload).or(last));
         match Record::decode(payload) {
             Ok(record) => self.state.apply(record),
             // The watermark stays where it is, so nothing is deleted that this broker could not find in the bucket.
@@ -312,7 +314,7 @@ impl Feature for TieredShard {
     fn snapshot(&self, records: &mut Vec<Meta>) {
         let head = self.state.catalog.borrow().head().cloned();
         records.extend(head.map(|head| Record::Reset(Some(head)).to_meta()));
-        records.extend(self.state.standing().map(Standing::to_meta));
+        records.extend(self.state.provenance().map(Provenance::to_meta));
     }
 
     fn snapshot_tables(self: Rc<Self>) -> Box<dyn Iterator<Item = Meta>> {

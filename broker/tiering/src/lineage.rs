@@ -142,8 +142,8 @@ impl<'a> Lineage<'a> {
 
     fn inherited_end(&self) -> u64 {
         self.state
-            .standing()
-            .map_or(u64::MAX, |standing| standing.inherited_end)
+            .provenance()
+            .map_or(u64::MAX, |provenance| provenance.inherited_end)
     }
 
     /// A position of both logs, with its chain, after which the bucket has no message.

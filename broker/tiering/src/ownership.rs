@@ -5,7 +5,7 @@
 
 use crate::error::Refusal;
 use crate::lineage::Lineage;
-use crate::standing::Standing;
+use crate::provenance::Provenance;
 use crate::state::State;
 use crate::writer::{self, Writer};
 use crate::{Error, read_only};
@@ -22,18 +22,18 @@ const POLL: Duration = Duration::from_millis(20);
 /// How long the operator's command waits for a takeover.
 const TAKEOVER_WAIT: Duration = Duration::from_secs(30);
 
-/// Logs the [`Standing`] of a new master.
-pub(crate) async fn record_standing(state: &State) {
+/// Logs the [`Provenance`] of a new master.
+pub(crate) async fn record_provenance(state: &State) {
     let (engine, origin) = (&state.shard.engine, &state.shard.slave_state);
     let is_new_copy = origin.is_unrecorded_copy.get() && !origin.caught_up.get();
-    let mut standing = state.standing().unwrap_or_else(|| Standing {
+    let mut provenance = state.provenance().unwrap_or_else(|| Provenance {
         manifest: state.catalog.borrow().head().map_or(0, |head| head.manifest),
         inherited_end: origin.inherited_end.get().max(engine.log_bounds().0),
         is_copy: false,
     });
-    standing.is_copy |= is_new_copy;
-    writer::append_meta(state, standing.to_meta()).await;
-    state.standing.set(Some(standing));
+    provenance.is_copy |= is_new_copy;
+    writer::append_meta(state, provenance.to_meta()).await;
+    state.provenance.set(Some(provenance));
     let end = engine.log_end().position;
     while is_new_copy && engine.synced_position() < end {
         runtime::sleep(POLL).await;

@@ -1,9 +1,9 @@
 //! A shard's copy of the catalog, and what uploads and reads both need to interpret it.
 
 use crate::error::Refusal;
+use crate::provenance::Provenance;
 use crate::report::{Counters, TopicCounters};
 use crate::shared::Shared;
-use crate::standing::Standing;
 use config::settings::Settings;
 use protocol::model::names::LMQ_PREFIX;
 use runtime::Instant;
@@ -32,8 +32,8 @@ pub(crate) struct State {
     pub(crate) shard: Rc<CoreShard>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) catalog: RefCell<Catalog>,
-    /// The last one in the log. Read it with [`State::standing`].
-    pub(crate) standing: Cell<Option<Standing>>,
+    /// The last one in the log. Read it with [`State::provenance`].
+    pub(crate) provenance: Cell<Option<Provenance>>,
     pub(crate) watermark: Watermark,
     pub(crate) status: RefCell<Status>,
     /// The settings before any runtime update.
@@ -79,7 +79,7 @@ pub(crate) struct Status {
 impl State {
     pub(crate) fn apply(&self, record: Record) {
         if matches!(record, Record::Reset(_)) {
-            self.standing.set(None);
+            self.provenance.set(None);
         }
         record.apply_to(&mut self.catalog.borrow_mut());
         if let Some(position) = self.needed_from() {
@@ -93,16 +93,18 @@ impl State {
         std::iter::successors(after(None), move |previous| after(Some(previous)))
     }
 
-    pub(crate) fn standing(&self) -> Option<Standing> {
+    pub(crate) fn provenance(&self) -> Option<Provenance> {
         let manifest = self.catalog.borrow().head()?.manifest;
-        self.standing.get().filter(|standing| standing.manifest == manifest)
+        self.provenance
+            .get()
+            .filter(|provenance| provenance.manifest == manifest)
     }
 
     /// Whether the catalog was written for the original of this store. A restored backup has a new store id.
     pub(crate) fn is_copy(&self) -> bool {
         let owner = self.catalog.borrow().head().map(|head| head.store.id);
         owner.is_some_and(|owner| owner != self.shard.engine.store().store_id)
-            || self.standing().is_some_and(|standing| standing.is_copy)
+            || self.provenance().is_some_and(|provenance| provenance.is_copy)
     }
 
     /// The position from which retention must keep the log.

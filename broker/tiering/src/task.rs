@@ -47,7 +47,7 @@ pub(crate) async fn run(state: Rc<State>) {
         // From now on the slaves keep their logs too.
         writer::append(&state, Record::Begun(head)).await;
     }
-    ownership::record_standing(&state).await;
+    ownership::record_provenance(&state).await;
     if let Err(error) = shared.location() {
         return log_failure(&state, &error);
     }

@@ -8,7 +8,7 @@ use metadata::meta::Meta;
 use tiered::record::Record;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct Provenance {
     /// The last manifest in the log.
     pub(crate) manifest: u64,
     /// After this position, the log was written by masters that have never uploaded it.
@@ -17,7 +17,7 @@ pub(crate) struct Standing {
     pub(crate) is_copy: bool,
 }
 
-impl Standing {
+impl Provenance {
     pub(crate) fn to_meta(self) -> Meta {
         let mut payload = empty_record();
         payload.put_u64(self.manifest);
@@ -27,9 +27,9 @@ impl Standing {
     }
 
     /// `None` for any other record of tiered storage.
-    pub(crate) fn decode(payload: &[u8]) -> Option<Standing> {
+    pub(crate) fn decode(payload: &[u8]) -> Option<Provenance> {
         let mut fields = payload.strip_prefix(&empty_record()[..])?;
-        Some(Standing {
+        Some(Provenance {
             manifest: fields.try_get_u64().ok()?,
             inherited_end: fields.try_get_u64().ok()?,
             is_copy: fields.try_get_u8().ok()? != 0,
