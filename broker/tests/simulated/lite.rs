@@ -270,6 +270,21 @@ fn an_idle_lite_topic_expires_and_can_be_recreated() {
 }
 
 #[test]
+fn a_clock_that_jumps_ahead_expires_no_lite_topic() {
+    let world = world(
+        "minLiteTTl=60000\nliteTtlCheckInterval=10000\n",
+        ",+lite.topic.expiration=5",
+        "",
+    );
+    assert_ok(&send(&world, "a", "unconsumed"));
+    world.simulation.shift_wall_clock(world.broker, 24 * 3_600_000);
+    world.run_for(4 * 60);
+    assert_eq!(end_of(&world, "a"), 1);
+    world.run_for(90);
+    assert_eq!(end_of(&world, "a"), 0);
+}
+
+#[test]
 fn exceeded_quotas_and_unbound_groups_get_distinct_response_codes() {
     let lines = "maxLiteSubscriptionCount=2\nenableLmqQuota=true\nmaxLmqConsumeQueueNum=1\n";
     let world = world(lines, "", "");

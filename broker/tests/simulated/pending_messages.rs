@@ -99,6 +99,16 @@ pub(crate) fn end_at(
 }
 
 #[test]
+fn a_clock_that_jumps_ahead_abandons_no_transaction() {
+    let world = World::new("", &[]);
+    half(&world, "T", 0, "", "open");
+    world.simulation.shift_wall_clock(world.broker, 365 * 24 * 3_600_000);
+    world.produce("p");
+    world.run_for(70);
+    assert_eq!(world.checks()[0], "T: open");
+}
+
+#[test]
 fn a_timer_is_delivered_on_time_with_its_properties() {
     let world = World::new("", &[]);
     send_until_ok(&world, "T");

@@ -163,6 +163,25 @@ fn a_missing_reserve_time_applies_only_if_the_master_has_seen_its_removal() {
 }
 
 #[test]
+fn a_queue_that_has_lost_its_offsets_keeps_its_history() {
+    let world = with_history(world(""));
+    world.stop();
+    let mut disk = world.simulation.backup(world.broker);
+    for (path, _length) in disk.files() {
+        if path.ends_with("queue-floors") || path.to_string_lossy().contains("/consumequeue/") {
+            disk.remove(&path).unwrap();
+        }
+    }
+    world.simulation.set_disk(world.broker, disk);
+    world.restart();
+    send(&world, "T", 7..10, true);
+    assert_ne!(runtime_info(&world, "tieredStoreDroppedBytes"), "0");
+    evict(&world);
+    world.run_for(70);
+    assert_eq!(read_all(&world, "T"), ["m0", "m1", "m9"]);
+}
+
+#[test]
 fn a_full_bucket_is_freed_by_expiry_or_by_a_deletion_and_uploads_resume() {
     let frees: [fn(&World); 3] = [
         |world| skip_hours(world, 73),
