@@ -148,6 +148,11 @@ impl Group {
         if let Some(disk) = disk {
             self.simulation.set_disk(node, disk);
         }
+        self.start(Member { node, host }, lines)
+    }
+
+    /// Starts the broker of a machine on which none runs.
+    fn start(&self, Member { node, host }: Member, lines: &str) -> Member {
         let conf = format!(
             "brokerIP1=10.0.0.{host}\nbrokerName=a\nshards=2\nstorePathRootDir=/store\nmappedFileSizeCommitLog=8388608\n\
              flushDiskType=SYNC_FLUSH\nenableControllerMode=true\ncontrollerAddr={CONTROLLER}\nbrokerId=-1\nbrokerRole=SLAVE\n{lines}"

@@ -53,7 +53,8 @@ impl TieredShard {
             watermark: Watermark::new(HOLDER),
             status: Default::default(),
             started_with: Settings::clone(&shard.context.settings()),
-            master: Default::default(),
+            identity: Default::default(),
+            was_slave: Default::default(),
             undeclared: Default::default(),
             is_flush_wanted: Default::default(),
             is_check_started: Default::default(),
@@ -293,7 +294,10 @@ impl TieredShard {
 }
 
 impl Feature for TieredShard {
-    fn apply(&self, record: &Meta, _source: Source) {
+    fn apply(&self, record: &Meta, source: Source) {
+        if matches!(source, Source::Master) && self.state.shard.context.is_slave() {
+            self.state.was_slave.set(true);
+        }
         let Meta::Tiered(payload) = record else { return };
         self.state
             .provenance
@@ -348,6 +352,7 @@ impl Feature for TieredShard {
     }
 
     fn on_slave(&self) {
+        self.state.was_slave.set(true);
         let mut status = self.state.status.borrow_mut();
         (status.scanned, status.upload_error, status.maintenance_error) = (None, None, None);
         status.refused = None;

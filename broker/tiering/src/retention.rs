@@ -33,7 +33,7 @@ pub(crate) async fn update(state: &State, change: impl FnOnce(&mut Retention)) -
     };
     let (engine, settings, mut next) = (&state.shard.engine, state.shard.context.settings(), recorded.clone());
     let (now_ms, gaps) = engine.retention_clock();
-    next.continue_as(master, (now_ms, &gaps), engine.log_end().position);
+    next.continue_as(&master, (now_ms, &gaps), engine.log_end().position);
     change(&mut next);
     next.lengthen(
         settings.config.tiered_store_file_reserved_time_hours,
@@ -118,18 +118,25 @@ fn log(state: &State, retention: Retention) -> Result<(), Error> {
     Ok(())
 }
 
-async fn master(state: &State) -> Result<&Master, Error> {
-    if let Some(master) = state.master.get() {
-        return Ok(master);
+async fn master(state: &State) -> Result<Master, Error> {
+    let config = &state.started_with.config;
+    Ok(Master {
+        identity: identity(state).await?.clone(),
+        was_slave: state.was_slave.get(),
+        hours: config.tiered_store_file_reserved_time_hours,
+        deletes: config.tiered_store_delete_file_enable,
+    })
+}
+
+async fn identity(state: &State) -> Result<&String, Error> {
+    if let Some(identity) = state.identity.get() {
+        return Ok(identity);
     }
     let settings = &state.started_with;
     let file = runtime::file_identity::of(&settings.config.store_path_root_dir.join("store.json")).await;
     let file = file.map_err(|error| Error::store("identifying the store", &error))?;
     let store_id = state.shard.engine.store().store_id;
-    Ok(state.master.get_or_init(|| Master {
-        // Replicas share the store id, and a snapshot of a volume keeps the file's identity.
-        identity: format!("{store_id:x}/{file}/{}", settings.store_host),
-        hours: settings.config.tiered_store_file_reserved_time_hours,
-        deletes: settings.config.tiered_store_delete_file_enable,
-    }))
+    // Replicas share the store id, and a snapshot of a volume keeps the file's identity.
+    let identity = format!("{store_id:x}/{file}/{}", settings.store_host);
+    Ok(state.identity.get_or_init(|| identity))
 }

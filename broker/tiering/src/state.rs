@@ -18,7 +18,7 @@ use std::time::Duration;
 use tiered::catalog::{Catalog, Change, Class, Object, ObjectKey, QueueName};
 use tiered::queue::Queue;
 use tiered::record::Record;
-use tiered::retention::{Master, Retention};
+use tiered::retention::Retention;
 
 const OBJECT_BYTES_DEFAULT: u64 = 64 << 20;
 const OBJECT_BYTES_MIN: u64 = 4 << 10;
@@ -39,7 +39,9 @@ pub(crate) struct State {
     /// The settings before any runtime update.
     pub(crate) started_with: Settings,
     /// See [`crate::retention`].
-    pub(crate) master: OnceCell<Master>,
+    pub(crate) identity: OnceCell<String>,
+    /// See [`tiered::retention::Master::was_slave`].
+    pub(crate) was_slave: Cell<bool>,
     /// The topics that lacked the `reserve.time` of their queues when this master began.
     pub(crate) undeclared: RefCell<BTreeSet<Arc<str>>>,
     /// Retention needs the rest of the log uploaded now.

@@ -32,6 +32,8 @@ pub struct Retention {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Master {
     pub identity: String,
+    /// It has been a slave since its start. Its file may have changed in that role, which must shorten nothing.
+    pub was_slave: bool,
     pub hours: u64,
     pub deletes: bool,
 }
@@ -54,7 +56,9 @@ impl Retention {
         if let Some(previous) = previous.filter(|previous| previous.identity == master.identity) {
             let hours = (previous.hours != master.hours).then_some(master.hours);
             let deletes = (previous.deletes != master.deletes).then_some(master.deletes);
-            self.set(hours, deletes, position);
+            if !previous.was_slave && !master.was_slave {
+                self.set(hours, deletes, position);
+            }
             self.clock.master_since_ms = self.clock.master_since_ms.min(now_ms);
         } else {
             self.clock.gaps.add_jump(self.clock.read_ms, now_ms);
