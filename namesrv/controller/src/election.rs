@@ -169,7 +169,9 @@ pub fn choose(
         alive: &alive,
         candidates,
         acknowledged,
-        master: master.map(|(id, _heartbeat)| *id),
+        failed_epoch: master
+            .filter(|(_id, heartbeat)| heartbeat.reports(|report| report.ineligible))
+            .map(|_master| group.master_epoch),
     };
     match comparison.winner(|id| liveness.admitted_at(name, id).unwrap_or(now), now) {
         Err(_obstacle) if master.is_some() => Ok(None),
@@ -228,8 +230,8 @@ struct Comparison<'a> {
     candidates: Vec<Candidate<'a>>,
     /// The acknowledged position that the last master reported.
     acknowledged: Option<i64>,
-    /// The master, if it is alive and handing over. It reports exactly how much of its log is acknowledged.
-    master: Option<i64>,
+    /// The master's epoch, if it is alive but has failed, so that its slaves may be unable to catch up.
+    failed_epoch: Option<i32>,
 }
 
 impl Comparison<'_> {
@@ -290,7 +292,8 @@ impl Comparison<'_> {
                 && !is_fetched
                 && (log_epoch(heartbeat), heartbeat.max_offset) > (log_epoch(best), best.max_offset)
         };
-        if self.master.is_none()
+        // A master that has restarted learns the acknowledged position only when its slaves replicate its epoch.
+        if self.failed_epoch != Some(log_epoch(best))
             && !best.is_verified()
             && let Some((longer, _heartbeat)) = longest_log(self.alive.iter().copied().filter(is_longer))
         {

@@ -236,6 +236,33 @@ fn a_restarted_broker_does_not_win_because_the_disk_of_a_longer_log_is_full() {
 }
 
 #[test]
+fn a_master_that_was_just_elected_does_not_hand_over_to_a_shorter_log() {
+    // One shard is enough to bring a log into the master's epoch.
+    for (ineligible, log_epoch) in [(false, 3), (false, 4), (true, 3)] {
+        let mut pair = Watched::new(&[1, 2]);
+        let master = Report {
+            held_epoch: 4,
+            log_epoch: 4,
+            acknowledged: 0,
+            disk_level: 2,
+            ineligible,
+            ..started(7)
+        };
+        let mut slave = Report {
+            log_epoch,
+            acknowledged: 0,
+            ..started(8)
+        };
+        pair.receive(1, 900, &master).unwrap();
+        pair.receive(2, 500, &slave).unwrap();
+        assert_eq!(pair.choose(), Ok(None), "{ineligible} {log_epoch}");
+        slave.log_epoch = 4;
+        pair.receive(2, 900, &slave).unwrap();
+        assert_eq!(pair.choose(), Ok(Some(2)));
+    }
+}
+
+#[test]
 fn an_operator_cannot_elect_a_restarted_broker_beside_a_live_member_with_a_longer_log() {
     let mut pair = Watched::new(&[1, 2]);
     pair.receive(1, 500, &started(7)).unwrap();
