@@ -226,6 +226,14 @@ seeds! {
     /// The checker expected a pop to extend the retention of the bucket.
     operator_tiered_20: TestBug;
 
+    /// A retention that was lowered on a running slave deleted the history after its promotion and a restart.
+    #[ignore = "ci: a regression seed"]
+    operator_tiered_352: Test("broker/tests/simulated/controller_mode/tiered.rs::a_file_that_was_edited_on_a_running_slave_does_not_shorten_the_retention_at_a_later_restart");
+
+    /// A master that was just elected with a full disk handed over to a restored backup.
+    #[ignore = "ci: a regression seed"]
+    operator_tiered_691: Test("namesrv/controller/src/election/tests.rs::a_master_that_was_just_elected_does_not_hand_over_to_a_shorter_log");
+
     /// Members that had caught up after a power failure were removed from the SyncStateSet.
     correlated_486: Test("broker/tests/simulated/controller_mode/succession.rs::members_that_catch_up_after_a_power_failure_never_leave_the_set");
 

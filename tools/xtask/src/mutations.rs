@@ -7,7 +7,7 @@
 //!
 //! `? PATH::FUNCTION` names a scripted test, which must pass without the mutation and fail with it. Only `--scripted`
 //! runs such a mutation. The storage checks must detect the others in `storage.txt`, and the simulator those in
-//! `cluster.txt`.
+//! `cluster.txt`. `! OPTIONS` selects another mode of the simulator than `--elected --waiting`.
 
 mod copy;
 mod lists;
@@ -81,8 +81,9 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
             let arguments = ["build", "--release", "--workspace", "--bin", "simulate"];
             let copy = MutatedCopy::build(suite, changed, &arguments)?;
             let program = copy.executable(Path::new("tests/simulation"), "simulate")?;
-            let check = format!("--elected --waiting --first --jobs 1 --seeds {}", options.seeds);
             detect_all(&mutations, |mutation| {
+                let mode = mutation.mode.as_deref().unwrap_or("--elected --waiting");
+                let check = format!("{mode} --first --jobs 1 --seeds {}", options.seeds);
                 seeded::detect(program, &[&check], &mutation.name)
             })
         }

@@ -48,6 +48,7 @@ impl Ledger {
         Retention {
             shortest: own.map_or(self.retention.shortest, |(_master, shortest)| *shortest),
             pressure_until: (self.full_disks > 0).then_some(now).or(self.retention.pressure_until),
+            clock_error: self.hidden_clock_error,
             ..self.retention
         }
     }
@@ -61,7 +62,9 @@ impl Ledger {
         let local = self.local_retention(master, now);
         let bucket = self.bucket.as_ref().filter(|_bucket| self.is_tiered(stream));
         bucket.is_some_and(|bucket| {
-            bucket.may_remove(&stream.reserve_time, (began, now), |at| local.may_remove(began, at))
+            bucket.may_remove(&stream.reserve_time, (began, now), self.hidden_clock_error, |at| {
+                local.may_remove(began, at)
+            })
         })
     }
 }

@@ -182,9 +182,7 @@ impl Site {
         if by_ms != 0 {
             let mut ledger = self.ledger.borrow_mut();
             ledger.retention.clock_error = 2 * CLOCK_OFFSET_MAX;
-            if let Some(bucket) = &mut ledger.bucket {
-                bucket.clock_error = bucket.clock_error.max(2 * CLOCK_TOLERANCE);
-            }
+            ledger.hidden_clock_error = ledger.hidden_clock_error.max(2 * CLOCK_TOLERANCE);
             self.simulation.shift_wall_clock(machine.node, by_ms);
         }
     }

@@ -68,8 +68,6 @@ impl Timeline {
 pub(super) struct BucketRetention {
     /// `tieredStoreFileReservedTime` of the replica group.
     pub(super) default: Timeline,
-    /// By how much ages may appear too high because of clock steps that brokers cannot tell from the true time.
-    pub(super) clock_error: Duration,
     /// When all replicas were lost. The time until their restore does not count.
     pub(super) lost: Option<Instant>,
 }
@@ -81,6 +79,7 @@ impl BucketRetention {
         &self,
         reserve_time: &Timeline,
         (began, now): (Instant, Instant),
+        clock_error: Duration,
         may_have_left_log: impl Fn(Instant) -> bool,
     ) -> bool {
         let (now, mut longest, mut is_shortened) = (self.lost.unwrap_or(now), 0, false);
@@ -94,7 +93,7 @@ impl BucketRetention {
                 longest = longest.max(hours);
                 is_shortened |= hours < longest;
                 let is_released = is_shortened || self.lost == Some(until) || may_have_left_log(until);
-                if is_released && ((until - began) + self.clock_error).as_secs() >= 3600 * u64::from(hours) {
+                if is_released && ((until - began) + clock_error).as_secs() >= 3600 * u64::from(hours) {
                     return true;
                 }
             }
@@ -110,14 +109,7 @@ mod tests {
 
     fn bucket(hours: u32, start: Instant) -> (BucketRetention, Timeline) {
         let default = Timeline::new(hours, start);
-        (
-            BucketRetention {
-                default,
-                lost: None,
-                clock_error: Duration::ZERO,
-            },
-            Timeline::new(0, start),
-        )
+        (BucketRetention { default, lost: None }, Timeline::new(0, start))
     }
 
     #[test]
@@ -126,7 +118,14 @@ mod tests {
         let (bucket, mut topic) = bucket(2, start);
         topic.request(90, start + 3 * HOUR);
         topic.confirm(start + 3 * HOUR);
-        let may_remove = |began, now| bucket.may_remove(&topic, (start + HOUR * began, start + HOUR * now), |_at| true);
+        let may_remove = |began, now| {
+            bucket.may_remove(
+                &topic,
+                (start + HOUR * began, start + HOUR * now),
+                Duration::ZERO,
+                |_at| true,
+            )
+        };
         assert!(may_remove(1, 50) && !may_remove(2, 50) && may_remove(2, 92));
     }
 
@@ -134,9 +133,9 @@ mod tests {
     fn a_message_in_the_log_expires_only_after_its_retention_was_shortened() {
         let start = Instant::now();
         let (mut bucket, topic) = bucket(2, start);
-        assert!(!bucket.may_remove(&topic, (start, start + 9 * HOUR), |_at| false));
+        assert!(!bucket.may_remove(&topic, (start, start + 9 * HOUR), Duration::ZERO, |_at| false));
         bucket.default.request(1, start + 8 * HOUR);
-        assert!(bucket.may_remove(&topic, (start, start + 9 * HOUR), |_at| false));
+        assert!(bucket.may_remove(&topic, (start, start + 9 * HOUR), Duration::ZERO, |_at| false));
     }
 
     #[test]
@@ -144,6 +143,6 @@ mod tests {
         let start = Instant::now();
         let (mut bucket, topic) = bucket(2, start);
         bucket.lost = Some(start + HOUR);
-        assert!(!bucket.may_remove(&topic, (start, start + 9 * HOUR), |_at| true));
+        assert!(!bucket.may_remove(&topic, (start, start + 9 * HOUR), Duration::ZERO, |_at| true));
     }
 }

@@ -90,6 +90,8 @@ pub(super) struct Ledger {
     /// By id: the stream to which the message was sent.
     pub(super) origins: Vec<usize>,
     pub(super) retention: Retention,
+    /// The part of the clock error that brokers cannot tell from true time. Only this part excuses a deletion.
+    pub(super) hidden_clock_error: Duration,
     pub(super) bucket: Option<BucketRetention>,
     /// Without controllers: the master's address, and the lowest `fileReservedTime` that was requested for it.
     pub(super) fixed_master: Option<(String, Duration)>,
@@ -118,6 +120,7 @@ impl Ledger {
                 pressure_until: None,
                 clock_error: Duration::ZERO,
             },
+            hidden_clock_error: Duration::ZERO,
             bucket: None,
             fixed_master: None,
             given_up: 0,

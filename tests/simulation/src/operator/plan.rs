@@ -193,6 +193,10 @@ impl Plan {
         }
         allowed.retain(|kind| !options.off.contains(kind));
         let brokers = [1, 2, 2, 2, 2, 3][draws.below_usize(6)];
+        let topics: Vec<&Topic> = TOPICS
+            .iter()
+            .filter(|topic| draws.below(if topic.is_ordinary() { 2 } else { 4 }) == 0 || topic.is_required())
+            .collect();
         Plan {
             seed,
             transient: options.transient,
@@ -206,13 +210,10 @@ impl Plan {
             shards: 1 + draws.below(3),
             sync_flush,
             auto_create_groups: draws.below(2) == 0,
-            topics: TOPICS
-                .iter()
-                .filter(|topic| draws.below(if topic.is_ordinary() { 2 } else { 4 }) == 0 || topic.is_required())
-                .collect(),
             steps: (4 + draws.below(8)) * options.length_percent / 100,
             pause_ms: 300 << draws.below(3),
-            actions: actions(&mut draws, options, controllers),
+            actions: actions(&mut draws, options, controllers, &topics),
+            topics,
             faults: Faults::swarm(seed, &allowed),
             disk_errors,
             cleans_forcibly: draws.below(4) > 0,
@@ -223,7 +224,7 @@ impl Plan {
 }
 
 /// A few actions that are repeated find more than all of them at once, so the size of the subset varies too.
-fn actions(draws: &mut Rng, options: &Options, controllers: u8) -> Vec<Action> {
+fn actions(draws: &mut Rng, options: &Options, controllers: u8, topics: &[&Topic]) -> Vec<Action> {
     let percent = if options.operator { 12 << draws.below(3) } else { 40 };
     let mut actions = <Action as clap::ValueEnum>::value_variants().to_vec();
     actions.retain(|action| {
@@ -236,6 +237,7 @@ fn actions(draws: &mut Rng, options: &Options, controllers: u8) -> Vec<Action> {
     actions.retain(|action| {
         let drawn = draws.below(100) < percent;
         match action {
+            Action::MoveQueue => options.operator && topics.iter().any(|topic| topic.is_static()),
             Action::InjectError => options.transient,
             Action::StepClock => (options.transient || options.tiered) && drawn,
             _ => drawn && (options.operator || WITH_TRANSIENT_ERRORS.contains(action)),

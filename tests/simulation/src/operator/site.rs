@@ -99,7 +99,6 @@ impl Site {
         ledger.borrow_mut().bucket = plan.tiering.as_ref().map(|tiering| BucketRetention {
             default: Timeline::new(tiering.hours, simulation.now()),
             lost: None,
-            clock_error: Duration::ZERO,
         });
         let site = Site {
             link: simulation.on(client_node, || Link::new(&machines::name_servers(&plan), &ledger)),

@@ -144,6 +144,11 @@ impl Site {
 
     pub(super) fn change_bucket_retention(&mut self) {
         let hours = self.pick(&HOURS).unwrap_or(LONG_HOURS);
+        if self.draw(3) == 0 {
+            // The log may then hold messages that are older than the retention which is replaced.
+            self.skip_time(30 * HOUR);
+            self.wait(self.draw_ms(2_500));
+        }
         self.note(format!("{hours}h"));
         // A shorter retention would excuse earlier deletions.
         self.note_queue_starts();

@@ -4,7 +4,7 @@ use super::Consumer;
 use crate::operator::machines::BROKER_NAME;
 use crate::operator::topics::{LITE_NAME, LITE_PARENT};
 use bytes::Bytes;
-use client::{NoFields, ReceivedMessage};
+use client::{NoFields, ReceivedMessage, ResetTarget};
 use protocol::header::Header;
 use protocol::header::lite::{PopLiteMessageRequest, PopLiteMessageResponse};
 use protocol::message::properties::names;
@@ -24,9 +24,13 @@ impl Consumer {
         stream: usize,
     ) -> Option<Vec<(ReceivedMessage, ReceiptHandle)>> {
         self.subscribe(master).await?;
-        // A group without an offset would start at the end.
+        // A group without an offset would start at the end. A commit would not help, because a former master keeps it.
         if self.committed_offset(master, stream, 0).await? == 0 {
-            self.commit(master, stream, (0, 0)).await?;
+            let (admin, lmq) = (self.link.admin(), self.topic(stream)?);
+            let reset = admin
+                .reset_offset(master, self.group.name(), lmq, ResetTarget::Time(0))
+                .await;
+            self.link.accept(master, reset)?;
         }
         let header = PopLiteMessageRequest {
             client_id: CLIENT_ID.to_owned(),
