@@ -462,6 +462,7 @@ pub(crate) async fn clone_group(core: Rc<Core>, call: Call<CloneGroupOffsetReque
             let (from, to, topics) = (Arc::clone(&from), Arc::clone(&to), Arc::clone(&topics));
             async move {
                 for shard in core.own_shards() {
+                    shard.check_offsets_writable()?;
                     for topic in topics.iter() {
                         shard.consumer_offsets.borrow_mut().clone_group(topic, &from, &to);
                     }

@@ -200,6 +200,7 @@ async fn reset_queue(
             (Target::End | Target::Time(_), _) => max,
         };
         if let Some(group) = group {
+            shard.check_offsets_writable()?;
             shard
                 .consumer_offsets
                 .borrow_mut()

@@ -535,6 +535,26 @@ fn a_new_master_confirms_no_change_until_its_log_is_writable() {
 }
 
 #[test]
+fn a_new_master_confirms_no_offset_reset_until_its_log_is_writable() {
+    let (group, master, slave) = Group::pair("");
+    group.send_ok(master, 1);
+    assert_eq!(group.messages(master), 1);
+    group.run_for(2);
+    let period = Duration::from_secs(60);
+    group
+        .simulation
+        .inject(slave.node, Transient::NoSpace, 1_000_000, period);
+    group.simulation.kill(master.node);
+    group.await_master(slave);
+    let code = RequestCode::INVOKE_BROKER_TO_RESET_OFFSET;
+    let fields = [("topic", "T"), ("group", "g"), ("timestamp", "0"), ("isForce", "true")];
+    let reset = || group.request(&slave.address(), code, &fields, b"").unwrap();
+    assert!(reset().remark().contains("not writable yet"), "{}", reset().remark());
+    group.simulation.end_injections(slave.node);
+    group.await_that("the reset is accepted", || reset().code() == ResponseCode::SUCCESS);
+}
+
+#[test]
 fn a_restored_master_loses_the_election_and_catches_up() {
     let (group, restored, slave) = Group::with_restored_master();
     group.run_for(2);

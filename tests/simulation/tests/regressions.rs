@@ -205,6 +205,10 @@ seeds! {
     #[ignore = "ci: a regression seed"]
     transient_154: Test("broker/tests/simulated/rejected_writes.rs::delay_progress_that_the_log_rejected_reaches_the_slave_without_another_delivery");
 
+    /// An elected master whose log was not writable confirmed an offset reset, and never logged it.
+    #[ignore = "ci: a regression seed"]
+    transient_89: Test("broker/tests/simulated/controller_mode.rs::a_new_master_confirms_no_offset_reset_until_its_log_is_writable");
+
     /// A corrupt upload that had timed out arrived late and replaced its verified retry.
     operator_tiered_43: Test("broker/tests/simulated/tiered/uploads.rs::a_late_upload_does_not_replace_a_verified_object");
 

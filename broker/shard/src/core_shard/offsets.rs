@@ -62,6 +62,19 @@ impl CoreShard {
         }
     }
 
+    /// Call this before a command changes offsets. Unlike a consumer's commit, a command is not repeated.
+    ///
+    /// # Errors
+    /// This broker is elected, but its log is still in slave mode, for example because its disk is failing.
+    pub fn check_offsets_writable(&self) -> Result<(), Error> {
+        if self.engine.follows() && !self.context.is_slave() {
+            return Err(Error::NotAvailable(
+                "failed to change consumer offsets: this master's log is not writable yet".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
     /// Logs the changed consumer offsets and waits until they are committed.
     ///
     /// # Errors

@@ -490,6 +490,7 @@ async fn reset_offset(pops: &Rc<Pops>, lmq: &Arc<str>, group: &str, option: Offs
         };
         if let Some(target) = target {
             let target = target.clamp(min, max);
+            shard.check_offsets_writable()?;
             shard
                 .consumer_offsets
                 .borrow_mut()
