@@ -39,6 +39,15 @@ fn transient_errors_leave_no_trace() {
 }
 
 #[test]
+fn a_lite_pop_ends_although_an_overdue_message_is_unreadable_after_an_election() {
+    let options = Options {
+        tiered: true,
+        ..options(true, false)
+    };
+    assert_eq!(run(187, &options).failure, None);
+}
+
+#[test]
 fn a_seed_repeats() {
     for seed in 0..skip::sample_or_full(1, 6) {
         let hash = || run(seed, &options(true, true)).trace_hash;

@@ -40,6 +40,8 @@ use std::time::Duration;
 
 /// How often inactive clients are removed.
 const INACTIVITY_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// The shortest time for which an LMQ is deferred. An overdue message can be unreadable, for example after an election.
+const DEFERRAL_MIN: Duration = Duration::from_millis(10);
 /// The values of an [`OffsetKind::Policy`].
 const OLDEST: i64 = 1;
 const END: i64 = 2;
@@ -143,9 +145,11 @@ pub(super) async fn poll_ready(pops: &Rc<Pops>, pop: &Pop) -> Result<PollResult,
     let client = (Arc::clone(&pop.topic.name), pop.client_id.clone().unwrap_or_default());
     let (subscriber, now_ms) = (&pop.key, pop.poll.now_ms);
     let (mut delivered, mut ready_again, mut slice) = (Vec::new(), Vec::new(), TimeSlice::start());
+    // An LMQ that this poll defers must not become ready within it, or the loop would never end.
+    let began = Instant::now();
     while found.count < pop.poll.messages_max && found.size < pop.poll.bytes_max {
         slice.step().await;
-        let next = pops.lite_topics.borrow_mut().next(subscriber, Instant::now());
+        let next = pops.lite_topics.borrow_mut().next(subscriber, began);
         let Some(lmq) = next else { break };
         if delivered.contains(&lmq) {
             // A second read with this attempt ID would count as a retry, and return the same messages.
@@ -175,7 +179,8 @@ pub(super) async fn poll_ready(pops: &Rc<Pops>, pop: &Pop) -> Result<PollResult,
         };
         let mut lite_topics = pops.lite_topics.borrow_mut();
         if let Some(end_ms) = one.first_deadline_ms {
-            lite_topics.defer(subscriber, Arc::clone(&lmq), instant_of(end_ms));
+            let until = instant_of(end_ms).max(Instant::now() + DEFERRAL_MIN);
+            lite_topics.defer(subscriber, Arc::clone(&lmq), until);
         }
         if one.count > 0 {
             delivered.push(Arc::clone(&lmq));
