@@ -419,16 +419,17 @@ impl LogRetention {
 ///
 /// The shards' working space counts as used, so that the ratios agree with `df` when preallocation is small.
 fn without_preallocation(physical: DiskSpace, unused: u64, shards: u8) -> DiskSpace {
-    let working_space = (WORKING_SPACE * u64::from(shards)).min(physical.total / 5);
     // One file cannot grow into another's unused space, so the allowance shrinks to nothing as the disk really fills
     // up.
-    let allowance = unused
-        .saturating_sub(working_space)
-        .min(physical.available.saturating_mul(2));
+    let allowance = beyond_working_space(physical, unused, shards).min(physical.available.saturating_mul(2));
     DiskSpace {
         available: physical.available.saturating_add(allowance).min(physical.total),
         ..physical
     }
+}
+
+fn beyond_working_space(physical: DiskSpace, unused: u64, shards: u8) -> u64 {
+    unused.saturating_sub((WORKING_SPACE * u64::from(shards)).min(physical.total / 5))
 }
 
 /// The number of segments to delete to bring disk usage below `ratio`.

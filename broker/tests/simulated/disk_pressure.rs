@@ -178,3 +178,33 @@ fn a_group_that_the_log_rejected_reaches_the_slave_after_a_restart() {
     world.use_slave();
     assert!(lists(&world, RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, "billing"));
 }
+
+#[test]
+fn a_broker_restarts_without_room_for_a_whole_consume_queue_file() {
+    let world = World::new(&format!("{SMALL_SEGMENTS}{KEEP}"), &[]);
+    for number in 0..1000 {
+        ok(world.send("T", number % 2, b"m"));
+    }
+    world.stop();
+    let mut disk = world.simulation.backup(world.broker);
+    for (path, _length) in disk.files() {
+        if path.ends_with("reserve") || path.to_string_lossy().contains("/consumequeue/") {
+            disk.remove(&path).unwrap();
+        }
+    }
+    world.simulation.set_disk(world.broker, disk);
+    resize(&world, 60, 8);
+    world.restart();
+    consume_one(&world);
+    world.stop();
+}
+
+#[test]
+fn consumers_can_use_the_preallocation_that_has_filled_the_disk() {
+    let world = World::new(&format!("{KEEP}shards=8\n"), &[]);
+    ok(world.send("T", 0, b"m"));
+    world.run_for(2);
+    resize(&world, 600, 3);
+    assert_eq!(world.send("T", 0, b"m").code(), REFUSED);
+    consume_one(&world);
+}

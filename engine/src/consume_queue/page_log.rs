@@ -265,9 +265,12 @@ impl PageLog {
         let file = self.open_file(first_page, options, true).await?;
         if !created {
             let size = u64::from(self.file_pages) * PAGE_SIZE as u64;
-            file.allocate(size)
-                .await
-                .map_err(IndexError::io("reserve space for", file.path()))?;
+            let sized = match file.allocate(size).await {
+                // Recovery and the deletion of segments need only a few pages, and must work on a nearly full disk.
+                Err(error) if error.kind() == std::io::ErrorKind::StorageFull => file.set_len(size).await,
+                allocated => allocated,
+            };
+            sized.map_err(IndexError::io("reserve space for", file.path()))?;
             self.names_dirty.set(true);
             self.with_file(first_page, |file| file.created = true);
         }

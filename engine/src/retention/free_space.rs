@@ -1,6 +1,6 @@
 //! Measures the free space of a shard's disks, and derives the [`DiskPressure`] from it.
 
-use super::{LogRetention, without_preallocation};
+use super::{LogRetention, beyond_working_space, without_preallocation};
 use crate::error::{AppendError, Error};
 use crate::log::percent;
 use crate::writer::disk_pressure::DiskPressure;
@@ -22,6 +22,8 @@ pub(super) struct FreeSpace {
     pub(super) physical: DiskSpace,
     /// The space to which the ratios apply. See [`without_preallocation`].
     pub(super) log: DiskSpace,
+    /// The space for consumers, who need no new file and so can use the preallocation of a completely full disk.
+    for_consumers: DiskSpace,
     /// The disk of the indexes and checkpoints, if it may be another one.
     pub(super) index: Option<DiskSpace>,
 }
@@ -45,10 +47,13 @@ impl LogRetention {
             true => Some(file::disk_space(root).await.map_err(failed(root))?),
             false => None,
         };
+        let preallocated = beyond_working_space(physical, unused, layout.shards().get());
+        let available = physical.available.saturating_add(preallocated).min(physical.total);
         Ok(FreeSpace {
             device,
             physical,
             log: without_preallocation(physical, unused, layout.shards().get()),
+            for_consumers: DiskSpace { available, ..physical },
             index,
         })
     }
@@ -80,7 +85,9 @@ impl LogRetention {
         let (rules, layout) = (self.rules.borrow(), self.log.layout());
         // Relocation must copy up to a segment before it frees one, and another is allocated ahead.
         let reserve_max = (2 * layout.segment_size() + INDEX_ROOM) * u64::from(layout.shards().get());
-        let pressure = pressure_of(space.log, rules.stop_ratio, reserve_max);
+        let [for_sends, for_consumers] =
+            [space.log, space.for_consumers].map(|space| pressure_of(space, rules.stop_ratio, reserve_max));
+        let pressure = for_sends.min(DiskPressure::RefusesMessages).max(for_consumers);
         if rules.force_ratio.is_none_or(|force| space.log.used_ratio() < force) {
             pressure
         } else if self.watermarks.is_relocating_futile() && !layout.shared_disk().can_any_free_space(space.device) {
