@@ -67,6 +67,12 @@ impl BrokerConfig {
         })
     }
 
+    /// Whether a key has a value from the operator, and not its default.
+    #[must_use]
+    pub fn is_set(&self, key: &str) -> bool {
+        *self.settings.origin(key) != Origin::Default
+    }
+
     /// Acquires the update lock, which is held until the returned guard is dropped. This serializes updates, so that
     /// each one builds on the previous result.
     pub async fn lock_updates(&self) -> impl Sized {

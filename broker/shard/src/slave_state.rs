@@ -59,7 +59,7 @@ impl SlaveState {
     }
 
     /// Waits up to [`ACKNOWLEDGED_WAIT`] until the log up to `end` is acknowledged. Returns false on timeout.
-    pub(crate) async fn await_acknowledged(&self, end: u64) -> bool {
+    pub async fn await_acknowledged(&self, end: u64) -> bool {
         let acknowledged = async {
             while self.acknowledged.get() < end && !self.is_unreported.get() {
                 runtime::sleep(ACKNOWLEDGED_POLL).await;

@@ -56,6 +56,7 @@ impl TieredShard {
             identity: Default::default(),
             was_slave: Default::default(),
             undeclared: Default::default(),
+            was_bucket_full: Default::default(),
             is_flush_wanted: Default::default(),
             is_check_started: Default::default(),
             wake: Default::default(),
@@ -374,7 +375,10 @@ impl LiveRecords for TieredShard {
         let shard = &self.state.shard;
         let may_drop = shard.context.settings().config.tiered_store_drop_when_disk_full;
         shard.engine.set_watermark_expendable(HOLDER, may_drop);
-        Box::pin(std::future::ready(Ok(self.state.needed_from())))
+        Box::pin(async {
+            crate::full_slave::advance_catalog(&self.state).await?;
+            Ok(self.state.needed_from())
+        })
     }
 
     /// Uploads the log now, instead of waiting until an object is full.

@@ -11,6 +11,7 @@ mod error;
 mod feature;
 mod fetcher;
 mod full_bucket;
+mod full_slave;
 mod lineage;
 mod lookups;
 mod maintenance;

@@ -60,7 +60,10 @@ pub(crate) async fn run(uploader: &mut Uploader) -> Result<(), Error> {
             if let Some(recorded) = retention::update(&pass.state, |_retention| {}).await? {
                 pass.expire(class, &recorded).await?;
             }
-            pass.merge(class).await?;
+            // A merge needs room for a second copy.
+            if !pass.state.was_bucket_full.get() {
+                pass.merge(class).await?;
+            }
         }
     }
     if pass.removed.0 > 0 {
@@ -85,7 +88,11 @@ impl Pass<'_> {
                 let mut queue = Arc::unwrap_or_clone(queue);
                 let has_changed = draft.reclassify(&name, &mut queue);
                 self.longest = self.longest.max(self.state.retention(queue.reserve_hours));
-                if has_changed {
+                if self.state.was_bucket_full.get()
+                    && self.state.is_deleted(&name, &queue, writer::safe_position(&self.state))
+                {
+                    draft.delete_queue(&name);
+                } else if has_changed {
                     draft.set_queue(name, queue);
                 }
             }
@@ -309,7 +316,10 @@ impl Pass<'_> {
             }
             self.uploader.commit(draft).await?;
         }
-        self.uploader.upload_if_due().await.map(drop)
+        if !self.state.was_bucket_full.get() {
+            self.uploader.upload_if_due().await?;
+        }
+        Ok(())
     }
 }
 

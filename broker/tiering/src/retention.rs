@@ -123,8 +123,12 @@ async fn master(state: &State) -> Result<Master, Error> {
     Ok(Master {
         identity: identity(state).await?.clone(),
         was_slave: state.was_slave.get(),
-        hours: config.tiered_store_file_reserved_time_hours,
-        deletes: config.tiered_store_delete_file_enable,
+        hours: config
+            .is_set("tieredStoreFileReservedTime")
+            .then_some(config.tiered_store_file_reserved_time_hours),
+        deletes: config
+            .is_set("tieredStoreDeleteFileEnable")
+            .then_some(config.tiered_store_delete_file_enable),
     })
 }
 

@@ -44,6 +44,9 @@ pub(crate) struct State {
     pub(crate) was_slave: Cell<bool>,
     /// The topics that lacked the `reserve.time` of their queues when this master began.
     pub(crate) undeclared: RefCell<BTreeSet<Arc<str>>>,
+    /// The bucket has refused a write for lack of space, and the upload has not caught up since. Deletion records then
+    /// apply before the upload reaches them.
+    pub(crate) was_bucket_full: Cell<bool>,
     /// Retention needs the rest of the log uploaded now.
     pub(crate) is_flush_wanted: Cell<bool>,
     /// See [`crate::slave_check`].

@@ -102,9 +102,16 @@ impl Task {
     }
 
     async fn make_room(&mut self) {
+        self.state.was_bucket_full.set(true);
         let mut outcome = full_bucket::make_room(&self.state).await;
-        if let Some(uploader) = &self.uploader {
-            outcome = outcome.and(maintenance::delete_unlisted(&uploader.writer).await);
+        if let Some(uploader) = self.uploader.as_mut().filter(|uploader| uploader.is_valid()) {
+            // Manifests still fit, and so may the rest of an object that has lost most of its messages.
+            let clean = async {
+                maintenance::delete_unlisted(&uploader.writer).await?;
+                full_bucket::remove_freed(uploader, &self.state).await?;
+                maintenance::run(uploader).await
+            };
+            outcome = outcome.and(clean.await);
         }
         (self.maintained_at, self.is_maintenance_complete) = (Instant::now(), false);
         self.note_cleanup(outcome);

@@ -158,6 +158,9 @@ impl Uploader {
         let before = self.scanned.0;
         self.upload(limit, is_forced).await?;
         self.has_failed = false;
+        if self.scanned.0 >= limit {
+            state.was_bucket_full.set(false);
+        }
         if self.scanned.0 > before {
             // A rest that does not fill an object waits for more.
             self.pending_since = Some(now);
@@ -274,7 +277,15 @@ impl Uploader {
             let (class, mut count) = (self.state.class_of(&topic).unwrap_or(Class::Tiered(0)), 0);
             for (queue_id, runs) in queues {
                 let name = (Arc::clone(&topic), queue_id);
-                for mut messages in runs {
+                let is_deleted = |messages: &Vec<Message>| {
+                    let deleted_at = self.state.shard.engine.deleted_at(&topic, queue_id);
+                    (messages[0].point.position + 1..writer::safe_position(&self.state)).contains(&deleted_at)
+                };
+                // The backlog of a deleted topic would fill the bucket again.
+                for mut messages in runs
+                    .into_iter()
+                    .filter(|messages| !(self.state.was_bucket_full.get() && is_deleted(messages)))
+                {
                     self.skip_reused_offsets(draft, &name, &mut messages);
                     if messages.is_empty() {
                         continue;

@@ -20,7 +20,8 @@ pub enum Error {
     Fenced { name: String },
     #[error(
         "{name} belongs to store {owner:016x}, but this is store {own:016x}; fix: to continue that store's history, \
-         restore into an empty directory with mqstore tiered restore; otherwise set another tieredStoreUrl"
+         restore into an empty directory with mqstore tiered restore; for a slave of a restored backup, first run mqadmin \
+         broker take-over-bucket on its master; otherwise set another tieredStoreUrl"
     )]
     OtherStore { name: String, owner: u64, own: u64 },
     #[error(

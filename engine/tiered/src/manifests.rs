@@ -185,6 +185,12 @@ impl Chain {
         Chain { base: 0, newest }
     }
 
+    /// Whether a manifest could not be read.
+    #[must_use]
+    pub fn is_broken(&self) -> bool {
+        self.base == 0 && self.newest > 0
+    }
+
     /// Whether the changes for the next manifest must begin with all entries of the catalog.
     #[must_use]
     pub fn needs_full(&self) -> bool {

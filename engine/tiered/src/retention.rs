@@ -34,8 +34,9 @@ pub struct Master {
     pub identity: String,
     /// It has been a slave since its start. Its file may have changed in that role, which must shorten nothing.
     pub was_slave: bool,
-    pub hours: u64,
-    pub deletes: bool,
+    /// `None` if the key is absent. A default is not an operator's decision.
+    pub hours: Option<u64>,
+    pub deletes: Option<bool>,
 }
 
 /// Joins the wall clocks of successive masters.
@@ -54,8 +55,8 @@ impl Retention {
     pub fn continue_as(&mut self, master: &Master, (now_ms, gaps): (i64, &ClockGaps), position: u64) {
         let previous = self.master.replace(master.clone());
         if let Some(previous) = previous.filter(|previous| previous.identity == master.identity) {
-            let hours = (previous.hours != master.hours).then_some(master.hours);
-            let deletes = (previous.deletes != master.deletes).then_some(master.deletes);
+            let hours = master.hours.filter(|_| previous.hours != master.hours);
+            let deletes = master.deletes.filter(|_| previous.deletes != master.deletes);
             if !previous.was_slave && !master.was_slave {
                 self.set(hours, deletes, position);
             }

@@ -31,9 +31,14 @@ pub struct Verified {
 /// A request failed, or the catalog cannot be loaded.
 pub async fn verify(prefix: &Prefix, reads_all: bool, progress: &mut dyn FnMut(u64, u64)) -> Result<Verified, Error> {
     let mut verified = verify_classes(prefix, |_class| true, reads_all, progress).await?;
-    match manifests::load(prefix).await {
-        Err(error) if manifests::is_broken(&error) => verified.damaged.push(error),
-        loaded => drop(loaded?),
+    let (_catalog, chain) = manifests::load_or_recover(prefix).await?;
+    if chain.is_broken() {
+        let (name, number) = (prefix.url(""), chain.newest);
+        // Without the newest manifest, the others still load.
+        let error = manifests::load(prefix).await.err();
+        verified
+            .damaged
+            .push(error.unwrap_or(Error::MissingManifest { name, number }));
     }
     Ok(verified)
 }

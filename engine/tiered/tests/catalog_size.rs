@@ -72,7 +72,11 @@ fn manifest_sizes(catalog: &Catalog) -> Vec<usize> {
         assert_eq!(loaded.objects().len() + loaded.queues().len(), count);
     };
     simulation.block_on(node, work, Duration::from_secs(3600)).unwrap();
-    simulation.objects().values().map(|bytes| bytes.len()).collect()
+    let manifests = simulation
+        .objects()
+        .into_iter()
+        .filter(|(key, _bytes)| key.contains("/manifests/"));
+    manifests.map(|(_key, bytes)| bytes.len()).collect()
 }
 
 /// The limits are bytes per entry.

@@ -253,7 +253,7 @@ impl Command<'_> {
             }
             report.write(self.out, &plan.report)?;
             plan.check_losses(&arguments.accept_loss)?;
-            return Ok(plan.report.damage.is_empty());
+            return Ok(plan.report.damage.is_empty() && plan.report.recovered_manifests.is_empty());
         };
         if !arguments.take_over {
             self.status(&prefix).await?;

@@ -50,7 +50,7 @@ fn apply(world: &World, plan: Plan, accepted: &'static [Loss]) -> Result<Restore
 }
 
 /// Restores a bucket that needs this consent.
-fn salvage(world: &World, losses: &'static [Loss]) -> Restored {
+pub(super) fn salvage(world: &World, losses: &'static [Loss]) -> Restored {
     let refused = apply(world, rehearse(world), &[]).unwrap_err().to_string();
     assert!(
         refused.ends_with(&format!("--accept-loss={}", losses[0].name())),

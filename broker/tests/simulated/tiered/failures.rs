@@ -361,3 +361,22 @@ fn a_slave_reports_an_outage_at_its_start_and_a_missing_object() {
     assert_eq!(world.pull("g", "T", 0, 0).code(), ResponseCode::SYSTEM_ERROR);
     assert!(runtime_info(&world, "tieredStoreReadError").contains(&object));
 }
+
+#[test]
+fn a_slave_that_an_outage_has_filled_catches_up_once_the_master_has_uploaded() {
+    let world = World::with_slave(&lines(""), super::ON);
+    send(&world, "T", 0..1, true);
+    crate::replication::await_slave(&world);
+    world.simulation.set_disk_capacity(world.slave.unwrap(), 200 << 20);
+    world.simulation.fill_disk(world.slave.unwrap(), 20 << 20);
+    set_outage(&world, true);
+    for number in 1..30 {
+        send(&world, "T", number..number + 1, true);
+        super::fill_segments(&world);
+    }
+    world.use_slave();
+    assert!(crate::admin::max_offset(&world, "T", 0) < 30);
+    set_outage(&world, false);
+    world.run_for(120);
+    assert_eq!(read_all(&world, "T"), expected(0..30));
+}

@@ -79,6 +79,18 @@ fn an_edit_of_the_masters_file_shortens_the_retention_but_a_lost_update_does_not
 }
 
 #[test]
+fn a_key_that_is_missing_from_the_masters_file_shortens_nothing() {
+    for longer in [
+        "tieredStoreFileReservedTime=100\n",
+        "tieredStoreDeleteFileEnable=false\n",
+    ] {
+        let world = with_history(world(longer));
+        world.restart_with(&lines(""));
+        assert!(has_history_after(&world, 80), "{longer}");
+    }
+}
+
+#[test]
 fn the_time_before_a_restore_never_counts() {
     let world = with_history(world("tieredStoreFileReservedTime=3\n"));
     world.simulation.kill(world.broker);
@@ -207,4 +219,35 @@ fn a_full_bucket_is_freed_by_expiry_or_by_a_deletion_and_uploads_resume() {
         restore(&world, None).unwrap();
         assert_eq!(read_all(&world, "T"), expected(0..3));
     }
+}
+
+#[test]
+fn a_deleted_topic_leaves_the_objects_that_it_shares_in_a_full_bucket() {
+    let world = world("shards=1\ntieredStoreGroupCommitSize=600000\n");
+    world.run_for(3);
+    world.simulation.set_object_capacity(2_100_000);
+    for number in 0..12 {
+        ok(world.send("filling", 0, &[7; 400_000]));
+        send(&world, "T", number..number + 1, true);
+    }
+    assert!(runtime_info(&world, "tieredStoreUploadError").contains("the bucket is full"));
+    delete_topic(&world, "filling");
+    world.run_for(140);
+    assert_eq!(runtime_info(&world, "tieredStoreBacklogBytes"), "0");
+    restore(&world, None).unwrap();
+    assert_eq!(read_all(&world, "T"), expected(0..12));
+}
+
+#[test]
+fn nothing_expires_after_a_restore_that_may_have_lost_a_reserve_time() {
+    let world = with_history(world(ONE_HOUR));
+    create_topic(&world, "T", 1, "+reserve.time=100");
+    world.run_for(3);
+    world.simulation.kill(world.broker);
+    for key in objects_with(&world, "reserve.time") {
+        world.simulation.set_object(&key, None);
+    }
+    super::damaged_restore::salvage(&world, &[tiered::restore::Loss::Metadata]);
+    assert!(has_history_after(&world, 3));
+    assert_eq!(runtime_info(&world, "tieredStoreRetentionDeletes"), "false");
 }

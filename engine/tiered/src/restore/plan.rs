@@ -6,6 +6,7 @@ use super::{Damage, Error, Expiry, Loss, Restored, Users, load_all};
 use crate::catalog::{Catalog, Class, Head, ObjectId, QueueName};
 use crate::manifests::{self, Chain};
 use crate::prefix::Prefix;
+use crate::retention::{Retention, UNLIMITED_HOURS};
 use crate::{messages, verify};
 use protocol::model::names::LMQ_PREFIX;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +50,9 @@ impl Plan {
             }
         };
         plan.settle_topics(plan.report.expiry(configured).hours);
+        if !plan.shards[0].state.damage.is_empty() {
+            plan.suspend_expiry();
+        }
         Ok(plan)
     }
 
@@ -62,9 +66,7 @@ impl Plan {
         for (number, (head, catalog, chain)) in (0..).zip(loaded) {
             let prefix = prefix.of_shard(number);
             let state = State::read(&prefix, &catalog, report.settled_ms(), users).await?;
-            report
-                .recovered_manifests
-                .extend((chain == Chain::broken(chain.newest)).then_some(number));
+            report.recovered_manifests.extend(chain.is_broken().then_some(number));
             report.lacks_users |= state.lacks_users;
             report.downloaded_bytes += state.downloaded_bytes;
             let mut shard = ShardPlan {
@@ -109,6 +111,19 @@ impl Plan {
         match losses.iter().all(|loss| accepted.contains(loss)) {
             true => Ok(()),
             false => Err(Error::Damaged(losses)),
+        }
+    }
+
+    /// Lost metadata may have held a longer `reserve.time`, so nothing expires until the operator allows it again.
+    fn suspend_expiry(&mut self) {
+        let heads = self.shards.iter_mut().map(|shard| &mut shard.head);
+        for head in heads.chain(&mut self.report.heads) {
+            let retention = head.retention.get_or_insert_with(|| {
+                let mut unknown = Box::<Retention>::default();
+                (unknown.hours, unknown.clock.read_ms) = (UNLIMITED_HOURS, head.uploaded_ms);
+                unknown
+            });
+            retention.deletes = false;
         }
     }
 
