@@ -155,7 +155,14 @@ impl Consumer {
         // A pull of a static topic reports the bounds of one part, so only a skip shows a deletion.
         let min_offset = match pulled.min_offset {
             min_offset if names.1 != STATIC.name => min_offset,
-            min_offset if min_offset > offset => self.link.min_offset(master, names.1, queue_id).await?,
+            min_offset if min_offset > offset => {
+                let skipped = (queue_id, offset)..(queue_id, min_offset);
+                self.link
+                    .ledger
+                    .borrow_mut()
+                    .note_skip(master, (stream, self.group), skipped);
+                self.link.min_offset(master, names.1, queue_id).await?
+            }
             _ => 0,
         };
         self.link

@@ -5,8 +5,10 @@
 use super::intent::Retention;
 use super::ledger::{Id, Ledger, Place, Stream};
 use super::site::{Site, Stop};
+use super::topics::Group;
 use runtime::Instant;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 impl Ledger {
     /// Records the min offset that the broker at `address` reports for a queue.
@@ -21,6 +23,24 @@ impl Ledger {
         self.violations
             .extend(violation.filter(|_violation| self.violations.is_empty()));
         self.streams[index].raise_start(queue, min_offset);
+    }
+
+    /// Records that a group was moved past expired offsets of a static topic. Its parts expire independently, so an
+    /// older one can hold the min offset back.
+    pub(super) fn note_skip(&mut self, address: &str, (index, group): (usize, Group), skipped: Range<Place>) {
+        let gone = Vec::from_iter(
+            self.streams[index]
+                .places
+                .range(skipped)
+                .map(|(place, id)| (*place, *id)),
+        );
+        for (place, id) in gone {
+            let stream = &self.streams[index];
+            match self.wrong_deletion(address, stream, (place, id), Instant::now()) {
+                Some(violation) if stream.live => self.violations.push(violation),
+                _ => self.streams[index].consume(group, id),
+            }
+        }
     }
 
     /// Describes a message that is missing although it must be kept.

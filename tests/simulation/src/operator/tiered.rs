@@ -125,7 +125,7 @@ impl Site {
         }
     }
 
-    /// Like [`Site::settle`], and also waits for the first upload, before which the group has no retention to inherit.
+    /// Like [`Site::settle`], and also waits for the first upload, by which every shard has recorded its retention.
     pub(super) fn settle_with_bucket(&mut self) -> Result<(), Stop> {
         if self.plan.tiering.is_some() {
             self.settle()?;
