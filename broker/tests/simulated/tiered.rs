@@ -271,6 +271,8 @@ fn a_new_slave_copies_only_the_local_part_and_serves_the_rest_from_the_bucket() 
 fn requests_depend_neither_on_the_queues_nor_on_idle_time() {
     let puts = |queues: u32| {
         let world = world("tieredStoreDeleteFileInterval=3600000\ntieredStoreGroupCommitTimeout=30000\n");
+        // The upload at the start would otherwise split the messages, depending on timing.
+        world.run_for(5);
         create_topic(&world, "T", queues, "");
         for number in 0..400 {
             ok(world.send("T", i32::try_from(number % queues).unwrap(), b"body"));

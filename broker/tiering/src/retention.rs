@@ -3,6 +3,7 @@
 //! A change is logged first, so that it reaches the slaves during an outage of the bucket. The next manifest repeats it.
 
 use crate::state::State;
+use crate::writer;
 use engine::clock_gaps::TOLERANCE_MS;
 use metadata::error::Error;
 use runtime::TimeSlice;
@@ -56,7 +57,16 @@ pub(crate) async fn update(state: &State, change: impl FnOnce(&mut Retention)) -
     Ok(Some(next))
 }
 
-/// Prepares a master that has loaded the manifests. Only then is it known whether a retention was ever recorded.
+/// Records the retention of a log that knows of no upload, so that a slave inherits it from the first message on.
+pub(crate) async fn begin_history(state: &State) {
+    let head = state.catalog.borrow().head().cloned();
+    let is_new = |head: &Head| head.manifest == 0 && head.retention.is_none() && !state.shard.engine.lacks_metadata();
+    if let Some(head) = head.filter(is_new) {
+        writer::append(state, Record::of_retention(first(state, &head))).await;
+    }
+}
+
+/// Prepares a master that has loaded the manifests. Only then is it known whether 0.2.0 wrote the last one.
 pub(crate) async fn begin(state: &State, head: &Head) -> Result<(), Error> {
     if head.retention.is_none() {
         log(state, first(state, head))?;

@@ -51,6 +51,7 @@ pub(crate) async fn run(state: Rc<State>) {
     if let Err(error) = shared.location() {
         return log_failure(&state, &error);
     }
+    retention::begin_history(&state).await;
     let mut task = Task {
         state,
         uploader: None,

@@ -105,7 +105,9 @@ fn keep_logged_retention(committed: &mut Head, catalog: &Catalog) {
     let Some(mut logged) = catalog.head().and_then(|head| head.retention.clone()) else {
         return;
     };
-    match &committed.retention {
+    match &mut committed.retention {
+        // This log's clock has begun later than the history.
+        Some(committed) if catalog.head().is_some_and(|head| head.manifest == 0) => return committed.merge(&logged),
         Some(committed) => logged.merge(committed),
         None => logged.master = None,
     }

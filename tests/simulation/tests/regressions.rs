@@ -238,6 +238,10 @@ seeds! {
     #[ignore = "ci: a regression seed"]
     operator_tiered_691: Test("namesrv/controller/src/election/tests.rs::a_master_that_was_just_elected_does_not_hand_over_to_a_shorter_log");
 
+    /// A slave that was promoted before a shard's first upload applied its own retention.
+    #[ignore = "ci: a regression seed"]
+    operator_tiered_2977: Test("broker/tests/simulated/tiered/recorded_retention.rs::a_slave_that_is_promoted_before_the_first_upload_inherits_the_retention");
+
     /// Members that had caught up after a power failure were removed from the SyncStateSet.
     correlated_486: Test("broker/tests/simulated/controller_mode/succession.rs::members_that_catch_up_after_a_power_failure_never_leave_the_set");
 

@@ -69,6 +69,17 @@ fn a_promoted_slave_inherits_a_retention_that_never_reached_the_bucket() {
 }
 
 #[test]
+fn a_slave_that_is_promoted_before_the_first_upload_inherits_the_retention() {
+    let world = World::with_slave(&lines("tieredStoreFileReservedTime=100\n"), ON);
+    set_outage(&world, true);
+    send(&world, "T", 0..2, true);
+    promote_slave(&world, ONE_HOUR);
+    set_outage(&world, false);
+    evict(&world);
+    assert!(has_history_after(&world, 3));
+}
+
+#[test]
 fn an_edit_of_the_masters_file_shortens_the_retention_but_a_lost_update_does_not() {
     let world = with_history(world("tieredStoreFileReservedTime=2\n"));
     configure(&world, "tieredStoreFileReservedTime=100");
