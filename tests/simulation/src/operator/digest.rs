@@ -85,7 +85,13 @@ impl Site {
                         }
                         messages.insert((queue, message.queue_offset), link.receive(stream, &message)?);
                     }
-                    let previous = std::mem::replace(&mut offset, pulled.next_begin_offset);
+                    // A slave does not correct an offset that has expired in a later part of a static queue.
+                    let min_offset = if is_slave && topic.is_static() {
+                        pulled.min_offset
+                    } else {
+                        0
+                    };
+                    let previous = std::mem::replace(&mut offset, pulled.next_begin_offset.max(min_offset));
                     // A pull of a static topic reports the bounds of one part.
                     if offset >= pulled.max_offset && !topic.is_static()
                         || offset == previous && pulled.records.is_empty()
