@@ -272,10 +272,11 @@ impl Liveness {
             .filter(move |(_id, heartbeat)| heartbeat.is_alive(now))
     }
 
-    /// The latest epoch known to any live broker in a group.
+    /// The latest epoch that any broker in a group has reported. A heartbeat counts after its timeout too, because
+    /// that can pass between the choice of a master and its election.
     #[must_use]
-    pub fn last_epoch(&self, name: &str, now: Instant) -> i32 {
-        let epochs = self.all_alive(name, now).map(|(_id, heartbeat)| heartbeat.epoch);
+    pub fn last_epoch(&self, name: &str) -> i32 {
+        let epochs = self.heartbeats(name).map(|(_id, heartbeat)| heartbeat.epoch);
         epochs.max().unwrap_or(0)
     }
 

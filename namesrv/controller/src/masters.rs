@@ -28,7 +28,7 @@ type Obstacles = BTreeMap<String, (Obstacle, Instant)>;
 
 impl Controller {
     /// Makes a broker master, unless `master_epoch` has already been superseded. The new epoch exceeds that of every
-    /// live broker.
+    /// known broker.
     ///
     /// # Errors
     /// Same as [`Controller::change`].
@@ -46,7 +46,7 @@ impl Controller {
             let remark = format!("{name} changed during the election of broker {id}; fix: retry");
             return Err(Refused::new(ResponseCode::CONTROLLER_FENCED_MASTER_EPOCH, remark));
         }
-        let last_epoch = self.liveness.borrow().last_epoch(name, Instant::now());
+        let last_epoch = self.liveness.borrow().last_epoch(name);
         let epoch = next_epoch(master_epoch, last_epoch);
         self.liveness.borrow_mut().grant(name, id, epoch);
         let kept = match self.machine().groups.get(name) {

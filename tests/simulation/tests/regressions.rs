@@ -242,6 +242,10 @@ seeds! {
     #[ignore = "ci: a regression seed"]
     operator_tiered_2977: Test("broker/tests/simulated/tiered/recorded_retention.rs::a_slave_that_is_promoted_before_the_first_upload_inherits_the_retention");
 
+    /// Wiped controllers that were paused during an election reused the master's epoch.
+    #[ignore = "ci: a regression seed"]
+    operator_tiered_508: Test("namesrv/controller/src/election/tests.rs::the_epoch_of_a_heartbeat_that_has_timed_out_is_not_reused");
+
     /// Members that had caught up after a power failure were removed from the SyncStateSet.
     correlated_486: Test("broker/tests/simulated/controller_mode/succession.rs::members_that_catch_up_after_a_power_failure_never_leave_the_set");
 

@@ -66,6 +66,19 @@ fn controllers_without_state_wait_for_all_brokers_that_may_have_the_newest_messa
 }
 
 #[test]
+fn the_epoch_of_a_heartbeat_that_has_timed_out_is_not_reused() {
+    let (mut group, mut liveness) = (Group::default(), Liveness::default());
+    group.members.insert(1, Member::default());
+    let expired = Heartbeat {
+        timeout: Duration::ZERO,
+        ..heartbeat((4, 7), &[1], 900)
+    };
+    liveness.admit("a", &group, 1, expired).unwrap();
+    assert!(liveness.alive("a", 1, Instant::now()).is_none());
+    assert_eq!(liveness.last_epoch("a"), 4);
+}
+
+#[test]
 fn an_empty_broker_is_not_the_first_master_before_the_others_could_be_heard() {
     let (mut group, mut liveness, now) = (Group::default(), Liveness::default(), Instant::now());
     group.members.insert(1, Member::default());
