@@ -1,0 +1,123 @@
+//! The command line. It is parsed without clap, which would take longer to compile than the rest of the client.
+
+use pico_args::Arguments;
+use std::num::{NonZeroU16, NonZeroU32};
+use std::str::FromStr;
+use std::time::Duration;
+
+pub(crate) const USAGE: &str = "\
+Usage: minimal-client rocketmq|kafka|nats COMMAND --port PORT [OPTIONS]
+
+Sends and reads messages of 1 KiB in the topic `bench` of a broker on loopback, and prints a JSON report.
+
+Commands:
+  create   Create the topic, and send one message to each queue
+  send     Send in a closed loop for --seconds
+  fill     Send in a closed loop until --quantity messages are stored
+  pace     Send at --rate for --seconds, and report the latency from the scheduled time
+  read     Read the queues repeatedly from the start, for --seconds or until --quantity
+
+Options:
+  --queues N        Queues, partitions or streams [default: 8]
+  --connections N   Producers [default: 64]
+  --depth N         Requests in flight on each connection of a closed loop [default: 1]
+  --batch N         Messages per request; NATS allows only 1 [default: 1]
+  --pull-max N      Messages per pull [default: 32, or 500 for NATS]; Kafka always fetches 1 MiB per partition
+  --quantity N      Number of messages
+  --rate N          Messages per second [default: 1000]
+  --warmup N        Seconds before the measurement [default: 0]
+  --seconds N       Length of the measurement [default: 5]
+  --pid PID,...     Report the CPU time of these processes";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Broker {
+    RocketMq,
+    Kafka,
+    Nats,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Command {
+    Create,
+    Send,
+    Fill,
+    Pace,
+    Read,
+}
+
+#[derive(Debug)]
+pub(crate) struct Options {
+    pub(crate) broker: Broker,
+    pub(crate) command: Command,
+    pub(crate) port: u16,
+    pub(crate) queues: u16,
+    pub(crate) connections: u16,
+    pub(crate) depth: u16,
+    pub(crate) batch: u16,
+    pub(crate) pull_max: Option<u16>,
+    pub(crate) quantity: Option<u64>,
+    pub(crate) rate: u32,
+    pub(crate) warmup: Duration,
+    pub(crate) duration: Duration,
+    pub(crate) pids: Vec<String>,
+}
+
+impl Options {
+    pub(crate) fn parse(mut arguments: Arguments) -> Result<Options, String> {
+        let (broker, command) = parse_words(&mut arguments)?;
+        let mut count = |name| Ok::<_, String>(value::<NonZeroU16>(&mut arguments, name)?.map(NonZeroU16::get));
+        let options = Options {
+            broker,
+            command,
+            port: count("--port")?.ok_or("--port is missing")?,
+            queues: count("--queues")?.unwrap_or(8),
+            connections: count("--connections")?.unwrap_or(64),
+            depth: count("--depth")?.unwrap_or(1),
+            batch: count("--batch")?.unwrap_or(1),
+            pull_max: count("--pull-max")?,
+            quantity: value(&mut arguments, "--quantity")?,
+            rate: value(&mut arguments, "--rate")?.map_or(1000, NonZeroU32::get),
+            warmup: Duration::from_secs(value::<u32>(&mut arguments, "--warmup")?.unwrap_or(0).into()),
+            duration: Duration::from_secs(value::<u32>(&mut arguments, "--seconds")?.unwrap_or(5).into()),
+            pids: value::<String>(&mut arguments, "--pid")?
+                .map_or_else(Vec::new, |pids| pids.split(',').map(str::to_owned).collect()),
+        };
+        if let Some(argument) = arguments.finish().first() {
+            return Err(format!("unknown argument {}", argument.display()));
+        }
+        if command == Command::Fill && options.quantity.is_none() {
+            return Err("fill needs --quantity".to_owned());
+        }
+        if broker == Broker::Nats && options.batch > 1 {
+            return Err("NATS publishes one message per request; use --depth instead of --batch".to_owned());
+        }
+        Ok(options)
+    }
+}
+
+fn parse_words(arguments: &mut Arguments) -> Result<(Broker, Command), String> {
+    let mut word = || arguments.subcommand().ok().flatten().unwrap_or_default();
+    let broker = match word().as_str() {
+        "rocketmq" => Broker::RocketMq,
+        "kafka" => Broker::Kafka,
+        "nats" => Broker::Nats,
+        other => return Err(format!("unknown protocol {other:?}")),
+    };
+    let command = match word().as_str() {
+        "create" => Command::Create,
+        "send" => Command::Send,
+        "fill" => Command::Fill,
+        "pace" => Command::Pace,
+        "read" => Command::Read,
+        other => return Err(format!("unknown command {other:?}")),
+    };
+    Ok((broker, command))
+}
+
+fn value<T: FromStr<Err: std::fmt::Display>>(
+    arguments: &mut Arguments,
+    name: &'static str,
+) -> Result<Option<T>, String> {
+    let value = arguments.opt_value_from_str(name);
+    value.map_err(|error| format!("invalid {name}: {error}"))
+}

@@ -1,0 +1,66 @@
+//! The operations that the load needs from each broker's protocol.
+
+mod kafka;
+mod nats;
+mod rocketmq;
+
+use crate::connection::Connection;
+use crate::options::{Broker, Options};
+use std::io;
+use std::ops::ControlFlow;
+
+const TOPIC: &str = "bench";
+const BODY_BYTES: usize = 1024;
+
+/// The response to a send. An error is the cause of a rejection.
+pub(crate) type Response = Result<(), String>;
+/// Counts the messages that a consumer has read, and decides whether it continues.
+pub(crate) type Counter<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
+
+pub(crate) trait Protocol: Sync {
+    fn connect(&self, port: u16) -> io::Result<Connection> {
+        Connection::open(port)
+    }
+
+    /// Also succeeds if the topic exists.
+    fn create_topic(&self, connection: &mut Connection) -> io::Result<()>;
+
+    /// Adds one request to the connection's output.
+    fn append_send(&self, connection: &mut Connection, queue: u16);
+
+    /// Returns the next response to a send, if it has arrived.
+    fn take_response(&self, connection: &mut Connection) -> io::Result<Option<Response>>;
+
+    /// Reads all queues side by side, from their first message to their last.
+    fn read_backlog(&self, connection: &mut Connection, count: Counter) -> io::Result<ControlFlow<()>>;
+}
+
+pub(crate) fn prepare(options: &Options) -> Box<dyn Protocol> {
+    // Random bytes cannot be compressed.
+    let body: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(BODY_BYTES).collect();
+    match options.broker {
+        Broker::RocketMq => Box::new(rocketmq::RocketMq::new(options, &body)),
+        Broker::Kafka => Box::new(kafka::Kafka::new(options, &body)),
+        Broker::Nats => Box::new(nats::Nats::new(options, &body)),
+    }
+}
+
+/// A length as a 32-bit field.
+fn length_field(length: usize) -> [u8; 4] {
+    let length = u32::try_from(length).expect("the largest batch has less than 4 GiB");
+    length.to_be_bytes()
+}
+
+fn now_ms() -> u64 {
+    let elapsed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    elapsed.as_secs() * 1000 + u64::from(elapsed.subsec_millis())
+}
+
+/// Parses the digits at the start of a text.
+fn leading_number(text: &[u8]) -> Option<u64> {
+    let mut digits = text.iter().take_while(|byte| byte.is_ascii_digit()).peekable();
+    digits.peek()?;
+    digits.try_fold(0_u64, |number, digit| {
+        number.checked_mul(10)?.checked_add((digit - b'0').into())
+    })
+}

@@ -1,0 +1,256 @@
+//! RocketMQ's remoting protocol, with JSON headers like those of the Java client.
+//!
+//! A frame has its length, the length of the header, the header and the body.
+
+use super::{BODY_BYTES, Counter, Protocol, Response, TOPIC, leading_number, length_field, now_ms};
+use crate::connection::{Connection, hexadecimal};
+use crate::options::Options;
+use memchr::memmem::{self, Finder};
+use serde_json::{Value, json};
+use std::io::{self, Write};
+use std::ops::ControlFlow;
+use std::sync::LazyLock;
+
+const PULL_MESSAGE: u16 = 11;
+const UPDATE_AND_CREATE_TOPIC: u16 = 17;
+const SEND_MESSAGE_V2: u16 = 310;
+const SEND_BATCH_MESSAGE: u16 = 320;
+const SUCCESS: u64 = 0;
+const PULL_NOT_FOUND: u64 = 19;
+/// The Java consumer's `pullBatchSize`.
+const PULL_MAX: u16 = 32;
+/// Brokers index a message by its id, so every send replaces this text. Equal ids would make the index cheaper.
+const ID_PLACEHOLDER: &str = "################################";
+
+static CODE: LazyLock<Finder> = LazyLock::new(|| Finder::new(r#""code":"#));
+static OPAQUE: LazyLock<Finder> = LazyLock::new(|| Finder::new(r#""opaque":"#));
+static NEXT_OFFSET: LazyLock<Finder> = LazyLock::new(|| Finder::new(r#""nextBeginOffset":""#));
+static MAX_OFFSET: LazyLock<Finder> = LazyLock::new(|| Finder::new(r#""maxOffset":""#));
+
+pub(super) struct RocketMq {
+    /// For each queue, a send up to its body.
+    heads: Vec<Template>,
+    body: Template,
+    pull_max: u16,
+}
+
+impl RocketMq {
+    pub(super) fn new(options: &Options, message: &[u8]) -> RocketMq {
+        let properties = format!("UNIQ_KEY\u{1}{ID_PLACEHOLDER}\u{2}WAIT\u{1}true\u{2}");
+        let (code, body) = match options.batch {
+            1 => (SEND_MESSAGE_V2, message.to_vec()),
+            batch => (
+                SEND_BATCH_MESSAGE,
+                batch_entry(message, &properties).repeat(batch.into()),
+            ),
+        };
+        let head = |queue: u16| {
+            // The short names are those of Apache's SendMessageRequestHeaderV2.
+            let fields = json!({
+                "a": "bench", "b": TOPIC, "c": "TBW102", "d": "4", "e": queue.to_string(), "f": "0",
+                "g": now_ms().to_string(), "h": "0", "i": properties, "j": "0", "k": "false",
+                "m": (options.batch > 1).to_string(),
+            });
+            Template::new(frame_head(code, &fields, body.len()))
+        };
+        RocketMq {
+            heads: (0..options.queues).map(head).collect(),
+            body: Template::new(body),
+            pull_max: options.pull_max.unwrap_or(PULL_MAX),
+        }
+    }
+
+    /// The opaque of a pull is its queue. `sysFlag` 4 means that the request includes the subscription.
+    fn append_pull(&self, output: &mut Vec<u8>, queue: usize, queue_offset: u64) -> io::Result<()> {
+        let start = output.len();
+        output.extend([0; 8]);
+        write!(
+            output,
+            "{{\"code\":{PULL_MESSAGE},\"extFields\":{{\"consumerGroup\":\"bench\",\"topic\":\"{TOPIC}\",\
+             \"queueId\":\"{queue}\",\"queueOffset\":\"{queue_offset}\",\"maxMsgNums\":\"{}\",\"sysFlag\":\"4\",\
+             \"commitOffset\":\"0\",\"suspendTimeoutMillis\":\"0\",\"subscription\":\"*\",\"subVersion\":\"0\",\
+             \"expressionType\":\"TAG\"}},\"flag\":0,\"language\":\"JAVA\",\"opaque\":{queue},\
+             \"serializeTypeCurrentRPC\":\"JSON\",\"version\":513}}",
+            self.pull_max
+        )?;
+        let header_bytes = output.len() - start - 8;
+        output[start..start + 4].copy_from_slice(&length_field(4 + header_bytes));
+        output[start + 4..start + 8].copy_from_slice(&length_field(header_bytes));
+        Ok(())
+    }
+}
+
+impl Protocol for RocketMq {
+    fn create_topic(&self, connection: &mut Connection) -> io::Result<()> {
+        let queues = self.heads.len().to_string();
+        let fields = json!({
+            "topic": TOPIC, "defaultTopic": "TBW102", "readQueueNums": queues, "writeQueueNums": queues,
+            "perm": "6", "topicFilterType": "SINGLE_TAG", "topicSysFlag": "0", "order": "false",
+        });
+        connection
+            .output
+            .extend(frame_head(UPDATE_AND_CREATE_TOPIC, &fields, 0));
+        let frame = Frame::parse(connection.await_frame()?)?;
+        match frame.number(&CODE)? {
+            SUCCESS => Ok(()),
+            _ => Err(frame.unexpected()),
+        }
+    }
+
+    fn append_send(&self, connection: &mut Connection, queue: u16) {
+        self.heads[usize::from(queue)].append_to(connection);
+        self.body.append_to(connection);
+    }
+
+    fn take_response(&self, connection: &mut Connection) -> io::Result<Option<Response>> {
+        let Some(frame) = connection.take_frame()? else {
+            return Ok(None);
+        };
+        Ok(Some(match Frame::parse(frame)?.number(&CODE)? {
+            SUCCESS => Ok(()),
+            code => Err(format!("response code {code}")),
+        }))
+    }
+
+    /// Like the Java consumer, it has one pull in flight per queue.
+    fn read_backlog(&self, connection: &mut Connection, count: Counter) -> io::Result<ControlFlow<()>> {
+        let mut queue_offsets = vec![0; self.heads.len()];
+        let mut unfinished = queue_offsets.len();
+        (0..unfinished).try_for_each(|queue| self.append_pull(&mut connection.output, queue, 0))?;
+        while unfinished > 0 {
+            let pulled = Frame::parse(connection.await_frame()?)?.pulled(&mut queue_offsets)?;
+            if pulled.is_last {
+                unfinished -= 1;
+            } else {
+                self.append_pull(&mut connection.output, pulled.queue, queue_offsets[pulled.queue])?;
+            }
+            if count(pulled.messages).is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+}
+
+/// Prepared bytes, and the positions of the message ids in them.
+struct Template {
+    bytes: Vec<u8>,
+    id_positions: Vec<usize>,
+}
+
+impl Template {
+    fn new(bytes: Vec<u8>) -> Template {
+        let id_positions = memmem::find_iter(&bytes, ID_PLACEHOLDER).collect();
+        Template { bytes, id_positions }
+    }
+
+    fn append_to(&self, connection: &mut Connection) {
+        let start = connection.output.len();
+        connection.output.extend_from_slice(&self.bytes);
+        for position in &self.id_positions {
+            let id = &mut connection.output[start + position..][..ID_PLACEHOLDER.len()];
+            id[..16].copy_from_slice(&connection.name);
+            id[16..].copy_from_slice(&hexadecimal(fastrand::u64(..)));
+        }
+    }
+}
+
+fn frame_head(code: u16, fields: &Value, body_bytes: usize) -> Vec<u8> {
+    let header = json!({
+        "code": code, "extFields": fields, "flag": 0, "language": "JAVA", "opaque": 1,
+        "serializeTypeCurrentRPC": "JSON", "version": 513,
+    });
+    let header = header.to_string().into_bytes();
+    let lengths = [4 + header.len() + body_bytes, header.len()].map(length_field);
+    [lengths.as_flattened(), &header].concat()
+}
+
+/// The magic code, body CRC and flag are 0, as the Java client sends them.
+fn batch_entry(body: &[u8], properties: &str) -> Vec<u8> {
+    let fields = [22 + body.len() + properties.len(), 0, 0, 0, body.len()].map(length_field);
+    let properties_length = &length_field(properties.len())[2..];
+    [fields.as_flattened(), body, properties_length, properties.as_bytes()].concat()
+}
+
+struct Frame<'a> {
+    header: &'a [u8],
+    body: &'a [u8],
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Pulled {
+    queue: usize,
+    messages: u64,
+    is_last: bool,
+}
+
+impl<'a> Frame<'a> {
+    fn parse(frame: &'a [u8]) -> io::Result<Frame<'a>> {
+        let parts = frame.split_first_chunk().and_then(|(length, rest)| {
+            // The first byte is the serialization type, which is 0 for JSON.
+            rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)
+        });
+        let (header, body) = parts.ok_or_else(|| io::Error::other("a response has no JSON header"))?;
+        Ok(Frame { header, body })
+    }
+
+    fn number(&self, key: &Finder) -> io::Result<u64> {
+        let value = key.find(self.header).map(|at| &self.header[at + key.needle().len()..]);
+        value.and_then(leading_number).ok_or_else(|| self.unexpected())
+    }
+
+    /// Advances the offset of the queue that this response belongs to.
+    fn pulled(&self, queue_offsets: &mut [u64]) -> io::Result<Pulled> {
+        if !matches!(self.number(&CODE)?, SUCCESS | PULL_NOT_FOUND) {
+            return Err(self.unexpected());
+        }
+        let queue = usize::try_from(self.number(&OPAQUE)?).unwrap_or(usize::MAX);
+        let queue_offset = queue_offsets.get_mut(queue).ok_or_else(|| self.unexpected())?;
+        let next = self.number(&NEXT_OFFSET)?;
+        let messages = next.saturating_sub(std::mem::replace(queue_offset, next));
+        // Messages that the broker skipped must not count as read.
+        if messages > (self.body.len() / BODY_BYTES) as u64 {
+            return Err(self.unexpected());
+        }
+        Ok(Pulled {
+            queue,
+            messages,
+            is_last: next >= self.number(&MAX_OFFSET)?,
+        })
+    }
+
+    fn unexpected(&self) -> io::Error {
+        let (header, body_bytes) = (String::from_utf8_lossy(self.header), self.body.len());
+        io::Error::other(format!("unexpected response {header} with {body_bytes} bytes of body"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connection::tests::pair;
+
+    #[test]
+    fn every_message_gets_its_own_id() {
+        let (mut connection, _broker) = pair();
+        let template = Template::new(format!("{ID_PLACEHOLDER} {ID_PLACEHOLDER} ").into_bytes());
+        template.append_to(&mut connection);
+        template.append_to(&mut connection);
+        let text = String::from_utf8(connection.output).unwrap();
+        let ids: std::collections::BTreeSet<&str> = text.split_whitespace().collect();
+        assert!(ids.len() == 4 && !text.contains('#'), "{text}");
+    }
+
+    #[test]
+    fn a_pull_counts_only_messages_that_its_body_can_hold() {
+        let header = br#"{"code":0,"extFields":{"maxOffset":"12","nextBeginOffset":"12"},"opaque":1}"#;
+        let body = &[0; 2 * BODY_BYTES];
+        let expected = Pulled {
+            queue: 1,
+            messages: 2,
+            is_last: true,
+        };
+        assert_eq!(Frame { header, body }.pulled(&mut [0, 10]).unwrap(), expected);
+        assert!(Frame { header, body }.pulled(&mut [0, 9]).is_err());
+    }
+}
