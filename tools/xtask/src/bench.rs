@@ -1,29 +1,37 @@
-//! `cargo xtask bench`: measures RingMQ and Apache RocketMQ in alternating rounds, and prints a Markdown table.
+//! `cargo xtask bench`: measures RingMQ, Apache RocketMQ, Kafka and NATS in alternating rounds, and writes the tables
+//! and charts of docs/benchmarks.md.
 //!
 //! Every measurement gets new servers and an empty store, so a row has the same result alone as among the others. Only
-//! the table goes to standard output.
+//! the tables go to standard output.
 
+mod charts;
+mod cloud_disk;
 mod cluster;
+mod load;
 mod programs;
+mod report;
 mod rows;
 mod sandbox;
+mod servers;
 mod table;
 
 use clap::ValueEnum;
+use cluster::Cluster;
+use load::Load;
 use programs::Programs;
-use rows::Row;
+use report::Report;
+use rows::{Case, Row};
 use std::path::PathBuf;
-use table::Table;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
     /// Rows to measure [default: all].
     #[arg(long, value_enum, value_delimiter = ',')]
     rows: Vec<Row>,
-    /// Brokers to measure.
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "ringmq,apache")]
+    /// Brokers to measure. Each is measured in the rows that apply to it.
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "ringmq,apache,kafka,nats")]
     brokers: Vec<Broker>,
-    /// How often each broker is measured. The table shows the medians.
+    /// How often each broker is measured. The tables show the median and the range.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Length of each measurement.
@@ -32,14 +40,14 @@ pub(crate) struct Options {
     /// Seconds of load before each measurement.
     #[arg(long, default_value_t = 3, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(..=3600))]
     warmup: u32,
-    /// Additional seconds of load for Apache, while the JVM compiles its code.
-    #[arg(long, default_value_t = 20, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(..=3600))]
+    /// Additional seconds of load if the broker or the client is a JVM, while it compiles its code.
+    #[arg(long, default_value_t = 30, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(..=3600))]
     jvm_warmup: u32,
-    /// Heap of Apache's broker. A master and a slave get half each.
+    /// Heap of Apache's broker and of Kafka. A master and a slave get half each.
     #[arg(long, default_value_t = 4096, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1024..))]
     jvm_heap: u32,
     /// Messages of 1 KiB in each backlog.
-    #[arg(long, default_value_t = 1_000_000, value_name = "MESSAGES", value_parser = clap::value_parser!(u64).range(1000..))]
+    #[arg(long, default_value_t = 400_000, value_name = "MESSAGES", value_parser = clap::value_parser!(u64).range(1000..))]
     backlog: u64,
     /// Messages per second for the fixed-rate run of the mix. The search starts at four times this rate.
     #[arg(long, default_value_t = 1000, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
@@ -47,16 +55,28 @@ pub(crate) struct Options {
     /// Time limit of the search for the highest rate of the mix.
     #[arg(long, default_value_t = 64, value_name = "SECONDS")]
     search_seconds: u32,
+    /// Messages per second in the rows `latency` and `quota`.
+    #[arg(long, default_value_t = 2000, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    latency_rate: u32,
+    /// Values of `cores` in the row `cores` [default: the powers of two below the number of CPUs, and that number].
+    #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=1024))]
+    cores: Vec<u16>,
+    /// Write results.md and the charts to this directory [default: a new one in target/bench].
+    #[arg(long, value_name = "DIR")]
+    output: Option<PathBuf>,
     /// Use the programs in this directory instead of building them.
     #[arg(long, env = "RINGMQ_BIN_DIR", value_name = "DIR")]
     programs: Option<PathBuf>,
+    /// Use this minimal client instead of building it.
+    #[arg(long, value_name = "FILE")]
+    minimal_client: Option<PathBuf>,
     /// Use Apache's jars in this directory instead of downloading them with Maven.
     #[arg(long, env = "RINGMQ_APACHE_LIB", value_name = "DIR")]
     apache_lib: Option<PathBuf>,
     /// Create the temporary stores in this directory [default: target/bench].
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Keep mqbench's JSON reports in this directory.
+    /// Keep the clients' JSON reports in this directory.
     #[arg(long, value_name = "DIR")]
     reports: Option<PathBuf>,
     /// Use the first free ports from this one.
@@ -68,44 +88,84 @@ pub(crate) struct Options {
 enum Broker {
     Ringmq,
     Apache,
+    Kafka,
+    Nats,
+}
+
+impl Broker {
+    fn title(self) -> &'static str {
+        match self {
+            Broker::Ringmq => "RingMQ",
+            Broker::Apache => "Apache",
+            Broker::Kafka => "Kafka",
+            Broker::Nats => "NATS",
+        }
+    }
+
+    fn is_jvm(self) -> bool {
+        matches!(self, Broker::Apache | Broker::Kafka)
+    }
 }
 
 pub(crate) fn run(options: &Options) -> Result<(), String> {
-    let programs = Programs::prepare(options)?;
-    let mut rows = Row::value_variants().to_vec();
-    rows.retain(|row| options.rows.is_empty() || options.rows.contains(row));
-    let mut brokers = options.brokers.clone();
-    let mut table = Table::default();
-    let outcome = (1..=options.rounds).try_for_each(|round| {
-        for &row in &rows {
-            for &broker in &brokers {
-                measure(options, &programs, (round, row, broker), &mut table)?;
+    let mut cases = Case::selected(options, 1);
+    if cases.is_empty() {
+        return Err("none of these --rows applies to these --brokers; see cargo xtask bench --help".to_owned());
+    }
+    let mut report = Report::create(options)?;
+    let has_cloud_disk =
+        !cases.iter().any(|case| case.row.needs_cloud_disk()) || check_cloud_disk(options, &mut report);
+    let can_run = |case: &Case| has_cloud_disk || !case.row.needs_cloud_disk();
+    cases.retain(can_run);
+    let round_s: u64 = cases.iter().map(|case| case.estimate_s(options)).sum();
+    eprintln!(
+        "{} measurements per round; about {} minutes in all, after downloads and builds; results go to {}",
+        cases.len(),
+        (round_s * u64::from(options.rounds)).div_ceil(60),
+        report.directory().display()
+    );
+    let programs = Programs::prepare(options, &cases)?;
+    report.add_versions(programs.versions());
+    let mut failures = 0;
+    report.save()?;
+    for round in 1..=options.rounds {
+        for case in Case::selected(options, round).into_iter().filter(can_run) {
+            eprintln!("round {round} of {}: {case}", options.rounds);
+            let name = format!("{case}-{round}");
+            // One failure must not cost the other results of an hour.
+            if let Err(error) = measure(options, &programs, case, &name, &mut report) {
+                eprintln!("  failed: {error}");
+                report.add_note(format!("`{name}` failed: {}", error.lines().next().unwrap_or_default()));
+                failures += 1;
             }
+            report.save()?;
         }
-        // The second broker inherits the disk activity of the first, so the order alternates.
-        brokers.reverse();
-        Ok(())
-    });
-    // A late failure must not discard half an hour of results.
-    print!("{}", table.markdown());
-    outcome
+    }
+    print!("{}", report.markdown());
+    match failures {
+        0 => Ok(()),
+        _ => Err(format!("{failures} measurements failed; their errors are above")),
+    }
 }
 
-fn measure(options: &Options, programs: &Programs, turn: (u32, Row, Broker), table: &mut Table) -> Result<(), String> {
-    let (round, row, broker) = turn;
-    let name = format!("{}-{}-{round}", name_of(&row), name_of(&broker));
-    eprintln!(
-        "round {round} of {}: {}, {}",
-        options.rounds,
-        name_of(&row),
-        name_of(&broker)
-    );
-    let values = cluster::Cluster::start(options, programs, broker, row.topology(), &name)
-        .and_then(|cluster| row.measure(options, &cluster))
-        .map_err(|error| format!("{name}: {error}"))?;
-    for (metric, value) in values {
-        eprintln!("  {}: {}", metric.label, table::format_value(value));
-        table.add(metric, broker, value);
+/// Tries to create the disk, because root in a container may still lack loop devices or cgroups.
+fn check_cloud_disk(options: &Options, report: &mut Report) -> bool {
+    let outcome = cluster::create_sandbox(options).and_then(|sandbox| cloud_disk::CloudDisk::create(&sandbox));
+    if let Err(reason) = &outcome {
+        eprintln!("skipping the cloud disk: {reason}");
+        report.add_note(format!("The cloud disk was skipped: {reason}"));
+    }
+    outcome.is_ok()
+}
+
+fn measure(options: &Options, programs: &Programs, case: Case, name: &str, report: &mut Report) -> Result<(), String> {
+    let mut load = Load::new(options, Cluster::start(options, programs, case)?, name);
+    for (metric, value) in load.measure()? {
+        eprintln!("  {}: {} {}", metric.label, table::format_value(value), metric.unit);
+        report.add_value(metric, case.broker, value);
+    }
+    for warning in load.warnings {
+        report.add_note(format!("`{name}`: {warning}"));
     }
     Ok(())
 }
@@ -114,4 +174,9 @@ fn measure(options: &Options, programs: &Programs, turn: (u32, Row, Broker), tab
 fn name_of(value: &impl ValueEnum) -> String {
     let value = value.to_possible_value().expect("no variant is skipped");
     value.get_name().to_owned()
+}
+
+fn cpus() -> u16 {
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    u16::try_from(cpus).unwrap_or(u16::MAX)
 }

@@ -98,9 +98,9 @@ enum Task {
         after_help = "Examples:\n  cargo xtask dist                           two builds, with a training run in between\n  cargo xtask dist --only mqbroker --no-archive"
     )]
     Dist(dist::Options),
-    /// Measure RingMQ and Apache RocketMQ in alternating rounds, and print a Markdown table. Needs Java and Maven.
+    /// Measure RingMQ, Apache RocketMQ, Kafka and NATS, and write Markdown tables and charts. Needs Java, Maven and Go.
     #[command(
-        after_help = "Examples:\n  cargo xtask bench                          all rows, 3 rounds\n  cargo xtask bench --rows mix --rounds 1    the production mix, in about 3 minutes\n  cargo xtask bench --brokers ringmq --rows single,batch"
+        after_help = "Examples:\n  cargo xtask bench                          all rows, 3 rounds\n  cargo xtask bench --rows mix --rounds 1    the production mix, in about 4 minutes\n  cargo xtask bench --brokers ringmq --rows single,batch"
     )]
     Bench(bench::Options),
     /// Measure CPU, memory, writes and stalls with N and 10 N topics, groups, queues, clients and other objects.

@@ -1,208 +1,202 @@
-//! A name server and its brokers on loopback, from RingMQ or Apache RocketMQ, and `mqbench` runs against them.
+//! The running servers of one measurement, on loopback, and the clients that connect to them.
 
-use super::programs::{self, Programs};
-use super::sandbox::Sandbox;
+use super::cloud_disk::CloudDisk;
+use super::programs::Programs;
+use super::rows::Case;
+use super::sandbox::{MOUNT_POINT, Sandbox};
+use super::servers::{CLUSTER, PORTS, Server, Servers};
 use super::{Broker, Options};
+use crate::run;
 use serde_json::Value;
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, TcpListener};
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 const START_LIMIT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The ports of one cluster. A broker also listens two ports below its own, and one above.
-const PORTS: u16 = 10;
-const NAMESRV_HEAP_MIB: u32 = 256;
-/// The garbage collector settings of Apache's start script.
-const JVM_FLAGS: &str = "-XX:+UseG1GC -XX:G1HeapRegionSize=16m -XX:G1ReservePercent=25 \
-    -XX:InitiatingHeapOccupancyPercent=30 -XX:SoftRefLRUPolicyMSPerMB=0 -XX:+AlwaysPreTouch -XX:MaxDirectMemorySize=4g";
-/// RingMQ's defaults. With Apache's defaults, a pull returns at most 32 messages and 256 KiB.
-const PULL_LIMITS: &str = "maxTransferBytesOnMessageInMemory=1048576\nmaxTransferCountOnMessageInMemory=1024\n\
-    maxTransferBytesOnMessageInDisk=1048576\nmaxTransferCountOnMessageInDisk=1024\n";
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Topology {
-    AsyncFlush,
-    SyncFlush,
-    /// A `SYNC_MASTER` and its slave, both with `ASYNC_FLUSH`.
-    ReplicatedPair,
-}
+const JAVA_CLIENT_HEAP_MIB: u32 = 1024;
 
 pub(super) struct Cluster<'a> {
-    pub(super) broker: Broker,
-    programs: &'a Programs,
+    pub(super) servers: Servers<'a>,
+    pub(super) disk: Option<CloudDisk>,
     sandbox: Sandbox,
-    first_port: u16,
-    broker_pids: Vec<String>,
-    /// The directory for reports, and the prefix of their names.
-    reports: Option<(&'a Path, &'a str)>,
+    broker_pids: Vec<u32>,
 }
 
 impl<'a> Cluster<'a> {
-    /// Starts the servers and waits until they accept a message.
-    pub(super) fn start(
-        options: &'a Options,
-        programs: &'a Programs,
-        broker: Broker,
-        topology: Topology,
-        name: &'a str,
-    ) -> Result<Cluster<'a>, String> {
+    pub(super) fn start(options: &Options, programs: &'a Programs, case: Case) -> Result<Cluster<'a>, String> {
+        let sandbox = create_sandbox(options)?;
+        let disk = case.row.needs_cloud_disk().then(|| CloudDisk::create(&sandbox));
+        let home = sandbox.directory().to_owned();
         let mut cluster = Cluster {
-            broker,
-            programs,
-            sandbox: create_sandbox(options)?,
-            first_port: free_ports(options.first_port)?,
+            servers: Servers {
+                case,
+                programs,
+                data: disk
+                    .as_ref()
+                    .map_or_else(|| home.clone(), |_disk| home.join(MOUNT_POINT)),
+                home,
+                first_port: free_ports(options.first_port)?,
+                heap_mib: options.jvm_heap,
+            },
+            disk: disk.transpose()?,
+            sandbox,
             broker_pids: Vec::new(),
-            reports: options.reports.as_deref().map(|directory| (directory, name)),
         };
-        cluster.start_server("mqnamesrv", "namesrv", &cluster.namesrv_config(), NAMESRV_HEAP_MIB)?;
-        let count = if topology == Topology::ReplicatedPair { 2 } else { 1 };
-        for id in 0..count {
-            let (config, heap_mib) = (cluster.broker_config(topology, id), options.jvm_heap / u32::from(count));
-            let pid = cluster.start_server("mqbroker", &format!("broker-{id}"), &config, heap_mib)?;
-            cluster.broker_pids.push(pid.to_string());
+        if let Some(namesrv) = cluster.servers.namesrv()? {
+            cluster.start_server(namesrv)?;
         }
-        cluster.await_first_message()?;
+        cluster.start_brokers()?;
         Ok(cluster)
     }
 
-    /// Runs `mqbench` with these arguments and returns its report.
-    pub(super) fn mqbench(&self, arguments: &str) -> Result<Value, String> {
-        let mut command = self.ringmq_command("mqbench");
-        command.args(arguments.split_whitespace()).args(["--output", "json"]);
-        command.args(["--namesrv", &self.namesrv(), "--pid", &self.broker_pids.join(",")]);
-        let output = self.sandbox.output(&mut command);
-        let output = output.map_err(|error| format!("cannot run mqbench: {error}"))?;
-        if !output.status.success() {
-            let message = String::from_utf8_lossy(&output.stderr);
-            return Err(format!(
-                "mqbench {arguments} failed with {}: {}",
-                output.status,
-                message.trim()
-            ));
+    /// Empties the page cache of the cloud disk. Apache maps its files, so their pages stay as long as it runs.
+    pub(super) fn restart_with_empty_cache(&mut self) -> Result<(), String> {
+        for pid in std::mem::take(&mut self.broker_pids) {
+            let stopped = self.sandbox.terminate(pid);
+            stopped.map_err(|error| format!("cannot stop the broker: {error}"))?;
         }
-        serde_json::from_slice(&output.stdout).map_err(|error| format!("mqbench {arguments} printed no JSON: {error}"))
+        self.disk.iter().try_for_each(CloudDisk::remount)?;
+        self.start_brokers()
     }
 
-    /// Saves a report, if `--reports` was given.
-    pub(super) fn keep(&self, kind: &str, report: &Value) -> Result<(), String> {
-        let Some((directory, name)) = self.reports else {
-            return Ok(());
-        };
-        let path = directory.join(format!("{name}-{kind}.json"));
-        let written = fs::create_dir_all(directory).and_then(|()| fs::write(&path, format!("{report:#}\n")));
-        written.map_err(|error| format!("cannot write {}: {error}; correct --reports", path.display()))
+    /// Writes the dirty pages of the stores, so that the next measurement does not pay for earlier load.
+    pub(super) fn sync(&self) -> Result<(), String> {
+        let mut sync = Command::new("sync");
+        output_of("sync", sync.arg("-f").arg(&self.servers.data).output()).map(drop)
     }
 
-    fn namesrv(&self) -> String {
-        format!("127.0.0.1:{}", self.first_port)
+    /// Creates the topic of the minimal client, and waits until all its queues accept messages.
+    pub(super) fn create_topic(&self, queues: u16) -> Result<(), String> {
+        retry(|| self.minimal_client(&format!("create --queues {queues}")).map(drop))
     }
 
-    fn namesrv_config(&self) -> String {
-        let kv_config = self.sandbox.directory().join("kv.json");
-        let port = self.first_port;
-        format!(
-            "bindAddress=127.0.0.1\nlistenPort={port}\nkvConfigPath={}\n",
-            kv_config.display()
+    /// Creates a topic with `mqbench`, and waits until it has a route and accepts a message.
+    pub(super) fn create_routed_topic(&self, arguments: &str) -> Result<(), String> {
+        retry(
+            || match self.mqbench(&format!("produce {arguments} --connections 1 --quantity 1"))? {
+                report if report["messages"] == 1 => Ok(()),
+                report => Err(report["errors_by_cause"].to_string()),
+            },
         )
     }
 
-    fn broker_config(&self, topology: Topology, id: u16) -> String {
-        // Without inSyncReplicas=2, Apache's SYNC_MASTER does not wait for its slave.
-        let mode = match (topology, id) {
-            (Topology::AsyncFlush, _) => "brokerRole=ASYNC_MASTER\nflushDiskType=ASYNC_FLUSH",
-            (Topology::SyncFlush, _) => "brokerRole=ASYNC_MASTER\nflushDiskType=SYNC_FLUSH",
-            (Topology::ReplicatedPair, 0) => "brokerRole=SYNC_MASTER\nflushDiskType=ASYNC_FLUSH\ninSyncReplicas=2",
-            (Topology::ReplicatedPair, _) => "brokerRole=SLAVE\nflushDiskType=ASYNC_FLUSH",
-        };
-        let port = self.first_port + 3 + 4 * id;
-        format!(
-            "brokerClusterName=bench\nbrokerName=bench\nbrokerId={id}\n{mode}\nnamesrvAddr={}\n\
-             bindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nlistenPort={port}\nhaListenPort={}\n\
-             storePathRootDir={}\n{PULL_LIMITS}",
-            self.namesrv(),
-            port + 1,
-            self.sandbox.directory().join(format!("store-{id}")).display(),
-        )
+    pub(super) fn minimal_client(&self, arguments: &str) -> Result<Value, String> {
+        let mut command = Command::new(&self.servers.programs.minimal_client);
+        command.arg(match self.servers.case.broker {
+            Broker::Ringmq | Broker::Apache => "rocketmq",
+            Broker::Kafka => "kafka",
+            Broker::Nats => "nats",
+        });
+        command.args(arguments.split_whitespace()).args(["--pid", &self.pids()]);
+        command.args(["--port", &self.servers.broker_port(0).to_string()]);
+        self.report_of(&format!("minimal-client {arguments}"), &mut command)
     }
 
-    /// Starts a server, waits for its `boot success`, and returns its process id.
-    fn start_server(&mut self, program: &str, name: &str, config: &str, heap_mib: u32) -> Result<u32, String> {
+    pub(super) fn mqbench(&self, arguments: &str) -> Result<Value, String> {
+        let mut command = self.servers.programs.ringmq("mqbench");
+        command.args(arguments.split_whitespace()).args(["--output", "json"]);
+        command.args(["--namesrv", &self.servers.namesrv_address(), "--pid", &self.pids()]);
+        self.report_of(&format!("mqbench {arguments}"), &mut command)
+    }
+
+    pub(super) fn java_client(&self, mode: &str, warmup_s: u32, seconds: u32) -> Result<Value, String> {
+        let class_path = self.servers.programs.java_class_path();
+        let mut java = self.servers.java(class_path, "", JAVA_CLIENT_HEAP_MIB);
+        java.args([
+            "ringmq.bench.ClientLoad",
+            mode,
+            &self.servers.namesrv_address(),
+            &self.pids(),
+        ]);
+        java.args([warmup_s, seconds].map(|time| time.to_string()));
+        self.report_of("the Java client", &mut java)
+    }
+
+    pub(super) fn mqadmin(&self, arguments: &str) -> Result<(), String> {
+        let mut command = self.servers.programs.ringmq("mqadmin");
+        command.args(arguments.split_whitespace());
+        command.args(["-n", &self.servers.namesrv_address(), "-c", CLUSTER]);
+        output_of(&format!("mqadmin {arguments}"), self.sandbox.output(&mut command)).map(drop)
+    }
+
+    fn report_of(&self, name: &str, command: &mut Command) -> Result<Value, String> {
+        let output = output_of(name, self.sandbox.output(command))?;
+        serde_json::from_slice(&output).map_err(|error| format!("{name} printed no JSON: {error}"))
+    }
+
+    fn pids(&self) -> String {
+        let pids: Vec<String> = self.broker_pids.iter().map(u32::to_string).collect();
+        pids.join(",")
+    }
+
+    fn start_brokers(&mut self) -> Result<(), String> {
+        for broker in self.servers.brokers()? {
+            let pid = self.start_server(broker)?;
+            self.broker_pids.push(pid);
+            self.disk.iter().try_for_each(|disk| disk.throttle(pid))?;
+        }
+        match self.servers.case.broker {
+            // `boot success` comes before the broker is registered, and before its slave has connected.
+            Broker::Ringmq | Broker::Apache => self.create_routed_topic("--topic ready --queues 1"),
+            Broker::Kafka | Broker::Nats => Ok(()),
+        }
+    }
+
+    /// Waits until the server has started, and returns its process id.
+    fn start_server(&mut self, mut server: Server) -> Result<u32, String> {
+        let name = &server.name;
         let failed = |error| format!("cannot start {name}: {error}");
-        let [config_path, log_path] =
-            ["conf", "log"].map(|kind| self.sandbox.directory().join(format!("{name}.{kind}")));
-        fs::write(&config_path, config).map_err(failed)?;
+        let log_path = self.servers.home.join(format!("{name}.log"));
         let log = File::create(&log_path).map_err(failed)?;
-        let mut command = match (self.broker, &self.programs.apache_jars) {
-            (Broker::Apache, Some(jars)) => apache_command(jars, program, self.sandbox.directory(), heap_mib),
-            _ => self.ringmq_command(program),
-        };
-        command.env_remove("NAMESRV_ADDR").arg("-c").arg(config_path);
-        command.stdout(log.try_clone().map_err(failed)?).stderr(log);
-        let server = self.sandbox.spawn(&mut command).map_err(failed)?;
+        server.command.env_remove("NAMESRV_ADDR");
+        server.command.stdout(log.try_clone().map_err(failed)?).stderr(log);
+        let process = self.sandbox.spawn(&mut server.command).map_err(failed)?;
+        let listens = || TcpStream::connect((Ipv4Addr::LOCALHOST, self.servers.broker_port(0))).is_ok();
         let deadline = Instant::now() + START_LIMIT;
         loop {
-            let exited = server.try_wait().map_err(failed)?.is_some();
+            let exited = process.try_wait().map_err(failed)?.is_some();
             let output = fs::read_to_string(&log_path).unwrap_or_default();
-            if output.contains("boot success") {
-                return Ok(server.id());
+            if server.ready_text.map_or_else(listens, |text| output.contains(text)) {
+                return Ok(process.id());
             }
             if exited || Instant::now() > deadline {
-                return Err(format!("{name} did not start; its output:\n{output}"));
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-    }
-
-    fn ringmq_command(&self, program: &str) -> Command {
-        let mut command = Command::new(self.programs.directory.join(program));
-        // These belong to the user's own cluster.
-        for variable in ["RINGMQ_TLS", "RINGMQ_ACCESS_KEY", "RINGMQ_SECRET_KEY"] {
-            command.env_remove(variable);
-        }
-        command
-    }
-
-    /// `boot success` comes before the broker is registered, and before its slave has connected.
-    fn await_first_message(&self) -> Result<(), String> {
-        let deadline = Instant::now() + START_LIMIT;
-        loop {
-            let problem = match self.mqbench("produce --topic ready --queues 1 --connections 1 --quantity 1") {
-                Ok(report) if report["messages"] == 1 => return Ok(()),
-                Ok(report) => report["errors_by_cause"].to_string(),
-                Err(error) => error,
-            };
-            if Instant::now() > deadline {
-                return Err(format!(
-                    "the broker accepted no message within {START_LIMIT:?}: {problem}"
-                ));
+                return Err(format!("{name} did not start\n{output}"));
             }
             std::thread::sleep(POLL_INTERVAL);
         }
     }
 }
 
-fn create_sandbox(options: &Options) -> Result<Sandbox, String> {
-    let parent: PathBuf = options.data.clone().unwrap_or_else(|| programs::target().join("bench"));
+/// Returns the standard output of a program that succeeded.
+pub(super) fn output_of(name: &str, output: std::io::Result<Output>) -> Result<Vec<u8>, String> {
+    let output = output.map_err(|error| format!("cannot run {name}: {error}"))?;
+    if output.status.success() {
+        return Ok(output.stdout);
+    }
+    let message = String::from_utf8_lossy(&output.stderr);
+    Err(format!("{name} failed with {}: {}", output.status, message.trim()))
+}
+
+pub(super) fn create_sandbox(options: &Options) -> Result<Sandbox, String> {
+    let parent = options.data.clone().unwrap_or_else(|| run::target().join("bench"));
     let directory = parent.join(format!("ringmq-bench-{}", std::process::id()));
     let created = fs::create_dir_all(&parent).and_then(|()| Sandbox::create(std::path::absolute(&directory)?));
     created.map_err(|error| format!("cannot create {}: {error}; choose another --data", directory.display()))
 }
 
-fn apache_command(jars: &Path, program: &str, home: &Path, heap_mib: u32) -> Command {
-    let class = match program {
-        "mqnamesrv" => "org.apache.rocketmq.namesrv.NamesrvStartup",
-        _ => "org.apache.rocketmq.broker.BrokerStartup",
-    };
-    let mut java = Command::new("java");
-    java.env("ROCKETMQ_HOME", home).args(JVM_FLAGS.split_whitespace());
-    java.args([format!("-Xms{heap_mib}m"), format!("-Xmx{heap_mib}m")]);
-    // Apache writes its logs below the home directory.
-    java.arg(format!("-Duser.home={}", home.display()));
-    java.arg("-cp").arg(jars.join("*")).arg(class);
-    java
+fn retry(send: impl Fn() -> Result<(), String>) -> Result<(), String> {
+    let deadline = Instant::now() + START_LIMIT;
+    while let Err(problem) = send() {
+        if Instant::now() > deadline {
+            return Err(format!(
+                "the broker accepted no message within {START_LIMIT:?}: {problem}"
+            ));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
 }
 
 /// Returns the first of [`PORTS`] free ports in a row.

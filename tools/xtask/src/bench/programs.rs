@@ -1,54 +1,128 @@
-//! Builds or finds RingMQ's programs and Apache RocketMQ's jars.
+//! Builds, downloads or finds the programs that the selected measurements need. Downloads go to `target/clients`.
 
+use super::rows::{Case, Row};
 use super::{Broker, Options};
 use crate::run;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const PROGRAMS: [&str; 3] = ["mqnamesrv", "mqbroker", "mqbench"];
+const PROGRAMS: [&str; 4] = ["mqnamesrv", "mqbroker", "mqbench", "mqadmin"];
+const NATS_MODULE: &str = "github.com/nats-io/nats-server/v2";
+const NATS_VERSION: &str = "2.15.3";
 
+/// A path is empty if no selected measurement needs it.
+#[derive(Default)]
 pub(super) struct Programs {
-    pub(super) directory: PathBuf,
-    /// Absent if Apache is not measured.
-    pub(super) apache_jars: Option<PathBuf>,
+    pub(super) ringmq_directory: PathBuf,
+    pub(super) minimal_client: PathBuf,
+    pub(super) apache_jars: PathBuf,
+    /// The Maven output with the load of the Java client and with Apache's proxy.
+    pub(super) java_build: PathBuf,
+    pub(super) kafka_jars: PathBuf,
+    pub(super) nats_server: PathBuf,
 }
 
 impl Programs {
-    pub(super) fn prepare(options: &Options) -> Result<Programs, String> {
-        // The jars come first, so that a missing Java is reported before the long build.
-        let wants_apache = options.brokers.contains(&Broker::Apache);
-        let apache_jars = wants_apache.then(|| apache_jars(options)).transpose()?;
-        let directory = options.programs.clone().map_or_else(build, Ok)?;
-        match PROGRAMS.iter().find(|name| !directory.join(name).is_file()) {
-            Some(name) => Err(format!(
-                "{} does not contain {name}; correct --programs or RINGMQ_BIN_DIR, or omit both to build the programs",
-                directory.display()
-            )),
-            None => Ok(Programs { directory, apache_jars }),
+    /// The downloads come first, so that a missing tool is reported before the long build.
+    pub(super) fn prepare(options: &Options, cases: &[Case]) -> Result<Programs, String> {
+        let measures = |broker| cases.iter().any(|case| case.broker == broker);
+        let needs_java_build =
+            |case: &Case| case.row.needs_java_client() || (case.row, case.broker) == (Row::Grpc, Broker::Apache);
+        let mut programs = Programs::default();
+        if cases.iter().any(|case| case.broker.is_jvm() || needs_java_build(case)) {
+            require("java", "-version", "Java 17")?;
         }
+        if measures(Broker::Nats) {
+            programs.nats_server = install_nats()?;
+        }
+        if measures(Broker::Apache) {
+            programs.apache_jars = apache_jars(options)?;
+        }
+        if measures(Broker::Kafka) {
+            programs.kafka_jars = build_maven("bench/peers/kafka", "bench-kafka")?.join("lib");
+        }
+        if cases.iter().any(needs_java_build) {
+            programs.java_build = build_maven("bench/peers/rocketmq", "bench-rocketmq")?;
+        }
+        if cases.iter().any(|case| case.row.needs_minimal_client()) {
+            programs.minimal_client = minimal_client(options)?;
+        }
+        if measures(Broker::Ringmq) || measures(Broker::Apache) {
+            programs.ringmq_directory = ringmq_directory(options)?;
+        }
+        Ok(programs)
+    }
+
+    /// The names and versions of the servers and of the Java client.
+    pub(super) fn versions(&self) -> Vec<String> {
+        let is_needed = |path: &Path| !path.as_os_str().is_empty();
+        let ringmq = is_needed(&self.ringmq_directory).then(|| {
+            let output = self.ringmq("mqbroker").arg("--version").output().ok()?;
+            Some(String::from_utf8_lossy(&output.stdout).trim().replace("mqbroker ", ""))
+        });
+        let client = is_needed(&self.java_build).then(|| jar_version(&self.java_build.join("lib"), "rocketmq-client-"));
+        let versions = [
+            ("RingMQ", ringmq.flatten()),
+            ("Apache RocketMQ", jar_version(&self.apache_jars, "rocketmq-broker-")),
+            ("Kafka", jar_version(&self.kafka_jars, "kafka-clients-")),
+            ("NATS", is_needed(&self.nats_server).then(|| NATS_VERSION.to_owned())),
+            ("Java client", client.flatten()),
+        ];
+        let describe = |(name, version): (&str, Option<String>)| Some(format!("{name} {}", version?));
+        versions.into_iter().filter_map(describe).collect()
+    }
+
+    pub(super) fn ringmq(&self, program: &str) -> Command {
+        let mut command = Command::new(self.ringmq_directory.join(program));
+        // These belong to the user's own cluster.
+        for variable in ["RINGMQ_TLS", "RINGMQ_ACCESS_KEY", "RINGMQ_SECRET_KEY"] {
+            command.env_remove(variable);
+        }
+        command
+    }
+
+    /// The jar of [`Programs::java_build`] and its dependencies.
+    pub(super) fn java_class_path(&self) -> String {
+        format!("{0}/*:{0}/lib/*", self.java_build.display())
     }
 }
 
-/// The directory in which Cargo builds, when it runs in the workspace.
-pub(super) fn target() -> PathBuf {
-    run::workspace().join(run::target())
+fn ringmq_directory(options: &Options) -> Result<PathBuf, String> {
+    let directory = options
+        .programs
+        .clone()
+        .map_or_else(|| build("ringmq", &PROGRAMS), Ok)?;
+    match PROGRAMS.iter().find(|name| !directory.join(name).is_file()) {
+        Some(name) => Err(format!(
+            "{} does not contain {name}; correct --programs or RINGMQ_BIN_DIR, or omit both to build the programs",
+            directory.display()
+        )),
+        None => Ok(directory),
+    }
 }
 
-fn build() -> Result<PathBuf, String> {
+fn minimal_client(options: &Options) -> Result<PathBuf, String> {
+    match &options.minimal_client {
+        Some(file) => file.canonicalize().map_err(run::failed_to("find", file)),
+        None => Ok(build("peers", &["minimal-client"])?.join("minimal-client")),
+    }
+}
+
+fn build(package: &str, programs: &[&str]) -> Result<PathBuf, String> {
     let mut cargo = run::command("cargo");
-    cargo.args(["build", "--release", "--package", "ringmq"]);
-    cargo.args(PROGRAMS.iter().flat_map(|name| ["--bin", name]));
+    cargo.args(["build", "--release", "--package", package]);
+    cargo.args(programs.iter().flat_map(|name| ["--bin", name]));
     execute(&mut cargo)?;
-    Ok(target().join("release"))
+    Ok(run::target().join("release"))
 }
 
+/// Uses the same Maven project and directory as the system tests, so the jars are downloaded only once.
 fn apache_jars(options: &Options) -> Result<PathBuf, String> {
-    if !run::succeeds("java", &["-version"]) {
-        return Err("java is not installed; install Java 17, or pass --brokers ringmq".to_owned());
-    }
-    let directory = options.apache_lib.clone().map_or_else(download, Ok)?;
-    let mut files = std::fs::read_dir(&directory).into_iter().flatten().flatten();
-    if !files.any(|file| file.file_name().to_string_lossy().starts_with("rocketmq-broker-")) {
+    let directory = match &options.apache_lib {
+        Some(directory) => directory.clone(),
+        None => build_maven("tests/apache/migration", "apache")?.join("lib"),
+    };
+    if jar_version(&directory, "rocketmq-broker-").is_none() {
         return Err(format!(
             "{} has no rocketmq-broker jar; correct --apache-lib or RINGMQ_APACHE_LIB, or omit both to download the jars",
             directory.display()
@@ -57,23 +131,60 @@ fn apache_jars(options: &Options) -> Result<PathBuf, String> {
     Ok(directory)
 }
 
-/// Uses the same Maven project and directory as the system tests, so the jars are downloaded only once.
-fn download() -> Result<PathBuf, String> {
-    let project = run::workspace().join("tests/apache/migration/pom.xml");
-    let output = target().join("clients/apache");
-    let modified = |path: &Path| path.metadata().and_then(|metadata| metadata.modified()).ok();
+fn jar_version(directory: &Path, prefix: &str) -> Option<String> {
+    std::fs::read_dir(directory).ok()?.flatten().find_map(|file| {
+        let name = file.file_name().into_string().ok()?;
+        let version = name.strip_prefix(prefix)?.strip_suffix(".jar")?;
+        version
+            .starts_with(|first: char| first.is_ascii_digit())
+            .then(|| version.to_owned())
+    })
+}
+
+/// Returns a directory with `NAME.jar`, and with its dependencies in `lib`.
+fn build_maven(project: &str, name: &str) -> Result<PathBuf, String> {
+    let (project, output) = (run::workspace().join(project), run::target().join("clients").join(name));
     // Maven writes this jar before it copies the others, so a failed download must remove it.
-    let marker = output.join("apache.jar");
-    if modified(&marker) < modified(&project) || !output.join("lib").is_dir() {
-        if !run::succeeds("mvn", &["--version"]) {
-            return Err("mvn is not installed; install Maven, or pass Apache's jars with --apache-lib".to_owned());
-        }
+    let marker = output.join(format!("{name}.jar"));
+    if last_change(&marker) < last_change(&project) || !output.join("lib").is_dir() {
+        require("mvn", "--version", "Maven")?;
+        // Jars of an earlier version must not stay on the class path. The directory may be missing.
+        drop(std::fs::remove_dir_all(&output));
         let mut maven = Command::new("mvn");
-        maven.args(["-q", "-B", "-f"]).arg(project);
+        maven.args(["-q", "-B", "-f"]).arg(project.join("pom.xml"));
         maven.arg(format!("-Dbuild.dir={}", output.display())).arg("package");
         execute(&mut maven).inspect_err(|_error| drop(std::fs::remove_file(&marker)))?;
     }
-    Ok(output.join("lib"))
+    Ok(output)
+}
+
+/// The time at which a file, or any file in a directory, was last modified.
+fn last_change(path: &Path) -> Option<std::time::SystemTime> {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.flatten().filter_map(|entry| last_change(&entry.path())).max(),
+        Err(_not_a_directory) => path.metadata().and_then(|metadata| metadata.modified()).ok(),
+    }
+}
+
+fn install_nats() -> Result<PathBuf, String> {
+    let directory = run::target().join(format!("clients/nats-v{NATS_VERSION}"));
+    let server = directory.join("nats-server");
+    if !server.is_file() {
+        require("go", "version", "Go")?;
+        let mut go = Command::new("go");
+        go.args(["install", &format!("{NATS_MODULE}@v{NATS_VERSION}")]);
+        execute(go.env("GOBIN", directory))?;
+    }
+    Ok(server)
+}
+
+fn require(program: &str, version_argument: &str, product: &str) -> Result<(), String> {
+    if run::succeeds(program, &[version_argument]) {
+        return Ok(());
+    }
+    Err(format!(
+        "{program} is not installed; install {product}, or select --brokers and --rows that do not need it"
+    ))
 }
 
 /// Runs a build command with all of its output on standard error.

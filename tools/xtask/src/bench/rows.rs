@@ -1,15 +1,10 @@
-//! The workloads of the table, as `mqbench` commands.
+//! The rows that can be measured, the brokers that each applies to, and the order of a round.
 
-use super::cluster::{Cluster, Topology};
-use super::table::Metric;
-use super::{Broker, Options};
-use serde_json::Value;
-use std::time::{Duration, Instant};
+use super::{Broker, Options, cpus, name_of};
+use clap::ValueEnum;
+use std::fmt;
 
-const RATE_UNIT: &str = "thousand messages/s";
-const CPU_UNIT: &str = "µs per message";
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Row {
     /// 64 producers, 1 message in flight each.
     Single,
@@ -17,7 +12,7 @@ pub(super) enum Row {
     InFlight,
     /// Batches of 1,000 on 8 connections.
     Batch,
-    /// 64 producers with SYNC_FLUSH.
+    /// 64 producers, with an fsync before each response.
     Fsync,
     /// A backlog of batches, 1 MB per pull.
     BacklogLarge,
@@ -25,186 +20,178 @@ pub(super) enum Row {
     BacklogSmall,
     /// A backlog in 8 of 256 busy queues.
     BacklogSparse,
-    /// The production mix on a master and its slave.
+    /// Percentiles of the send latency at a fixed rate.
+    Latency,
+    /// The production mix on a master and its slave (RingMQ and Apache).
     Mix,
+    /// Send, receive and acknowledge over gRPC (RingMQ and Apache).
+    Grpc,
+    /// 64 producers with SYNC_FLUSH on a modeled cloud disk (RingMQ and Apache; needs root).
+    CloudFsync,
+    /// A backlog in 8 of 80 queues, read from a modeled cloud disk (RingMQ and Apache; needs root).
+    CloudBacklog,
+    /// 64 threads that send through Apache's Java client (RingMQ and Apache).
+    JavaSend,
+    /// The same, with a push consumer (RingMQ and Apache).
+    JavaE2e,
+    /// Pipelined sends for each value of --cores (RingMQ).
+    Cores,
+    /// A tenant's latency beside another that sends 10 times its quota (RingMQ).
+    Quota,
 }
-
-/// A value is absent if the broker met the objective at no rate.
-type Values = Vec<(Metric, Option<f64>)>;
 
 impl Row {
-    pub(super) fn topology(self) -> Topology {
+    pub(super) fn label(self) -> &'static str {
         match self {
-            Row::Fsync => Topology::SyncFlush,
-            Row::Mix => Topology::ReplicatedPair,
-            _ => Topology::AsyncFlush,
+            Row::Single => "64 producers, 1 message in flight each",
+            Row::InFlight => "64 producers, 16 messages in flight each",
+            Row::Batch => "Batch sends",
+            Row::Fsync | Row::CloudFsync => "64 producers, fsync before each response",
+            Row::BacklogLarge => "Backlog, 1 MB per pull",
+            Row::BacklogSmall => "Backlog, 32 messages per pull",
+            Row::BacklogSparse => "Backlog in 8 of 256 busy queues",
+            Row::Latency => "Send latency",
+            Row::Mix => "Production mix",
+            Row::Grpc => "Send, receive and acknowledge",
+            Row::CloudBacklog => "Backlog in 8 of 80 queues, from disk",
+            Row::JavaSend => "64 threads, synchronous sends",
+            Row::JavaE2e => "64 threads and a push consumer",
+            Row::Cores => "Cores",
+            Row::Quota => "Quota",
         }
     }
 
-    pub(super) fn measure(self, options: &Options, cluster: &Cluster) -> Result<Values, String> {
-        let load = Load { options, cluster };
-        let (label, rate) = match self {
-            Row::Single => ("64 producers, 1 message in flight each", load.send("--connections 64")?),
-            Row::InFlight => (
-                "64 producers, 16 messages in flight each",
-                load.send("--connections 64 --depth 16")?,
-            ),
-            Row::Batch => ("Batch sends", load.send("--connections 8 --batch 1000")?),
-            Row::Fsync => (
-                "64 producers, fsync before each response",
-                load.send("--connections 64")?,
-            ),
-            Row::BacklogLarge => (
-                "Backlog, 1 MB per pull",
-                load.read_backlog("--connections 8 --batch 1000", 1024)?,
-            ),
-            Row::BacklogSmall => ("Backlog, 32 messages per pull", load.read_backlog("--depth 4", 32)?),
-            Row::BacklogSparse => (
-                "Backlog in 8 of 256 busy queues",
-                load.read_backlog("--depth 4 --topics 32", 32)?,
-            ),
-            Row::Mix => return load.mix(),
-        };
-        Ok(vec![(Metric::new(label, RATE_UNIT), Some(rate / 1000.0))])
-    }
-}
-
-struct Load<'a> {
-    options: &'a Options,
-    cluster: &'a Cluster<'a>,
-}
-
-impl Load<'_> {
-    fn warmup_s(&self) -> u32 {
-        match self.cluster.broker {
-            Broker::Ringmq => self.options.warmup,
-            Broker::Apache => self.options.warmup + self.options.jvm_warmup,
-        }
+    pub(super) fn needs_cloud_disk(self) -> bool {
+        matches!(self, Row::CloudFsync | Row::CloudBacklog)
     }
 
-    /// Runs `mqbench`, keeps the report as `kind`, and shows its errors.
-    fn run(&self, kind: &str, arguments: &str) -> Result<Value, String> {
-        eprintln!("  mqbench {arguments}");
-        let report = self.cluster.mqbench(arguments)?;
-        self.cluster.keep(kind, &report)?;
-        // Rates count only SEND_OK, so a broker that rejects some requests as busy still has a valid result.
-        if let Some(errors) = report["errors"].as_u64().filter(|errors| *errors > 0) {
-            let causes = report["errors_by_cause"].as_object();
-            let most_frequent = causes.and_then(|causes| causes.iter().max_by_key(|(_cause, count)| count.as_u64()));
-            let cause = most_frequent.map_or("", |(cause, _count)| cause);
-            eprintln!("  warning: {errors} errors, such as: {cause}");
-        }
-        Ok(report)
+    pub(super) fn needs_fsync(self) -> bool {
+        matches!(self, Row::Fsync | Row::CloudFsync)
     }
 
-    /// Returns the messages per second of a closed loop.
-    fn send(&self, arguments: &str) -> Result<f64, String> {
-        let (warmup, seconds) = (self.warmup_s(), self.options.seconds);
-        let report = self.run(
-            "send",
-            &format!("produce {arguments} --warmup {warmup} --duration {seconds}"),
-        )?;
-        number(&report, "/messages_per_second")
+    pub(super) fn needs_java_client(self) -> bool {
+        matches!(self, Row::JavaSend | Row::JavaE2e)
     }
 
-    /// Writes a backlog, reads its first topic repeatedly, and returns the messages read per second.
-    fn read_backlog(&self, send_arguments: &str, pull_max: u32) -> Result<f64, String> {
-        self.run(
-            "fill",
-            &format!("produce {send_arguments} --quantity {}", self.options.backlog),
-        )?;
-        let arguments = format!("catch-up --connections 8 --pull-max {pull_max}");
-        eprintln!("  mqbench {arguments}");
-        self.read_repeatedly(&arguments, self.warmup_s())?;
-        self.read_repeatedly(&arguments, self.options.seconds)
+    pub(super) fn needs_minimal_client(self) -> bool {
+        !matches!(self, Row::Mix | Row::Grpc | Row::Quota) && !self.needs_java_client()
     }
 
-    /// One pass can take less than 0.1 s, which is too short to measure.
-    fn read_repeatedly(&self, arguments: &str, seconds: u32) -> Result<f64, String> {
-        let deadline = Instant::now() + Duration::from_secs(seconds.into());
-        let (mut messages, mut reading_s) = (0.0, 0.0);
-        loop {
-            let report = self.cluster.mqbench(arguments)?;
-            messages += number(&report, "/messages")?;
-            reading_s += number(&report, "/seconds")?;
-            if Instant::now() >= deadline {
-                self.cluster.keep("last-pass", &report)?;
-                return Ok(messages / reading_s);
+    fn applies_to(self, broker: Broker) -> bool {
+        match self {
+            Row::Cores | Row::Quota => broker == Broker::Ringmq,
+            _ if self.needs_cloud_disk() || !self.needs_minimal_client() => {
+                matches!(broker, Broker::Ringmq | Broker::Apache)
             }
+            _ => true,
+        }
+    }
+}
+
+/// One measurement of a round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Case {
+    pub(super) row: Row,
+    pub(super) broker: Broker,
+    /// RingMQ's `cores`, where it differs from the default.
+    pub(super) cores: Option<u16>,
+}
+
+impl Case {
+    /// A broker inherits the disk activity of the one before it, so their order rotates from round to round.
+    pub(super) fn selected(options: &Options, round: u32) -> Vec<Case> {
+        let rows = Row::value_variants().iter().copied();
+        let rows = rows.filter(|row| options.rows.is_empty() || options.rows.contains(row));
+        let cases_of = |row: Row| {
+            let cores = match row {
+                Row::Cores => core_counts(options).into_iter().map(Some).collect(),
+                _ => vec![None],
+            };
+            let brokers = options.brokers.iter().filter(|broker| row.applies_to(**broker));
+            let cases = brokers.flat_map(|&broker| cores.iter().map(move |&cores| Case { row, broker, cores }));
+            let mut cases: Vec<Case> = cases.collect();
+            let shift = (round as usize - 1) % cases.len().max(1);
+            cases.rotate_left(shift);
+            cases
+        };
+        rows.flat_map(cases_of).collect()
+    }
+
+    /// The seconds of load that a JVM gets before the usual warm-up.
+    pub(super) fn jvm_warmup_s(self, options: &Options) -> u32 {
+        if self.broker.is_jvm() || self.row.needs_java_client() {
+            options.jvm_warmup
+        } else {
+            0
         }
     }
 
-    /// CPU per message falls as the rate rises, so the brokers are also compared at one common rate.
-    fn mix(&self) -> Result<Values, String> {
-        let Options {
-            mix_rate,
-            seconds,
-            search_seconds,
-            ..
-        } = self.options;
-        // The lagging group starts after 3.5 s.
-        let warmup = self.warmup_s().max(4);
-        let fixed = self.run(
-            "fixed",
-            &format!("mix --rate {mix_rate} --warmup {warmup} --duration {seconds}"),
-        )?;
-        let first_rate = 4 * mix_rate;
-        let search = self.run(
-            "search",
-            &format!("mix --search --rate {first_rate} --time-limit {search_seconds}"),
-        )?;
-        let best = best_step(&search["sweep"]);
-        let of_best = |field: &str| best.and_then(|step| step[field].as_f64());
-        let at_fixed_rate =
-            |name: &str, unit| Metric::new(&format!("Production mix at {mix_rate} messages/s: {name}"), unit);
-        Ok(vec![
-            (
-                Metric::new(
-                    "Production mix, replicated: highest rate with p99 under 50 ms",
-                    RATE_UNIT,
-                ),
-                of_best("rate").map(|rate| rate / 1000.0),
-            ),
-            (
-                Metric::new("Production mix at that rate: CPU of both brokers", CPU_UNIT),
-                of_best("server_cpu_us_per_message"),
-            ),
-            (
-                at_fixed_rate("CPU of both brokers", CPU_UNIT),
-                Some(number(&fixed, "/server/cpu_us_per_message")?),
-            ),
-            (
-                at_fixed_rate("end-to-end p99", "ms"),
-                Some(number(&fixed, "/delivery_ms/p99")?),
-            ),
-        ])
+    /// The start-up times and fill rates are those of a machine with two CPUs.
+    pub(super) fn estimate_s(self, options: &Options) -> u64 {
+        let (start_s, fill_rate) = if self.broker.is_jvm() {
+            (15, 12_000)
+        } else {
+            (2, 50_000)
+        };
+        let (warmup_s, seconds) = (u64::from(options.warmup), u64::from(options.seconds));
+        let long_s = u64::from(latency_seconds(options));
+        let further_s = match self.row {
+            Row::BacklogSmall | Row::BacklogSparse => options.backlog / fill_rate,
+            Row::CloudBacklog => options.backlog / fill_rate + 2 * start_s,
+            Row::Latency => long_s - seconds,
+            Row::Mix => u64::from(options.search_seconds) + start_s,
+            Row::Grpc => 20,
+            Row::Quota => 3 * (warmup_s + long_s) - seconds,
+            _ => 3,
+        };
+        start_s + u64::from(self.jvm_warmup_s(options)) + warmup_s + seconds + further_s
     }
 }
 
-/// Shows the steps of a search, and returns the one with the highest rate that met the objective.
-fn best_step(sweep: &Value) -> Option<&Value> {
-    let steps = sweep["steps"].as_array()?;
-    for step in steps {
-        let (rate, p99_ms) = (&step["rate"], &step["p99_ms"]);
-        eprintln!(
-            "    {rate} messages/s: p99 {p99_ms} ms, {}",
-            step["why"].as_str().unwrap_or("passed")
+impl fmt::Display for Case {
+    fn fmt(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
+        let cores = self.cores.map_or_else(String::new, |cores| format!("-{cores}"));
+        write!(formatter, "{}{cores}-{}", name_of(&self.row), name_of(&self.broker))
+    }
+}
+
+/// High percentiles need more samples than a rate does.
+pub(super) fn latency_seconds(options: &Options) -> u32 {
+    4 * options.seconds
+}
+
+pub(super) fn core_counts(options: &Options) -> Vec<u16> {
+    if !options.cores.is_empty() {
+        return options.cores.clone();
+    }
+    let all = cpus().min(1024);
+    let powers = (0..10).map(|exponent| 1 << exponent);
+    powers.take_while(|cores| *cores < all).chain([all]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser;
+
+    #[derive(Parser)]
+    struct Arguments {
+        #[command(flatten)]
+        options: Options,
+    }
+
+    fn round(arguments: &str, number: u32) -> String {
+        let options = Arguments::parse_from(format!("bench {arguments}").split(' ')).options;
+        let names: Vec<String> = Case::selected(&options, number).iter().map(Case::to_string).collect();
+        names.join(" ")
+    }
+
+    #[test]
+    fn the_order_rotates_among_the_brokers_that_a_row_applies_to() {
+        assert_eq!(
+            round("--rows mix,single,cores --cores 1,8", 2),
+            "single-apache single-kafka single-nats single-ringmq mix-apache mix-ringmq cores-8-ringmq cores-1-ringmq"
         );
+        assert_eq!(round("--rows grpc,quota --brokers kafka", 2), "");
     }
-    if sweep["knee_is_certain"] == false {
-        eprintln!("  warning: the search ended before it found the limit; increase --search-seconds or --mix-rate");
-    }
-    steps
-        .iter()
-        .find(|step| step["good"] == true && step["rate"] == sweep["knee"])
-}
-
-fn number(report: &Value, pointer: &str) -> Result<f64, String> {
-    let value = report.pointer(pointer).and_then(Value::as_f64);
-    value.ok_or_else(|| {
-        format!(
-            "mqbench measured no {pointer}; its errors: {}",
-            report["errors_by_cause"]
-        )
-    })
 }

@@ -8,9 +8,18 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
-/// Reads the id of the process group, then waits. A dying server can still create a file, so the deletion is retried.
+/// The mount point of a file system that the cleanup unmounts.
+pub(super) const MOUNT_POINT: &str = "disk";
+/// A symbolic link to a cgroup that the cleanup removes.
+pub(super) const CGROUP_LINK: &str = "cgroup";
+/// Reads the id of the process group, then waits. A dying server still belongs to its cgroup and can still create a
+/// file, so the deletions are retried.
 const CLEANUP: &str = r#"
 read -r group && { read -r _; kill -s KILL -- "-$group"; } 2>/dev/null
+[ -d "$1/$2" ] && umount --lazy "$1/$2" 2>/dev/null
+for _ in 1 2 3 4 5 6 7 8 9 10; do
+    [ -d "$1/$3" ] && ! rmdir -- "$(readlink "$1/$3")" 2>/dev/null && sleep 1
+done
 rm -rf -- "$1" 2>/dev/null || { sleep 2; rm -rf -- "$1"; }
 "#;
 
@@ -27,6 +36,7 @@ impl Sandbox {
         std::fs::create_dir(&directory)?;
         let mut shell = Command::new("sh");
         shell.args(["-c", CLEANUP, "cleanup"]).arg(&directory);
+        shell.args([MOUNT_POINT, CGROUP_LINK]);
         // In its own process group, the shell does not receive the terminal's Ctrl-C.
         let cleaner = shell
             .stdin(Stdio::piped())
@@ -53,6 +63,14 @@ impl Sandbox {
             writeln!(pipe, "{}", self.processes[0].id())?;
         }
         Ok(&mut self.processes[index])
+    }
+
+    /// Sends SIGTERM to a process that was spawned, and waits for its end.
+    pub(super) fn terminate(&mut self, pid: u32) -> io::Result<()> {
+        let process = self.processes.iter_mut().find(|process| process.id() == pid);
+        let process = process.expect("the sandbox spawned this process");
+        Command::new("sh").args(["-c", &format!("kill {pid}")]).status()?;
+        process.wait().map(drop)
     }
 
     /// Runs a process to its end, in the group of those that were spawned.

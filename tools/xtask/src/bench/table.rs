@@ -1,31 +1,56 @@
-//! Collects the values of all rounds, and formats their medians as a Markdown table.
+//! Collects the values of all rounds, and formats their medians and ranges as Markdown tables.
 
 use super::Broker;
+use std::collections::BTreeSet;
 
-/// One line of the table.
+/// In the order in which they are printed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Table {
+    Throughput,
+    Cpu,
+    Latency,
+    Mix,
+    Grpc,
+    CloudDisk,
+    JavaClient,
+    Cores,
+    Quota,
+}
+
+/// One line of a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Metric {
+    table: Table,
     pub(super) label: String,
-    unit: &'static str,
+    pub(super) unit: &'static str,
 }
 
 impl Metric {
-    pub(super) fn new(label: &str, unit: &'static str) -> Metric {
+    pub(super) fn new(table: Table, label: &str, unit: &'static str) -> Metric {
         Metric {
+            table,
             label: label.to_owned(),
             unit,
         }
     }
 }
 
+/// The values of one broker in one line.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Spread {
+    pub(super) min: f64,
+    pub(super) median: f64,
+    pub(super) max: f64,
+}
+
 #[derive(Debug, Default)]
-pub(super) struct Table {
+pub(super) struct Results {
     /// In the order of their first value.
     metrics: Vec<Metric>,
     values: Vec<(Metric, Broker, Option<f64>)>,
 }
 
-impl Table {
+impl Results {
     /// Adds the result of one round. `None` means that the round had no result.
     pub(super) fn add(&mut self, metric: Metric, broker: Broker, value: Option<f64>) {
         if !self.metrics.contains(&metric) {
@@ -34,48 +59,81 @@ impl Table {
         self.values.push((metric, broker, value));
     }
 
-    /// Empty if nothing was measured.
-    pub(super) fn markdown(&self) -> String {
-        if self.metrics.is_empty() {
-            return String::new();
+    pub(super) fn tables(&self) -> BTreeSet<Table> {
+        self.metrics.iter().map(|metric| metric.table).collect()
+    }
+
+    pub(super) fn metrics(&self, table: Table) -> Vec<&Metric> {
+        self.metrics.iter().filter(|metric| metric.table == table).collect()
+    }
+
+    pub(super) fn brokers(&self, table: Table) -> BTreeSet<Broker> {
+        let entries = self.values.iter().filter(|entry| entry.0.table == table);
+        entries.map(|entry| entry.1).collect()
+    }
+
+    pub(super) fn spread(&self, metric: &Metric, broker: Broker) -> Option<Spread> {
+        let mut values: Vec<f64> = self.rounds(metric, broker).into_iter().flatten().collect();
+        values.sort_by(f64::total_cmp);
+        Some(Spread {
+            min: *values.first()?,
+            median: f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2]),
+            max: *values.last()?,
+        })
+    }
+
+    /// A unit that all lines share heads the first column, instead of having its own.
+    pub(super) fn markdown(&self, table: Table) -> String {
+        let (metrics, brokers) = (self.metrics(table), self.brokers(table));
+        let units: BTreeSet<&str> = metrics.iter().map(|metric| metric.unit).collect();
+        let shared_unit = units.first().filter(|_unit| units.len() == 1);
+        let has_ratio = brokers.contains(&Broker::Ringmq) && brokers.contains(&Broker::Apache);
+        let mut text = match shared_unit {
+            Some(unit) => format!("| In {unit} |"),
+            None => "| Workload | Unit |".to_owned(),
+        };
+        let titles = brokers.iter().map(|broker| broker.title());
+        let titles: Vec<&str> = titles.chain(has_ratio.then_some("RingMQ / Apache")).collect();
+        let label_columns = "---|".repeat(if shared_unit.is_some() { 1 } else { 2 });
+        text += &format!(
+            " {} |\n|{label_columns}{}\n",
+            titles.join(" | "),
+            "---:|".repeat(titles.len())
+        );
+        for metric in metrics {
+            let mut cells = vec![metric.label.clone()];
+            cells.extend(shared_unit.is_none().then(|| metric.unit.to_owned()));
+            cells.extend(brokers.iter().map(|broker| self.cell(metric, *broker)));
+            cells.extend(has_ratio.then(|| format_value(self.ratio(metric))));
+            text += &format!("| {} |\n", cells.join(" | "));
         }
-        let lines: String = self.metrics.iter().map(|metric| self.line(metric)).collect();
-        format!("| Workload | Unit | RingMQ | Apache | RingMQ / Apache |\n|---|---|---:|---:|---:|\n{lines}")
+        text
     }
 
-    fn line(&self, metric: &Metric) -> String {
-        let [(ringmq, ringmq_text), (apache, apache_text)] =
-            [Broker::Ringmq, Broker::Apache].map(|broker| self.cell(metric, broker));
-        let ratio = ringmq.zip(apache).map(|(ringmq, apache)| ringmq / apache);
-        let ratio = format_value(ratio.filter(|ratio| ratio.is_finite()));
-        format!(
-            "| {} | {} | {ringmq_text} | {apache_text} | {ratio} |\n",
-            metric.label, metric.unit
-        )
-    }
-
-    /// The median, and its text. The text shows if some rounds had no result, because the median then favors the
-    /// broker.
-    fn cell(&self, metric: &Metric, broker: Broker) -> (Option<f64>, String) {
-        let rounds = self
-            .values
-            .iter()
-            .filter(|entry| entry.0 == *metric && entry.1 == broker);
-        let values: Vec<f64> = rounds.clone().filter_map(|entry| entry.2).collect();
-        let (results, rounds) = (values.len(), rounds.count());
-        let median = median(values);
-        let mut text = format_value(median);
-        if results < rounds {
-            text += &format!(" ({results} of {rounds} rounds)");
+    /// The text shows if some rounds had no result, because the median then favors the broker.
+    fn cell(&self, metric: &Metric, broker: Broker) -> String {
+        let rounds = self.rounds(metric, broker);
+        let (results, spread) = (rounds.iter().flatten().count(), self.spread(metric, broker));
+        let mut text = format_value(spread.map(|spread| spread.median));
+        if let Some(Spread { min, max, .. }) = spread.filter(|_spread| results > 1) {
+            text += &format!(" ({} to {})", format_value(Some(min)), format_value(Some(max)));
         }
-        (median, text)
+        if results < rounds.len() {
+            text += &format!(" ({results} of {} rounds)", rounds.len());
+        }
+        text
     }
-}
 
-fn median(mut values: Vec<f64>) -> Option<f64> {
-    values.sort_by(f64::total_cmp);
-    let upper = *values.get(values.len() / 2)?;
-    Some(f64::midpoint(values[(values.len() - 1) / 2], upper))
+    fn ratio(&self, metric: &Metric) -> Option<f64> {
+        let ratio = self.spread(metric, Broker::Ringmq)?.median / self.spread(metric, Broker::Apache)?.median;
+        ratio.is_finite().then_some(ratio)
+    }
+
+    fn rounds(&self, metric: &Metric, broker: Broker) -> Vec<Option<f64>> {
+        let entries = self.values.iter();
+        let entries = entries.filter(|entry| entry.0 == *metric && entry.1 == broker);
+        entries.map(|entry| entry.2).collect()
+    }
 }
 
 /// About three significant digits.
@@ -92,27 +150,33 @@ pub(super) fn format_value(value: Option<f64>) -> String {
 mod tests {
     use super::*;
 
-    fn line(ringmq: &[Option<f64>], apache: &[Option<f64>]) -> String {
-        let (mut table, metric) = (Table::default(), Metric::new("Sends", "ms"));
-        for (broker, values) in [(Broker::Ringmq, ringmq), (Broker::Apache, apache)] {
-            values
-                .iter()
-                .for_each(|value| table.add(metric.clone(), broker, *value));
+    fn add(results: &mut Results, unit: &'static str, broker: Broker, values: &[Option<f64>]) {
+        for value in values {
+            results.add(Metric::new(Table::Mix, "Sends", unit), broker, *value);
         }
-        table.markdown().lines().nth(2).unwrap().to_owned()
     }
 
     #[test]
-    fn a_line_has_the_medians_and_their_ratio() {
-        let text = line(&[900.0, 100.0, 120.0].map(Some), &[50.0, 30.0].map(Some));
-        assert_eq!(text, "| Sends | ms | 120 | 40.0 | 3.00 |");
+    fn a_line_has_the_medians_their_ranges_and_their_ratio() {
+        let mut results = Results::default();
+        add(&mut results, "ms", Broker::Apache, &[50.0, 30.0].map(Some));
+        add(&mut results, "ms", Broker::Ringmq, &[900.0, 100.0, 120.0].map(Some));
+        assert_eq!(
+            results.markdown(Table::Mix),
+            "| In ms | RingMQ | Apache | RingMQ / Apache |\n|---|---:|---:|---:|\n\
+             | Sends | 120 (100 to 900) | 40.0 (30.0 to 50.0) | 3.00 |\n"
+        );
     }
 
     #[test]
     fn rounds_without_a_result_are_shown() {
+        let mut results = Results::default();
+        add(&mut results, "ms", Broker::Ringmq, &[Some(2.0), None]);
+        add(&mut results, "s", Broker::Nats, &[Some(1.0)]);
         assert_eq!(
-            line(&[Some(2.0), None], &[]),
-            "| Sends | ms | 2.00 (1 of 2 rounds) | - | - |"
+            results.markdown(Table::Mix),
+            "| Workload | Unit | RingMQ | NATS |\n|---|---|---:|---:|\n\
+             | Sends | ms | 2.00 (1 of 2 rounds) | - |\n| Sends | s | - | 1.00 |\n"
         );
     }
 }

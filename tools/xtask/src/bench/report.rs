@@ -1,0 +1,123 @@
+//! The output of a run: a Markdown page and two charts, which are saved after every measurement.
+
+use super::table::{Metric, Results, Table};
+use super::{Broker, Options, charts, cpus};
+use crate::run::{self, failed_to};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+pub(super) struct Report<'a> {
+    options: &'a Options,
+    directory: PathBuf,
+    versions: Vec<String>,
+    results: Results,
+    notes: Vec<String>,
+}
+
+impl<'a> Report<'a> {
+    /// The default directory is new, so that a run does not overwrite an earlier one.
+    pub(super) fn create(options: &'a Options) -> Result<Report<'a>, String> {
+        let now_s = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let default = || run::target().join(format!("bench/results-{now_s}"));
+        let directory = options.output.clone().unwrap_or_else(default);
+        fs::create_dir_all(&directory).map_err(failed_to("create", &directory))?;
+        Ok(Report {
+            options,
+            directory,
+            versions: Vec::new(),
+            results: Results::default(),
+            notes: Vec::new(),
+        })
+    }
+
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    pub(super) fn add_versions(&mut self, versions: Vec<String>) {
+        self.versions.extend(versions);
+    }
+
+    pub(super) fn add_value(&mut self, metric: Metric, broker: Broker, value: Option<f64>) {
+        self.results.add(metric, broker, value);
+    }
+
+    pub(super) fn add_note(&mut self, note: String) {
+        self.notes.push(note);
+    }
+
+    pub(super) fn save(&self) -> Result<(), String> {
+        let files = [
+            ("results.md", Some(self.markdown())),
+            ("throughput.svg", charts::throughput(&self.results)),
+            (
+                "latency.svg",
+                charts::latency(&self.results, &self.title(Table::Latency)),
+            ),
+        ];
+        files.into_iter().try_for_each(|(name, text)| {
+            let path = self.directory.join(name);
+            text.map_or(Ok(()), |text| fs::write(&path, text).map_err(failed_to("write", &path)))
+        })
+    }
+
+    pub(super) fn markdown(&self) -> String {
+        let options = self.options;
+        let mut text = format!(
+            "# Benchmark results\n\n- Machine: {}\n- Versions: {}\n\
+             - Settings: `--rounds {} --seconds {} --warmup {} --jvm-warmup {} --jvm-heap {} --backlog {}`\n\
+             - Cells: the median of the rounds, and their range in parentheses\n",
+            machine(),
+            self.versions.join(", "),
+            options.rounds,
+            options.seconds,
+            options.warmup,
+            options.jvm_warmup,
+            options.jvm_heap,
+            options.backlog,
+        );
+        for table in self.results.tables() {
+            text += &format!("\n## {}\n\n{}", self.title(table), self.results.markdown(table));
+        }
+        if !self.notes.is_empty() {
+            text += &format!("\n## Notes\n\n- {}\n", self.notes.join("\n- "));
+        }
+        text
+    }
+
+    fn title(&self, table: Table) -> String {
+        let rate = self.options.latency_rate;
+        match table {
+            Table::Throughput => "Throughput".to_owned(),
+            Table::Cpu => "CPU per message".to_owned(),
+            Table::Latency => format!("Send latency at {rate} messages/s"),
+            Table::Mix => "Production mix on a master and its slave".to_owned(),
+            Table::Grpc => "gRPC".to_owned(),
+            Table::CloudDisk => "Cloud disk".to_owned(),
+            Table::JavaClient => "Java client".to_owned(),
+            Table::Cores => "Cores".to_owned(),
+            Table::Quota => format!("Send p99 at {rate} messages/s beside a tenant with a quota"),
+        }
+    }
+}
+
+fn machine() -> String {
+    let field = |file: &str, name: &str| {
+        let text = fs::read_to_string(file).ok()?;
+        let value = text.lines().find_map(|line| line.strip_prefix(name))?;
+        Some(
+            value
+                .trim_start_matches([' ', '\t', ':'])
+                .trim_end_matches(" kB")
+                .to_owned(),
+        )
+    };
+    let memory_kib = field("/proc/meminfo", "MemTotal").and_then(|value| value.parse::<u64>().ok());
+    format!(
+        "{} CPUs ({}), {} GiB of memory, Linux {}",
+        cpus(),
+        field("/proc/cpuinfo", "model name").unwrap_or_else(|| std::env::consts::ARCH.to_owned()),
+        memory_kib.unwrap_or(0).div_ceil(1 << 20),
+        field("/proc/sys/kernel/osrelease", "").unwrap_or_default(),
+    )
+}
