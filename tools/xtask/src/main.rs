@@ -11,12 +11,12 @@ mod dist;
 mod faults;
 mod fuzz;
 mod lint;
+mod measure;
 mod mutations;
 mod nextest;
 mod programs;
 mod requirements;
 mod run;
-mod scale;
 mod simulation;
 mod storage;
 mod tally;
@@ -110,6 +110,13 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Count the broker's instructions, allocations and copied bytes per send, pull, pop and acknowledgement. Needs Valgrind.
+    #[command(disable_help_flag = true)]
+    Counts {
+        /// --programs DIR, --only NAMES, --cores N, --signed BOOL, --copies, --profiles DIR; --help describes them.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Run rustfmt, ESLint, Ruff, clippy with warnings denied, and cargo-deny.
     Lint,
 }
@@ -130,7 +137,8 @@ impl Task {
             Task::Fuzz(options) => fuzz::run(&options)?,
             Task::Dist(options) => dist::run(&options)?,
             Task::Bench(options) => bench::run(&options)?,
-            Task::Scale { arguments } => scale::run(arguments)?,
+            Task::Scale { arguments } => measure::run("tests", "scale", arguments)?,
+            Task::Counts { arguments } => measure::run("counts", "counts", arguments)?,
             Task::Lint => lint::run()?,
         }
         Ok(None)

@@ -1,4 +1,5 @@
-//! `cargo xtask scale`: builds the servers with optimization, and runs the program `scale` of the `tests` crate on them.
+//! `cargo xtask scale` and `cargo xtask counts`: build the servers with optimization, and run a measuring program on
+//! them.
 
 use crate::run;
 use std::path::PathBuf;
@@ -6,7 +7,7 @@ use std::process::Command;
 
 const PROGRAMS: &str = "--programs";
 
-pub(crate) fn run(mut arguments: Vec<String>) -> Result<(), String> {
+pub(crate) fn run(package: &str, program: &str, mut arguments: Vec<String>) -> Result<(), String> {
     let given = take_programs(&mut arguments)?.or_else(|| std::env::var_os("RINGMQ_BIN_DIR").map(PathBuf::from));
     if given.is_none()
         && !arguments
@@ -18,11 +19,11 @@ pub(crate) fn run(mut arguments: Vec<String>) -> Result<(), String> {
     let directory = given.unwrap_or_else(|| run::target().join("release"));
     let directory = std::path::absolute(&directory).map_err(|error| format!("{PROGRAMS} {directory:?}: {error}"))?;
     let mut measure = run::command("cargo");
-    measure.args(["run", "--package", "tests", "--bin", "scale", "--"]);
+    measure.args(["run", "--package", package, "--bin", program, "--"]);
     cargo(measure.args(arguments).env("RINGMQ_BIN_DIR", directory))
 }
 
-/// Removes `--programs DIR` from the arguments, which are otherwise those of `scale`.
+/// Removes `--programs DIR` from the arguments, which are otherwise those of the measuring program.
 fn take_programs(arguments: &mut Vec<String>) -> Result<Option<PathBuf>, String> {
     let is_option = |argument: &String| argument.split('=').next() == Some(PROGRAMS);
     let Some(place) = arguments.iter().position(is_option) else {

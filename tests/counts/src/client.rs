@@ -1,0 +1,139 @@
+//! A blocking remoting client that writes headers as Apache's Java client does. It does not use the `protocol` crate,
+//! so the requests stay the same when that crate changes.
+
+use base64::Engine as _;
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io::{self, BufReader, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The bit of `flag` that marks a response.
+const RESPONSE: i64 = 1;
+
+/// A name and a password.
+pub(crate) type User = (String, &'static str);
+
+#[derive(Debug)]
+pub(crate) struct Request {
+    code: i32,
+    fields: BTreeMap<&'static str, String>,
+    body: Vec<u8>,
+}
+
+impl Request {
+    pub(crate) fn new(code: i32, fields: &[(&'static str, &str)], body: Vec<u8>) -> Request {
+        let fields = fields.iter().map(|&(name, value)| (name, value.to_owned())).collect();
+        Request { code, fields, body }
+    }
+
+    fn sign(&mut self, (name, password): &User) {
+        self.fields.insert("AccessKey", name.clone());
+        let mut mac = Hmac::<sha1::Sha1>::new_from_slice(password.as_bytes()).expect("any key length is valid");
+        self.fields.values().for_each(|value| mac.update(value.as_bytes()));
+        let signature = mac.chain_update(&self.body).finalize().into_bytes();
+        let signature = base64::engine::general_purpose::STANDARD.encode(signature);
+        self.fields.insert("Signature", signature);
+    }
+
+    fn encode(&self, opaque: u32, out: &mut Vec<u8>) {
+        let mut fields: Vec<_> = self.fields.iter().collect();
+        fields.sort_by_key(|(name, _value)| bucket_in_java(name));
+        let fields: Vec<_> = fields
+            .iter()
+            .map(|(name, value)| format!("\"{name}\":{}", json!(value)))
+            .collect();
+        let header = format!(
+            r#"{{"code":{},"extFields":{{{}}},"flag":0,"language":"JAVA","opaque":{opaque},"serializeTypeCurrentRPC":"JSON","version":513}}"#,
+            self.code,
+            fields.join(",")
+        );
+        out.extend(length(4 + header.len() + self.body.len()));
+        out.extend(length(header.len()));
+        out.extend(header.as_bytes());
+        out.extend(&self.body);
+    }
+}
+
+/// Java writes the fields in the order of a hash map with 32 buckets.
+fn bucket_in_java(name: &str) -> u32 {
+    let hash = name
+        .bytes()
+        .fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
+    (hash ^ hash >> 16) % 32
+}
+
+/// A length field of a frame or a batch.
+pub(crate) fn length(bytes: usize) -> [u8; 4] {
+    u32::try_from(bytes).expect("requests are small").to_be_bytes()
+}
+
+/// The header of a successful response.
+#[derive(Debug)]
+pub(crate) struct Response(Value);
+
+impl Response {
+    pub(crate) fn field(&self, name: &str) -> io::Result<&str> {
+        let value = self.0["extFields"][name].as_str();
+        value.ok_or_else(|| io::Error::other(format!("a response has no field {name}: {}", self.0)))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Client {
+    stream: BufReader<TcpStream>,
+    user: Option<User>,
+    opaque: u32,
+}
+
+impl Client {
+    pub(crate) fn connect(address: SocketAddr, user: Option<User>) -> io::Result<Client> {
+        let stream = TcpStream::connect(address)?;
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+        Ok(Client {
+            stream: BufReader::new(stream),
+            user,
+            opaque: 100_000,
+        })
+    }
+
+    /// Sends the requests in one write, and returns their responses in the order of arrival. Fails unless all succeed.
+    pub(crate) fn call(&mut self, requests: impl IntoIterator<Item = Request>) -> io::Result<Vec<Response>> {
+        let (mut bytes, first) = (Vec::new(), self.opaque);
+        for mut request in requests {
+            if let Some(user) = &self.user {
+                request.sign(user);
+            }
+            request.encode(self.opaque, &mut bytes);
+            self.opaque += 1;
+        }
+        self.stream.get_mut().write_all(&bytes)?;
+        (first..self.opaque).map(|_opaque| self.receive()).collect()
+    }
+
+    fn receive(&mut self) -> io::Result<Response> {
+        loop {
+            let (frame_length, header_length) = (self.read_length()?, self.read_length()?);
+            let mut rest = vec![0; frame_length.saturating_sub(4)];
+            self.stream.read_exact(&mut rest)?;
+            let header: Value = serde_json::from_slice(rest.get(..header_length).unwrap_or_default())?;
+            // The broker also sends requests, such as the notice that a consumer has joined.
+            if header["flag"].as_i64().is_some_and(|flag| flag & RESPONSE == 0) {
+                continue;
+            }
+            if header["code"] != 0 {
+                return Err(io::Error::other(format!("a request failed: {header}")));
+            }
+            return Ok(Response(header));
+        }
+    }
+
+    fn read_length(&mut self) -> io::Result<usize> {
+        let mut bytes = [0; 4];
+        self.stream.read_exact(&mut bytes)?;
+        usize::try_from(u32::from_be_bytes(bytes)).map_err(io::Error::other)
+    }
+}

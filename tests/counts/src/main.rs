@@ -1,0 +1,135 @@
+//! `cargo xtask counts`: runs the workloads against a broker under Valgrind, and prints its work per message.
+#![expect(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a command-line tool prints its results"
+)]
+
+mod valgrind;
+
+use clap::{Parser, ValueEnum};
+use counts::{Session, Workload};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::{fs, io};
+use valgrind::{Broker, Tool};
+
+/// The messages before the count starts, while the broker's buffers and tables grow.
+const WARMUP: usize = 256;
+const COUNTED: usize = 512;
+/// The run with the fewest instructions is reported. It has the least work of periodic tasks, whose share Valgrind
+/// inflates.
+const RUNS: usize = 3;
+
+/// Count the broker's instructions, allocations and copied bytes per message, without the kernel's. Needs Valgrind.
+#[derive(Debug, Parser)]
+#[command(name = "cargo xtask counts")]
+struct Options {
+    /// Workloads to count [default: all].
+    #[arg(long, value_enum, value_delimiter = ',')]
+    only: Vec<Workload>,
+    /// Values of the broker's `cores`. With 2, half of the requests cross to the other core.
+    #[arg(long, value_delimiter = ',', default_value = "1,2", value_parser = clap::value_parser!(u8).range(1..=2))]
+    cores: Vec<u8>,
+    /// Whether requests are signed and authorized.
+    #[arg(long, value_delimiter = ',', default_value = "false,true")]
+    signed: Vec<bool>,
+    /// Also count copied bytes, which takes two more starts of the broker for each row.
+    #[arg(long)]
+    copies: bool,
+    /// Keep Callgrind's profiles in this directory.
+    #[arg(long, value_name = "DIR")]
+    profiles: Option<PathBuf>,
+}
+
+/// The broker of some rows.
+#[derive(Clone, Copy)]
+struct Setup<'a> {
+    program: &'a Path,
+    cores: u8,
+    signed: bool,
+}
+
+impl Setup<'_> {
+    fn start(self, tool: Tool) -> io::Result<Broker> {
+        Broker::start(self.program, tool, self.cores.into(), self.signed)
+    }
+
+    fn warm_session(self, broker: &Broker, workload: Workload) -> io::Result<Session> {
+        let mut session = Session::open(broker.address, &name_of(workload), self.signed)?;
+        workload.prepare(&mut session, WARMUP + RUNS * COUNTED)?;
+        workload.run(&mut session, WARMUP)?;
+        Ok(session)
+    }
+
+    /// DHAT reports only a total, so this subtracts that of a run without the counted messages.
+    fn copied_bytes(self, workload: Workload) -> io::Result<u64> {
+        let total = |messages| {
+            let broker = self.start(Tool::Dhat)?;
+            workload.run(&mut self.warm_session(&broker, workload)?, messages)?;
+            broker.copied_bytes()
+        };
+        Ok(total(COUNTED)?.saturating_sub(total(0)?))
+    }
+
+    fn print_row(self, options: &Options, broker: &mut Broker, workload: Workload) -> io::Result<()> {
+        let (Setup { cores, signed, .. }, name) = (self, name_of(workload));
+        let mut session = self.warm_session(broker, workload)?;
+        let mut runs = Vec::new();
+        for _run in 0..RUNS {
+            let profile = fs::read_to_string(broker.profile(|| workload.run(&mut session, COUNTED))?)?;
+            let totals =
+                valgrind::totals(&profile).ok_or_else(|| io::Error::other("Callgrind's profile has no summary"));
+            runs.push((totals?, profile));
+        }
+        let (totals, profile) = runs.into_iter().min().expect("there is a run");
+        if let Some(directory) = &options.profiles {
+            fs::create_dir_all(directory)?;
+            fs::write(directory.join(format!("{name}-{cores}-{signed}.out")), &profile)?;
+        }
+        let [instructions, allocations] = <[u64; 2]>::from(totals).map(per_message);
+        let copied = options.copies.then(|| self.copied_bytes(workload)).transpose()?;
+        let copied = copied.map_or("-".to_owned(), |bytes| format!("{:.0}", per_message(bytes)));
+        println!("| {name} | {cores} | {signed} | {instructions:.0} | {allocations:.2} | {copied} |");
+        Ok(())
+    }
+}
+
+fn per_message(total: u64) -> f64 {
+    total as f64 / COUNTED as f64
+}
+
+fn name_of(workload: Workload) -> String {
+    let value = workload.to_possible_value().expect("no variant is skipped");
+    value.get_name().to_owned()
+}
+
+fn run(options: &Options) -> io::Result<()> {
+    let directory = std::env::var_os("RINGMQ_BIN_DIR").unwrap_or_else(|| "target/release".into());
+    let program = &std::path::absolute(Path::new(&directory).join("mqbroker"))?;
+    let mut workloads = Workload::value_variants().to_vec();
+    workloads.retain(|workload| options.only.is_empty() || options.only.contains(workload));
+    println!(
+        "| Workload | Cores | Signed | Instructions | Allocations | Copied bytes |\n|---|---:|---|---:|---:|---:|"
+    );
+    for &cores in &options.cores {
+        for &signed in &options.signed {
+            let setup = Setup { program, cores, signed };
+            let mut broker = setup.start(Tool::Callgrind)?;
+            for &workload in &workloads {
+                setup.print_row(options, &mut broker, workload)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn main() -> ExitCode {
+    match run(&Options::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("counts: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! One client of a broker, with its own topic and consumer group, and the requests that it sends.
+
+use crate::client::{Client, Request, Response, length};
+use serde_json::json;
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+
+/// The number of queues of the topic. Requests rotate over them.
+pub const QUEUES: usize = 8;
+/// The size of each shard's tail cache, in bytes. It is small, so that a backlog is quick to write.
+pub(crate) const TAIL_CACHE_SIZE: usize = 4 << 20;
+pub(crate) const BODY_SIZE: usize = 1024;
+const BROKER: &str = "broker-a";
+const ADMIN: &str = "admin";
+const PASSWORD: &str = "counted-password";
+/// The born time of all messages, and the version of the subscription.
+const TIMESTAMP: &str = "1790000000000";
+
+/// The properties file of the broker to count.
+#[must_use]
+pub fn broker_config(address: SocketAddr, store: &Path, cores: usize, signed: bool) -> String {
+    let (ip, port) = (address.ip(), address.port());
+    format!(
+        "brokerName={BROKER}\nbrokerIP1={ip}\nbindAddress={ip}\nlistenPort={port}\nstorePathRootDir={}\n\
+         cores={cores}\nshards={cores}\ntailCacheBytes={TAIL_CACHE_SIZE}\nmappedFileSizeCommitLog=134217728\n\
+         authenticationEnabled={signed}\nauthorizationEnabled={signed}\n\
+         initAuthenticationUser={{\"username\":\"{ADMIN}\",\"password\":\"{PASSWORD}\"}}\n",
+        store.display()
+    )
+}
+
+/// A connection, and the offsets of the queues of its topic.
+#[derive(Debug)]
+pub struct Session {
+    pub(crate) client: Client,
+    topic: String,
+    group: String,
+    messages: u64,
+    /// The next offset to pull from each queue.
+    pulled: [usize; QUEUES],
+    /// The acknowledgements of the messages that were popped.
+    pub(crate) receipts: Vec<Request>,
+}
+
+impl Session {
+    /// Creates the topic `name` and its consumer group. With `signed`, the session belongs to a normal user who has an
+    /// ACL.
+    ///
+    /// # Errors
+    /// The broker is unreachable, or rejects a request.
+    pub fn open(address: SocketAddr, name: &str, signed: bool) -> io::Result<Session> {
+        let (topic, group) = (format!("orders-{name}"), format!("billing-{name}"));
+        let mut admin = Client::connect(address, signed.then(|| (ADMIN.to_owned(), PASSWORD)))?;
+        admin.call([create_topic(&topic)])?;
+        let user = (format!("application-{name}"), PASSWORD);
+        if signed {
+            create_user(
+                &mut admin,
+                &user.0,
+                [format!("Topic:{topic}"), format!("Group:{group}")],
+            )?;
+        }
+        let mut client = Client::connect(address, signed.then_some(user))?;
+        client.call([heartbeat(&topic, &group)])?;
+        Ok(Session {
+            client,
+            topic,
+            group,
+            messages: 0,
+            pulled: [0; QUEUES],
+            receipts: Vec::new(),
+        })
+    }
+
+    pub(crate) fn send(&mut self, queue: usize) -> Request {
+        let properties = self.next_properties();
+        self.send_request(310, queue, &properties, vec![b'x'; BODY_SIZE])
+    }
+
+    pub(crate) fn send_batch(&mut self, queue: usize, messages: usize) -> Request {
+        let mut body = Vec::new();
+        for _message in 0..messages {
+            let properties = self.next_properties();
+            body.extend(length(22 + BODY_SIZE + properties.len()));
+            // The magic, the checksum and the flag.
+            body.extend([0; 12]);
+            body.extend(length(BODY_SIZE));
+            body.extend([b'x'; BODY_SIZE]);
+            body.extend(&length(properties.len())[2..]);
+            body.extend(properties.as_bytes());
+        }
+        self.send_request(320, queue, "WAIT\u{1}true\u{2}", body)
+    }
+
+    fn next_properties(&mut self) -> String {
+        self.messages += 1;
+        let number = self.messages;
+        format!(
+            "KEYS\u{1}order-{number:08}\u{2}UNIQ_KEY\u{1}0A00000130395E9F23B4{number:012X}\u{2}WAIT\u{1}true\u{2}TAGS\u{1}created\u{2}"
+        )
+    }
+
+    fn send_request(&self, code: i32, queue: usize, properties: &str, body: Vec<u8>) -> Request {
+        let fields = [
+            ("a", "order-service"),
+            ("b", &self.topic),
+            ("c", "TBW102"),
+            ("d", "4"),
+            ("e", &(queue % QUEUES).to_string()),
+            ("f", "0"),
+            ("g", TIMESTAMP),
+            ("h", "0"),
+            ("i", properties),
+            ("j", "0"),
+            ("k", "false"),
+            ("m", if code == 320 { "true" } else { "false" }),
+            ("n", BROKER),
+        ];
+        Request::new(code, &fields, body)
+    }
+
+    /// The pull of a push consumer: it commits the earlier messages, and may be held.
+    pub(crate) fn pull(&mut self, queue: usize, messages: usize) -> Request {
+        let pulled = &mut self.pulled[queue % QUEUES];
+        let offset = std::mem::replace(pulled, *pulled + messages).to_string();
+        let fields = [
+            ("bname", BROKER),
+            ("commitOffset", &offset),
+            ("consumerGroup", &self.group),
+            ("expressionType", "TAG"),
+            ("maxMsgBytes", "262144"),
+            ("maxMsgNums", &messages.to_string()),
+            ("queueId", &(queue % QUEUES).to_string()),
+            ("queueOffset", &offset),
+            ("subVersion", TIMESTAMP),
+            ("suspendTimeoutMillis", "15000"),
+            ("sysFlag", "3"),
+            ("topic", &self.topic),
+        ];
+        Request::new(11, &fields, Vec::new())
+    }
+
+    /// Pops one message, and keeps its receipt.
+    pub(crate) fn pop(&mut self, queue: usize) -> io::Result<()> {
+        let fields = [
+            ("bname", BROKER),
+            ("bornTime", "9000000000000"),
+            ("consumerGroup", &self.group),
+            ("exp", "*"),
+            ("expType", "TAG"),
+            ("initMode", "0"),
+            ("invisibleTime", "600000"),
+            ("maxMsgNums", "1"),
+            ("order", "false"),
+            ("pollTime", "15000"),
+            ("queueId", &(queue % QUEUES).to_string()),
+            ("topic", &self.topic),
+        ];
+        for response in self.client.call([Request::new(200_050, &fields, Vec::new())])? {
+            self.receipts.push(self.acknowledgement(&response)?);
+        }
+        Ok(())
+    }
+
+    fn acknowledgement(&self, popped: &Response) -> io::Result<Request> {
+        let start = popped.field("startOffsetInfo")?;
+        let [flag, queue, offset] = start.split(' ').collect::<Vec<_>>()[..] else {
+            return Err(io::Error::other(format!("a pop of one message returned {start:?}")));
+        };
+        let (time, revive_queue) = (popped.field("popTime")?, popped.field("reviveQid")?);
+        let handle = format!("{offset} {time} 600000 {revive_queue} {flag} {BROKER} {queue} {offset}");
+        let fields = [
+            ("bname", BROKER),
+            ("consumerGroup", &self.group),
+            ("extraInfo", &handle),
+            ("offset", offset),
+            ("queueId", queue),
+            ("topic", &self.topic),
+        ];
+        Ok(Request::new(200_051, &fields, Vec::new()))
+    }
+}
+
+fn create_topic(topic: &str) -> Request {
+    let queues = QUEUES.to_string();
+    let fields = [
+        ("defaultTopic", "TBW102"),
+        ("order", "false"),
+        ("perm", "6"),
+        ("readQueueNums", &queues),
+        ("topic", topic),
+        ("topicFilterType", "SINGLE_TAG"),
+        ("writeQueueNums", &queues),
+    ];
+    Request::new(17, &fields, Vec::new())
+}
+
+fn create_user(admin: &mut Client, name: &str, resources: [String; 2]) -> io::Result<()> {
+    let user = json!({"username": name, "password": PASSWORD, "userType": "Normal"});
+    admin.call([Request::new(3001, &[("username", name)], user.to_string().into())])?;
+    let subject = format!("User:{name}");
+    let entries =
+        resources.map(|resource| json!({"resource": resource, "actions": ["Pub", "Sub"], "decision": "Allow"}));
+    let acl = json!({"subject": subject, "policies": [{"entries": entries}]});
+    admin.call([Request::new(3006, &[("subject", &subject)], acl.to_string().into())])?;
+    Ok(())
+}
+
+fn heartbeat(topic: &str, group: &str) -> Request {
+    let version: i64 = TIMESTAMP.parse().expect("it is a number");
+    let subscription = json!({"topic": topic, "subString": "*", "expressionType": "TAG", "subVersion": version});
+    let consumer = json!({"groupName": group, "subscriptionDataSet": [subscription]});
+    let body = json!({"clientID": format!("10.0.0.1@{group}"), "consumerDataSet": [consumer]});
+    Request::new(34, &[], body.to_string().into())
+}
