@@ -7,7 +7,8 @@ use bytes::BufMut;
 
 pub use self::raw::RawText;
 use crate::header_binary::BinaryExt;
-use crate::header_json::JsonExt;
+use crate::header_json::{Indexed, JsonExt};
+use crate::search;
 
 pub(crate) mod raw;
 
@@ -25,26 +26,23 @@ pub enum ExtText<'a> {
 impl<'a> ExtText<'a> {
     /// Returns the unescaped text. Allocates only if the text contains an escape.
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn into_cow(self) -> Cow<'a, str> {
         match self {
             Self::Plain(text) => Cow::Borrowed(text),
             Self::Repaired(text) => Cow::Owned(text),
-            Self::Escaped(raw) => {
-                let mut text = String::with_capacity(raw.len());
-                unescape(raw, |piece| text.push_str(piece));
-                Cow::Owned(text)
-            }
+            Self::Escaped(raw) => Cow::Owned(unescaped(raw)),
         }
     }
 
     /// Returns the unescaped text. Allocates only if the text contains an escape.
     #[must_use]
+    #[inline]
     pub fn to_cow(&self) -> Cow<'_, str> {
         match self {
             Self::Plain(text) => Cow::Borrowed(text),
             Self::Repaired(text) => Cow::Borrowed(text),
-            Self::Escaped(raw) => Self::Escaped(raw).into_cow(),
+            Self::Escaped(raw) => Cow::Owned(unescaped(raw)),
         }
     }
 
@@ -67,17 +65,19 @@ impl<'a> ExtText<'a> {
     }
 
     /// Appends the unescaped text to a string.
+    #[inline]
     pub fn push_to(&self, out: &mut String) {
         match self {
             Self::Plain(text) => out.push_str(text),
             Self::Repaired(text) => out.push_str(text),
-            Self::Escaped(raw) => unescape(raw, |piece| out.push_str(piece)),
+            Self::Escaped(raw) => push_unescaped(out, raw),
         }
     }
 
     /// An upper bound on the unescaped length in bytes, exact if there are no escapes. Use it to reserve space or check
     /// a limit.
     #[must_use]
+    #[inline]
     pub fn length_max(&self) -> usize {
         match self {
             Self::Plain(text) | Self::Escaped(text) => text.len(),
@@ -92,61 +92,85 @@ impl<'a> ExtText<'a> {
     }
 }
 
+#[inline(never)]
+fn unescaped(raw: &str) -> String {
+    let mut text = String::with_capacity(raw.len());
+    push_unescaped(&mut text, raw);
+    text
+}
+
+fn push_unescaped(out: &mut String, raw: &str) {
+    pieces(raw).for_each(|(plain, escaped)| {
+        out.push_str(plain);
+        if let Some(character) = escaped {
+            out.push(character);
+        }
+    });
+}
+
 /// Unescapes the contents of a JSON string and passes the result to a callback in pieces.
+pub(crate) fn unescape(raw: &str, mut emit: impl FnMut(&str)) {
+    for (plain, escaped) in pieces(raw) {
+        emit(plain);
+        if let Some(character) = escaped {
+            emit(character.encode_utf8(&mut [0; 4]));
+        }
+    }
+}
+
+/// Splits the contents of a JSON string into plain texts, each with the escaped character that follows it.
+#[inline(always)]
+fn pieces(raw: &str) -> impl Iterator<Item = (&str, Option<char>)> {
+    let mut rest = raw;
+    std::iter::from_fn(
+        #[inline(always)]
+        move || {
+            let start = raw.len() - rest.len();
+            let Some(backslash) = search::byte(raw.as_bytes(), start, b'\\') else {
+                return (!rest.is_empty()).then(|| (std::mem::take(&mut rest), None));
+            };
+            let (plain, escape) = rest.split_at_checked(backslash - start)?;
+            let character;
+            (character, rest) = match escaped_separator(escape.as_bytes()) {
+                Some(separator) => (Some(char::from(separator)), escape.get(ESCAPE_LENGTH..)?),
+                None => decode_escape(escape),
+            };
+            Some((plain, character))
+        },
+    )
+}
+
+/// The length of an escape with four hex digits.
+pub(crate) const ESCAPE_LENGTH: usize = 6;
+
+/// Returns 1 or 2 if the escape at the start of `bytes` is one of these separators of properties. A send has about a
+/// dozen of them, and rarely another escape.
+#[inline(always)]
+pub(crate) fn escaped_separator(bytes: &[u8]) -> Option<u8> {
+    let [_backslash, digits @ .., last] = *bytes.first_chunk::<ESCAPE_LENGTH>()?;
+    let separator = last.wrapping_sub(b'0');
+    (digits == *b"u000" && (1..=2).contains(&separator)).then_some(separator)
+}
+
+/// Decodes the escape at the start of `text`, and returns the text after it.
 ///
 /// An unpaired surrogate becomes U+FFFD. The header scan has already validated every escape, but an invalid one is
 /// tolerated.
-pub(crate) fn unescape(raw: &str, mut emit: impl FnMut(&str)) {
-    let mut rest = raw;
-    let mut utf8 = [0_u8; 4];
-    while let Some((plain, escape)) = split_at_backslash(rest) {
-        emit(plain);
-        if let Some((c, after)) = control_escape(escape) {
-            emit(c.encode_utf8(&mut utf8));
-            rest = after;
-            continue;
+fn decode_escape(text: &str) -> (Option<char>, &str) {
+    let mut chars = text.chars();
+    let character = match chars.nth(1) {
+        Some('b') => Some('\u{8}'),
+        Some('f') => Some('\u{c}'),
+        Some('n') => Some('\n'),
+        Some('r') => Some('\r'),
+        Some('t') => Some('\t'),
+        Some('u') => {
+            let (character, rest) = unicode_escape(chars.as_str());
+            return (Some(character), rest);
         }
-        let mut chars = escape.chars();
-        let simple = match chars.next() {
-            Some('b') => Some('\u{8}'),
-            Some('f') => Some('\u{c}'),
-            Some('n') => Some('\n'),
-            Some('r') => Some('\r'),
-            Some('t') => Some('\t'),
-            Some('u') => None,
-            Some(other) => Some(other),
-            None => return,
-        };
-        if let Some(c) = simple {
-            emit(c.encode_utf8(&mut utf8));
-            rest = chars.as_str();
-            continue;
-        }
-        let (c, after) = unicode_escape(chars.as_str());
-        emit(c.encode_utf8(&mut utf8));
-        rest = after;
-    }
-    emit(rest);
-}
-
-/// Splits the text at the first backslash. Pieces between escapes are usually too short for a word-at-a-time search to
-/// pay off.
-#[inline]
-fn split_at_backslash(text: &str) -> Option<(&str, &str)> {
-    let at = memchr::memchr(b'\\', text.as_bytes())?;
-    Some((text.get(..at)?, text.get(at + 1..)?))
-}
-
-/// Fast path for a leading `u0000` to `u000f` escape. Property separators are escaped this way, about a dozen times per
-/// send request.
-#[inline]
-fn control_escape(escape: &str) -> Option<(char, &str)> {
-    let digits = escape.as_bytes().first_chunk::<5>()?;
-    let [b'u', b'0', b'0', b'0', last] = digits else {
-        return None;
+        other => other,
     };
-    let value = char::from(*last).to_digit(16)?;
-    Some((char::from_u32(value)?, escape.get(5..)?))
+    (character, chars.as_str())
 }
 
 /// Decodes the text after `\u`: four hex digits, or a surrogate pair.
@@ -187,6 +211,7 @@ pub enum ExtFields<'a> {
 impl<'a> ExtFields<'a> {
     /// Returns the value of the last field with this name.
     #[must_use]
+    #[inline]
     pub fn get(self, name: &str) -> Option<ExtText<'a>> {
         self.last_named(name).map(RawText::text)
     }
@@ -197,15 +222,14 @@ impl<'a> ExtFields<'a> {
         self.last_named(name)?.number()
     }
 
-    #[inline]
     fn last_named(self, name: &str) -> Option<RawText<'a>> {
-        let mut last = None;
-        self.each_raw(|key, value| {
-            if key.is(name) {
-                last = Some(value);
-            }
-        });
-        last
+        if let Self::Json(fields) = &self
+            && let Some(found) = fields.last_named(name)
+        {
+            return found;
+        }
+        let named = self.raw().filter(|(key, _value)| key.is(name));
+        named.last().map(|(_key, value)| value)
     }
 
     /// Iterates over the undecoded fields. Faster for callers that need only a few fields, or numbers.
@@ -215,69 +239,56 @@ impl<'a> ExtFields<'a> {
         RawFields(self)
     }
 
-    /// Calls `take` for each field, in order. Unlike an iterator over several header kinds, this keeps the fields in
-    /// registers. The iterator's overhead accounted for half the decoding time of a send request.
+    /// Calls `take` with the name and value of each field, in order. Unlike [`Self::raw`], this selects the kind of
+    /// header only once, and the compiler keeps the fields in registers if `take` is inlined.
     #[inline(always)]
-    pub(crate) fn each_raw(self, mut take: impl FnMut(RawText<'a>, RawText<'a>)) {
+    #[expect(
+        clippy::redundant_closure,
+        reason = "a closure that is passed by reference is not inlined"
+    )]
+    pub fn each_raw(mut self, mut take: impl FnMut(RawText<'a>, RawText<'a>)) {
+        if let Self::Json(fields) = &self
+            && fields.each_plain(
+                #[inline(always)]
+                |key, value| take(key, value),
+            )
+        {
+            return;
+        }
+        while let Some((key, value)) = self.next_raw() {
+            take(key, value);
+        }
+    }
+
+    /// Maps up to `N` known fields to slots, without reading their values. `slot_of` returns `N` or more for an unknown
+    /// name, and the last of any duplicates is kept. Returns `None` if the header has no index: use
+    /// [`Self::collected`].
+    #[inline(always)]
+    pub(crate) fn indexed<const N: usize>(&self, slot_of: impl Fn(&[u8]) -> usize) -> Option<Indexed<'a, N>> {
         match self {
-            Self::Empty => {}
-            Self::Json(fields) => fields.each_raw(take),
-            Self::Binary(mut fields) => {
-                while let Some((key, value)) = fields.next_raw() {
-                    take(key, value);
-                }
-            }
-        }
-    }
-
-    /// Collects up to `N` known fields, keeping the last of any duplicates. `place_of` maps a name to its slot, or to
-    /// `N` or more for an unknown name.
-    #[inline]
-    pub(crate) fn pick<const N: usize>(self, place_of: impl Fn(RawText<'a>) -> usize) -> Picked<'a, N> {
-        let numbers = match &self {
-            Self::Json(fields) => fields.numbers(&place_of),
+            Self::Json(fields) => fields.indexed(slot_of),
             _ => None,
-        };
-        match (self, numbers) {
-            (Self::Json(fields), Some(numbers)) => Picked::Indexed(fields, numbers),
-            (fields, _) => {
-                let mut values = [None; N];
-                fields.each_raw(|key, value| {
-                    if let Some(found) = values.get_mut(place_of(key)) {
-                        *found = Some(value);
-                    }
-                });
-                Picked::Read(values)
-            }
         }
     }
 
+    /// Like [`Self::indexed`], for any header.
     #[inline]
+    pub(crate) fn collected<const N: usize>(self, slot_of: impl Fn(&[u8]) -> usize) -> [Option<RawText<'a>>; N] {
+        let mut values = [None; N];
+        for (key, value) in self.raw() {
+            if let Some(slot) = values.get_mut(slot_of(&key.bytes())) {
+                *slot = Some(value);
+            }
+        }
+        values
+    }
+
+    #[inline(always)]
     fn next_raw(&mut self) -> Option<(RawText<'a>, RawText<'a>)> {
         match self {
             Self::Empty => None,
             Self::Json(fields) => fields.next_raw(),
             Self::Binary(fields) => fields.next_raw(),
-        }
-    }
-}
-
-/// Header fields by slot. For a JSON header, only the field indexes are stored, because storing and reloading the
-/// values accounted for a fifth of the decoding time of a send request.
-#[derive(Debug)]
-pub(crate) enum Picked<'a, const N: usize> {
-    /// Positions in the header's index, counted from 1.
-    Indexed(JsonExt<'a>, [u8; N]),
-    Read([Option<RawText<'a>>; N]),
-}
-
-impl<'a, const N: usize> Picked<'a, N> {
-    /// Returns the value in a slot, if the header has that field.
-    #[inline]
-    pub(crate) fn get(&self, place: usize) -> Option<RawText<'a>> {
-        match self {
-            Self::Indexed(fields, numbers) => fields.value(usize::from(*numbers.get(place)?).checked_sub(1)?),
-            Self::Read(values) => *values.get(place)?,
         }
     }
 }
@@ -299,7 +310,7 @@ pub struct RawFields<'a>(ExtFields<'a>);
 impl<'a> Iterator for RawFields<'a> {
     type Item = (RawText<'a>, RawText<'a>);
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         self.0.next_raw()
     }

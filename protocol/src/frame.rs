@@ -11,6 +11,7 @@ use core::ops::Range;
 use std::borrow::Cow;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytestring::ByteString;
 use thiserror::Error;
 
 use crate::ext::ExtFields;
@@ -109,9 +110,25 @@ pub(crate) struct HeaderInfo {
 #[derive(Debug, Clone)]
 pub struct Frame {
     info: HeaderInfo,
-    serialize: Serialize,
-    header: Bytes,
+    header: Encoded,
     body: Bytes,
+}
+
+/// The bytes of a header. A JSON header is kept as text, so that it is validated only once.
+#[derive(Debug, Clone)]
+enum Encoded {
+    Json(ByteString),
+    Binary(Bytes),
+}
+
+impl Encoded {
+    #[inline]
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Encoded::Json(text) => text.as_bytes(),
+            Encoded::Binary(bytes) => bytes,
+        }
+    }
 }
 
 impl Frame {
@@ -182,15 +199,18 @@ impl Frame {
     #[must_use]
     #[inline]
     pub fn serialize(&self) -> Serialize {
-        self.serialize
+        match self.header {
+            Encoded::Json(_) => Serialize::Json,
+            Encoded::Binary(_) => Serialize::Binary,
+        }
     }
 
     /// Free text. In a response, usually the reason for a failure.
     #[must_use]
     #[inline]
     pub fn remark(&self) -> Option<Cow<'_, str>> {
-        let raw = self.header.get(self.info.remark.clone()?)?;
-        Some(match self.serialize {
+        let raw = self.header.bytes().get(self.info.remark.clone()?)?;
+        Some(match self.serialize() {
             Serialize::Json => header_json::remark_text(raw),
             Serialize::Binary => String::from_utf8_lossy(raw),
         })
@@ -203,9 +223,9 @@ impl Frame {
         let Some(span) = self.info.ext.clone() else {
             return ExtFields::Empty;
         };
-        match self.serialize {
-            Serialize::Json => ExtFields::Json(JsonExt::new(&self.header, &self.info.index, span.start)),
-            Serialize::Binary => ExtFields::Binary(BinaryExt::new(self.header.get(span).unwrap_or_default())),
+        match &self.header {
+            Encoded::Json(text) => ExtFields::Json(JsonExt::new(text, &self.info.index, span.start)),
+            Encoded::Binary(bytes) => ExtFields::Binary(BinaryExt::new(bytes.get(span).unwrap_or_default())),
         }
     }
 
@@ -225,22 +245,22 @@ impl Frame {
 
     /// Appends the length fields and the header exactly as received, for forwarding the frame.
     pub fn put_head(&self, out: &mut BytesMut) {
-        let header_length = u32::try_from(self.header.len()).unwrap_or(0);
-        let serialize: u32 = match self.serialize {
+        let header_length = u32::try_from(self.header.bytes().len()).unwrap_or(0);
+        let serialize: u32 = match self.serialize() {
             Serialize::Json => 0,
             Serialize::Binary => 1,
         };
         // The lengths came from a valid frame, so they fit.
         out.put_u32(u32::try_from(4 + self.size()).unwrap_or(0));
         out.put_u32(serialize << 24 | header_length);
-        out.put_slice(&self.header);
+        out.put_slice(self.header.bytes());
     }
 
     /// The total size of the header and body in bytes. This is the amount of memory that the frame retains.
     #[must_use]
     #[inline]
     pub fn size(&self) -> usize {
-        self.header.len() + self.body.len()
+        self.header.bytes().len() + self.body.len()
     }
 }
 
@@ -327,19 +347,25 @@ pub fn split_frame_within(bytes: &mut BytesMut, length_max: u32) -> Result<Optio
     if bytes.len() < preamble.frame_length + LENGTH_SIZE {
         return Ok(None);
     }
-    let mut frame = bytes.split_to(preamble.frame_length + LENGTH_SIZE).freeze();
-    frame.advance(LENGTH_SIZE + 4);
-    let header = frame.split_to(preamble.header_length);
-    let info = match preamble.serialize {
-        Serialize::Json => header_json::scan(&header)?,
-        Serialize::Binary => header_binary::scan(&header)?,
+    let mut body = bytes.split_to(preamble.frame_length + LENGTH_SIZE).freeze();
+    body.advance(LENGTH_SIZE + 4);
+    let header = body.split_to(preamble.header_length);
+    let mut info = HeaderInfo::default();
+    let header = match preamble.serialize {
+        Serialize::Json => {
+            let text = ByteString::try_from(header).map_err(|error| FrameError::Json {
+                at: error.valid_up_to(),
+                problem: "the header is not UTF-8",
+            })?;
+            header_json::scan(&text, &mut info)?;
+            Encoded::Json(text)
+        }
+        Serialize::Binary => {
+            info = header_binary::scan(&header)?;
+            Encoded::Binary(header)
+        }
     };
-    Ok(Some(Frame {
-        info,
-        serialize: preamble.serialize,
-        header,
-        body: frame,
-    }))
+    Ok(Some(Frame { info, header, body }))
 }
 
 #[cfg(test)]

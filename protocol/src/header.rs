@@ -21,6 +21,7 @@ pub mod pop;
 pub mod pull;
 pub mod query;
 pub mod send;
+pub(crate) mod slots;
 pub mod topic;
 pub mod transaction;
 
@@ -144,19 +145,19 @@ impl<T: Field> Field for Option<T> {
 }
 
 /// Reads an int as Java's `Integer.parseInt` does.
-#[inline]
+#[inline(always)]
 pub(crate) fn parse_i32(field: &'static str, value: RawText<'_>) -> Result<i32, HeaderError> {
-    number(field, value, "32-bit number")
+    number(field, value, <i32 as slots::Number>::NAME)
 }
 
 /// Reads a long as Java's `Long.parseLong` does.
-#[inline]
+#[inline(always)]
 pub(crate) fn parse_i64(field: &'static str, value: RawText<'_>) -> Result<i64, HeaderError> {
-    number(field, value, "64-bit number")
+    number(field, value, <i64 as slots::Number>::NAME)
 }
 
 /// Parses a boolean like Java's `Boolean.parseBoolean`: `true` in any letter case is true, and anything else is false.
-#[inline]
+#[inline(always)]
 pub(crate) fn parse_bool(value: RawText<'_>) -> bool {
     match value.plain() {
         Some(bytes) => bytes.eq_ignore_ascii_case(b"true"),
@@ -164,13 +165,16 @@ pub(crate) fn parse_bool(value: RawText<'_>) -> bool {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn number<T: core::str::FromStr + TryFrom<i64>>(
     field: &'static str,
     value: RawText<'_>,
     expected: &'static str,
 ) -> Result<T, HeaderError> {
-    value.number().ok_or_else(|| unparsable(field, value, expected))
+    match value.number() {
+        Some(number) => Ok(number),
+        None => Err(unparsable(field, value, expected)),
+    }
 }
 
 #[cold]
@@ -183,9 +187,12 @@ pub(crate) fn unparsable(field: &'static str, value: RawText<'_>, expected: &'st
 }
 
 /// Unwraps a required field of a borrowed header.
-#[inline]
+#[inline(always)]
 pub(crate) fn required<T>(field: &'static str, value: Option<T>) -> Result<T, HeaderError> {
-    value.ok_or(HeaderError::Missing { field })
+    match value {
+        Some(value) => Ok(value),
+        None => Err(HeaderError::Missing { field }),
+    }
 }
 
 /// Declares header types. Each field is written `field "wireName": Type`, optionally followed by `= default`, which is
@@ -269,6 +276,7 @@ mod tests {
     use bytes::BytesMut;
 
     use super::offset::{GetMaxOffsetRequest, ResetOffsetRequest};
+    use super::pull::PullHeader;
     use super::send::SendHeader;
     use super::*;
     use crate::ext::ExtText;
@@ -313,6 +321,56 @@ mod tests {
         let ext = [("topic", "t"), ("group", "g"), ("timestamp", "5"), ("isForce", "TRUE")];
         let header = ResetOffsetRequest::decode(frame(&ext).ext()).unwrap();
         assert_eq!((header.queue_id, header.offset, header.is_force), (-1, None, true));
+    }
+
+    #[test]
+    fn the_index_and_the_general_decoder_agree_on_unusual_values() {
+        let values = [
+            "7",
+            "-1",
+            "+1",
+            "",
+            "2147483648",
+            "true",
+            "TRUE",
+            "false",
+            "a\"b",
+            "1\n",
+        ];
+        let send = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n"];
+        let pull = "consumerGroup topic queueId queueOffset maxMsgNums sysFlag commitOffset suspendTimeoutMillis \
+                    subscription subVersion expressionType maxMsgBytes requestSource proxyFrowardClientId liteTopic bname";
+        for names in [send.to_vec(), pull.split(' ').collect()] {
+            for (changed, value) in
+                (0..names.len()).flat_map(|at| values.map(Some).into_iter().chain([None]).map(move |value| (at, value)))
+            {
+                let [json, binary] = [Serialize::Json, Serialize::Binary].map(|serialize| {
+                    let mut out = BytesMut::new();
+                    let mut writer = HeaderWriter::request(&mut out, serialize, RequestCode::SEND_MESSAGE, 1, 0);
+                    for (at, name) in names.iter().enumerate() {
+                        match (at == changed, value) {
+                            (false, _) => writer.put(name, &at.to_string()),
+                            (true, Some(value)) => writer.put(name, value),
+                            (true, None) => {}
+                        }
+                    }
+                    writer.finish(0).unwrap();
+                    let frame = split_frame(&mut out).unwrap().unwrap();
+                    let unescaped =
+                        |text: Option<ExtText<'_>>| text.map(|text| ExtText::Repaired(text.into_cow().into_owned()));
+                    let send = SendHeader::decode(frame.ext()).map(|send| SendHeader {
+                        properties: unescaped(send.properties.clone()),
+                        ..send
+                    });
+                    let pull = PullHeader::decode(frame.ext()).map(|pull| PullHeader {
+                        subscription: unescaped(pull.subscription.clone()),
+                        ..pull
+                    });
+                    format!("{send:?} {pull:?}")
+                });
+                assert_eq!(json, binary, "{} = {value:?}", names[changed]);
+            }
+        }
     }
 
     #[test]

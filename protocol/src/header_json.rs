@@ -5,6 +5,9 @@
 //! quoted.
 
 mod compact;
+mod fields;
+
+pub(crate) use fields::{Indexed, JsonExt};
 
 use core::ops::Range;
 use std::borrow::Cow;
@@ -13,7 +16,7 @@ use crate::ext::raw::RawText;
 use crate::ext::unescape;
 use crate::frame::{FrameError, HeaderInfo};
 use crate::language::Language;
-use wide::u8x16;
+use crate::search;
 
 /// Maximum nesting depth of a header.
 pub(crate) const DEPTH_MAX: u32 = 32;
@@ -26,12 +29,16 @@ const INDEXED_MAX: usize = 20;
 /// A syntax error message. The cursor holds its position.
 type Problem = &'static str;
 
-/// Validates a header and locates its parts.
-pub(crate) fn scan(header: &[u8]) -> Result<HeaderInfo, FrameError> {
-    let text = simdutf8::basic::from_utf8(header).map_err(|_invalid| FrameError::Json {
-        at: core::str::from_utf8(header).map_or_else(|error| error.valid_up_to(), str::len),
-        problem: "the header is not UTF-8",
-    })?;
+/// Validates a header, and locates its parts in `info`, which must have default values.
+pub(crate) fn scan(text: &str, info: &mut HeaderInfo) -> Result<(), FrameError> {
+    if compact::scan(text, info).is_none() {
+        *info = scan_any_form(text)?;
+    }
+    Ok(())
+}
+
+#[inline(never)]
+fn scan_any_form(text: &str) -> Result<HeaderInfo, FrameError> {
     let mut cursor = Cursor::new(text, 0);
     let mut info = HeaderInfo::default();
     match scan_header(&mut cursor, &mut info) {
@@ -41,7 +48,6 @@ pub(crate) fn scan(header: &[u8]) -> Result<HeaderInfo, FrameError> {
     }
 }
 
-#[inline(always)]
 fn scan_header(cursor: &mut Cursor<'_>, info: &mut HeaderInfo) -> Result<Option<FrameError>, Problem> {
     cursor.skip_whitespace();
     cursor.expect(b'{', "expected a JSON object")?;
@@ -71,7 +77,6 @@ const COMMA_OR_END: Problem = "expected a comma or a closing bracket after the v
 
 /// Scans one `"key": value` of the header object. An invalid number is not a JSON syntax error, so it is returned
 /// separately.
-#[inline(always)]
 fn scan_member(cursor: &mut Cursor<'_>, info: &mut HeaderInfo) -> Result<Option<FrameError>, Problem> {
     let key = cursor.key()?;
     let (field, place): (_, &mut i32) = match &*cursor.raw_text(key).text().into_cow() {
@@ -94,7 +99,7 @@ fn scan_member(cursor: &mut Cursor<'_>, info: &mut HeaderInfo) -> Result<Option<
             info.index = ExtIndex::default();
             if cursor.peek() == Some(b'{') {
                 let start = cursor.at;
-                cursor.with_copy(|copy| copy.ext_object(&mut info.index))?;
+                cursor.ext_object(&mut info.index)?;
                 info.ext = Some(start..cursor.at);
             } else if cursor.value(1)?.kind != Kind::Null {
                 return Err("extFields must be an object or null");
@@ -154,49 +159,16 @@ impl Value {
 }
 
 /// A position in a JSON text.
-///
-/// Header members and ext fields are parsed by inlined functions. All other functions get a copy, so that the cursor's
-/// address never escapes and the cursor stays in registers. Spilling it to memory accounted for half of the scan time.
 #[derive(Debug, Clone, Copy)]
 struct Cursor<'a> {
     text: &'a str,
     at: usize,
     keys: u32,
-    /// Start of the 64-byte block covered by `marks`, the bitmask of its quotes and backslashes.
-    block: usize,
-    marks: u64,
 }
 
 impl<'a> Cursor<'a> {
     fn new(text: &'a str, at: usize) -> Self {
-        let block = at - at % 64;
-        Self {
-            text,
-            at,
-            keys: 0,
-            block,
-            marks: marks_of_block(text, block),
-        }
-    }
-
-    /// Advances to the next quote or backslash.
-    #[inline(always)]
-    fn seek_mark(&mut self) -> Result<(), Problem> {
-        if self.at >= self.block + 64 {
-            self.block = self.at - self.at % 64;
-            self.marks = marks_of_block(self.text, self.block);
-        }
-        let mut marks = self.marks & (u64::MAX << (self.at - self.block));
-        while marks == 0 {
-            self.block += 64;
-            if self.block >= self.text.len() {
-                return Err("unterminated string");
-            }
-            self.marks = marks_of_block(self.text, self.block);
-            marks = self.marks;
-        }
-        self.at = self.block + usize::try_from(marks.trailing_zeros()).unwrap_or(0);
-        Ok(())
+        Self { text, at, keys: 0 }
     }
 
     #[inline(always)]
@@ -229,7 +201,6 @@ impl<'a> Cursor<'a> {
     }
 
     /// Parses a key, its colon and the whitespace around the colon.
-    #[inline(always)]
     fn key(&mut self) -> Result<Value, Problem> {
         self.keys += 1;
         if self.keys > KEYS_MAX {
@@ -248,13 +219,12 @@ impl<'a> Cursor<'a> {
     }
 
     /// Parses a string, including both quotes.
-    #[inline(always)]
     fn string(&mut self) -> Result<Value, Problem> {
         self.expect(b'"', "expected a string")?;
         let start = self.at;
         let mut kind = Kind::Text;
         loop {
-            self.seek_mark()?;
+            self.at = search::quote_or_backslash(self.text.as_bytes(), self.at).ok_or("unterminated string")?;
             if self.take(b'"') {
                 return Ok(Value {
                     kind,
@@ -268,22 +238,12 @@ impl<'a> Cursor<'a> {
     }
 
     /// Parses any value at the given nesting depth.
-    #[inline(always)]
     fn value(&mut self, depth: u32) -> Result<Value, Problem> {
         if self.peek() == Some(b'"') {
             self.string()
         } else {
-            self.with_copy(|copy| copy.value_without_quotes(depth))
+            self.value_without_quotes(depth)
         }
-    }
-
-    /// Runs a non-inlined function on a copy of the cursor, then continues from the copy's position.
-    #[inline(always)]
-    fn with_copy<T>(&mut self, parse: impl FnOnce(&mut Self) -> T) -> T {
-        let mut copy = *self;
-        let result = parse(&mut copy);
-        *self = copy;
-        result
     }
 
     fn value_without_quotes(&mut self, depth: u32) -> Result<Value, Problem> {
@@ -370,20 +330,7 @@ impl<'a> Cursor<'a> {
 
     /// Parses the ext fields object and adds each field to the index.
     fn ext_object(&mut self, index: &mut ExtIndex) -> Result<(), Problem> {
-        if let Some(end) = compact::fields(self.text, self.at, index)
-            && self.keys + index.count_u32() <= KEYS_MAX
-        {
-            self.keys += index.count_u32();
-            self.at = end;
-            return Ok(());
-        }
-        *index = ExtIndex::default();
         self.enter(1)?;
-        self.with_copy(|copy| copy.ext_members(index))
-    }
-
-    #[inline(always)]
-    fn ext_members(&mut self, index: &mut ExtIndex) -> Result<(), Problem> {
         if self.take(b'}') {
             return Ok(());
         }
@@ -417,6 +364,7 @@ impl<'a> Cursor<'a> {
 }
 
 /// Returns the length of the escape sequence at the start of `rest`, including its backslash.
+#[inline(never)]
 fn escape_length(rest: &[u8]) -> Result<usize, Problem> {
     match rest {
         [b'\\', b'u', a, b, c, d, ..] if [a, b, c, d].iter().all(|digit| digit.is_ascii_hexdigit()) => Ok(6),
@@ -425,63 +373,7 @@ fn escape_length(rest: &[u8]) -> Result<usize, Problem> {
     }
 }
 
-/// Returns the quote and backslash bitmask of the 64 bytes at `block`. Bits past the end of the text are zero.
-#[inline]
-fn marks_of_block(text: &str, block: usize) -> u64 {
-    let rest = text.as_bytes().get(block..).unwrap_or_default();
-    if let Some(bytes) = rest.first_chunk() {
-        return mark_quotes_and_backslashes(bytes);
-    }
-    let mut bytes = [0; 64];
-    bytes.iter_mut().zip(rest).for_each(|(to, from)| *to = *from);
-    mark_quotes_and_backslashes(&bytes)
-}
-
-/// Returns a bitmask of the quotes and backslashes in `bytes`, with the first byte in the lowest bit. Compares 16 bytes
-/// at a time.
-#[inline]
-fn mark_quotes_and_backslashes(bytes: &[u8; 64]) -> u64 {
-    let (quotes, backslashes) = (u8x16::splat(b'"'), u8x16::splat(b'\\'));
-    let (lanes, _) = bytes.as_chunks::<16>();
-    lanes.iter().rev().fold(0, |marks, lane| {
-        let lane = u8x16::new(*lane);
-        let found = lane.simd_eq(quotes) | lane.simd_eq(backslashes);
-        marks << 16 | u64::from(found.to_bitmask())
-    })
-}
-
-/// Iterates over the positions of quotes and backslashes in a text.
-struct Marks<'a> {
-    text: &'a str,
-    block: usize,
-    marks: u64,
-}
-
-impl<'a> Marks<'a> {
-    /// Starts at byte `at`.
-    #[inline]
-    fn from(text: &'a str, at: usize) -> Marks<'a> {
-        let block = at - at % 64;
-        let marks = marks_of_block(text, block) & (u64::MAX << (at - block));
-        Marks { text, block, marks }
-    }
-
-    #[inline(always)]
-    fn next(&mut self) -> Option<usize> {
-        while self.marks == 0 {
-            self.block += 64;
-            if self.block >= self.text.len() {
-                return None;
-            }
-            self.marks = marks_of_block(self.text, self.block);
-        }
-        let at = self.block + usize::try_from(self.marks.trailing_zeros()).unwrap_or(0);
-        self.marks &= self.marks - 1;
-        Some(at)
-    }
-}
-
-/// The location of an ext field within the header: key start, key length, value start and value length.
+/// The location of an ext field within the header: the start and end of its key, and those of its value.
 type FieldPlace = [u16; 4];
 
 /// The positions of the ext fields, up to the index's capacity. Null fields are omitted, as in Java.
@@ -504,21 +396,15 @@ impl ExtIndex {
         self.places.get(..self.count).unwrap_or_default()
     }
 
-    fn count_u32(&self) -> u32 {
-        u32::try_from(self.count).unwrap_or(u32::MAX)
-    }
-
     #[inline]
     fn note(&mut self, key: Value, value: Value) {
         if value.kind == Kind::Null {
             return;
         }
-        // A length never exceeds its end position, so one check is enough.
         let fits = value.end <= usize::from(u16::MAX);
         match self.places.get_mut(self.count) {
             Some(place) if fits => {
-                let [key_length, value_length] = [key.end - key.start, value.end - value.start];
-                *place = [key.start, key_length, value.start, value_length].map(low_half);
+                *place = [key.start, key.end, value.start, value.end].map(low_half);
                 self.keys_escaped |= u32::from(key.kind == Kind::Escaped) << self.count;
                 self.values_escaped |= u32::from(value.kind == Kind::Escaped) << self.count;
                 self.count += 1;
@@ -533,125 +419,6 @@ impl ExtIndex {
 #[expect(clippy::cast_possible_truncation, reason = "the caller has checked the range")]
 fn low_half(number: usize) -> u16 {
     number as u16
-}
-
-/// The ext fields of a header that [`scan`] has validated. Numbers, booleans, objects and arrays are returned as their
-/// JSON text.
-#[derive(Debug, Clone)]
-pub struct JsonExt<'a> {
-    header: &'a str,
-    index: &'a ExtIndex,
-    /// Index of the next field.
-    next: usize,
-    /// Set if the index overflowed and the fields must be parsed again.
-    cursor: Option<Cursor<'a>>,
-}
-
-impl<'a> JsonExt<'a> {
-    /// `start` is the position of the ext object's opening brace in `header`.
-    pub(crate) fn new(header: &'a [u8], index: &'a ExtIndex, start: usize) -> Self {
-        // Already validated by the scan, but validating the whole header again is cheaper than validating each field.
-        let header = simdutf8::basic::from_utf8(header).unwrap_or_default();
-        let walked = || Cursor::new(header, start.saturating_add(1));
-        Self {
-            header,
-            index,
-            next: 0,
-            cursor: index.overflowed.then(walked),
-        }
-    }
-
-    #[inline]
-    pub(crate) fn next_raw(&mut self) -> Option<(RawText<'a>, RawText<'a>)> {
-        if let Some(cursor) = &mut self.cursor {
-            return walk(cursor);
-        }
-        let place = self.index.places().get(self.next)?;
-        let field = self.field(self.next, *place);
-        self.next += 1;
-        Some(field)
-    }
-
-    /// Calls `take` for each field.
-    #[inline(always)]
-    pub(crate) fn each_raw(mut self, mut take: impl FnMut(RawText<'a>, RawText<'a>)) {
-        if self.cursor.is_none() {
-            for (number, place) in self.index.places().iter().enumerate() {
-                let (key, value) = self.field(number, *place);
-                take(key, value);
-            }
-            return;
-        }
-        while let Some((key, value)) = self.next_raw() {
-            take(key, value);
-        }
-    }
-
-    /// Maps fields to slots with `place_of` and returns the 1-based index of the last field in each slot. Returns
-    /// `None` if the index overflowed.
-    #[inline]
-    pub(crate) fn numbers<const N: usize>(&self, place_of: impl Fn(RawText<'a>) -> usize) -> Option<[u8; N]> {
-        if self.cursor.is_some() {
-            return None;
-        }
-        let mut numbers = [0; N];
-        for (place, number) in self.index.places().iter().zip(1..) {
-            let key = self.key(usize::from(number) - 1, *place);
-            if let Some(found) = numbers.get_mut(place_of(key)) {
-                *found = number;
-            }
-        }
-        Some(numbers)
-    }
-
-    /// Returns the value of the field at a position in the index.
-    #[inline]
-    pub(crate) fn value(&self, number: usize) -> Option<RawText<'a>> {
-        let [_, _, start, length] = *self.index.places().get(number)?;
-        Some(self.text(number, start, length, self.index.values_escaped))
-    }
-
-    #[inline(always)]
-    fn key(&self, number: usize, [start, length, _, _]: FieldPlace) -> RawText<'a> {
-        self.text(number, start, length, self.index.keys_escaped)
-    }
-
-    #[inline(always)]
-    fn text(&self, number: usize, start: u16, length: u16, escaped: u32) -> RawText<'a> {
-        let start = usize::from(start);
-        let text = self.header.get(start..start + usize::from(length)).unwrap_or_default();
-        RawText::json(text, escaped >> number & 1 == 1)
-    }
-
-    #[inline(always)]
-    fn field(
-        &self,
-        number: usize,
-        place @ [_, _, value_start, value_length]: FieldPlace,
-    ) -> (RawText<'a>, RawText<'a>) {
-        (
-            self.key(number, place),
-            self.text(number, value_start, value_length, self.index.values_escaped),
-        )
-    }
-}
-
-/// Parses the next field of a header whose index overflowed.
-fn walk<'a>(cursor: &mut Cursor<'a>) -> Option<(RawText<'a>, RawText<'a>)> {
-    loop {
-        cursor.skip_whitespace();
-        if cursor.take(b',') {
-            cursor.skip_whitespace();
-        }
-        if cursor.peek() != Some(b'"') {
-            return None;
-        }
-        let key = cursor.key().ok()?;
-        let value = cursor.value(2).ok()?;
-        if value.kind != Kind::Null {
-            return Some((cursor.raw_text(key), cursor.raw_text(value)));
-        }
-    }
 }
 
 /// Decodes the remark located by the scan.
@@ -670,28 +437,16 @@ mod tests {
     use super::*;
     use crate::ext::{ExtFields, ExtText};
 
-    #[test]
-    fn quotes_and_backslashes_are_marked_and_nothing_else() {
-        let mut bytes = [0; 64];
-        for start in 0..=255_u8 {
-            bytes
-                .iter_mut()
-                .zip(0_u8..)
-                .for_each(|(byte, at)| *byte = start.wrapping_add(at));
-            let expected = bytes
-                .iter()
-                .rev()
-                .fold(0, |marks, b| marks << 1 | u64::from(matches!(b, b'"' | b'\\')));
-            assert_eq!(mark_quotes_and_backslashes(&bytes), expected, "from {start}");
-        }
-        assert_eq!(mark_quotes_and_backslashes(&[b'"'; 64]), u64::MAX);
+    fn scan(header: &str) -> Result<HeaderInfo, FrameError> {
+        let mut info = HeaderInfo::default();
+        super::scan(header, &mut info).map(|()| info)
     }
 
     #[test]
-    fn strings_end_at_their_quote_wherever_the_blocks_of_64_bytes_end() {
+    fn strings_end_at_their_quote_whatever_their_length() {
         for length in 0..200 {
             let header = format!("{{\"remark\":\"{}\\\"\",\"code\":7}}", "x".repeat(length));
-            let info = scan(header.as_bytes()).unwrap();
+            let info = scan(&header).unwrap();
             assert_eq!((info.code, info.remark), (7, Some(11..13 + length)), "{length}");
         }
     }
@@ -700,9 +455,9 @@ mod tests {
     fn fields_that_the_index_cannot_hold_are_walked() {
         let long = "v".repeat(70_000);
         let header = format!("{{\"extFields\":{{\"a\":\"{long}\",\"b\":\"1\\n\",\"c\":null}}}}");
-        let info = scan(header.as_bytes()).unwrap();
+        let info = scan(&header).unwrap();
         assert!(info.index.overflowed);
-        let fields = ExtFields::Json(JsonExt::new(header.as_bytes(), &info.index, info.ext.unwrap().start));
+        let fields = ExtFields::Json(JsonExt::new(&header, &info.index, info.ext.unwrap().start));
         let expected = [
             ("a".into(), ExtText::Plain(&long)),
             ("b".into(), ExtText::Escaped("1\\n")),

@@ -9,6 +9,7 @@ use crate::frame::{FLAG_RESPONSE, FRAME_LENGTH_MAX, FrameError, Serialize};
 use crate::language::Language;
 use crate::request_code::RequestCode;
 use crate::response_code::ResponseCode;
+use crate::search;
 use crate::version::Version;
 
 /// The language that RingMQ reports. Clients in every language recognize `JAVA`.
@@ -17,6 +18,7 @@ const LANGUAGE: Language = Language::Java;
 /// The constant parts of a JSON header. They are merged into as few strings as possible, because they are written for
 /// every send response.
 const JSON_LANGUAGE: &[u8] = b",\"language\":\"JAVA\",\"opaque\":";
+const JSON_SUCCESS: &[u8] = b"{\"code\":0,\"flag\":1,\"language\":\"JAVA\",\"opaque\":";
 const JSON_VERSION: &[u8] = b",\"serializeTypeCurrentRPC\":\"JSON\",\"version\":513";
 const _: () = assert!(
     matches!(LANGUAGE, Language::Java) && Version::CURRENT.0 == 513,
@@ -93,11 +95,15 @@ impl<'a> HeaderWriter<'a> {
                     (Serialize::Binary, remark_at, remark_at + 4)
                 }
                 _ => {
-                    out.put_slice(b"{\"code\":");
-                    put_decimal(out, code.into());
-                    out.put_slice(b",\"flag\":");
-                    put_decimal(out, flag.into());
-                    out.put_slice(JSON_LANGUAGE);
+                    if (code, flag) == (ResponseCode::SUCCESS.0, FLAG_RESPONSE) {
+                        out.put_slice(JSON_SUCCESS);
+                    } else {
+                        out.put_slice(b"{\"code\":");
+                        put_decimal(out, code.into());
+                        out.put_slice(b",\"flag\":");
+                        put_decimal(out, flag.into());
+                        out.put_slice(JSON_LANGUAGE);
+                    }
                     put_decimal(out, opaque.into());
                     out.put_slice(JSON_VERSION);
                     let remark_at = out.len();
@@ -180,7 +186,7 @@ impl<'a> HeaderWriter<'a> {
     }
 
     /// Like [`Self::put`], with a precomputed name.
-    #[inline]
+    #[inline(always)]
     pub fn put_named(&mut self, name: FieldName, value: &str) {
         match self.serialize {
             Serialize::Json => {
@@ -192,7 +198,7 @@ impl<'a> HeaderWriter<'a> {
     }
 
     /// Like [`Self::put_i64`], with a precomputed name.
-    #[inline]
+    #[inline(always)]
     pub fn put_named_i64(&mut self, name: FieldName, value: i64) {
         match self.serialize {
             Serialize::Json => {
@@ -206,15 +212,36 @@ impl<'a> HeaderWriter<'a> {
     /// Like [`Self::put_bool`], with a precomputed name.
     #[inline]
     pub fn put_named_bool(&mut self, name: FieldName, value: bool) {
-        self.put_named(name, word(value));
+        self.put_named_ascii(name, |out| out.put_slice(word(value).as_bytes()));
+    }
+
+    /// Adds the field whose value `write` appends. The value must need no escaping.
+    #[inline(always)]
+    pub(crate) fn put_named_ascii(&mut self, name: FieldName, write: impl FnOnce(&mut BytesMut)) {
+        match self.serialize {
+            Serialize::Json => self.json_name(name),
+            Serialize::Binary => self.binary_field(name.name, &[]),
+        }
+        let start = self.out.len();
+        write(self.out);
+        debug_assert_eq!(search::needing_escape(self.out, start), None);
+        if self.serialize == Serialize::Binary {
+            let length = self.out.len() - start;
+            patch_u32(self.out, start - 4, length);
+        }
     }
 
     /// Like [`Self::json_key`], with a precomputed name.
-    #[inline]
+    #[inline(always)]
     fn json_name(&mut self, name: FieldName) {
-        let skip = if self.fields > 0 { 0 } else { VALUE_END };
+        // Each branch copies a constant length, which needs no call.
+        if self.fields > 0 {
+            self.out.put_slice(name.json.as_bytes());
+        } else {
+            self.out
+                .put_slice(name.json.as_bytes().get(VALUE_END..).unwrap_or_default());
+        }
         self.fields += 1;
-        self.out.put_slice(name.json.as_bytes().get(skip..).unwrap_or_default());
     }
 
     /// Like [`Self::ext_i64`], but takes `&mut self`.
@@ -224,11 +251,7 @@ impl<'a> HeaderWriter<'a> {
                 self.json_key(key);
                 put_decimal(self.out, value);
             }
-            Serialize::Binary => {
-                let mut digits = [0; 20];
-                let digits = decimal(value, &mut digits);
-                self.binary_field(key, digits);
-            }
+            Serialize::Binary => self.binary_field(key, itoa::Buffer::new().format(value).as_bytes()),
         }
     }
 
@@ -314,47 +337,23 @@ fn patch_u32(out: &mut BytesMut, at: usize, value: usize) {
     }
 }
 
-/// Formats a number in decimal at the end of `room` and returns the digits.
-pub(crate) fn decimal(value: i64, room: &mut [u8; 20]) -> &[u8] {
-    let mut rest = value.unsigned_abs();
-    let mut at = room.len();
-    for place in room.iter_mut().rev() {
-        *place = b'0' + u8::try_from(rest % 10).unwrap_or(0);
-        at -= 1;
-        rest /= 10;
-        if rest == 0 {
-            break;
-        }
-    }
-    // i64::MIN has 19 digits, so there is always room for the sign.
-    if value < 0 {
-        at -= 1;
-        if let Some(place) = room.get_mut(at) {
-            *place = b'-';
-        }
-    }
-    room.get(at..).unwrap_or_default()
-}
-
+#[inline(always)]
 fn put_decimal(out: &mut BytesMut, value: i64) {
-    out.put_slice(decimal(value, &mut [0; 20]));
-}
-
-/// Whether a byte must be escaped in a JSON string.
-#[inline]
-fn is_special(byte: u8) -> bool {
-    (byte < 0x20) | (byte == b'"') | (byte == b'\\')
+    #[inline(never)]
+    fn put_digits(out: &mut BytesMut, value: i64) {
+        out.put_slice(itoa::Buffer::new().format(value).as_bytes());
+    }
+    match u8::try_from(value) {
+        Ok(digit @ 0..=9) => out.put_u8(b'0' + digit),
+        _ => put_digits(out, value),
+    }
 }
 
 /// Appends the contents of a JSON string, escaping only quotes, backslashes and control characters.
 pub(crate) fn put_escaped(out: &mut BytesMut, text: &str) {
     const HEX: [u8; 16] = *b"0123456789abcdef";
     let mut rest = text.as_bytes();
-    // Most strings need no escaping. Without an early exit, the compiler vectorizes this check to 16 bytes at a time.
-    if !rest.iter().fold(false, |found, byte| found | is_special(*byte)) {
-        return out.put_slice(rest);
-    }
-    while let Some(at) = rest.iter().position(|byte| is_special(*byte)) {
+    while let Some(at) = search::needing_escape(rest, 0) {
         let (plain, special) = rest.split_at(at);
         out.put_slice(plain);
         let Some((&byte, after)) = special.split_first() else {

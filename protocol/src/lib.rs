@@ -21,5 +21,6 @@ pub mod model;
 pub mod quota;
 pub mod request_code;
 pub mod response_code;
+mod search;
 pub mod static_topic;
 pub mod version;

@@ -421,6 +421,9 @@ impl ShardCount {
 /// Returns the shard that owns a queue. The formula is given in the module documentation and must never change.
 #[must_use]
 pub fn home_shard(topic: &str, queue_id: QueueId, shards: ShardCount) -> ShardId {
+    if shards == ShardCount::ONE {
+        return ShardId::ZERO;
+    }
     let count = u64::from(shards.get());
     let sum = xxhash_rust::xxh3::xxh3_64(topic.as_bytes()) % count + u64::from(queue_id.get()) % count;
     let shard = u8::try_from(sum % count).unwrap_or(0);
@@ -450,8 +453,11 @@ pub struct MessageQueue {
 /// Java's `String.hashCode`: over UTF-16 code units, wrapping at 32 bits.
 #[must_use]
 pub fn java_hash(text: &str) -> i32 {
-    text.encode_utf16()
-        .fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
+    let add = |hash: i32, unit: u16| hash.wrapping_mul(31).wrapping_add(unit.into());
+    let ascii = text
+        .bytes()
+        .try_fold(0, |hash, byte| byte.is_ascii().then(|| add(hash, byte.into())));
+    ascii.unwrap_or_else(|| text.encode_utf16().fold(0, add))
 }
 
 /// Tag hash of a consume queue entry: Java's hash of the tag, sign-extended; 0 without a tag.

@@ -176,25 +176,23 @@ struct Claims<'a> {
 impl Claims<'_> {
     fn of(frame: &Frame) -> Claims<'_> {
         let mut claims = Claims::default();
-        for (field, value) in frame.ext().raw() {
-            claims.fields += 1;
-            // Fast path for sends, whose own fields have one-letter names.
-            if field.plain().is_some_and(|name| name.len() < ACCESS_KEY.len()) {
-                continue;
-            }
-            let claim = match &*field.text().into_cow() {
-                ACCESS_KEY => &mut claims.access_key,
-                SIGNATURE => &mut claims.signature,
-                RELAYED_ADDRESS => &mut claims.address,
-                RELAY_PROOF => &mut claims.proof,
-                RELAYED_USER => &mut claims.user,
-                other => {
-                    claims.from_server |= other == FROM_SERVER;
-                    continue;
-                }
-            };
-            *claim = Some(value.text().into_cow());
-        }
+        frame.ext().each_raw(
+            #[inline(always)]
+            |field, value| {
+                claims.fields += 1;
+                let name = field.bytes();
+                let is = |known: &str| *name == *known.as_bytes();
+                let claim = match () {
+                    () if is(ACCESS_KEY) => &mut claims.access_key,
+                    () if is(SIGNATURE) => &mut claims.signature,
+                    () if is(RELAYED_ADDRESS) => &mut claims.address,
+                    () if is(RELAY_PROOF) => &mut claims.proof,
+                    () if is(RELAYED_USER) => &mut claims.user,
+                    () => return claims.from_server |= is(FROM_SERVER),
+                };
+                *claim = Some(value.text().into_cow());
+            },
+        );
         claims
     }
 

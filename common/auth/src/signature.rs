@@ -17,6 +17,9 @@ pub(crate) const SIGNATURE: &str = "Signature";
 /// Clients up to 4.9.3 add this field after signing.
 const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
 
+/// The number of fields that are sorted without an allocation.
+const FIELDS_INLINE: usize = 24;
+
 /// An HMAC key prepared from a password.
 #[derive(Clone)]
 pub(crate) struct Key(Hmac<Sha1>, KeyId);
@@ -96,22 +99,57 @@ impl Key {
         body: &[u8],
         excluded: Option<&str>,
     ) -> Hmac<Sha1> {
-        let mut fields: SmallVec<[(Cow<'_, str>, ExtText<'_>); 24]> = ext
-            .raw()
-            .map(|(name, value)| (name.text().into_cow(), value.text()))
-            .collect();
-        fields.extend(access_key.map(|name| (Cow::Borrowed(ACCESS_KEY), ExtText::Plain(name))));
-        // For duplicate names the last value wins, as in Java's map. The sort is stable.
-        fields.sort_by(|one, other| one.0.cmp(&other.0));
-        let mut mac = self.0.clone();
-        for (at, (name, value)) in fields.iter().enumerate() {
-            let is_repeated = fields.get(at + 1).is_some_and(|next| next.0 == *name);
-            if name != SIGNATURE && Some(&**name) != excluded && !is_repeated {
-                value.each_piece(|piece| mac.update(piece.as_bytes()));
-            }
+        let mut fields = SmallVec::<[(Cow<'_, [u8]>, ExtText<'_>); FIELDS_INLINE]>::new();
+        let mut length = 0;
+        ext.each_raw(
+            #[inline(always)]
+            |name, value| {
+                let name = name.bytes();
+                if *name != *SIGNATURE.as_bytes() && excluded.is_none_or(|excluded| *name != *excluded.as_bytes()) {
+                    let value = value.text();
+                    length += value.length_max();
+                    fields.push((name, value));
+                }
+            },
+        );
+        if let Some(name) = access_key {
+            fields.push((Cow::Borrowed(ACCESS_KEY.as_bytes()), ExtText::Plain(name)));
         }
+        // One update costs less than one for each value and escape.
+        let mut values = String::with_capacity(length);
+        each_in_order(&fields, |value| value.push_to(&mut values));
+        let mut mac = self.0.clone();
+        mac.update(values.as_bytes());
         mac.update(body);
         mac
+    }
+}
+
+/// Visits the values in the order of their names. For duplicate names the last value wins, as in Java's map.
+fn each_in_order<T>(fields: &[(Cow<'_, [u8]>, T)], mut visit: impl FnMut(&T)) {
+    // Nearly all names differ in their first eight bytes. With the position below them, a key compares as one number.
+    let key = |(at, (name, _value)): (usize, &(Cow<'_, [u8]>, T))| {
+        let prefix = match name.first_chunk() {
+            Some(bytes) => u64::from_be_bytes(*bytes),
+            None => name
+                .iter()
+                .rfold(0, |prefix, byte| prefix >> 8 | u64::from(*byte) << 56),
+        };
+        u128::from(prefix) << 64 | at as u128
+    };
+    let field = |key: &u128| &fields[usize::try_from(key & u128::from(u64::MAX)).expect("it was a position")];
+    let mut order: SmallVec<[u128; FIELDS_INLINE]> = fields.iter().enumerate().map(key).collect();
+    order.sort_unstable();
+    for alike in order.chunk_by_mut(|one, next| one >> 64 == next >> 64) {
+        if let [only] = alike {
+            visit(&field(only).1);
+            continue;
+        }
+        // The sort is stable.
+        alike.sort_by_key(|key| &field(key).0);
+        for repeated in alike.chunk_by(|one, next| field(one).0 == field(next).0) {
+            visit(&field(&repeated[repeated.len() - 1]).1);
+        }
     }
 }
 
@@ -173,6 +211,15 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn values_are_visited_as_in_a_sorted_map(names in prop::collection::vec("(abcdefg)?[ab\\x00é]{0,3}", 0..40)) {
+            let fields: Vec<_> = names.iter().map(|name| Cow::Borrowed(name.as_bytes())).zip(0..).collect();
+            let mut visited = Vec::new();
+            each_in_order(&fields, |number| visited.push(*number));
+            let map: std::collections::BTreeMap<_, i32> = fields.into_iter().collect();
+            prop_assert_eq!(visited, map.into_values().collect::<Vec<_>>());
+        }
+
         #[test]
         fn a_signature_verifies_in_any_field_order_and_detects_tampering(
             fields in prop::collection::btree_map("[a-zA-Z]{1,8}", "\\PC{0,12}|[\\x01-\\x1f\"\\\\é]{0,6}", 0..30),

@@ -1,6 +1,7 @@
 //! Pulling messages: codes 11 and 361, and their response.
 
-use crate::ext::{ExtFields, ExtText, RawText};
+use crate::ext::{ExtFields, ExtText};
+use crate::header::slots::Slots;
 use crate::header::{HeaderError, Text, parse_i32, parse_i64, required};
 use crate::header_writer::HeaderWriter;
 
@@ -55,51 +56,30 @@ pub struct PullHeader<'a> {
     pub broker_name: Option<Text<'a>>,
 }
 
-#[derive(Default)]
-struct Parts<'a> {
-    consumer_group: Option<Text<'a>>,
-    topic: Option<Text<'a>>,
-    queue_id: Option<i32>,
-    queue_offset: Option<i64>,
-    max_msg_nums: Option<i32>,
-    sys_flag: Option<i32>,
-    commit_offset: Option<i64>,
-    suspend_timeout_millis: Option<i64>,
-    subscription: Option<ExtText<'a>>,
-    sub_version: Option<i64>,
-    expression_type: Option<Text<'a>>,
-    max_msg_bytes: Option<i32>,
-    request_source: Option<i32>,
-    proxy_forward_client_id: Option<Text<'a>>,
-    lite_topic: Option<Text<'a>>,
-    broker_name: Option<Text<'a>>,
-}
+const SLOTS: usize = 16;
 
-impl<'a> Parts<'a> {
-    #[inline]
-    fn take(&mut self, key: &str, value: RawText<'a>) -> Result<(), HeaderError> {
-        match key {
-            "consumerGroup" => self.consumer_group = Some(value.text().into_cow()),
-            "topic" => self.topic = Some(value.text().into_cow()),
-            "queueId" => self.queue_id = Some(parse_i32("queueId", value)?),
-            "queueOffset" => self.queue_offset = Some(parse_i64("queueOffset", value)?),
-            "maxMsgNums" => self.max_msg_nums = Some(parse_i32("maxMsgNums", value)?),
-            "sysFlag" => self.sys_flag = Some(parse_i32("sysFlag", value)?),
-            "commitOffset" => self.commit_offset = Some(parse_i64("commitOffset", value)?),
-            "suspendTimeoutMillis" => {
-                self.suspend_timeout_millis = Some(parse_i64("suspendTimeoutMillis", value)?);
-            }
-            "subscription" => self.subscription = Some(value.text()),
-            "subVersion" => self.sub_version = Some(parse_i64("subVersion", value)?),
-            "expressionType" => self.expression_type = Some(value.text().into_cow()),
-            "maxMsgBytes" => self.max_msg_bytes = Some(parse_i32("maxMsgBytes", value)?),
-            "requestSource" => self.request_source = Some(parse_i32("requestSource", value)?),
-            "proxyFrowardClientId" => self.proxy_forward_client_id = Some(value.text().into_cow()),
-            "liteTopic" => self.lite_topic = Some(value.text().into_cow()),
-            "bname" => self.broker_name = Some(value.text().into_cow()),
-            _ => {}
-        }
-        Ok(())
+/// Numbers the fields. For a constant name, the compiler computes the result.
+#[inline(always)]
+fn slot(name: &[u8]) -> usize {
+    // A pattern of bytes would be compared byte by byte, but an equality is compared word by word.
+    match name {
+        _ if name == b"consumerGroup" => 0,
+        _ if name == b"topic" => 1,
+        _ if name == b"queueId" => 2,
+        _ if name == b"queueOffset" => 3,
+        _ if name == b"maxMsgNums" => 4,
+        _ if name == b"sysFlag" => 5,
+        _ if name == b"commitOffset" => 6,
+        _ if name == b"suspendTimeoutMillis" => 7,
+        _ if name == b"subscription" => 8,
+        _ if name == b"subVersion" => 9,
+        _ if name == b"expressionType" => 10,
+        _ if name == b"maxMsgBytes" => 11,
+        _ if name == b"requestSource" => 12,
+        _ if name == b"proxyFrowardClientId" => 13,
+        _ if name == b"liteTopic" => 14,
+        _ if name == b"bname" => 15,
+        _ => SLOTS,
     }
 }
 
@@ -108,28 +88,47 @@ impl<'a> PullHeader<'a> {
     ///
     /// # Errors
     /// A required field is missing, or a number is invalid.
+    #[expect(
+        clippy::redundant_closure,
+        reason = "a function that is passed by name is not inlined"
+    )]
     pub fn decode(ext: ExtFields<'a>) -> Result<Self, HeaderError> {
-        let mut parts = Parts::default();
-        for (key, value) in ext.raw() {
-            parts.take(&key.text().into_cow(), value)?;
+        let indexed = ext.indexed::<SLOTS>(
+            #[inline(always)]
+            |key| slot(key),
+        );
+        if let Some(fields) = indexed
+            && let Ok(header) = Self::of(&fields)
+        {
+            return Ok(header);
         }
+        Self::decode_any_form(ext)
+    }
+
+    #[inline(never)]
+    fn decode_any_form(ext: ExtFields<'a>) -> Result<Self, HeaderError> {
+        Self::of(&ext.collected::<SLOTS>(slot))
+    }
+
+    #[inline(always)]
+    fn of<S: Slots<'a>>(fields: &S) -> Result<Self, S::Error> {
         Ok(Self {
-            consumer_group: required("consumerGroup", parts.consumer_group)?,
-            topic: required("topic", parts.topic)?,
-            queue_id: required("queueId", parts.queue_id)?,
-            queue_offset: required("queueOffset", parts.queue_offset)?,
-            max_msg_nums: required("maxMsgNums", parts.max_msg_nums)?,
-            sys_flag: required("sysFlag", parts.sys_flag)?,
-            commit_offset: required("commitOffset", parts.commit_offset)?,
-            suspend_timeout_millis: required("suspendTimeoutMillis", parts.suspend_timeout_millis)?,
-            subscription: parts.subscription,
-            sub_version: required("subVersion", parts.sub_version)?,
-            expression_type: parts.expression_type,
-            max_msg_bytes: parts.max_msg_bytes,
-            request_source: parts.request_source,
-            proxy_forward_client_id: parts.proxy_forward_client_id,
-            lite_topic: parts.lite_topic,
-            broker_name: parts.broker_name,
+            consumer_group: fields.required_text("consumerGroup", slot(b"consumerGroup"))?,
+            topic: fields.required_text("topic", slot(b"topic"))?,
+            queue_id: fields.required_number("queueId", slot(b"queueId"))?,
+            queue_offset: fields.required_number("queueOffset", slot(b"queueOffset"))?,
+            max_msg_nums: fields.required_number("maxMsgNums", slot(b"maxMsgNums"))?,
+            sys_flag: fields.required_number("sysFlag", slot(b"sysFlag"))?,
+            commit_offset: fields.required_number("commitOffset", slot(b"commitOffset"))?,
+            suspend_timeout_millis: fields.required_number("suspendTimeoutMillis", slot(b"suspendTimeoutMillis"))?,
+            subscription: fields.wire_text(slot(b"subscription")),
+            sub_version: fields.required_number("subVersion", slot(b"subVersion"))?,
+            expression_type: fields.text(slot(b"expressionType"))?,
+            max_msg_bytes: fields.number("maxMsgBytes", slot(b"maxMsgBytes"))?,
+            request_source: fields.number("requestSource", slot(b"requestSource"))?,
+            proxy_forward_client_id: fields.text(slot(b"proxyFrowardClientId"))?,
+            lite_topic: fields.text(slot(b"liteTopic"))?,
+            broker_name: fields.text(slot(b"bname"))?,
         })
     }
 

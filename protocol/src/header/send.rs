@@ -3,8 +3,9 @@
 //! `SendMessageRequestHeader` (10, 324) and `SendMessageRequestHeaderV2` (310, 320, 325) hold the same fields under
 //! long and under one-letter names; both read into [`SendHeader`].
 
-use crate::ext::{ExtFields, ExtText, RawText};
-use crate::header::{HeaderError, Text, headers, parse_bool, parse_i32, parse_i64, required};
+use crate::ext::{ExtFields, ExtText};
+use crate::header::slots::Slots;
+use crate::header::{HeaderError, Text, headers, parse_i32, parse_i64, required};
 use crate::header_writer::HeaderWriter;
 
 /// The header of a send request, borrowed from the frame.
@@ -41,25 +42,34 @@ pub struct SendHeader<'a> {
 }
 
 /// Maps a long field name to its one-letter name. `bname` holds the broker name in both V1 and V2 headers.
-#[inline]
-fn short_name(key: &str) -> u8 {
+fn short_name(key: &[u8]) -> u8 {
     match key {
-        "producerGroup" => b'a',
-        "topic" => b'b',
-        "defaultTopic" => b'c',
-        "defaultTopicQueueNums" => b'd',
-        "queueId" => b'e',
-        "sysFlag" => b'f',
-        "bornTimestamp" => b'g',
-        "flag" => b'h',
-        "properties" => b'i',
-        "reconsumeTimes" => b'j',
-        "unitMode" => b'k',
-        "maxReconsumeTimes" => b'l',
-        "batch" => b'm',
-        "bname" => b'n',
+        _ if key == b"producerGroup" => b'a',
+        _ if key == b"topic" => b'b',
+        _ if key == b"defaultTopic" => b'c',
+        _ if key == b"defaultTopicQueueNums" => b'd',
+        _ if key == b"queueId" => b'e',
+        _ if key == b"sysFlag" => b'f',
+        _ if key == b"bornTimestamp" => b'g',
+        _ if key == b"flag" => b'h',
+        _ if key == b"properties" => b'i',
+        _ if key == b"reconsumeTimes" => b'j',
+        _ if key == b"unitMode" => b'k',
+        _ if key == b"maxReconsumeTimes" => b'l',
+        _ if key == b"batch" => b'm',
+        _ if key == b"bname" => b'n',
         _ => 0,
     }
+}
+
+#[inline(always)]
+fn slot(letter: u8) -> usize {
+    letter.wrapping_sub(b'a').into()
+}
+
+#[inline(always)]
+fn slot_of(key: &[u8]) -> usize {
+    slot(if let [letter] = key { *letter } else { short_name(key) })
 }
 
 impl<'a> SendHeader<'a> {
@@ -67,33 +77,45 @@ impl<'a> SendHeader<'a> {
     ///
     /// # Errors
     /// One of the fields `a` to `h` is missing (reported by its long name), or a number is invalid.
+    #[expect(
+        clippy::redundant_closure,
+        reason = "a function that is passed by name is not inlined"
+    )]
     pub fn decode(ext: ExtFields<'a>) -> Result<Self, HeaderError> {
-        let fields = ext.pick::<14>(|key| {
-            let letter = match key.plain() {
-                Some([letter]) => *letter,
-                _ => short_name(&key.text().into_cow()),
-            };
-            usize::from(letter.wrapping_sub(b'a'))
-        });
-        let field = |letter: u8| fields.get(usize::from(letter - b'a'));
-        let text = |name, letter| required(name, field(letter)).map(|value: RawText<'a>| value.text().into_cow());
-        let int = |name, letter| required(name, field(letter)).and_then(|value| parse_i32(name, value));
-        let optional_int = |name, letter| field(letter).map(|value| parse_i32(name, value)).transpose();
+        let indexed = ext.indexed::<14>(
+            #[inline(always)]
+            |key| slot_of(key),
+        );
+        if let Some(fields) = indexed
+            && let Ok(header) = Self::of(&fields)
+        {
+            return Ok(header);
+        }
+        Self::decode_any_form(ext)
+    }
+
+    #[inline(never)]
+    fn decode_any_form(ext: ExtFields<'a>) -> Result<Self, HeaderError> {
+        Self::of(&ext.collected::<14>(slot_of))
+    }
+
+    #[inline(always)]
+    fn of<S: Slots<'a>>(fields: &S) -> Result<Self, S::Error> {
         Ok(Self {
-            producer_group: text("producerGroup", b'a')?,
-            topic: text("topic", b'b')?,
-            default_topic: text("defaultTopic", b'c')?,
-            default_topic_queue_nums: int("defaultTopicQueueNums", b'd')?,
-            queue_id: int("queueId", b'e')?,
-            sys_flag: int("sysFlag", b'f')?,
-            born_timestamp: parse_i64("bornTimestamp", required("bornTimestamp", field(b'g'))?)?,
-            flag: int("flag", b'h')?,
-            properties: field(b'i').map(RawText::text),
-            reconsume_times: optional_int("reconsumeTimes", b'j')?.unwrap_or(0),
-            unit_mode: field(b'k').is_some_and(parse_bool),
-            max_reconsume_times: optional_int("maxReconsumeTimes", b'l')?,
-            batch: field(b'm').is_some_and(parse_bool),
-            broker_name: field(b'n').map(|value| value.text().into_cow()),
+            producer_group: fields.required_text("producerGroup", slot(b'a'))?,
+            topic: fields.required_text("topic", slot(b'b'))?,
+            default_topic: fields.required_text("defaultTopic", slot(b'c'))?,
+            default_topic_queue_nums: fields.required_number("defaultTopicQueueNums", slot(b'd'))?,
+            queue_id: fields.required_number("queueId", slot(b'e'))?,
+            sys_flag: fields.required_number("sysFlag", slot(b'f'))?,
+            born_timestamp: fields.required_number("bornTimestamp", slot(b'g'))?,
+            flag: fields.required_number("flag", slot(b'h'))?,
+            properties: fields.wire_text(slot(b'i')),
+            reconsume_times: fields.number("reconsumeTimes", slot(b'j'))?.unwrap_or(0),
+            unit_mode: fields.flag(slot(b'k'))?,
+            max_reconsume_times: fields.number("maxReconsumeTimes", slot(b'l'))?,
+            batch: fields.flag(slot(b'm'))?,
+            broker_name: fields.text(slot(b'n'))?,
         })
     }
 

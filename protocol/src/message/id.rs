@@ -11,8 +11,11 @@
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use bytes::{BufMut as _, BytesMut};
 use thiserror::Error;
+use wide::u8x16;
 
+use crate::header_writer::{FieldName, HeaderWriter};
 use crate::model::PhysicalOffset;
 
 /// An invalid message ID.
@@ -35,19 +38,34 @@ pub enum IdError {
     OutOfRange { field: &'static str, value: i64 },
 }
 
-const HEX: [u8; 16] = *b"0123456789ABCDEF";
+#[inline(always)]
+fn hex(bytes: [u8; 16]) -> [[u8; 16]; 2] {
+    let (bytes, all) = (u8x16::new(bytes), u8x16::splat);
+    let (high, low) = (bytes >> 4_u32, bytes & all(15));
+    let digits = |nibbles: u8x16| (nibbles + all(b'0') + (nibbles.simd_gt(all(9)) & all(b'A' - b'9' - 1))).to_array();
+    [
+        digits(u8x16::unpack_low(high, low)),
+        digits(u8x16::unpack_high(high, low)),
+    ]
+}
 
 fn push_hex(out: &mut String, bytes: &[u8]) {
-    // The longest field of an ID.
-    const BYTES_MAX: usize = 16;
-    for some in bytes.chunks(BYTES_MAX) {
-        let mut digits = [0; 2 * BYTES_MAX];
-        for (pair, byte) in digits.as_chunks_mut::<2>().0.iter_mut().zip(some) {
-            *pair = [HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]];
-        }
-        let digits = digits.get(..2 * some.len()).unwrap_or_default();
-        out.push_str(core::str::from_utf8(digits).unwrap_or_default());
+    for some in bytes.chunks(16) {
+        let mut padded = [0; 16];
+        padded[..some.len()].copy_from_slice(some);
+        out.extend(
+            hex(padded).as_flattened()[..2 * some.len()]
+                .iter()
+                .copied()
+                .map(char::from),
+        );
     }
+}
+
+/// Appends the digits of `bits`, without those of its first `skipped` bytes.
+#[inline(always)]
+fn put_hex(out: &mut BytesMut, bits: u128, skipped: usize) {
+    out.put_slice(&hex(bits.to_be_bytes()).as_flattened()[2 * skipped..]);
 }
 
 fn push_ip(out: &mut String, ip: IpAddr) {
@@ -109,6 +127,30 @@ impl OffsetMessageId {
         push_ip(out, self.store_host.ip());
         push_hex(out, &u32::from(self.store_host.port()).to_be_bytes());
         push_hex(out, &self.physical_offset.to_wire().to_be_bytes());
+    }
+
+    /// Adds a header field with the comma-separated IDs of the records at `offsets`.
+    pub fn put_list(
+        header: &mut HeaderWriter<'_>,
+        name: FieldName,
+        store_host: SocketAddr,
+        offsets: &[PhysicalOffset],
+    ) {
+        header.put_named_ascii(name, |out| {
+            for (number, offset) in offsets.iter().enumerate() {
+                if number > 0 {
+                    out.put_u8(b',');
+                }
+                let end = u128::from(store_host.port()) << 64 | u128::from(offset.to_wire().cast_unsigned());
+                match store_host.ip() {
+                    IpAddr::V4(ip) => put_hex(out, u128::from(ip.to_bits()) << 96 | end, 0),
+                    IpAddr::V6(ip) => {
+                        put_hex(out, ip.to_bits(), 0);
+                        put_hex(out, end, 4);
+                    }
+                }
+            }
+        });
     }
 
     /// Parses an ID.
@@ -263,6 +305,36 @@ pub fn month_start(now_millis: i64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_list_in_a_header_has_the_same_ids_as_single_ones() {
+        use crate::frame::{Serialize, split_frame};
+        let offsets = [0, 0x0123_4567_89ab_cdef].map(|offset| PhysicalOffset::from_wire(offset).unwrap());
+        for (host, prefix) in [
+            ("10.255.0.154:10911", "0AFF009A00002A9F"),
+            ("[fe80::9:a]:65535", "FE80000000000000000000000009000A0000FFFF"),
+        ] {
+            let (store_host, mut single) = (host.parse().unwrap(), String::new());
+            let physical_offset = offsets[1];
+            OffsetMessageId {
+                store_host,
+                physical_offset,
+            }
+            .push_to(&mut single);
+            assert_eq!(single, format!("{prefix}0123456789ABCDEF"));
+            for serialize in [Serialize::Json, Serialize::Binary] {
+                let mut out = bytes::BytesMut::new();
+                let mut header =
+                    HeaderWriter::response(&mut out, serialize, crate::response_code::ResponseCode::SUCCESS, 1);
+                OffsetMessageId::put_list(&mut header, crate::field_name!("msgId"), store_host, &offsets);
+                header.ext("next", "1").finish(0).unwrap();
+                let frame = split_frame(&mut out).unwrap().unwrap();
+                let list = frame.ext().get("msgId").unwrap();
+                assert_eq!(list.to_cow(), format!("{prefix}0000000000000000,{single}"));
+                assert_eq!(frame.ext().number("next"), Some(1));
+            }
+        }
+    }
 
     #[test]
     fn an_offset_message_id_names_host_and_offset() {

@@ -3,6 +3,8 @@
 //! Nothing is escaped. As in Java's `MessageDecoder`, an entry without a name, a value or 0x01 is skipped, a name ends
 //! at its first 0x01, and the last duplicate wins.
 
+use crate::ext::{ESCAPE_LENGTH, escaped_separator};
+use crate::search;
 use std::ops::Range;
 
 /// Separates a property name from its value.
@@ -164,26 +166,82 @@ names! {
 }
 
 /// Iterates over names and values, in order.
+#[inline]
 pub fn iter(properties: &str) -> impl Iterator<Item = (&str, &str)> {
-    entries(properties.as_bytes()).filter_map(|entry| {
-        let entry = properties.get(entry)?;
-        let name_end = entry.bytes().position(|byte| byte == NAME_VALUE_SEPARATOR as u8)?;
-        let (name, value) = (entry.get(..name_end)?, entry.get(name_end + 1..)?);
+    let bytes = properties.as_bytes();
+    split(bytes, PROPERTY_SEPARATOR).filter_map(|entry| {
+        // The search ends with the entry, or many entries without a separator would take quadratic time.
+        let separator = search::byte(bytes.get(..entry.end)?, entry.start, NAME_VALUE_SEPARATOR as u8)?;
+        let (name, value) = (
+            properties.get(entry.start..separator)?,
+            properties.get(separator + 1..entry.end)?,
+        );
         (!name.is_empty() && !value.is_empty()).then_some((name, value))
     })
 }
 
-/// Returns the byte range of each entry.
-fn entries(properties: &[u8]) -> impl Iterator<Item = Range<usize>> {
+/// Like [`iter`], for the contents of a JSON string, without unescaping them first. An item is `None` at any other
+/// escape than the two separators in turn. The caller must then discard the items so far, and unescape the text.
+#[inline]
+pub fn iter_escaped(raw: &str) -> impl Iterator<Item = Option<(&str, &str)>> {
     let mut start = 0;
-    let ends = memchr::memchr_iter(PROPERTY_SEPARATOR as u8, properties).chain([properties.len()]);
-    ends.map(move |end| std::mem::replace(&mut start, end + 1)..end)
+    std::iter::from_fn(
+        #[inline(always)]
+        move || {
+            (start < raw.len()).then(
+                #[inline(always)]
+                || {
+                    let entry = escaped_entry(raw, start);
+                    start = entry.map_or(raw.len(), |(_entry, next)| next);
+                    entry.map(|(entry, _next)| entry)
+                },
+            )
+        },
+    )
+}
+
+/// Returns the name and value at `start`, and the start of the next entry.
+#[inline(always)]
+fn escaped_entry(raw: &str, start: usize) -> Option<((&str, &str), usize)> {
+    let bytes = raw.as_bytes();
+    let is = |at: usize, separator: char| {
+        bytes
+            .get(at..)
+            .filter(|rest| rest.first() == Some(&b'\\'))
+            .and_then(escaped_separator)
+            == Some(separator as u8)
+    };
+    // A client may also write a separator without escaping it, so the searches stop at control characters.
+    let name_end = search::needing_escape(bytes, start)?;
+    let value_start = name_end + ESCAPE_LENGTH;
+    let end = search::needing_escape(bytes, value_start).unwrap_or(bytes.len());
+    if !is(name_end, NAME_VALUE_SEPARATOR) || (end < bytes.len() && !is(end, PROPERTY_SEPARATOR)) {
+        return None;
+    }
+    let (name, value) = (raw.get(start..name_end)?, raw.get(value_start..end)?);
+    (!name.is_empty() && !value.is_empty()).then_some(((name, value), end + ESCAPE_LENGTH))
+}
+
+/// Returns the ranges between the occurrences of an ASCII separator.
+#[inline(always)]
+fn split(bytes: &[u8], separator: char) -> impl Iterator<Item = Range<usize>> {
+    let mut start = 0;
+    std::iter::from_fn(
+        #[inline(always)]
+        move || {
+            if start >= bytes.len() {
+                return None;
+            }
+            let end = search::byte(bytes, start, separator as u8).unwrap_or(bytes.len());
+            Some(std::mem::replace(&mut start, end + 1)..end)
+        },
+    )
 }
 
 /// Like [`get`], for stored bytes. Skips entries that are invalid UTF-8. Filters call this for every message, so only
 /// matching entries are validated.
 pub(crate) fn find<'a>(properties: &'a [u8], name: &str) -> Option<&'a str> {
-    let values = entries(properties).filter_map(|entry| {
+    let values = split(properties, PROPERTY_SEPARATOR).filter_map(|entry| {
         let entry = properties.get(entry)?;
         if entry.get(name.len()) != Some(&(NAME_VALUE_SEPARATOR as u8)) || !entry.starts_with(name.as_bytes()) {
             return None;
@@ -239,15 +297,44 @@ pub fn with(properties: &str, name: &str, value: &str) -> String {
 
 /// Iterates over a message's keys, excluding its unique ID.
 pub fn keys(properties: &str) -> impl Iterator<Item = &str> {
-    get(properties, names::KEYS)
-        .unwrap_or("")
-        .split(KEY_SEPARATOR)
-        .filter(|key| !key.is_empty())
+    split_keys(get(properties, names::KEYS).unwrap_or(""))
+}
+
+/// Iterates over the keys in the value of [`names::KEYS`].
+#[inline]
+pub fn split_keys(keys: &str) -> impl Iterator<Item = &str> {
+    split(keys.as_bytes(), KEY_SEPARATOR).filter_map(|key| keys.get(key).filter(|key| !key.is_empty()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn escaped_properties_read_as_their_unescaped_text_does() {
+        let pieces = [
+            "a",
+            "é",
+            "sixteen-and-more-bytes",
+            r"\u0001",
+            r"\u0002",
+            r"\\",
+            r"\u0061",
+            "\u{1}",
+            "\u{2}",
+        ];
+        let mut read = 0;
+        for number in 0..pieces.len().pow(5) {
+            let piece = |place| pieces[number / pieces.len().pow(place) % pieces.len()];
+            let raw: String = (0..5).map(piece).collect();
+            if let Some(entries) = iter_escaped(&raw).collect::<Option<Vec<_>>>() {
+                let text = crate::ext::ExtText::Escaped(&raw).into_cow();
+                assert_eq!(entries, iter(&text).collect::<Vec<_>>(), "{raw}");
+                read += 1;
+            }
+        }
+        assert!(read > 100, "{read}");
+    }
 
     proptest::proptest! {
         #[test]

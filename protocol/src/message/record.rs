@@ -198,15 +198,19 @@ impl RecordFields<'_> {
         let in_v1 = u8::try_from(self.topic.len())
             .ok()
             .filter(|length| usize::from(*length) <= V1_TOPIC_LENGTH_MAX);
-        out.put_i32(wire_size);
-        out.put_i32(if in_v1.is_some() { MAGIC_V1 } else { MAGIC_V2 });
-        out.put_u32(body_crc & CRC_MASK);
-        out.put_i32(self.queue_id.to_wire());
-        out.put_i32(self.flag);
-        out.put_i64(self.queue_offset.0);
-        out.put_i64(self.physical_offset.to_wire());
-        out.put_i32(sys_flag_of_hosts(self.sys_flag, self.born_host, self.store_host));
-        out.put_i64(self.born_timestamp);
+        // One write of the fields at fixed offsets needs only one check for space.
+        let mut head = [0; BORN_HOST_AT];
+        let mut fields = &mut head[..];
+        fields.put_i32(wire_size);
+        fields.put_i32(if in_v1.is_some() { MAGIC_V1 } else { MAGIC_V2 });
+        fields.put_u32(body_crc & CRC_MASK);
+        fields.put_i32(self.queue_id.to_wire());
+        fields.put_i32(self.flag);
+        fields.put_i64(self.queue_offset.0);
+        fields.put_i64(self.physical_offset.to_wire());
+        fields.put_i32(sys_flag_of_hosts(self.sys_flag, self.born_host, self.store_host));
+        fields.put_i64(self.born_timestamp);
+        out.put_slice(&head);
         put_host(out, self.born_host);
         out.put_i64(self.store_timestamp);
         put_host(out, self.store_host);
@@ -238,6 +242,7 @@ fn sys_flag_of_hosts(sys_flag: i32, born_host: SocketAddr, store_host: SocketAdd
     (sys_flag & !(BORN_HOST_V6 | STORE_HOST_V6)) | born | store
 }
 
+#[inline(always)]
 fn put_host(out: &mut BytesMut, host: SocketAddr) {
     match host.ip() {
         IpAddr::V4(ip) => out.put_slice(&ip.octets()),

@@ -1,0 +1,88 @@
+//! Finds bytes in short texts, 16 at a time. Header fields and properties are so short that a call of `memchr` costs
+//! several times as much as the search, so these functions are inlined.
+
+use wide::u8x16;
+
+const LANE: usize = 16;
+
+/// The position of the first `byte` at or after `from`.
+#[inline(always)]
+pub(crate) fn byte(bytes: &[u8], from: usize, byte: u8) -> Option<usize> {
+    find(bytes, from, |lane| lane.simd_eq(u8x16::splat(byte)))
+}
+
+/// The position of the first quote or backslash at or after `from`.
+#[inline(always)]
+pub(crate) fn quote_or_backslash(bytes: &[u8], from: usize) -> Option<usize> {
+    find(bytes, from, quotes_and_backslashes)
+}
+
+/// The position of the first byte at or after `from` that a JSON string must escape.
+#[inline(always)]
+pub(crate) fn needing_escape(bytes: &[u8], from: usize) -> Option<usize> {
+    let controls = |lane: u8x16| lane.min(u8x16::splat(0x1f)).simd_eq(lane);
+    find(bytes, from, |lane| quotes_and_backslashes(lane) | controls(lane))
+}
+
+/// A bit for each quote and backslash, from the lowest bit on.
+#[inline(always)]
+pub(crate) fn all_quotes_and_backslashes(bytes: &[u8; 64]) -> u64 {
+    let masks = bytes
+        .as_chunks()
+        .0
+        .iter()
+        .map(|lane| quotes_and_backslashes(u8x16::new(*lane)).to_bitmask());
+    masks.rfold(0, |all, mask| all << LANE | u64::from(mask))
+}
+
+#[inline(always)]
+fn quotes_and_backslashes(lane: u8x16) -> u8x16 {
+    lane.simd_eq(u8x16::splat(b'"')) | lane.simd_eq(u8x16::splat(b'\\'))
+}
+
+/// Positions lie within a slice, so they cannot overflow. Wrapping operations save the checks.
+#[inline(always)]
+fn find(bytes: &[u8], mut from: usize, matches: impl Fn(u8x16) -> u8x16) -> Option<usize> {
+    while let Some(lane) = bytes.get(from..)?.first_chunk() {
+        let mask = matches(u8x16::new(*lane)).to_bitmask();
+        if mask != 0 {
+            return Some(from.wrapping_add(mask.trailing_zeros() as usize));
+        }
+        from = from.wrapping_add(LANE);
+    }
+    find_near_end(bytes, from, matches)
+}
+
+/// Searches the last 16 bytes, and ignores those before `from`.
+#[inline(never)]
+fn find_near_end(bytes: &[u8], from: usize, matches: impl Fn(u8x16) -> u8x16) -> Option<usize> {
+    let lane = bytes.last_chunk().copied().unwrap_or_else(|| {
+        let mut padded = [0; LANE];
+        padded[LANE - bytes.len()..].copy_from_slice(bytes);
+        padded
+    });
+    let mask = matches(u8x16::new(lane)).to_bitmask() >> (LANE - (bytes.len() - from));
+    (mask != 0).then(|| from + mask.trailing_zeros() as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_search_agrees_with_a_loop_for_each_length_start_and_position() {
+        for length in 0..50 {
+            for (at, value) in (0..length).flat_map(|at| [0, 0x1f, b' ', b'"', b'\\', 0x80].map(|value| (at, value))) {
+                let mut bytes = vec![b'x'; length];
+                bytes[at] = value;
+                for from in [0, at, at + 1, length, length + 1, length + 100, usize::MAX] {
+                    let expected = |is_match: bool| (is_match && from <= at).then_some(at);
+                    let is_mark = value == b'"' || value == b'\\';
+                    assert_eq!(byte(&bytes, from, 0), expected(value == 0));
+                    assert_eq!(quote_or_backslash(&bytes, from), expected(is_mark));
+                    assert_eq!(needing_escape(&bytes, from), expected(is_mark || value < 0x20));
+                }
+            }
+        }
+    }
+}
