@@ -80,12 +80,12 @@ impl Indexes {
         }
         let mut deletions = batch.deletions.iter();
         let mut deletion = deletions.next();
-        for (at, arrival) in batch.arrivals.iter().enumerate() {
+        for (at, (arrival, checksum)) in batch.arrivals.iter().enumerate() {
             while let Some((_, position, deleted)) = deletion.filter(|(after, _, _)| *after <= at) {
                 self.queues.delete(deleted, *position);
                 deletion = deletions.next();
             }
-            self.index_arrival(batch, arrival, role)?;
+            self.index_arrival(arrival, checksum, role)?;
         }
         for (_, position, deleted) in deletion.into_iter().chain(deletions) {
             self.queues.delete(deleted, *position);
@@ -93,14 +93,13 @@ impl Indexes {
         Ok(())
     }
 
-    fn index_arrival(&self, batch: &Batch, arrival: &Arrival, role: Role) -> Result<(), IndexError> {
+    fn index_arrival(&self, arrival: &Arrival, checksum: u32, role: Role) -> Result<(), IndexError> {
         let entry = crate::Entry {
             position: self.log.position(arrival.physical_offset),
             record_size: arrival.size,
             tag_hash: arrival.tag_hash,
         };
-        let start = usize::try_from(entry.position - batch.start).expect("a batch is in memory");
-        let entry = StoredEntry::of_record(entry, &batch.bytes[start..][..arrival.size as usize]);
+        let entry = StoredEntry::with_checksum(entry, checksum);
         match self.queues.append_stored(arrival.queue, arrival.queue_offset.0, entry) {
             // The preceding messages were in segments that the source log had deleted, or in a corrupt range there.
             Err(IndexError::NotNext { expected, .. })

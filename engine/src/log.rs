@@ -5,6 +5,7 @@
 
 pub(crate) mod batch_scan;
 pub(crate) mod batches;
+mod checksum;
 pub(crate) mod control_record;
 pub(crate) mod crash_memory;
 pub(crate) mod cut;
@@ -283,12 +284,17 @@ impl CommitLog {
     }
 
     /// Why the shard is fenced, if it is.
+    #[inline]
     pub(crate) fn fenced(&self) -> Option<FenceReason> {
         self.fence.borrow().clone()
     }
 
+    #[inline]
     pub(crate) fn check_fence(&self) -> Result<(), FenceReason> {
-        self.fenced().map_or(Ok(()), Err)
+        self.fence
+            .borrow()
+            .as_ref()
+            .map_or(Ok(()), |reason| Err(reason.clone()))
     }
 
     /// Fences the shard and returns the first reason recorded. The writer then fails all uncommitted batches.

@@ -71,14 +71,16 @@ impl<F> OpenFiles<F> {
     fn touch(&self, key: u64, pin: bool) -> Option<Rc<F>> {
         let mut files = self.files.borrow_mut();
         let at = files.iter().rposition(|open| open.key == key)?;
-        let mut open = files.remove(at)?;
+        if at + 1 < files.len() {
+            let open = files.remove(at)?;
+            files.push_back(open);
+        }
+        let open = files.back_mut()?;
         if !open.pinned {
             open.pinned = pin;
             open.used = Instant::now();
         }
-        let file = Rc::clone(&open.file);
-        files.push_back(open);
-        Some(file)
+        Some(Rc::clone(&open.file))
     }
 
     /// Allows files with keys below `key` to be closed.

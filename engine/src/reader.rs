@@ -54,6 +54,8 @@ pub(crate) struct Reader {
     coverage: RefCell<Coverage>,
     /// The number of bytes that a lookup reads before it knows the size of its record.
     lookup_size: Cell<usize>,
+    /// The buffer for the entries of a read from memory.
+    hot_entries: RefCell<Vec<StoredEntry>>,
     /// Messages served from the tail cache.
     read_hot: Cell<u64>,
     /// Messages served from the block cache or the disk.
@@ -84,6 +86,7 @@ impl Reader {
             rereads: Rereads::default(),
             coverage: RefCell::default(),
             lookup_size: Cell::default(),
+            hot_entries: RefCell::default(),
             read_hot: Cell::default(),
             read_cold: Cell::default(),
             checkpoint_signal,
@@ -134,7 +137,7 @@ impl Reader {
             Ok(gathering) => gathering,
             Err(ended) => return Some(ended),
         };
-        let mut entries = Vec::with_capacity(gathering.entries_wanted());
+        let mut entries = self.hot_entries.borrow_mut();
         let mut inspected = 0;
         let is_complete = 'entries: loop {
             let (from, wanted) = (gathering.result.next.0, gathering.entries_wanted());
@@ -152,7 +155,7 @@ impl Reader {
                 break false;
             }
             inspected += entries.len();
-            for entry in &entries {
+            for entry in entries.iter() {
                 if !request.wants(entry.tag_hash) {
                     gathering.skip();
                 } else if gathering.is_full(entry) {

@@ -31,14 +31,13 @@ use crate::log::batches::LogPosition;
 use crate::log::health::{Activity, Backoff, is_device_error, is_out_of_resources, is_out_of_space};
 use crate::log::log_writer::LogWriter;
 use crate::log::segmented_log::Segment;
-use crate::log::staging::{Batch, LogPart, Marks, Staging, StagingStart};
+use crate::log::staging::{Batch, Marks, Staging, StagingStart};
 use crate::message::Hooks;
 use crate::options::FlushMode;
 use crate::reserve::Reserve;
 use crate::role::{Epochs, Role};
 use crate::signals::{CheckpointSignal, RetentionSignal};
 use crate::stats::{ShardStats, add};
-use bytes::Bytes;
 use disk_pressure::DiskPressure;
 use preallocation::Allocation;
 use runtime::sync::{Notify, Semaphore, race};
@@ -267,34 +266,31 @@ impl Writer {
     async fn commit_staged(&self) -> Result<bool, FenceReason> {
         self.woken.set(false);
         self.log.check_fence()?;
-        let batches = self.staging.borrow_mut().take(self.marks());
+        let mut batches = self.staging.borrow_mut().take(self.marks());
         let has_batches = !batches.is_empty();
-        self.write_and_commit(batches).await?;
+        while !batches.is_empty() {
+            if let Err(reason) = self.write_and_commit(&mut batches).await {
+                self.fail(batches, &reason);
+                return Err(reason);
+            }
+        }
+        self.staging.borrow_mut().recycle_queue(batches);
         Ok(has_batches)
     }
 
-    async fn write_and_commit(&self, mut batches: VecDeque<Batch>) -> Result<(), FenceReason> {
-        while !batches.is_empty() {
-            let later = batches.split_off(self.log_writer.batches_at_once(&batches));
-            if let Err(reason) = self.write_and_sync(&batches).await {
-                self.fail(batches.into_iter().chain(later), &reason);
-                return Err(reason);
-            }
-            while let Some(batch) = batches.pop_front() {
-                if let Err(reason) = self.commit(batch) {
-                    self.fail(batches.into_iter().chain(later), &reason);
-                    return Err(reason);
-                }
-            }
-            self.after_commit();
-            batches = later;
+    /// Writes and commits the leading batches, and removes them.
+    async fn write_and_commit(&self, batches: &mut VecDeque<Batch>) -> Result<(), FenceReason> {
+        let count = self.log_writer.batches_at_once(batches);
+        self.write_and_sync(&batches.make_contiguous()[..count]).await?;
+        for _batch in 0..count {
+            self.commit(batches.pop_front().expect("the written batches are in the queue"))?;
         }
+        self.after_commit();
         Ok(())
     }
 
-    async fn write_and_sync(&self, batches: &VecDeque<Batch>) -> Result<(), FenceReason> {
-        let parts: Vec<LogPart> = batches.iter().map(Batch::part).collect();
-        self.write(&parts).await?;
+    async fn write_and_sync(&self, batches: &[Batch]) -> Result<(), FenceReason> {
+        self.write(batches).await?;
         let written = self.log.written();
         let in_sync_mode = self.log.options().flush == FlushMode::Sync;
         if in_sync_mode {
@@ -309,21 +305,8 @@ impl Writer {
         self.log.check_fence()
     }
 
-    /// Groups consecutive parts by segment. Returns the start, end and bytes of each group.
-    fn by_segment(&self, parts: &[LogPart]) -> Vec<(u64, u64, Vec<Bytes>)> {
-        let same_segment =
-            |one: &LogPart, other: &LogPart| self.log.base_of(one.start) == self.log.base_of(other.start);
-        let runs = parts.chunk_by(same_segment);
-        runs.filter_map(|run| {
-            let (first, last) = (run.first()?, run.last()?);
-            let bytes = run.iter().map(|part| part.bytes.clone()).collect();
-            Some((first.start, last.end, bytes))
-        })
-        .collect()
-    }
-
-    /// Writes consecutive parts.
-    async fn write(&self, parts: &[LogPart]) -> Result<(), FenceReason> {
+    /// Writes consecutive batches.
+    async fn write(&self, batches: &[Batch]) -> Result<(), FenceReason> {
         let unsynced = self.log.written() - self.log.synced();
         if unsynced > self.log.options().unsynced_bytes_max {
             // Recovery relies on this bound.
@@ -333,9 +316,10 @@ impl Writer {
             self.throttle_write().await;
         }
         self.await_allocation().await;
-        for (start, end, together) in self.by_segment(parts) {
+        for together in batches.chunk_by(|one, next| self.log.base_of(one.start) == self.log.base_of(next.start)) {
             self.log.check_fence()?;
-            self.write_parts(start, together).await?;
+            self.write_in_segment(together[0].start, together).await?;
+            let end = together[together.len() - 1].end;
             self.log.set_written(end);
             if self.log_writer.is_direct() {
                 self.advance_synced(end);
@@ -345,7 +329,7 @@ impl Writer {
                 }
             }
         }
-        self.writeback.wake();
+        self.wake_writeback();
         self.flusher_wake.notify_one();
         if self.log.written() - self.log.synced() >= SYNC_SIZE {
             self.much_unsynced.notify_one();
@@ -353,7 +337,7 @@ impl Writer {
         Ok(())
     }
 
-    async fn write_parts(&self, position: u64, parts: Vec<Bytes>) -> Result<(), FenceReason> {
+    async fn write_in_segment(&self, position: u64, batches: &[Batch]) -> Result<(), FenceReason> {
         let Some(segment) = self.log.segments().get(position) else {
             let path = self.log.segments().directory().to_owned();
             return Err(self
@@ -362,7 +346,7 @@ impl Writer {
         };
         let mut backoff = Backoff::default();
         loop {
-            let Err((error, may_retry)) = self.try_write(&segment, position, parts.clone()).await else {
+            let Err((error, may_retry)) = self.try_write(&segment, position, batches).await else {
                 if self.write_refusal.take().is_some() {
                     self.log.note_success(Activity::Write);
                 }
@@ -382,12 +366,13 @@ impl Writer {
     }
 
     /// Attempts one write. On failure, returns the error and whether it is retryable.
-    async fn try_write(&self, segment: &Segment, position: u64, parts: Vec<Bytes>) -> Result<(), (io::Error, bool)> {
+    async fn try_write(&self, segment: &Segment, position: u64, batches: &[Batch]) -> Result<(), (io::Error, bool)> {
         if let Err(error) = segment.open_for_writing().await {
             let may_retry = error.kind() != io::ErrorKind::NotFound;
             return Err((error, may_retry));
         }
         let _lock = self.write_lock.acquire().await;
+        let parts = batches.iter().map(|batch| batch.bytes.clone()).collect();
         self.log_writer.write(segment, position, parts).await.map_err(|error| {
             let may_retry = is_out_of_space(&error)
                 || is_out_of_resources(&error)

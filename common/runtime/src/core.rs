@@ -2,11 +2,14 @@
 
 use crate::probe::IoPath;
 use crate::ring;
-use std::future::Future;
+use atomic_waker::AtomicWaker;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
+use std::task::{Context, Poll, Wake, Waker};
 
 /// The CPUs this process may run on (a container may have been given only some), lowest first.
 #[must_use]
@@ -145,8 +148,30 @@ fn run_erased(event_loop: tokio::runtime::Runtime, io: &IoPath, work: Pin<&mut d
                 );
             })
         });
-        work.await;
+        poll_when_woken(work).await;
     }));
+}
+
+/// A `LocalSet` polls its main future whenever any task is ready. That of a server only waits for the shutdown, many
+/// calls deep.
+async fn poll_when_woken(mut work: Pin<&mut dyn Future<Output = ()>>) {
+    struct Wakeup(AtomicBool, AtomicWaker);
+    impl Wake for Wakeup {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Release);
+            self.1.wake();
+        }
+    }
+    let wakeup = Arc::new(Wakeup(AtomicBool::new(true), AtomicWaker::new()));
+    let waker = Waker::from(Arc::clone(&wakeup));
+    poll_fn(|cx| {
+        wakeup.1.register(cx.waker());
+        if !wakeup.0.swap(false, Ordering::AcqRel) {
+            return Poll::Pending;
+        }
+        work.as_mut().poll(&mut Context::from_waker(&waker))
+    })
+    .await;
 }
 
 fn pin(cpu: usize) {

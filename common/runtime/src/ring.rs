@@ -20,6 +20,7 @@ use bytes::Bytes;
 use io_uring::squeue::Entry;
 use io_uring::{IoUring, opcode, types};
 use slab::Slab;
+use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
@@ -363,7 +364,7 @@ impl Ring {
 
     /// Collects all completions and wakes their tasks.
     fn reap(&self) {
-        let mut wakers = Vec::new();
+        let mut wakers = SmallVec::<[Waker; 4]>::new();
         let mut state = self.state.borrow_mut();
         let State { uring, operations } = &mut *state;
         loop {
@@ -379,7 +380,8 @@ impl Ring {
                     continue;
                 }
                 match std::mem::replace(&mut operation.stage, Stage::Completed) {
-                    Stage::InFlight(waker) => wakers.extend(waker),
+                    Stage::InFlight(Some(waker)) => wakers.push(waker),
+                    Stage::InFlight(None) => {}
                     Stage::Abandoned => {
                         operations.remove(key);
                     }

@@ -34,8 +34,12 @@ impl StoredEntry {
     /// Adds the checksum of `record` to an entry. The record must have been sealed in memory or verified against its
     /// seal.
     pub(crate) fn of_record(entry: Entry, record: &[u8]) -> StoredEntry {
+        StoredEntry::with_checksum(entry, crc32fast::hash(record))
+    }
+
+    pub(crate) fn with_checksum(entry: Entry, checksum: u32) -> StoredEntry {
         StoredEntry {
-            checksum: crc32fast::hash(record),
+            checksum,
             ..entry.into()
         }
     }

@@ -10,6 +10,7 @@ use crate::imported::QueueBegin;
 use crate::indexed::MetadataAdds;
 use crate::log::LogIdentity;
 use crate::log::batches::LogPosition;
+use crate::log::checksum;
 use crate::log::control_record::{Metadata, RESERVED_SIZE, SEAL_SIZE, Seal};
 use crate::message::{Appended, Arrival, BatchId, MetaRecord, NewMessage};
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -43,7 +44,7 @@ pub(crate) struct Batch {
     pub(crate) previous_crc: u32,
     pub(crate) crc: u32,
     /// Messages that consumers can see.
-    pub(crate) arrivals: Vec<Arrival>,
+    pub(crate) arrivals: Arrivals,
     /// Queue deletions, each with the number of `arrivals` that precede it and its log position.
     pub(crate) deletions: Vec<(usize, u64, Deletion)>,
     /// The broker's metadata records in a replicated batch, which the broker has not applied yet.
@@ -56,23 +57,25 @@ pub(crate) struct Batch {
     pub(crate) opened: Instant,
 }
 
-/// The bytes of a batch that are written to disk.
-#[derive(Clone, Debug)]
-pub(crate) struct LogPart {
-    /// Position of its first byte.
-    pub(crate) start: u64,
-    /// The position of the next batch, which is beyond these bytes if they end a segment.
-    pub(crate) end: u64,
-    pub(crate) bytes: Bytes,
+/// The messages of a batch that consumers can see, each with the CRC of its record.
+#[derive(Debug, Default)]
+pub(crate) struct Arrivals {
+    messages: Vec<Arrival>,
+    checksums: Vec<u32>,
 }
 
-impl Batch {
-    pub(crate) fn part(&self) -> LogPart {
-        LogPart {
-            start: self.start,
-            end: self.end,
-            bytes: self.bytes.clone(),
-        }
+impl Arrivals {
+    pub(crate) fn push(&mut self, message: Arrival, checksum: u32) {
+        self.messages.push(message);
+        self.checksums.push(checksum);
+    }
+
+    pub(crate) fn messages(&self) -> &[Arrival] {
+        &self.messages
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arrival, u32)> {
+        self.messages.iter().zip(self.checksums.iter().copied())
     }
 }
 
@@ -96,7 +99,7 @@ pub(crate) struct Staging {
     /// CRC of the last seal.
     chain: u32,
     /// Empty vectors for reuse.
-    spare: Vec<Vec<Arrival>>,
+    spare: Vec<Arrivals>,
 }
 
 #[derive(Debug)]
@@ -105,19 +108,24 @@ struct OpenBatch {
     start: u64,
     opened: Instant,
     records: u32,
-    arrivals: Vec<Arrival>,
+    /// The CRC of the first `summed` bytes.
+    crc: u32,
+    summed: usize,
+    arrivals: Arrivals,
     deletions: Vec<(usize, u64, Deletion)>,
     source_position: Option<u64>,
     begins: Vec<(QueueBegin, u64)>,
 }
 
 impl OpenBatch {
-    fn new(id: BatchId, start: u64, arrivals: Vec<Arrival>) -> OpenBatch {
+    fn new(id: BatchId, start: u64, arrivals: Arrivals) -> OpenBatch {
         OpenBatch {
             id,
             start,
             opened: Instant::now(),
             records: 0,
+            crc: 0,
+            summed: 0,
             arrivals,
             deletions: Vec::new(),
             source_position: None,
@@ -143,7 +151,7 @@ impl Staging {
             identity: start.identity,
             segment_size: start.segment_size,
             block: BytesMut::new(),
-            open: OpenBatch::new(BatchId(1), start.end, Vec::new()),
+            open: OpenBatch::new(BatchId(1), start.end, Arrivals::default()),
             closed: VecDeque::new(),
             chain: start.chain,
             spare: Vec::new(),
@@ -211,10 +219,14 @@ impl Staging {
         let position = self.end();
         let physical_offset = self.identity.physical(position);
         let fields = message.record((queue_offset, physical_offset), store_timestamp);
-        let size = fields.encode(&mut self.block)?.size;
+        let start = self.block.len();
+        let encoded = fields.encode(&mut self.block)?;
+        let size = encoded.size;
+        let crc = checksum::of_record(&self.block[start..], encoded, message.body.len());
+        (self.open.crc, self.open.summed) = (checksum::combine(self.crc_up_to(start), crc, size), start + size);
         self.note_record();
         if let Some(tag_hash) = tag_hash {
-            self.open.arrivals.push(Arrival {
+            let arrival = Arrival {
                 queue: message.queue,
                 queue_offset,
                 physical_offset,
@@ -222,7 +234,8 @@ impl Staging {
                 size: u32::try_from(size).unwrap_or(u32::MAX),
                 tag_hash,
                 store_timestamp,
-            });
+            };
+            self.open.arrivals.push(arrival, crc);
         }
         Ok(Appended {
             batch: self.open.id,
@@ -246,7 +259,9 @@ impl Staging {
         self.note_record();
         match MetadataAdds::of(kind, payload) {
             MetadataAdds::Deletes(deletion) => {
-                self.open.deletions.push((self.open.arrivals.len(), position, deletion));
+                self.open
+                    .deletions
+                    .push((self.open.arrivals.messages.len(), position, deletion));
             }
             MetadataAdds::BeginsQueue(begin) => self.open.begins.push((begin, position)),
             MetadataAdds::Imported(to) => self.open.source_position = Some(to),
@@ -271,13 +286,20 @@ impl Staging {
         let place = self.block.get_mut(at..).and_then(<[u8]>::first_chunk_mut::<8>);
         *place.expect("a decoded record contains a physical offset") = physical_offset.to_wire().to_be_bytes();
         self.note_record();
-        self.open.arrivals.extend(arrival(physical_offset));
+        if let Some(arrival) = arrival(physical_offset) {
+            self.open.arrivals.push(arrival, crc32fast::hash(&self.block[start..]));
+        }
         position
     }
 
     /// The group commit that will contain the next record, provided that the record fits.
     pub(crate) fn open_batch(&self) -> BatchId {
         self.open.id
+    }
+
+    /// The CRC of the open batch's first `end` bytes. Only the records after the last message are read.
+    fn crc_up_to(&self, end: usize) -> u32 {
+        checksum::extend(self.open.crc, &self.block[self.open.summed..end])
     }
 
     fn note_record(&mut self) {
@@ -298,11 +320,20 @@ impl Staging {
         self.close_open(false, marks);
     }
 
-    /// Keeps the vector of a committed batch for reuse.
-    pub(crate) fn recycle(&mut self, mut arrivals: Vec<Arrival>) {
+    /// Keeps the emptied result of [`Staging::take`] for reuse.
+    pub(crate) fn recycle_queue(&mut self, emptied: VecDeque<Batch>) {
+        assert!(emptied.is_empty(), "a batch would be written twice");
+        if self.closed.is_empty() {
+            self.closed = emptied;
+        }
+    }
+
+    /// Keeps the vectors of a committed batch for reuse.
+    pub(crate) fn recycle(&mut self, mut arrivals: Arrivals) {
         const SPARE_MAX: usize = 4;
         if self.spare.len() < SPARE_MAX {
-            arrivals.clear();
+            arrivals.messages.clear();
+            arrivals.checksums.clear();
             self.spare.push(arrivals);
         }
     }
@@ -330,9 +361,10 @@ impl Staging {
             synced_to: marks.synced,
             wall_clock_ms: runtime::wall_clock_ms(),
             previous: previous_crc,
-            batch_crc: crc32fast::hash(&self.block),
+            batch_crc: self.crc_up_to(self.block.len()),
             crc: 0,
         };
+        debug_assert_eq!(seal.batch_crc, crc32fast::hash(&self.block));
         self.chain = seal.encode(&mut self.block);
         let mut end = start + self.block.len() as u64;
         assert!(

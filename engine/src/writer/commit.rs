@@ -42,7 +42,7 @@ impl Writer {
             batch: batch.id,
             end: batch.end,
             result: Ok(()),
-            arrivals: &batch.arrivals,
+            arrivals: batch.arrivals.messages(),
         });
         self.staging.borrow_mut().recycle(std::mem::take(&mut batch.arrivals));
         Ok(())

@@ -8,7 +8,7 @@ use crate::indexed::{MessageAdds, MetadataAdds};
 use crate::log::batch_scan::{InvalidBatch, records_in};
 use crate::log::batches::LogPosition;
 use crate::log::control_record::{Metadata, RecordKind, Seal, kind_and_size};
-use crate::log::staging::Batch;
+use crate::log::staging::{Arrivals, Batch};
 use crate::message::{Arrival, BatchId, MetaRecord};
 use crate::writer::Writer;
 use crate::writer::disk_pressure::Admission;
@@ -204,7 +204,7 @@ impl Writer {
             epoch: seal.epoch,
             previous_crc: seal.previous,
             crc: seal.crc,
-            arrivals: Vec::new(),
+            arrivals: Arrivals::default(),
             deletions: Vec::new(),
             metadata: Vec::new(),
             source_position: None,
@@ -239,14 +239,15 @@ impl Writer {
                     &error,
                 ))
             })?;
-            batch.arrivals.push(Arrival {
+            let arrival = Arrival {
                 queue,
                 queue_offset: record.queue_offset,
                 physical_offset: self.log.physical(position),
                 size: u32::try_from(bytes.len()).unwrap_or(u32::MAX),
                 tag_hash,
                 store_timestamp: record.store_timestamp,
-            });
+            };
+            batch.arrivals.push(arrival, crc32fast::hash(bytes));
         }
         if let Some(keys) = self.indexes.keys() {
             adds.add_keys(keys, position);
@@ -258,7 +259,9 @@ impl Writer {
 fn note_copied_metadata(position: u64, bytes: &[u8], batch: &mut Batch) {
     let Some(meta) = Metadata::decode(bytes) else { return };
     match MetadataAdds::of(meta.kind, meta.payload) {
-        MetadataAdds::Deletes(deletion) => batch.deletions.push((batch.arrivals.len(), position, deletion)),
+        MetadataAdds::Deletes(deletion) => batch
+            .deletions
+            .push((batch.arrivals.messages().len(), position, deletion)),
         MetadataAdds::BeginsQueue(begin) => batch.begins.push((begin, position)),
         MetadataAdds::Imported(to) => batch.source_position = Some(to),
         MetadataAdds::ForBroker => batch.metadata.push(MetaRecord {

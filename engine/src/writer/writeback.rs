@@ -24,11 +24,6 @@ impl Writeback {
     pub(super) fn move_to(&self, position: u64) {
         self.position.set(position);
     }
-
-    /// Wakes the writeback task after more data was written.
-    pub(super) fn wake(&self) {
-        self.wake.notify_one();
-    }
 }
 
 /// Starts writeback for each complete chunk of the log.
@@ -55,6 +50,13 @@ pub(crate) async fn run_writeback(writer: Rc<Writer>) {
 }
 
 impl Writer {
+    /// Wakes the writeback task if a write has completed a chunk.
+    pub(super) fn wake_writeback(&self) {
+        if self.end_of_part(self.writeback.position.get()) <= self.log.written() {
+            self.writeback.wake.notify_one();
+        }
+    }
+
     /// The end of the writeback chunk that contains `position`.
     pub(super) fn end_of_part(&self, position: u64) -> u64 {
         let base = self.log.base_of(position);
