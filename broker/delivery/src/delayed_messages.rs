@@ -409,7 +409,11 @@ impl Feature for DelayedMessages {
 
     fn on_visible(&self, _shard: &engine::Shard, visible: Visible<'_>) {
         let levels = self.levels.borrow();
-        for level in visible.queues().filter_map(|queue| levels.get(&queue.index())) {
+        // The queues of the levels are opened together, so comparing with their range rules out most others.
+        let ends = levels.first_key_value().zip(levels.last_key_value());
+        let may_be_level = |slot: &usize| ends.is_some_and(|((first, _), (last, _))| (first..=last).contains(&slot));
+        let slots = visible.queues().map(|queue| queue.index()).filter(may_be_level);
+        for level in slots.filter_map(|slot| levels.get(&slot)) {
             level.arrived.notify_one();
         }
     }

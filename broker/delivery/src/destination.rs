@@ -141,7 +141,7 @@ mod tests {
     fn of_with(lines: &str, topic: &str, sent: &str) -> Result<Destination<'static>, Error> {
         let mut message = Incoming::default();
         let added = AddedProperties::new("R", true, "C");
-        message.read(|text| text.push_str(sent), &added, |id| id.push('U'))?;
+        message.read(&protocol::ext::ExtText::Plain(sent), &added, |id| id.push('U'))?;
         Destination::of(topic.to_owned().leak(), &message, &settings(lines))
     }
 

@@ -7,6 +7,7 @@
 use config::settings::AddedProperties;
 use filter::KEPT_FROM;
 use metadata::error::Error;
+use protocol::ext::ExtText;
 use protocol::message::properties::{self, names};
 use protocol::model::tag_hash;
 use std::ops::Range;
@@ -19,8 +20,11 @@ const PROPERTIES_MAX: usize = 32_767;
 /// avoid per-message allocations.
 #[derive(Debug, Default)]
 pub struct Incoming {
+    /// The sent properties, if they had to be unescaped.
     sent: String,
+    /// The properties of the messages so far. Those of the last one begin at `start`.
     stored: String,
+    start: usize,
     unique_id: Option<Range<usize>>,
     keys: Option<Range<usize>>,
     tag_hash: i64,
@@ -34,29 +38,67 @@ pub struct Incoming {
     lite_topic: Option<Range<usize>>,
 }
 
+/// The values of one message in an [`Incoming`].
+#[derive(Debug)]
+pub struct Place {
+    stored: Range<usize>,
+    unique_id: Option<Range<usize>>,
+    keys: Option<Range<usize>>,
+    pub tag_hash: i64,
+}
+
 impl Incoming {
-    /// Parses the properties of a send request. `fill` writes the raw properties into an empty buffer. Calls
-    /// `make_unique_id` if the message has no unique ID.
+    /// Parses the properties of a send request. Calls `make_unique_id` if the message has no unique ID.
     ///
     /// # Errors
     /// The properties are too large for a record, or a property that controls delivery is invalid.
     pub fn read(
         &mut self,
-        fill: impl FnOnce(&mut String),
+        sent: &ExtText<'_>,
         added: &AddedProperties,
         make_unique_id: impl FnOnce(&mut String),
     ) -> Result<(), Error> {
-        self.sent.clear();
         self.stored.clear();
-        fill(&mut self.sent);
+        let ExtText::Escaped(raw) = sent else {
+            return self.read_next(&sent.to_cow(), added, make_unique_id);
+        };
+        self.begin();
+        if self.take_escaped(raw)? {
+            return self.end(added, make_unique_id);
+        }
+        self.stored.clear();
+        let mut unescaped = std::mem::take(&mut self.sent);
+        unescaped.clear();
+        sent.push_to(&mut unescaped);
+        let read = self.read_next(&unescaped, added, make_unique_id);
+        self.sent = unescaped;
+        read
+    }
+
+    /// Like [`Incoming::read`], for a message of a batch. The earlier ones stay available through [`Incoming::place`].
+    ///
+    /// # Errors
+    /// Same as [`Incoming::read`].
+    pub fn read_next(
+        &mut self,
+        sent: &str,
+        added: &AddedProperties,
+        make_unique_id: impl FnOnce(&mut String),
+    ) -> Result<(), Error> {
+        self.begin();
+        self.take_all(sent)?;
+        self.end(added, make_unique_id)
+    }
+
+    fn begin(&mut self) {
+        self.start = self.stored.len();
         (self.unique_id, self.keys, self.timing) = (None, None, Timing::default());
         (self.tag_hash, self.wait, self.transaction_half) = (0, true, false);
         (self.priority, self.in_order, self.names_requester) = (None, false, false);
         (self.lmqs, self.lite_topic) = (None, None);
-        let sent = std::mem::take(&mut self.sent);
-        let taken = properties::iter(&sent).try_for_each(|(name, value)| self.take(name, value));
-        self.sent = sent;
-        taken?;
+    }
+
+    fn end(&mut self, added: &AddedProperties, make_unique_id: impl FnOnce(&mut String)) -> Result<(), Error> {
         self.stored.push_str(added.as_str());
         if self.unique_id.is_none() {
             self.stored.push_str(names::UNIQ_KEY);
@@ -66,17 +108,40 @@ impl Incoming {
             self.unique_id = Some(start..self.stored.len());
             self.stored.push(properties::PROPERTY_SEPARATOR);
         }
-        if self.stored.len() > PROPERTIES_MAX {
+        if self.stored().len() > PROPERTIES_MAX {
             return Err(Error::too_large(format_args!(
                 "the message properties have {} bytes; the maximum is {PROPERTIES_MAX}",
-                self.stored.len()
+                self.stored().len()
             )));
         }
         Ok(())
     }
 
+    /// Returns false if the text must be unescaped first.
+    fn take_escaped(&mut self, raw: &str) -> Result<bool, Error> {
+        for entry in properties::iter_escaped(raw) {
+            let Some((name, value)) = entry else { return Ok(false) };
+            self.take(name, value)?;
+        }
+        Ok(true)
+    }
+
+    fn take_all(&mut self, sent: &str) -> Result<(), Error> {
+        for (name, value) in properties::iter(sent) {
+            self.take(name, value)?;
+        }
+        Ok(())
+    }
+
+    #[inline(always)]
     fn take(&mut self, name: &str, value: &str) -> Result<(), Error> {
+        // The range that the value has in `stored`, if it is kept.
+        let start = self.stored.len() + name.len() + 1;
+        let range = Some(start..start + value.len());
         match name {
+            names::UNIQ_KEY => self.unique_id = range,
+            names::KEYS => self.keys = range,
+            names::LITE_TOPIC => self.lite_topic = range,
             names::WAIT => {
                 // As in Java, every value other than "true" is false.
                 self.wait = value.eq_ignore_ascii_case("true");
@@ -105,50 +170,56 @@ impl Incoming {
                     "property {name} occurs twice; the message was not stored"
                 )));
             }
+            names::INNER_MULTI_DISPATCH => self.lmqs = range,
             _ => {}
         }
         self.stored.push_str(name);
         self.stored.push(properties::NAME_VALUE_SEPARATOR);
-        let start = self.stored.len();
         self.stored.push_str(value);
-        let range = start..self.stored.len();
         self.stored.push(properties::PROPERTY_SEPARATOR);
-        match name {
-            names::UNIQ_KEY => self.unique_id = Some(range),
-            names::KEYS => self.keys = Some(range),
-            names::INNER_MULTI_DISPATCH => self.lmqs = Some(range),
-            names::LITE_TOPIC => self.lite_topic = Some(range),
-            _ => {}
-        }
         Ok(())
     }
 
-    /// Moves the parsed message out, and leaves buffers of a similar capacity for the next one.
-    pub fn take_one(&mut self) -> Incoming {
-        let next = Incoming {
-            sent: std::mem::take(&mut self.sent),
-            stored: String::with_capacity(self.stored.len()),
-            ..Incoming::default()
-        };
-        std::mem::replace(self, next)
+    /// Locates the last message's values, so that they can be read after further calls of [`Incoming::read_next`].
+    #[must_use]
+    #[inline]
+    pub fn place(&self) -> Place {
+        Place {
+            stored: self.start..self.stored.len(),
+            unique_id: self.unique_id.clone(),
+            keys: self.keys.clone(),
+            tag_hash: self.tag_hash,
+        }
+    }
+
+    /// The properties to store for an earlier message.
+    #[must_use]
+    pub fn stored_at(&self, place: &Place) -> &str {
+        self.text(Some(&place.stored))
+    }
+
+    /// Passes the unique ID and the keys of a message to `add`, for the key index.
+    #[inline]
+    pub fn index_keys<'a>(&'a self, place: &Place, mut add: impl FnMut(&'a str)) {
+        add(self.text(place.unique_id.as_ref()));
+        properties::split_keys(self.text(place.keys.as_ref())).for_each(add);
     }
 
     /// The properties to store.
     #[must_use]
+    #[inline]
     pub fn stored(&self) -> &str {
-        &self.stored
+        &self.stored[self.start..]
     }
 
     #[must_use]
+    #[inline]
     pub fn unique_id(&self) -> &str {
         self.text(self.unique_id.as_ref())
     }
 
-    /// The keys for the key index.
-    pub fn keys(&self) -> impl Iterator<Item = &str> {
-        self.text(self.keys.as_ref())
-            .split(properties::KEY_SEPARATOR)
-            .filter(|key| !key.is_empty())
+    fn keys(&self) -> impl Iterator<Item = &str> {
+        properties::split_keys(self.text(self.keys.as_ref()))
     }
 
     #[must_use]
@@ -159,6 +230,7 @@ impl Incoming {
     /// The priority, where a higher value is more urgent. `None` for a message with a sharding key, which must keep its
     /// order.
     #[must_use]
+    #[inline]
     pub fn priority(&self) -> Option<u32> {
         let priority = self.priority.filter(|&priority| priority >= 0 && !self.in_order)?;
         Some(u32::try_from(priority).unwrap_or(u32::MAX))
@@ -166,12 +238,14 @@ impl Incoming {
 
     /// The comma-separated LMQs that receive the message in addition to its own queue.
     #[must_use]
+    #[inline]
     pub fn lmqs(&self) -> Option<&str> {
         self.lmqs.as_ref().map(|range| self.text(Some(range)))
     }
 
     /// The lite topic within the message's topic.
     #[must_use]
+    #[inline]
     pub fn lite_topic(&self) -> Option<&str> {
         let range = self.lite_topic.as_ref().filter(|range| !range.is_empty());
         range.map(|range| self.text(Some(range)))
@@ -211,6 +285,7 @@ impl Incoming {
         self.transaction_half
     }
 
+    #[inline]
     fn text(&self, range: Option<&Range<usize>>) -> &str {
         range
             .and_then(|range| self.stored.get(range.clone()))
@@ -300,7 +375,7 @@ mod tests {
     fn read(sent: &str) -> Incoming {
         let mut incoming = Incoming::default();
         let added = AddedProperties::new("R", true, "C");
-        let read = incoming.read(|text| text.push_str(sent), &added, |id| id.push_str("MADE"));
+        let read = incoming.read(&ExtText::Plain(sent), &added, |id| id.push_str("MADE"));
         read.expect("the properties are valid");
         incoming
     }
@@ -342,7 +417,7 @@ mod tests {
             for value in ["4x", " 4", "1e3", "99999999999999999999"] {
                 let sent = format!("{name}\u{1}{value}\u{2}");
                 let error = Incoming::default()
-                    .read(|text| text.push_str(&sent), &added, |_id| {})
+                    .read(&ExtText::Plain(&sent), &added, |_id| {})
                     .expect_err(&sent);
                 assert!(error.to_string().contains(name) && error.to_string().contains(value));
             }
@@ -400,10 +475,50 @@ mod tests {
     }
 
     #[test]
+    fn the_messages_of_a_batch_keep_their_own_properties_and_limits() {
+        let (mut batch, added) = (Incoming::default(), AddedProperties::new("R", true, "C"));
+        let long = format!("long\u{1}{}", "x".repeat(PROPERTIES_MAX / 2));
+        let all = ["KEYS\u{1}a b\u{2}TAGS\u{1}T", &long, &long, "UNIQ_KEY\u{1}U"];
+        let places = all.map(|sent| {
+            batch.read_next(sent, &added, |id| id.push_str("MADE")).unwrap();
+            batch.place()
+        });
+        let expected_keys = ["MADE a b", "MADE", "MADE", "U"];
+        for ((sent, place), expected) in all.into_iter().zip(&places).zip(expected_keys) {
+            let (alone, mut keys) = (read(sent), Vec::new());
+            batch.index_keys(place, |key| keys.push(key));
+            assert_eq!(
+                (batch.stored_at(place), place.tag_hash),
+                (alone.stored(), alone.tag_hash())
+            );
+            assert_eq!(keys.join(" "), expected);
+        }
+    }
+
+    #[test]
+    fn escaped_properties_are_stored_as_their_text_is() {
+        let (mut incoming, added) = (Incoming::default(), AddedProperties::new("R", true, "C"));
+        for end in ["", r"\u0002", r#"\"\u0002KEYS\u0001b"#, r"\u0002\u0002", r"\u0001"] {
+            let raw = format!(r"INNER_MULTI_DISPATCH\u0001%LMQ%a\u0002KEYS\u0001a\u0002TAGS\u0001T{end}");
+            let sent = ExtText::Escaped(&raw);
+            incoming.read(&sent, &added, |id| id.push_str("MADE")).unwrap();
+            let expected = read(&sent.to_cow());
+            assert_eq!(
+                (incoming.stored(), incoming.tag_hash()),
+                (expected.stored(), expected.tag_hash())
+            );
+            assert!(
+                incoming.keys().eq(expected.keys()) && incoming.lmqs() == Some("%LMQ%a"),
+                "{raw}"
+            );
+        }
+    }
+
+    #[test]
     fn reading_again_resets_the_previous_message() {
         let mut incoming = read("KEYS\u{1}a\u{2}DELAY\u{1}3\u{2}WAIT\u{1}false\u{2}");
         let added = AddedProperties::new("R", true, "C");
-        incoming.read(|_text| {}, &added, |id| id.push('M')).unwrap();
+        incoming.read(&ExtText::Plain(""), &added, |id| id.push('M')).unwrap();
         assert_eq!(
             (
                 incoming.keys().count(),

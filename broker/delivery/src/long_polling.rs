@@ -17,7 +17,7 @@ use shard::context::Context;
 use shard::feature::{Deleted, Feature, LiveRecords, Source, Visible};
 use shard::map::QueueKey;
 use shard::requests::Request;
-use std::cell::{LazyCell, RefCell};
+use std::cell::{Cell, LazyCell, RefCell};
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -28,6 +28,8 @@ pub struct LongPolling {
     /// The host's memory, in bytes.
     memory: u64,
     held: RefCell<HeldPulls<HeldPull>>,
+    /// When the task that expires pulls wakes next. The pull with that deadline may be gone.
+    next_expiry: Cell<Option<Instant>>,
     first_deadline_changed: Notify,
     /// Callback that re-executes a held pull request.
     resume: Box<dyn Fn(HeldPull)>,
@@ -39,6 +41,7 @@ impl LongPolling {
             context,
             memory: config::plan::memory(),
             held: RefCell::default(),
+            next_expiry: Cell::default(),
             first_deadline_changed: Notify::new(),
             resume,
         })
@@ -61,7 +64,8 @@ impl LongPolling {
 
     pub fn hold(&self, queue: QueueKey, deadline: Instant, pull: HeldPull) {
         let group = pull.registered_topic.is_some().then(|| Arc::clone(&pull.group));
-        if self.held.borrow_mut().hold(queue, group, deadline, pull) {
+        let is_first = self.held.borrow_mut().hold(queue, group, deadline, pull);
+        if is_first && self.next_expiry.get().is_none_or(|next| deadline < next) {
             self.first_deadline_changed.notify_one();
         }
     }
@@ -92,6 +96,7 @@ impl LongPolling {
     pub(crate) async fn expire(self: Rc<Self>) {
         loop {
             let first = self.held.borrow().first_deadline();
+            self.next_expiry.set(first);
             let changed = self.first_deadline_changed.notified();
             match first {
                 None => changed.await,

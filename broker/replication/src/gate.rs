@@ -45,7 +45,7 @@ impl Gate {
         if self.state.get() == State::Stopping {
             return context.refuse(&request.reply_to(), &Error::stopping());
         }
-        let bytes = self.held_bytes.get() + size_of::<Request>() + request.frame.size();
+        let bytes = self.held_bytes.get() + request.size();
         if bytes > HELD_BYTES_MAX {
             let remark = "[OVERLOAD]system busy: too many requests are held during a handover".to_owned();
             return context.refuse(&request.reply_to(), &Error::Busy(remark));

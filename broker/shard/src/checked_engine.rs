@@ -84,8 +84,12 @@ impl CheckedEngine {
     /// The read is for another queue.
     #[must_use]
     pub fn permit_read(&self, permit: &Permit<&str>, queue_id: QueueId, read: ReadRequest) -> PermittedRead {
-        let permitted = self.0.find_queue(permit.topic(), queue_id.get());
-        assert_eq!(permitted, Some(read.queue), "the permit is for another queue");
+        let (topic, id) = self.0.queue_name(read.queue);
+        assert_eq!(
+            (&*topic, id),
+            (permit.topic(), queue_id.get()),
+            "the permit is for another queue"
+        );
         PermittedRead(read)
     }
 

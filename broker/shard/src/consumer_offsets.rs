@@ -114,7 +114,8 @@ impl ConsumerOffsets {
         true
     }
 
-    /// Completes a pending reset and returns its target offset. Must be called for every pull.
+    /// Completes a pending reset and returns its target offset. Must be called for every pull without an accepted
+    /// commit.
     pub fn take_reset(&mut self, topic: &str, consumer_group: &str, queue_id: QueueId) -> Option<i64> {
         let progress = self.pairs.get_mut(topic, consumer_group)?;
         let target = progress

@@ -6,6 +6,7 @@ mod mailbox;
 mod responses;
 
 pub use mailbox::{CoreMessage, PerCore};
+pub(crate) use responses::HEADER_SIZE;
 
 use crate::map::ShardMap;
 use crate::quotas::Quotas;
@@ -101,6 +102,7 @@ impl Context {
 
     /// The current configuration.
     #[must_use]
+    #[inline]
     pub fn settings(&self) -> Arc<Settings> {
         Arc::clone(&self.settings.borrow())
     }
@@ -142,6 +144,7 @@ impl Context {
     /// The other members of the SyncStateSet, which must replicate a message before it is acknowledged. `None` unless
     /// this broker is an elected master.
     #[must_use]
+    #[inline]
     pub fn in_sync(&self) -> Option<Rc<[u32]>> {
         self.in_sync.borrow().clone()
     }

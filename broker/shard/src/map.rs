@@ -47,12 +47,14 @@ impl ShardMap {
 
     /// The core that serves a shard.
     #[must_use]
+    #[inline]
     pub fn core_of(&self, shard: ShardId) -> usize {
         shard.index() % self.cores
     }
 
     /// The home shard of a queue.
     #[must_use]
+    #[inline]
     pub fn home(&self, topic: &str, queue_id: QueueId) -> ShardId {
         home_shard(topic, queue_id, self.shards)
     }

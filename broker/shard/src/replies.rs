@@ -1,7 +1,7 @@
 //! The pending responses to sends that wait for their group commit.
 //!
 //! A send receives its response when the batch with its record is committed. Many sends share a batch, so their
-//! response data is kept in one vector and one text buffer per batch, and a waiting send needs no allocation of its
+//! response data is kept in a few buffers per batch, and a waiting send needs no allocation of its
 //! own.
 
 use crate::requests::ReplyTo;
@@ -11,7 +11,7 @@ use engine::{AppendError, Appended};
 use protocol::field_name;
 use protocol::header_writer::HeaderWriter;
 use protocol::message::id::OffsetMessageId;
-use protocol::model::QueueId;
+use protocol::model::{PhysicalOffset, QueueId};
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
 use runtime::sync::oneshot;
@@ -72,7 +72,7 @@ struct WaitingSend {
     queue_id: QueueId,
     /// For a batch send, the offset of the first message.
     queue_offset: i64,
-    message_ids: Range<usize>,
+    physical_offsets: Range<usize>,
     unique_id: Range<usize>,
     recall_handle: Option<Box<str>>,
 }
@@ -80,7 +80,8 @@ struct WaitingSend {
 /// The fields of a send response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SendReply<'a> {
-    message_ids: &'a str,
+    store_host: SocketAddr,
+    physical_offsets: &'a [PhysicalOffset],
     unique_id: &'a str,
     recall_handle: Option<&'a str>,
     queue_id: QueueId,
@@ -92,7 +93,12 @@ impl SendReply<'_> {
     /// replicated.
     pub(crate) fn write(&self, to: &ReplyTo, code: ResponseCode, fields: &SendReplyFields, out: &mut BytesMut) {
         let mut header = HeaderWriter::response(out, to.serialize, code, to.opaque);
-        header.put_named(field_name!("msgId"), self.message_ids);
+        OffsetMessageId::put_list(
+            &mut header,
+            field_name!("msgId"),
+            self.store_host,
+            self.physical_offsets,
+        );
         header.put_named_i64(field_name!("queueId"), i64::from(self.queue_id.to_wire()));
         header.put_named_i64(field_name!("queueOffset"), self.queue_offset);
         if !self.unique_id.is_empty() {
@@ -131,24 +137,33 @@ pub(crate) struct WaitingBatch {
     pub since: Instant,
     /// When the batch was committed locally, if it is now waiting for slaves.
     pub committed: Option<Instant>,
-    text: String,
+    store_host: SocketAddr,
+    buffers: Buffers,
+}
+
+#[derive(Debug, Default)]
+struct Buffers {
     sends: Vec<WaitingSend>,
+    /// The sends refer to ranges of these.
+    physical_offsets: Vec<PhysicalOffset>,
+    unique_ids: String,
 }
 
 impl WaitingBatch {
     #[must_use]
     pub(crate) fn len(&self) -> usize {
-        self.sends.len()
+        self.buffers.sends.len()
     }
 
     /// Removes all sends in append order. For each, calls `visit` with its recipient, its acceptance and append times,
     /// and its response fields.
     pub(crate) fn drain(&mut self, mut visit: impl FnMut(Recipient, (Instant, Instant), SendReply<'_>)) {
-        let text = |range: &Range<usize>| self.text.get(range.clone()).unwrap_or_default();
-        for send in self.sends.drain(..) {
+        let buffers = &mut self.buffers;
+        for send in buffers.sends.drain(..) {
             let reply = SendReply {
-                message_ids: text(&send.message_ids),
-                unique_id: text(&send.unique_id),
+                store_host: self.store_host,
+                physical_offsets: &buffers.physical_offsets[send.physical_offsets],
+                unique_id: &buffers.unique_ids[send.unique_id],
                 recall_handle: send.recall_handle.as_deref(),
                 queue_id: send.queue_id,
                 queue_offset: send.queue_offset,
@@ -159,15 +174,19 @@ impl WaitingBatch {
 
     /// Removes the sends with `WAIT=false`; `None` if there are none.
     pub(crate) fn take_unwaiting(&mut self) -> Option<WaitingBatch> {
-        if self.sends.iter().all(|send| send.wait) {
+        if self.buffers.sends.iter().all(|send| send.wait) {
             return None;
         }
         Some(WaitingBatch {
             batch: self.batch,
             since: self.since,
             committed: self.committed,
-            text: self.text.clone(),
-            sends: self.sends.extract_if(.., |send| !send.wait).collect(),
+            store_host: self.store_host,
+            buffers: Buffers {
+                sends: self.buffers.sends.extract_if(.., |send| !send.wait).collect(),
+                physical_offsets: self.buffers.physical_offsets.clone(),
+                unique_ids: self.buffers.unique_ids.clone(),
+            },
         })
     }
 }
@@ -177,7 +196,7 @@ impl WaitingBatch {
 pub(crate) struct WaitingSends {
     batches: VecDeque<WaitingBatch>,
     /// The buffers of a completed batch, for reuse.
-    spare: Option<(String, Vec<WaitingSend>)>,
+    spare: Option<Buffers>,
 }
 
 impl WaitingSends {
@@ -188,32 +207,22 @@ impl WaitingSends {
         };
         let batch = last.batch.0;
         if self.batches.back().is_none_or(|waiting| waiting.batch != batch) {
-            let (text, sends) = self.spare.take().unwrap_or_default();
             self.batches.push_back(WaitingBatch {
                 batch,
                 since: info.accepted,
                 committed: None,
-                text,
-                sends,
+                store_host,
+                buffers: self.spare.take().unwrap_or_default(),
             });
         }
         let Some(waiting) = self.batches.back_mut() else { return };
-        let text = &mut waiting.text;
-        let start = text.len();
-        for one in stored {
-            if text.len() > start {
-                text.push(',');
-            }
-            let physical_offset = one.physical_offset;
-            OffsetMessageId {
-                store_host,
-                physical_offset,
-            }
-            .push_to(text);
-        }
-        let middle = text.len();
-        text.push_str(info.unique_id);
-        waiting.sends.push(WaitingSend {
+        let buffers = &mut waiting.buffers;
+        let (first_message, id_start) = (buffers.physical_offsets.len(), buffers.unique_ids.len());
+        buffers
+            .physical_offsets
+            .extend(stored.iter().map(|one| one.physical_offset));
+        buffers.unique_ids.push_str(info.unique_id);
+        buffers.sends.push(WaitingSend {
             recipient: info.recipient,
             accepted: info.accepted,
             appended: Instant::now(),
@@ -221,8 +230,8 @@ impl WaitingSends {
             queue_id: info.queue_id,
             // -1 while the queue is being moved and its logical offset is undecided.
             queue_offset: first.queue_offset.0.saturating_add(info.offset_delta).max(-1),
-            message_ids: start..middle,
-            unique_id: middle..text.len(),
+            physical_offsets: first_message..buffers.physical_offsets.len(),
+            unique_id: id_start..buffers.unique_ids.len(),
             recall_handle: info.recall_handle.map(String::into_boxed_str),
         });
     }
@@ -253,14 +262,13 @@ impl WaitingSends {
 
     /// Keeps the buffers of a completed batch for reuse.
     pub(crate) fn recycle(&mut self, completed: WaitingBatch) {
-        let WaitingBatch {
-            mut text, mut sends, ..
-        } = completed;
+        let mut buffers = completed.buffers;
         // Do not retain the buffers of an unusually large batch.
-        if text.capacity() <= 256 * 1024 {
-            text.clear();
-            sends.clear();
-            self.spare = Some((text, sends));
+        if buffers.physical_offsets.capacity() <= 4096 && buffers.unique_ids.capacity() <= 128 * 1024 {
+            buffers.sends.clear();
+            buffers.physical_offsets.clear();
+            buffers.unique_ids.clear();
+            self.spare = Some(buffers);
         }
     }
 }

@@ -22,9 +22,12 @@ use std::net::SocketAddr;
 /// The number of held requests up to which each may keep its connection's read buffer of up to 64 KiB alive.
 const UNCOPIED_HELD_MAX: usize = 1024;
 
-/// A request that can be forwarded to its home core.
+/// A request that can be forwarded to its home core. Each step passes it on, and one allocation costs less than copying
+/// its 500 bytes at each.
+pub type Request = Box<RequestData>;
+
 #[derive(Debug)]
-pub struct Request {
+pub struct RequestData {
     pub origin: Origin,
     pub frame: Frame,
     /// The arrival time, from which latencies are measured.
@@ -84,7 +87,13 @@ impl ReplyTo {
     }
 }
 
-impl Request {
+impl RequestData {
+    /// The memory that the request retains, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        size_of::<RequestData>() + self.frame.size()
+    }
+
     /// Whether a header field that RocketMQ's request lacks is `true`.
     #[must_use]
     pub fn has_flag(&self, field: &str) -> bool {
@@ -115,6 +124,7 @@ impl Request {
     }
 
     #[must_use]
+    #[inline]
     pub fn reply_to(&self) -> ReplyTo {
         ReplyTo {
             origin: self.origin,

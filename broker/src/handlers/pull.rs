@@ -20,6 +20,7 @@ use filter::Filter;
 use metadata::copies::{SubscriptionGroup, Topic};
 use metadata::error::Error;
 use protocol::access::Action;
+use protocol::field_name;
 use protocol::header::pull::{PullHeader, pull_flag};
 use protocol::message::record::Records;
 use protocol::model::{QueueId, QueueOffset};
@@ -298,9 +299,9 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
         .shard(home)
         .cloned()
         .ok_or_else(|| Error::System(format!("shard {} is not on this core", home.get())))?;
-    if first_time && header.sys_flag & pull_flag::COMMIT_OFFSET != 0 && header.commit_offset >= 0 {
-        shard.commit_consumer_offset(&header.consumer_group, &header.topic, queue_id, header.commit_offset);
-    }
+    let has_commit = first_time && header.sys_flag & pull_flag::COMMIT_OFFSET != 0 && header.commit_offset >= 0;
+    let is_committed = has_commit
+        && shard.commit_consumer_offset(&header.consumer_group, &header.topic, queue_id, header.commit_offset);
     let may_hold = first_time && header.sys_flag & pull_flag::SUSPEND != 0;
     let hold = may_hold.then(|| {
         if settings.config.long_polling_enable {
@@ -336,10 +337,13 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
         filter: Some(Arc::clone(&filter)),
     };
     let read = shard.engine.permit_read(&permit, queue_id, read);
-    let reset = shard
-        .consumer_offsets
-        .borrow_mut()
-        .take_reset(&header.topic, &header.consumer_group, queue_id);
+    let take_reset = || {
+        shard
+            .consumer_offsets
+            .borrow_mut()
+            .take_reset(&header.topic, &header.consumer_group, queue_id)
+    };
+    let reset = if is_committed { None } else { take_reset() };
     let is_filter_registered = header.sys_flag & pull_flag::SUBSCRIPTION == 0;
     let is_proxied_broadcast = header.request_source == Some(broadcast::PROXY_FOR_BROADCAST)
         && settings.config.enable_broadcast_offset_store
@@ -435,10 +439,10 @@ fn respond_reset(core: &Core, accepted: &Accepted, target: i64) {
     let logical = accepted.request.logical;
     let read = logical.as_ref().map_or(read, |logical| logical.read(read, false));
     let fill = |header: &mut protocol::header_writer::HeaderWriter<'_>| {
-        header.put_i64("suggestWhichBrokerId", MASTER_ID);
+        header.put_named_i64(field_name!("suggestWhichBrokerId"), MASTER_ID);
         put_read(header, &read, logical.as_ref());
-        header.put_i64("topicSysFlag", i64::from(accepted.topic.sys_flag));
-        header.put_i64("groupSysFlag", i64::from(accepted.group.sys_flag));
+        header.put_named_i64(field_name!("topicSysFlag"), i64::from(accepted.topic.sys_flag));
+        header.put_named_i64(field_name!("groupSysFlag"), i64::from(accepted.group.sys_flag));
         header.set_remark("OFFSET_RESET");
     };
     core.reply(&accepted.request.reply_to(), read.code, fill, Vec::new());
@@ -494,10 +498,10 @@ fn respond(core: &Rc<Core>, accepted: Accepted, mut result: ReadResult) {
         code = read.code;
     }
     let fill = |header: &mut protocol::header_writer::HeaderWriter<'_>| {
-        header.put_i64("suggestWhichBrokerId", suggested);
+        header.put_named_i64(field_name!("suggestWhichBrokerId"), suggested);
         put_read(header, &read, logical.as_ref());
-        header.put_i64("topicSysFlag", i64::from(accepted.topic.sys_flag));
-        header.put_i64("groupSysFlag", i64::from(accepted.group.sys_flag));
+        header.put_named_i64(field_name!("topicSysFlag"), i64::from(accepted.topic.sys_flag));
+        header.put_named_i64(field_name!("groupSysFlag"), i64::from(accepted.group.sys_flag));
         if code != ResponseCode::SUCCESS {
             header.set_remark(remark(result.status));
         }

@@ -15,6 +15,7 @@ use engine::{NewMessage, QueueSlot};
 use metadata::copies::Topic;
 use metadata::error::Error;
 use protocol::access::Action;
+use protocol::ext::ExtText;
 use protocol::header::send::SendHeader;
 use protocol::lite_topic;
 use protocol::message::batch::BatchItems;
@@ -125,17 +126,12 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
         queue_id: queue_of(&header, &topic, request)?,
     };
     if header.batch || request.code() == RequestCode::SEND_BATCH_MESSAGE {
-        return sent.store_batch(incoming, &topic).map(|()| None);
+        return sent.store_batch(&topic).map(|()| None);
     }
-    incoming.read(
-        |text| {
-            if let Some(properties) = &header.properties {
-                properties.push_to(text);
-            }
-        },
-        &settings.added_properties,
-        |id| core.make_unique_id(id),
-    )?;
+    let sent_properties = header.properties.as_ref().unwrap_or(&ExtText::Plain(""));
+    incoming.read(sent_properties, &settings.added_properties, |id| {
+        core.make_unique_id(id)
+    })?;
     check_key(incoming, &topic)?;
     if incoming.names_requester() {
         requesters::note(core, request);
@@ -263,7 +259,8 @@ impl SendRequest<'_> {
     /// Stores one message in its queue.
     fn store(&self, incoming: &Incoming) -> Result<(), Error> {
         let shard = self.core.home_shard(&self.header.topic, self.queue_id)?;
-        let keys: SmallVec<[&str; 8]> = std::iter::once(incoming.unique_id()).chain(incoming.keys()).collect();
+        let mut keys = SmallVec::<[&str; 8]>::new();
+        incoming.index_keys(&incoming.place(), |key| keys.push(key));
         let message = NewMessage {
             body: self.request.frame.body(),
             properties: incoming.stored(),
@@ -278,7 +275,7 @@ impl SendRequest<'_> {
     }
 
     /// Stores a batch at consecutive queue offsets. Either all its messages are stored in one group commit, or none is.
-    fn store_batch(&self, incoming: &mut Incoming, topic: &Topic) -> Result<(), Error> {
+    fn store_batch(&self, topic: &Topic) -> Result<(), Error> {
         if self.header.topic.starts_with(topics::RETRY_PREFIX) {
             return Err(Error::MessageIllegal(format!(
                 "batch request does not support retry group {}",
@@ -305,52 +302,59 @@ impl SendRequest<'_> {
         {
             return Err(Error::MessageIllegal("a batch cannot have a delay level".to_owned()));
         }
-        let mut read = Vec::with_capacity(items.len());
+        let mut incoming = Incoming::default();
+        let mut places = Vec::with_capacity(items.len());
         for item in &items {
-            incoming.read(
-                |text| text.push_str(&item.properties),
-                &self.settings.added_properties,
-                |id| self.core.make_unique_id(id),
-            )?;
-            check_key(incoming, topic)?;
-            // A committed message keeps `TRAN_MSG` when it is consumed and forwarded. A batch that begins a transaction
-            // has the prepared flag, and was rejected above.
-            incoming.ignore_transaction();
-            if Destination::of(&self.header.topic, incoming, self.settings)? != Destination::Queue {
-                return Err(Error::MessageIllegal(
-                    "a batch cannot contain delayed messages; send them individually".to_owned(),
-                ));
-            }
-            let has_lmqs = incoming.lmqs().is_some() && lmq::is_dispatch_enabled(self.settings, &self.header.topic);
-            if has_lmqs || lite_queue_of(incoming, topic)?.is_some() {
-                return Err(Error::MessageIllegal(
-                    "a batch cannot contain messages for LMQs or lite topics; send them individually".to_owned(),
-                ));
-            }
-            read.push(incoming.take_one());
+            self.read_batch_item(&mut incoming, &item.properties, topic)?;
+            places.push(incoming.place());
         }
-        let keys: Vec<SmallVec<[&str; 4]>> = read
-            .iter()
-            .map(|one| std::iter::once(one.unique_id()).chain(one.keys()).collect())
-            .collect();
+        let (mut keys, mut key_ranges) = (Vec::with_capacity(2 * items.len()), Vec::with_capacity(items.len()));
+        for place in &places {
+            let start = keys.len();
+            incoming.index_keys(place, |key| keys.push(key));
+            key_ranges.push(start..keys.len());
+        }
         let shard = self.core.home_shard(&self.header.topic, self.queue_id)?;
         let common = self.message(shard.queue(&self.header.topic, self.queue_id)?);
         let messages: Vec<NewMessage<'_>> = items
             .iter()
-            .zip(&read)
-            .zip(&keys)
-            .map(|((item, one), keys)| NewMessage {
+            .zip(&places)
+            .zip(key_ranges)
+            .map(|((item, place), key_range)| NewMessage {
                 flag: item.flag,
                 body: item.body,
-                properties: one.stored(),
-                tag_hash: one.tag_hash(),
-                keys,
+                properties: incoming.stored_at(place),
+                tag_hash: place.tag_hash,
+                keys: &keys[key_range],
                 ..common
             })
             .collect();
         let stored = shard.append_all(&self.permit, &messages)?;
         let unique_id = sent.as_deref().and_then(|sent| properties::get(sent, names::UNIQ_KEY));
         shard.respond_when_stored(&stored, self.notice(true, unique_id.unwrap_or_default()));
+        Ok(())
+    }
+
+    /// Adds a message's properties to `incoming`, and checks that a batch may contain the message.
+    fn read_batch_item(&self, incoming: &mut Incoming, properties: &str, topic: &Topic) -> Result<(), Error> {
+        incoming.read_next(properties, &self.settings.added_properties, |id| {
+            self.core.make_unique_id(id)
+        })?;
+        check_key(incoming, topic)?;
+        // A committed message keeps `TRAN_MSG` when it is consumed and forwarded. A batch that begins a transaction has
+        // the prepared flag, and was rejected for that.
+        incoming.ignore_transaction();
+        if Destination::of(&self.header.topic, incoming, self.settings)? != Destination::Queue {
+            return Err(Error::MessageIllegal(
+                "a batch cannot contain delayed messages; send them individually".to_owned(),
+            ));
+        }
+        let has_lmqs = incoming.lmqs().is_some() && lmq::is_dispatch_enabled(self.settings, &self.header.topic);
+        if has_lmqs || lite_queue_of(incoming, topic)?.is_some() {
+            return Err(Error::MessageIllegal(
+                "a batch cannot contain messages for LMQs or lite topics; send them individually".to_owned(),
+            ));
+        }
         Ok(())
     }
 

@@ -16,7 +16,7 @@ use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use shard::context::PerCore;
 use shard::map::CONTROL_CORE;
-use shard::requests::{Origin, Request};
+use shard::requests::{Origin, Request, RequestData};
 use shard::response::Response;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -61,7 +61,7 @@ impl Handler for Service {
     fn on_request(&self, connection: &Rc<Connection>, frame: Frame) {
         let row = request_table::row_of(frame.request_code());
         let held = row.is_some_and(|row| row.held);
-        let mut request = Request {
+        let mut request = Box::new(RequestData {
             origin: Origin {
                 core: self.core.index,
                 connection: connection.id(),
@@ -75,7 +75,7 @@ impl Handler for Service {
             principal: Principal::anonymous(connection.peer().ip()),
             access: row.map_or(&Access::Open, |row| &row.access),
             was_held: false,
-        };
+        });
         if held {
             connection.finish_request();
         }
@@ -157,7 +157,6 @@ fn send_to(core: &Rc<Core>, row: &Row, mut request: Request) {
 /// handler reports the error.
 fn home_core(core: &Core, row: &Row, request: &Request) -> usize {
     if core.map.cores() == 1 {
-        // The handler decodes the header anyway; finding the queue here would decode it twice.
         return core.index;
     }
     let shard = match row.home {
@@ -175,21 +174,10 @@ fn home_core(core: &Core, row: &Row, request: &Request) -> usize {
 }
 
 fn queue_home(core: &Core, request: &Request, topic_field: &str, queue_field: &str) -> Option<ShardId> {
-    let (mut topic, mut queue_id) = (None, None);
-    for (key, value) in request.frame.ext().raw() {
-        if key.is(topic_field) {
-            topic = Some(value.text().into_cow());
-        } else if key.is(queue_field) {
-            queue_id = value.number::<i64>();
-        }
-        if topic.is_some() && queue_id.is_some() {
-            break;
-        }
-    }
-    let (topic, queue_id) = (topic?, queue_id?);
-    let named = || QueueId::from_wire(i32::try_from(queue_id).ok()?);
-    let queue_id = request.chosen_queue.or_else(named)?;
-    Some(core.map.home(&topic, queue_id))
+    let topic = request.frame.ext().get(topic_field)?;
+    let named = request.frame.ext().number::<i64>(queue_field)?;
+    let named = || QueueId::from_wire(i32::try_from(named).ok()?);
+    Some(core.map.home(&topic.to_cow(), request.chosen_queue.or_else(named)?))
 }
 
 fn any_queue_home(core: &Core, request: &Request) -> Option<ShardId> {

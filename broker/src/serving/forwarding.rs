@@ -40,7 +40,7 @@ pub(crate) fn serve(core: &Rc<Core>, row: &Row, request: Request) {
     if !may_wait || !needs_master(core, row, &request) {
         return serve_here(core, row, request);
     }
-    let bytes = forwarder.waiting_bytes.get() + size_of::<Request>() + request.frame.size();
+    let bytes = forwarder.waiting_bytes.get() + request.size();
     if bytes > WAITING_BYTES_MAX {
         let remark = "[OVERLOAD]system busy: too many requests are waiting for the master".to_owned();
         return core.refuse(&request.reply_to(), &Error::Busy(remark));

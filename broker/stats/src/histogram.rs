@@ -28,9 +28,8 @@ impl<const N: usize> Histogram<N> {
 
     /// Adds `times` to the bucket of `value`. The caller adds the sum separately, with [`Histogram::add_sum`].
     pub fn count_at(&mut self, bounds: &[u64; N], value: u64, times: u64) {
-        let counts = self.counts.iter_mut().zip(bounds);
-        match counts.into_iter().find(|(_count, bound)| value <= **bound) {
-            Some((count, _bound)) => *count += times,
+        match bounds.iter().position(|bound| value <= *bound) {
+            Some(bucket) => self.counts[bucket] += times,
             None => self.above += times,
         }
     }

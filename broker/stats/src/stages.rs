@@ -41,6 +41,7 @@ impl Waits {
     /// Computes the stage durations from a send request's timestamps. `committed` is set only if the request waited for
     /// slaves after the commit.
     #[must_use]
+    #[inline]
     pub fn new(arrived: Instant, appended: Instant, committed: Option<Instant>, responded: Instant) -> Waits {
         let committed = committed.unwrap_or(responded);
         Waits([appended - arrived, committed - appended, responded - committed])

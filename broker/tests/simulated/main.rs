@@ -33,6 +33,7 @@ mod progress_repair;
 mod quotas;
 mod registration;
 mod rejected_writes;
+mod repeated_fields;
 mod replication;
 mod reshard;
 mod resync;

@@ -1,4 +1,5 @@
-//! The text protocol of NATS, with JetStream. Each queue is a stream, because NATS is faster with several than with one.
+//! The text protocol of NATS, with JetStream. Each queue is a stream, because NATS is faster with several than with
+//! one.
 
 use super::{Counter, Protocol, Response, TOPIC, leading_number};
 use crate::connection::{Connection, READ_BYTES};

@@ -3,7 +3,7 @@
 
 use crate::context::Context;
 use crate::requests::{Origin, Request};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use protocol::response_code::ResponseCode;
 use runtime::sync::oneshot;
 use std::any::TypeId;
@@ -13,18 +13,15 @@ use std::rc::{Rc, Weak};
 
 type Work = Box<dyn FnOnce(&Context) + Send>;
 
-#[expect(
-    clippy::large_enum_variant,
-    reason = "most messages are requests: boxing them would cost an allocation each"
-)]
 pub enum CoreMessage {
     /// A request that the receiving core must handle.
     Request(Request),
     /// A response for a connection of the receiving core.
     Reply {
         origin: Origin,
-        /// The frame, in parts.
-        parts: Vec<Bytes>,
+        /// The lengths and the header of the frame.
+        header: BytesMut,
+        body: Vec<Bytes>,
     },
     /// Responses to the sends of one group commit.
     SendReplies {
@@ -120,7 +117,9 @@ impl Context {
             for message in messages.drain(..) {
                 match message {
                     CoreMessage::Request(request) => serve(request),
-                    CoreMessage::Reply { origin, parts } => self.write_response(&origin, |_out| {}, parts),
+                    CoreMessage::Reply { origin, header, body } => {
+                        self.write_response(&origin, |out| out.extend_from_slice(&header), body);
+                    }
                     CoreMessage::SendReplies { frames, lengths } => self.write_send_responses(&frames, &lengths),
                     CoreMessage::Run(work) => work(&self),
                 }

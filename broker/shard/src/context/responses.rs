@@ -8,6 +8,9 @@ use protocol::header_writer::HeaderWriter;
 use protocol::response_code::ResponseCode;
 use std::cell::Cell;
 
+/// Enough bytes for the header of a usual send or pull response.
+pub(crate) const HEADER_SIZE: usize = 384;
+
 impl Context {
     /// Sends a response. `fill` writes the header fields, and `body` follows the header.
     pub fn reply(&self, to: &ReplyTo, code: ResponseCode, fill: impl FnOnce(&mut HeaderWriter<'_>), body: Vec<Bytes>) {
@@ -16,23 +19,17 @@ impl Context {
             return self.finish(&to.origin);
         }
         let body_size = body.iter().map(Bytes::len).sum();
-        let fits = Cell::new(true);
-        let write = |out: &mut BytesMut| fits.set(write_reply(to, code, fill, body_size, out));
-        // Evaluated after `write`.
-        let body = body.into_iter().filter(|_part| fits.get());
         if to.origin.core == self.index {
-            return self.write_response(&to.origin, write, body);
+            let fits = Cell::new(true);
+            let write = |out: &mut BytesMut| fits.set(write_reply(to, code, fill, body_size, out));
+            // The filter is evaluated after `write`.
+            return self.write_response(&to.origin, write, body.into_iter().filter(|_part| fits.get()));
         }
-        let mut header = BytesMut::with_capacity(256);
-        write(&mut header);
-        let parts = std::iter::once(header.freeze()).chain(body).collect();
-        self.mailbox.send(
-            to.origin.core,
-            CoreMessage::Reply {
-                origin: to.origin,
-                parts,
-            },
-        );
+        let (origin, mut header) = (to.origin, BytesMut::with_capacity(HEADER_SIZE));
+        let fits = write_reply(to, code, fill, body_size, &mut header);
+        let body = if fits { body } else { Vec::new() };
+        self.mailbox
+            .send(origin.core, CoreMessage::Reply { origin, header, body });
     }
 
     /// Responds with an error.
@@ -74,7 +71,7 @@ impl Context {
                 return;
             };
             rest = after;
-            self.write_response(origin, |out| out.extend_from_slice(frame), Vec::new());
+            self.write_response(origin, |out| out.extend_from_slice(frame), []);
         }
     }
 

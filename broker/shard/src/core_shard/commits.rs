@@ -1,6 +1,6 @@
 //! Responds to sends once their group commit has completed locally and, with synchronous replication, on the slaves.
 
-use crate::context::Context;
+use crate::context::{Context, HEADER_SIZE};
 use crate::core_shard::{CoreShard, append_error};
 use crate::feature::Visible;
 use crate::replies::{Recipient, ResponseInfo, StoreError, StoreResult, WaitingBatch, WaitingSends};
@@ -14,9 +14,10 @@ use metadata::error::Error;
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
 use runtime::sync::oneshot;
+use smallvec::SmallVec;
 use stats::stages::Waits;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -401,7 +402,7 @@ impl CoreShard {
 fn send_responses(context: &Context, batch: &mut WaitingBatch, outcome: Result<ResponseCode, &StoreError>) {
     let settings = context.settings();
     let (now, committed) = (Instant::now(), batch.committed);
-    let mut elsewhere: BTreeMap<usize, (BytesMut, Vec<(Origin, usize)>)> = BTreeMap::new();
+    let mut elsewhere = SmallVec::<[(usize, BytesMut, Vec<(Origin, usize)>); 2]>::new();
     batch.drain(|recipient, (accepted, appended), reply| {
         let to = match recipient {
             Recipient::Client(to) => to,
@@ -422,15 +423,27 @@ fn send_responses(context: &Context, batch: &mut WaitingBatch, outcome: Result<R
             Err(error) => to.write_failure(&error.to_string(), out),
         };
         if to.origin.core == context.index {
-            context.write_response(&to.origin, write, Vec::new());
+            context.write_response(&to.origin, write, []);
         } else {
-            let (frames, lengths) = elsewhere.entry(to.origin.core).or_default();
+            // Sends arrive from one core after another, so the search starts at the end.
+            let at = elsewhere
+                .iter()
+                .rposition(|(core, ..)| *core == to.origin.core)
+                .unwrap_or_else(|| {
+                    elsewhere.push((
+                        to.origin.core,
+                        BytesMut::with_capacity(HEADER_SIZE),
+                        Vec::with_capacity(4),
+                    ));
+                    elsewhere.len() - 1
+                });
+            let (_core, frames, lengths) = &mut elsewhere[at];
             let start = frames.len();
             write(frames);
             lengths.push((to.origin, frames.len() - start));
         }
     });
-    for (other, (frames, lengths)) in elsewhere {
+    for (other, frames, lengths) in elsewhere {
         context.send_replies(other, frames.freeze(), lengths);
     }
 }

@@ -17,12 +17,13 @@ const OFFSETS_GATHER: Duration = Duration::from_millis(50);
 const OFFSETS_RETRY: Duration = Duration::from_secs(1);
 
 impl CoreShard {
-    /// Commits a consumer offset. It is logged shortly afterwards, together with other changes.
-    pub fn commit_consumer_offset(&self, group: &str, topic: &str, queue_id: QueueId, queue_offset: i64) {
+    /// Commits a consumer offset. It is logged shortly afterwards, together with other changes. Returns whether the
+    /// commit took effect, which implies that no reset is pending.
+    pub fn commit_consumer_offset(&self, group: &str, topic: &str, queue_id: QueueId, queue_offset: i64) -> bool {
         // A restarted broker may have lost these messages, and its promotion would then rewind the group to the start
         // of the queue. The consumer commits again.
         if self.may_become_master_with_lost_tail() && queue_offset > self.appended_bounds(topic, queue_id).1 {
-            return;
+            return false;
         }
         let committed = self
             .consumer_offsets
@@ -39,6 +40,7 @@ impl CoreShard {
             );
         }
         self.offsets_changed.notify_one();
+        matches!(committed, Committed::Accepted | Committed::Backward { .. })
     }
 
     fn may_become_master_with_lost_tail(&self) -> bool {

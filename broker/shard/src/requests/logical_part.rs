@@ -2,6 +2,7 @@
 //! of it.
 
 use protocol::body::route::LogicQueueItem;
+use protocol::field_name;
 use protocol::header_writer::HeaderWriter;
 use protocol::model::QueueId;
 use protocol::response_code::ResponseCode;
@@ -81,10 +82,10 @@ impl LogicalPart {
 
 /// Writes the offset fields of a pull response.
 pub fn put_read(out: &mut HeaderWriter<'_>, read: &Read, logical: Option<&LogicalPart>) {
-    out.put_i64("nextBeginOffset", read.next);
-    out.put_i64("minOffset", read.min);
-    out.put_i64("maxOffset", read.max);
+    out.put_named_i64(field_name!("nextBeginOffset"), read.next);
+    out.put_named_i64(field_name!("minOffset"), read.min);
+    out.put_named_i64(field_name!("maxOffset"), read.max);
     if let Some(logical) = logical {
-        out.put_i64("offsetDelta", logical.delta);
+        out.put_named_i64(field_name!("offsetDelta"), logical.delta);
     }
 }

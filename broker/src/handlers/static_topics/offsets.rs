@@ -25,7 +25,7 @@ use protocol::response_code::ResponseCode;
 use protocol::static_topic::part_at;
 use runtime::Instant;
 use shard::context::PerCore;
-use shard::requests::{Call, Origin, Parameters, Request};
+use shard::requests::{Call, Origin, Parameters, Request, RequestData};
 use shard::response::{Outcome, Response};
 use std::future::Future;
 use std::rc::Rc;
@@ -102,7 +102,7 @@ impl OffsetRequest {
         fill(&mut writer);
         let none = Bytes::new();
         finish(writer, &none)?;
-        let request = Request {
+        let request = Box::new(RequestData {
             origin: self.origin,
             frame: into_frame(out, &none)?,
             arrived: self.arrived,
@@ -111,7 +111,7 @@ impl OffsetRequest {
             principal: self.principal.clone(),
             access: self.access,
             was_held: false,
-        };
+        });
         let queue_id = QueueId::from_wire(part.queue_id).unwrap_or(QueueId::ZERO);
         let home = self.core.map.core_of(self.core.map.home(topic, queue_id));
         let response = self.core.call(home, move |core| serve_locally(core, request));
