@@ -2,14 +2,12 @@
 
 use crate::probe::IoPath;
 use crate::ring;
-use atomic_waker::AtomicWaker;
-use std::future::{Future, poll_fn};
+use std::future::Future;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use std::task::{Context, Poll, Wake, Waker};
+use tokio::runtime::{LocalOptions, LocalRuntime};
 
 /// The CPUs this process may run on (a container may have been given only some), lowest first.
 #[must_use]
@@ -117,16 +115,16 @@ fn refuse_in_simulation() -> io::Result<()> {
     Ok(())
 }
 
-fn event_loop() -> io::Result<tokio::runtime::Runtime> {
+fn event_loop() -> io::Result<LocalRuntime> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         // Index syncs can occupy several threads while the disk is slow, and log writeback must not queue after them.
         .max_blocking_threads(16)
-        .build()
+        .build_local(LocalOptions::default())
 }
 
 /// Runs `work` on `event_loop`, with an io_uring if `io` selects it and the kernel allows it.
-fn run<F: Future>(event_loop: tokio::runtime::Runtime, io: &IoPath, work: F) -> F::Output {
+fn run<F: Future>(event_loop: LocalRuntime, io: &IoPath, work: F) -> F::Output {
     let mut output = None;
     let work = Box::pin(work);
     run_erased(event_loop, io, pin!(async { output = Some(work.await) }));
@@ -134,9 +132,8 @@ fn run<F: Future>(event_loop: tokio::runtime::Runtime, io: &IoPath, work: F) -> 
 }
 
 /// This is not generic, so that tokio's event loop is compiled once.
-fn run_erased(event_loop: tokio::runtime::Runtime, io: &IoPath, work: Pin<&mut dyn Future<Output = ()>>) {
-    let tasks = tokio::task::LocalSet::new();
-    event_loop.block_on(tasks.run_until(async {
+fn run_erased(event_loop: LocalRuntime, io: &IoPath, work: Pin<&mut dyn Future<Output = ()>>) {
+    event_loop.block_on(async {
         // A successful probe is no guarantee: RLIMIT_MEMLOCK may allow rings for only some cores.
         let _ring = (*io == IoPath::Ring).then(|| {
             ring::install().inspect_err(|error| {
@@ -148,30 +145,8 @@ fn run_erased(event_loop: tokio::runtime::Runtime, io: &IoPath, work: Pin<&mut d
                 );
             })
         });
-        poll_when_woken(work).await;
-    }));
-}
-
-/// A `LocalSet` polls its main future whenever any task is ready. That of a server only waits for the shutdown, many
-/// calls deep.
-async fn poll_when_woken(mut work: Pin<&mut dyn Future<Output = ()>>) {
-    struct Wakeup(AtomicBool, AtomicWaker);
-    impl Wake for Wakeup {
-        fn wake(self: Arc<Self>) {
-            self.0.store(true, Ordering::Release);
-            self.1.wake();
-        }
-    }
-    let wakeup = Arc::new(Wakeup(AtomicBool::new(true), AtomicWaker::new()));
-    let waker = Waker::from(Arc::clone(&wakeup));
-    poll_fn(|cx| {
-        wakeup.1.register(cx.waker());
-        if !wakeup.0.swap(false, Ordering::AcqRel) {
-            return Poll::Pending;
-        }
-        work.as_mut().poll(&mut Context::from_waker(&waker))
-    })
-    .await;
+        work.await;
+    });
 }
 
 fn pin(cpu: usize) {

@@ -82,8 +82,9 @@ impl LogWrites {
 }
 
 /// Writes through io_uring, continuing after short writes.
-async fn write_through(ring: &Ring, file: &Arc<OpenFile>, mut position: u64, parts: Vec<Bytes>) -> io::Result<()> {
-    let mut parts: VecDeque<Bytes> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+async fn write_through(ring: &Ring, file: &Arc<OpenFile>, mut position: u64, mut parts: Vec<Bytes>) -> io::Result<()> {
+    parts.retain(|part| !part.is_empty());
+    let mut parts = VecDeque::from(parts);
     while !parts.is_empty() {
         let mut written = match ring
             .write(file, position, parts.iter().take(PARTS_MAX).cloned().collect())

@@ -135,7 +135,7 @@ fn create() -> io::Result<IoUring> {
     }
 }
 
-/// Creates this thread's ring and starts its completion reaper task. Must be called within a tokio `LocalSet`. The ring
+/// Creates this thread's ring and starts its completion reaper task. Must be called on an event loop. The ring
 /// lives as long as the returned handle or any file that uses it.
 pub(crate) fn install() -> io::Result<Rc<Ring>> {
     let ring = Rc::new(Ring {

@@ -16,7 +16,7 @@ pub use history::{Delay, Run, Summary};
 use crate::clock::Instant;
 use crate::world::is_simulated;
 use history::History;
-use rustix::time::{ClockId, clock_gettime};
+use rustix::time::{ClockId, Timespec, clock_gettime};
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::pin::Pin;
@@ -92,7 +92,7 @@ pub fn serving(request: &'static str) -> Serving {
     Serving {
         request,
         outer: DETECTOR.with(|detector| detector.request.replace(Some(request))),
-        started: read(ClockId::MonotonicCoarse),
+        started: clock_gettime(ClockId::MonotonicCoarse),
     }
 }
 
@@ -102,17 +102,17 @@ pub fn serving(request: &'static str) -> Serving {
 pub struct Serving {
     request: &'static str,
     outer: Option<&'static str>,
-    started: Duration,
+    started: Timespec,
 }
 
 impl Drop for Serving {
     #[inline]
     fn drop(&mut self) {
-        let took = read(ClockId::MonotonicCoarse).saturating_sub(self.started);
+        let now = clock_gettime(ClockId::MonotonicCoarse);
         DETECTOR.with(|detector| {
             detector.request.set(self.outer);
-            if !took.is_zero() {
-                detector.charge(self.request, took);
+            if now != self.started {
+                detector.charge(self.request, Duration::try_from(now - self.started).unwrap_or_default());
             }
         });
     }
@@ -151,7 +151,7 @@ fn start_run(request: Option<&'static str>) -> Option<Instant> {
             return None;
         }
         let now = Instant::now();
-        if detector.baseline.get().is_none_or(|(at, _cpu)| now - at >= RESOLUTION) {
+        if detector.baseline.get().is_none_or(|(at, _cpu)| now >= at + RESOLUTION) {
             detector.baseline.set(Some((now, read(ClockId::ThreadCPUTime))));
         }
         detector.request.set(request);
@@ -164,7 +164,7 @@ fn end_run(started: Instant, name: &TaskName) {
     let ended = Instant::now();
     DETECTOR.with(|detector| {
         let request = detector.request.take();
-        if ended - started >= RESOLUTION {
+        if ended >= started + RESOLUTION {
             record(detector.measure(started, ended, *name, request));
         }
     });
@@ -180,6 +180,7 @@ impl Detector {
         }));
     }
 
+    #[cold]
     fn measure(&self, started: Instant, ended: Instant, task: TaskName, request: Option<&'static str>) -> Run {
         let (elapsed, cpu_now) = (ended - started, read(ClockId::ThreadCPUTime));
         let (at, cpu_then) = self
