@@ -240,13 +240,14 @@ impl Reader {
     fn plan(&self, request: &ReadRequest, gathering: &Gathering, entries: &[StoredEntry]) -> (usize, Vec<StoredEntry>) {
         let tail_start = self.log.tail().start().unwrap_or(u64::MAX);
         let (mut old, mut count, mut size) = (Vec::with_capacity(entries.len()), 0, 0);
-        let mut segment_end = None;
-        for (planned, entry) in entries
-            .iter()
-            .enumerate()
-            .filter(|(_, entry)| request.wants(entry.tag_hash))
-        {
-            let segment_end = *segment_end.get_or_insert_with(|| self.log.end_of(entry.position));
+        let Some(first) = entries.iter().position(|entry| request.wants(entry.tag_hash)) else {
+            return (entries.len(), old);
+        };
+        let (segment_end, wanted) = (self.log.end_of(entries[first].position), gathering.entries_wanted());
+        for (planned, entry) in (first..).zip(&entries[first..]) {
+            if !request.wants(entry.tag_hash) {
+                continue;
+            }
             if gathering.would_be_full((count, size), entry) || entry.position >= segment_end {
                 return (planned, old);
             }
@@ -254,7 +255,7 @@ impl Reader {
             if entry.position < tail_start {
                 old.push(*entry);
             }
-            if count == gathering.entries_wanted() {
+            if count == wanted {
                 return (planned + 1, old);
             }
         }

@@ -11,10 +11,18 @@ pub(crate) fn byte(bytes: &[u8], from: usize, byte: u8) -> Option<usize> {
     find(bytes, from, |lane| lane.simd_eq(u8x16::splat(byte)))
 }
 
+/// The position of the first of either byte at or after `from`.
+#[inline(always)]
+pub(crate) fn either(bytes: &[u8], from: usize, [one, other]: [u8; 2]) -> Option<usize> {
+    find(bytes, from, |lane| {
+        lane.simd_eq(u8x16::splat(one)) | lane.simd_eq(u8x16::splat(other))
+    })
+}
+
 /// The position of the first quote or backslash at or after `from`.
 #[inline(always)]
 pub(crate) fn quote_or_backslash(bytes: &[u8], from: usize) -> Option<usize> {
-    find(bytes, from, quotes_and_backslashes)
+    either(bytes, from, [b'"', b'\\'])
 }
 
 /// The position of the first byte at or after `from` that a JSON string must escape.

@@ -334,7 +334,7 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
             .max_msg_bytes
             .and_then(|bytes| usize::try_from(bytes).ok())
             .filter(|&bytes| bytes > 0),
-        filter: Some(Arc::clone(&filter)),
+        filter: (!matches!(*filter, Filter::All)).then(|| Arc::clone(&filter)),
     };
     let read = shard.engine.permit_read(&permit, queue_id, read);
     let take_reset = || {

@@ -283,10 +283,10 @@ impl SendRequest<'_> {
             )));
         }
         check_transaction_flag(self.header, Destination::Queue)?;
-        let items = BatchItems::new(self.request.frame.body())
-            .take(BATCH_MESSAGES_MAX + 1)
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| Error::MessageIllegal(error.to_string()))?;
+        let mut items = Vec::new();
+        for item in BatchItems::new(self.request.frame.body()).take(BATCH_MESSAGES_MAX + 1) {
+            items.push(item.map_err(|error| Error::MessageIllegal(error.to_string()))?);
+        }
         if items.len() > BATCH_MESSAGES_MAX {
             return Err(Error::MessageIllegal(format!(
                 "the batch has more than {BATCH_MESSAGES_MAX} messages; fix: split it"

@@ -165,15 +165,22 @@ impl Amount {
 impl CoreStats {
     /// Records an appended message. `size` is the size of its record, in bytes.
     pub fn put_accepted(&self, topic: &str, size: usize) {
-        let size = to_u64(size);
-        bump(&self.puts, 1);
-        bump(&self.put_bytes, size);
-        let Some(topic) = counted_as(topic) else { return };
+        self.puts_accepted(topic, [size]);
+    }
+
+    /// Like [`CoreStats::put_accepted`], for the messages of a batch.
+    pub fn puts_accepted(&self, topic: &str, sizes: impl IntoIterator<Item = usize>) {
         let mut topics = self.topics.borrow_mut();
-        let topic = topics.entry_ref(topic).or_default();
-        topic.put_nums.add(1, 1);
-        topic.put_size.add(size, 1);
-        topic.sizes.record(&SIZE_BOUNDS, size);
+        let mut topic = counted_as(topic).map(|topic| topics.entry_ref(topic).or_default());
+        for size in sizes.into_iter().map(to_u64) {
+            bump(&self.puts, 1);
+            bump(&self.put_bytes, size);
+            if let Some(topic) = &mut topic {
+                topic.put_nums.add(1, 1);
+                topic.put_size.add(size, 1);
+                topic.sizes.record(&SIZE_BOUNDS, size);
+            }
+        }
     }
 
     /// Records the latency of a response.

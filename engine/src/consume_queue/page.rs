@@ -263,8 +263,7 @@ impl<'a> Entries<'a> {
     }
 
     pub(super) fn get(self, index: usize) -> Option<Entry> {
-        let start = index.checked_mul(ENTRY_SIZE)?;
-        decode(self.bytes.get(start..start.checked_add(ENTRY_SIZE)?)?)
+        self.bytes.as_chunks().0.get(index).map(decode)
     }
 
     pub(super) fn first(self) -> Option<Entry> {
@@ -284,28 +283,29 @@ impl<'a> Entries<'a> {
     }
 
     pub(super) fn iter(self) -> impl Iterator<Item = Entry> + 'a {
-        self.bytes.chunks_exact(ENTRY_SIZE).filter_map(decode)
+        self.bytes.as_chunks().0.iter().map(decode)
     }
 
     /// The entries with their checksums.
     pub(super) fn stored(self) -> impl Iterator<Item = StoredEntry> + 'a {
         let table = self.checksums.get(checksum_at(self.at.into())..).unwrap_or_default();
-        let checksums = table.as_chunks().0.iter().map(|bytes| u32::from_be_bytes(*bytes));
-        let checksums = checksums.chain(std::iter::repeat(StoredEntry::NO_CHECKSUM));
-        self.iter().zip(checksums).map(|(entry, checksum)| StoredEntry {
-            checksum,
+        let checksums = table.as_chunks().0;
+        self.iter().enumerate().map(|(at, entry)| StoredEntry {
+            checksum: checksums
+                .get(at)
+                .map_or(StoredEntry::NO_CHECKSUM, |bytes| u32::from_be_bytes(*bytes)),
             ..entry.into()
         })
     }
 }
 
-fn decode(bytes: &[u8]) -> Option<Entry> {
-    let entry = EntryLayout::ref_from_bytes(bytes).ok()?;
-    Some(Entry {
+fn decode(bytes: &[u8; ENTRY_SIZE]) -> Entry {
+    let entry: &EntryLayout = zerocopy::transmute_ref!(bytes);
+    Entry {
         position: entry.place.get() & POSITION_MASK,
         record_size: entry.record_size.get(),
         tag_hash: entry.tag_hash.get(),
-    })
+    }
 }
 
 /// Verifies a page read from disk.

@@ -29,6 +29,7 @@ impl Exact {
     }
 
     /// The record's range in the buffer, if it was read and is intact. Records must be requested in log order.
+    #[inline(always)]
     pub(super) fn verified(&mut self, entry: &StoredEntry) -> Option<Range<usize>> {
         let (index, offset) = &mut self.cursor;
         let &(position, _size) = loop {

@@ -20,8 +20,8 @@ pub(super) struct Limits {
 #[derive(Debug)]
 pub(super) struct Gathering {
     pub(super) result: ReadResult,
+    /// The lower of the broker's limits and the request's.
     limits: Limits,
-    bytes_max: usize,
     messages_max: usize,
     /// The last part of the result. It is extended as long as records are adjacent in the same buffer.
     open: Option<(Bytes, Range<usize>)>,
@@ -30,12 +30,16 @@ pub(super) struct Gathering {
 }
 
 impl Gathering {
-    pub(super) fn new(request: &ReadRequest, bounds: Range<i64>, limits: Limits) -> Gathering {
+    pub(super) fn new(request: &ReadRequest, bounds: Range<i64>, mut limits: Limits) -> Gathering {
+        let messages_max = request.max_messages.max(1);
+        for limit in [&mut limits.in_memory, &mut limits.on_disk] {
+            limit.messages = limit.messages.min(messages_max);
+            limit.bytes = limit.bytes.min(request.max_bytes.unwrap_or(usize::MAX));
+        }
         Gathering {
             result: ReadResult::none(ReadStatus::NoMatchedMessage, request.from.0, bounds.start, bounds.end),
             limits,
-            bytes_max: request.max_bytes.unwrap_or(usize::MAX),
-            messages_max: request.max_messages.max(1),
+            messages_max,
             open: None,
             end: None,
         }
@@ -57,7 +61,7 @@ impl Gathering {
             true => self.limits.in_memory,
             false => self.limits.on_disk,
         };
-        count > 0 && (count >= self.messages_max.min(limit.messages) || size > self.bytes_max.min(limit.bytes))
+        count > 0 && (count >= limit.messages || size > limit.bytes)
     }
 
     /// The number of remaining entries below the confirm offset.
@@ -90,6 +94,7 @@ impl Gathering {
 
     /// Adds the record at `within` in a buffer, or skips it if the filter rejects it. Adjacent records are merged into
     /// one part, which is faster to send.
+    #[inline(always)]
     pub(super) fn offer(&mut self, request: &ReadRequest, entry: &StoredEntry, buffer: &Bytes, within: Range<usize>) {
         self.skip();
         if !request.wants_record(&buffer[within.clone()]) {

@@ -70,9 +70,10 @@ impl Writer {
             self.retention_signal.note_delivery(self.end());
         }
         let now = runtime::wall_clock_ms();
-        let placed: Result<Vec<Appended>, AppendError> =
-            messages.iter().map(|message| self.place(message, now)).collect();
-        let placed = placed?;
+        let mut placed = Vec::with_capacity(messages.len());
+        for message in messages {
+            placed.push(self.place(message, now)?);
+        }
         let mut staging = self.staging.borrow_mut();
         for record in metadata {
             staging.push_meta(record.kind, record.payload, now);

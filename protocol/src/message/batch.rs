@@ -60,6 +60,7 @@ impl<'a> BatchItems<'a> {
         self.collect()
     }
 
+    #[inline]
     fn item(rest: &'a [u8]) -> Result<(BatchItem<'a>, usize), &'static str> {
         let (size, _) = rest.split_first_chunk().ok_or("size")?;
         let size = usize::try_from(i32::from_be_bytes(*size)).map_err(|_| "size")?;
@@ -92,6 +93,7 @@ impl<'a> BatchItems<'a> {
 impl<'a> Iterator for BatchItems<'a> {
     type Item = Result<BatchItem<'a>, BatchError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let rest = self.body.get(self.at..).filter(|rest| !rest.is_empty())?;
         let result = Self::item(rest);

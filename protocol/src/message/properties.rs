@@ -168,16 +168,22 @@ names! {
 /// Iterates over names and values, in order.
 #[inline]
 pub fn iter(properties: &str) -> impl Iterator<Item = (&str, &str)> {
-    let bytes = properties.as_bytes();
-    split(bytes, PROPERTY_SEPARATOR).filter_map(|entry| {
-        // The search ends with the entry, or many entries without a separator would take quadratic time.
-        let separator = search::byte(bytes.get(..entry.end)?, entry.start, NAME_VALUE_SEPARATOR as u8)?;
-        let (name, value) = (
-            properties.get(entry.start..separator)?,
-            properties.get(separator + 1..entry.end)?,
-        );
-        (!name.is_empty() && !value.is_empty()).then_some((name, value))
-    })
+    const SEPARATORS: [u8; 2] = [NAME_VALUE_SEPARATOR as u8, PROPERTY_SEPARATOR as u8];
+    let (bytes, mut next) = (properties.as_bytes(), 0);
+    std::iter::from_fn(
+        #[inline(always)]
+        move || {
+            while next < bytes.len() {
+                let (start, name_end) = (next, search::either(bytes, next, SEPARATORS)?);
+                let end = search::byte(bytes, name_end, PROPERTY_SEPARATOR as u8).unwrap_or(bytes.len());
+                next = end + 1;
+                if start < name_end && name_end + 1 < end {
+                    return properties.get(start..name_end).zip(properties.get(name_end + 1..end));
+                }
+            }
+            None
+        },
+    )
 }
 
 /// Like [`iter`], for the contents of a JSON string, without unescaping them first. An item is `None` at any other

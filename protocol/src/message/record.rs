@@ -214,10 +214,13 @@ impl RecordFields<'_> {
         put_host(out, self.born_host);
         out.put_i64(self.store_timestamp);
         put_host(out, self.store_host);
-        out.put_i32(self.reconsume_times);
-        out.put_i64(self.prepared_transaction_offset);
+        let mut after_hosts = [0; 16];
+        let mut fields = &mut after_hosts[..];
+        fields.put_i32(self.reconsume_times);
+        fields.put_i64(self.prepared_transaction_offset);
         // Lengths below were bounded by `encoded_size`.
-        out.put_i32(i32::try_from(self.body.len()).unwrap_or(0));
+        fields.put_i32(i32::try_from(self.body.len()).unwrap_or(0));
+        out.put_slice(&after_hosts);
         let body_at = out.len() - start;
         out.put_slice(self.body);
         match in_v1 {
@@ -245,10 +248,12 @@ fn sys_flag_of_hosts(sys_flag: i32, born_host: SocketAddr, store_host: SocketAdd
 #[inline(always)]
 fn put_host(out: &mut BytesMut, host: SocketAddr) {
     match host.ip() {
-        IpAddr::V4(ip) => out.put_slice(&ip.octets()),
-        IpAddr::V6(ip) => out.put_slice(&ip.octets()),
+        IpAddr::V4(ip) => out.put_u64(u64::from(ip.to_bits()) << 32 | u64::from(host.port())),
+        IpAddr::V6(ip) => {
+            out.put_slice(&ip.octets());
+            out.put_i32(host.port().into());
+        }
     }
-    out.put_i32(host.port().into());
 }
 
 /// Overwrites the redelivery count in a copy of a record. Returns false if the bytes are too short to be a record.

@@ -52,10 +52,11 @@ impl CoreShard {
             .engine
             .append_all(permit, messages)
             .map_err(|error| append_error(&error))?;
-        for (message, one) in messages.iter().zip(&appended) {
+        for message in messages {
             self.key_watch.note(message);
-            self.context.stats.put_accepted(message.topic, one.size);
         }
+        let sizes = appended.iter().map(|one| one.size);
+        self.context.stats.puts_accepted(permit.topic(), sizes);
         Ok(appended)
     }
 
