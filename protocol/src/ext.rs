@@ -10,6 +10,7 @@ use crate::header_binary::BinaryExt;
 use crate::header_json::{Indexed, JsonExt};
 use crate::search;
 
+mod order;
 pub(crate) mod raw;
 
 /// An ext field value or a remark, in its wire form.
@@ -56,6 +57,7 @@ impl<'a> ExtText<'a> {
     }
 
     /// Passes the unescaped text to a callback in pieces, without allocating.
+    #[inline(always)]
     pub fn each_piece(&self, mut emit: impl FnMut(&str)) {
         match self {
             Self::Plain(text) => emit(text),

@@ -1,14 +1,13 @@
 //! RocketMQ request signatures: HMAC-SHA1, keyed with the password, over the values of all ext fields sorted by name,
 //! followed by the body. Adding or removing a field in transit invalidates the signature.
 
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY as HMAC_SHA1, Tag};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hmac::{Hmac, KeyInit as _, Mac as _};
-use protocol::ext::{ExtFields, ExtText};
+use protocol::ext::ExtFields;
 use protocol::version::Version;
-use sha1::Sha1;
-use smallvec::SmallVec;
-use std::borrow::Cow;
+use std::sync::Arc;
 
 /// The ext field with the user's name.
 pub(crate) const ACCESS_KEY: &str = "AccessKey";
@@ -17,12 +16,9 @@ pub(crate) const SIGNATURE: &str = "Signature";
 /// Clients up to 4.9.3 add this field after signing.
 const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
 
-/// The number of fields that are sorted without an allocation.
-const FIELDS_INLINE: usize = 24;
-
-/// An HMAC key prepared from a password.
+/// An HMAC key prepared from a password. Copies of an account share it, because it has more than 1 KiB.
 #[derive(Clone)]
-pub(crate) struct Key(Hmac<Sha1>, KeyId);
+pub(crate) struct Key(Arc<hmac::Key>, KeyId);
 
 /// Identifies one of a user's passwords without storing the password.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,10 +32,14 @@ impl std::fmt::Debug for KeyId {
 
 impl Key {
     pub(crate) fn new(password: &str) -> Key {
-        let mac = Hmac::<Sha1>::new_from_slice(password.as_bytes()).expect("HMAC accepts keys of any length");
-        let digest = mac.clone().finalize().into_bytes();
-        let id = digest.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte));
-        Key(mac, KeyId(id))
+        let key = hmac::Key::new(HMAC_SHA1, password.as_bytes());
+        let digest = hmac::sign(&key, &[]);
+        let id = digest
+            .as_ref()
+            .iter()
+            .take(8)
+            .fold(0, |id, byte| id << 8 | u64::from(*byte));
+        Key(Arc::new(key), KeyId(id))
     }
 
     pub(crate) fn id(&self) -> KeyId {
@@ -75,91 +75,84 @@ impl Key {
             };
             *byte = high << 4 | low;
         }
-        let mut mac = self.0.clone();
-        mac.update(words);
-        mac.verify_slice(&bytes).is_ok()
+        hmac::verify(&self.0, words, &bytes).is_ok()
     }
 
     /// Returns the hexadecimal HMAC of `words`.
     pub(crate) fn sign_hex(&self, words: &[u8]) -> String {
-        let digest = self.0.clone().chain_update(words).finalize().into_bytes();
-        digest.iter().map(|byte| format!("{byte:02X}")).collect()
+        let digest = hmac::sign(&self.0, words);
+        digest.as_ref().iter().map(|byte| format!("{byte:02X}")).collect()
     }
 
     /// Signs a request as if it already had the `AccessKey` field.
     pub(crate) fn sign(&self, ext: ExtFields<'_>, access_key: &str, body: &[u8]) -> String {
-        let mac = self.mac_over(ext, Some(access_key), body, None);
-        STANDARD.encode(mac.finalize().into_bytes())
+        STANDARD.encode(self.mac_over(ext, Some(access_key), body, None))
     }
 
-    fn mac_over(
-        &self,
-        ext: ExtFields<'_>,
-        access_key: Option<&str>,
-        body: &[u8],
-        excluded: Option<&str>,
-    ) -> Hmac<Sha1> {
-        let mut fields = SmallVec::<[(Cow<'_, [u8]>, ExtText<'_>); FIELDS_INLINE]>::new();
-        let mut length = 0;
-        ext.each_raw(
+    fn mac_over(&self, ext: ExtFields<'_>, mut access_key: Option<&str>, body: &[u8], excluded: Option<&str>) -> Tag {
+        let mut mac = BufferedMac::new(&self.0);
+        ext.each_sorted(
             #[inline(always)]
             |name, value| {
-                let name = name.bytes();
-                if *name != *SIGNATURE.as_bytes() && excluded.is_none_or(|excluded| *name != *excluded.as_bytes()) {
-                    let value = value.text();
-                    length += value.length_max();
-                    fields.push((name, value));
+                if let Some(user) = access_key.take_if(|_user| name >= ACCESS_KEY.as_bytes()) {
+                    mac.push(user);
+                    if name == ACCESS_KEY.as_bytes() {
+                        return;
+                    }
+                }
+                if name != SIGNATURE.as_bytes() && excluded.is_none_or(|excluded| name != excluded.as_bytes()) {
+                    value.text().each_piece(|piece| mac.push(piece));
                 }
             },
         );
-        if let Some(name) = access_key {
-            fields.push((Cow::Borrowed(ACCESS_KEY.as_bytes()), ExtText::Plain(name)));
+        if let Some(user) = access_key {
+            mac.push(user);
         }
-        // One update costs less than one for each value and escape.
-        let mut values = String::with_capacity(length);
-        each_in_order(&fields, |value| value.push_to(&mut values));
-        let mut mac = self.0.clone();
-        mac.update(values.as_bytes());
         mac.update(body);
-        mac
+        mac.context.sign()
     }
 }
 
-/// Visits the values in the order of their names. For duplicate names the last value wins, as in Java's map.
-fn each_in_order<T>(fields: &[(Cow<'_, [u8]>, T)], mut visit: impl FnMut(&T)) {
-    // Nearly all names differ in their first eight bytes. With the position below them, a key compares as one number.
-    let key = |(at, (name, _value)): (usize, &(Cow<'_, [u8]>, T))| {
-        let prefix = match name.first_chunk() {
-            Some(bytes) => u64::from_be_bytes(*bytes),
-            None => name
-                .iter()
-                .rfold(0, |prefix, byte| prefix >> 8 | u64::from(*byte) << 56),
+/// Collects short texts, because one update costs less than one for each value and escape.
+struct BufferedMac {
+    context: hmac::Context,
+    buffer: [u8; 512],
+    length: usize,
+}
+
+impl BufferedMac {
+    fn new(key: &hmac::Key) -> BufferedMac {
+        BufferedMac {
+            context: hmac::Context::with_key(key),
+            buffer: [0; _],
+            length: 0,
+        }
+    }
+
+    #[inline(always)]
+    fn push(&mut self, text: &str) {
+        let end = self.length + text.len();
+        let Some(room) = self.buffer.get_mut(self.length..end) else {
+            return self.update(text.as_bytes());
         };
-        u128::from(prefix) << 64 | at as u128
-    };
-    let field = |key: &u128| &fields[usize::try_from(key & u128::from(u64::MAX)).expect("it was a position")];
-    let mut order: SmallVec<[u128; FIELDS_INLINE]> = fields.iter().enumerate().map(key).collect();
-    order.sort_unstable();
-    for alike in order.chunk_by_mut(|one, next| one >> 64 == next >> 64) {
-        if let [only] = alike {
-            visit(&field(only).1);
-            continue;
-        }
-        // The sort is stable.
-        alike.sort_by_key(|key| &field(key).0);
-        for repeated in alike.chunk_by(|one, next| field(one).0 == field(next).0) {
-            visit(&field(&repeated[repeated.len() - 1]).1);
-        }
+        room.copy_from_slice(text.as_bytes());
+        self.length = end;
+    }
+
+    /// Hashes the collected texts, and then `bytes`.
+    fn update(&mut self, bytes: &[u8]) {
+        self.context.update(&self.buffer[..std::mem::take(&mut self.length)]);
+        self.context.update(bytes);
     }
 }
 
 /// Compares in constant time.
-fn verify_base64(signature: &str, mac: Hmac<Sha1>) -> bool {
+fn verify_base64(signature: &str, mac: Tag) -> bool {
     // 20 bytes are 28 Base64 characters, so a longer string is not a signature.
     let mut bytes = [0_u8; 24];
     let decoded = (signature.len() <= 28).then(|| STANDARD.decode_slice(signature, &mut bytes).ok());
     let decoded = decoded.flatten().and_then(|length| bytes.get(..length));
-    decoded.is_some_and(|bytes| mac.verify_slice(bytes).is_ok())
+    decoded.is_some_and(|bytes| verify_slices_are_equal(bytes, mac.as_ref()).is_ok())
 }
 
 #[cfg(test)]
@@ -212,12 +205,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn values_are_visited_as_in_a_sorted_map(names in prop::collection::vec("(abcdefg)?[ab\\x00é]{0,3}", 0..40)) {
-            let fields: Vec<_> = names.iter().map(|name| Cow::Borrowed(name.as_bytes())).zip(0..).collect();
-            let mut visited = Vec::new();
-            each_in_order(&fields, |number| visited.push(*number));
-            let map: std::collections::BTreeMap<_, i32> = fields.into_iter().collect();
-            prop_assert_eq!(visited, map.into_values().collect::<Vec<_>>());
+        fn a_signature_is_the_hmac_of_the_sorted_values_and_the_body(
+            fields in prop::collection::vec(("[AB]{1,2}|AccessKey|Signature|[a-z]{1,9}", "[a\\x01é]{0,9}|\\PC{0,400}"), 0..24),
+            body in prop::collection::vec(any::<u8>(), 0..200),
+            form in prop_oneof![Just(Serialize::Json), Just(Serialize::Binary)],
+        ) {
+            let mut sorted = std::collections::BTreeMap::from_iter(fields.clone());
+            sorted.insert(ACCESS_KEY.to_owned(), "me".to_owned());
+            sorted.remove(SIGNATURE);
+            let signed = [sorted.into_values().collect::<String>().as_bytes(), &body].concat();
+            let expected = STANDARD.encode(hmac::sign(&hmac::Key::new(HMAC_SHA1, b"secret"), &signed));
+            prop_assert_eq!(Key::new("secret").sign(frame(&fields, &body, form).ext(), "me", &body), expected);
         }
 
         #[test]

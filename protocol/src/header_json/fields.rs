@@ -59,13 +59,13 @@ impl<'a> JsonExt<'a> {
 
     /// The places of all fields. `None` unless the index has them all, no key has an escape, and none has been read.
     #[inline(always)]
-    fn plain_places(&self) -> Option<&'a [FieldPlace]> {
+    pub(crate) fn plain_places(&self) -> Option<&'a [FieldPlace]> {
         let is_plain = !self.index.overflowed && self.index.keys_escaped == 0 && self.next == 0;
         is_plain.then(|| self.index.places())
     }
 
     #[inline(always)]
-    fn key_at(&self, &[start, end, ..]: &FieldPlace) -> &'a [u8] {
+    pub(crate) fn key_at(&self, &[start, end, ..]: &FieldPlace) -> &'a [u8] {
         self.header.as_bytes().get(start.into()..end.into()).unwrap_or_default()
     }
 
@@ -111,7 +111,7 @@ impl<'a> JsonExt<'a> {
     }
 
     #[inline(always)]
-    fn value(&self, number: usize) -> Option<RawText<'a>> {
+    pub(crate) fn value(&self, number: usize) -> Option<RawText<'a>> {
         let [.., start, end] = *self.index.places.get(number)?;
         Some(self.text(number, [start, end], self.index.values_escaped))
     }
