@@ -44,7 +44,9 @@ fn run_core(broker: Arc<Broker>, core: usize, allocations: &Mutex<u64>) {
         *sum += allocation_counter::measure(|| outcome = running.as_mut().poll(cx)).count_total;
         outcome
     });
-    run_here(&IO_PATH, counted).unwrap().unwrap();
+    // The event loop of `run_here` would take the spawned tasks from the set.
+    let event_loop = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    event_loop.unwrap().block_on(counted).unwrap();
 }
 
 fn assert_allocations_per_message(cores: usize, signed: bool, bounds: &[(Workload, f64)]) {
