@@ -8,6 +8,7 @@ use protocol::body::group::SubscriptionGroupConfig;
 use protocol::body::heartbeat::ConsumerData;
 use protocol::body::topic::TopicConfig;
 use protocol::message::properties::names;
+use protocol::model::names::TRANS_CHECK_MAX_TIME_TOPIC;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -120,6 +121,17 @@ impl Cluster {
         admin.delete_topic("DefaultCluster", &topic).await.unwrap();
         held.await.unwrap();
     }
+}
+
+/// Waits for the system topic that the first abandoned transaction creates. That takes 15 check intervals however fast
+/// the rounds are, and must not count as growth.
+pub(crate) async fn await_abandoned_transaction(broker: &str) {
+    let admin = Admin::new(&Client::new(broker).unwrap());
+    until("an open transaction is abandoned", async || {
+        let topics = admin.all_topic_config(broker).await.unwrap().topic_config_table;
+        topics.contains_key(TRANS_CHECK_MAX_TIME_TOPIC)
+    })
+    .await;
 }
 
 fn queue(topic: &str, queue_id: i32) -> RouteQueue {

@@ -79,6 +79,9 @@ fn resource_use_levels_off_under_churn() {
             cluster.round(rounds * SESSIONS..(rounds + 1) * SESSIONS).await;
             rounds += 1;
         }
+        for broker in &brokers {
+            churn::await_abandoned_transaction(&broker.ports.broker_address()).await;
+        }
         let (begin, mut samples) = (Instant::now(), Vec::new());
         for sample in 1..=SAMPLES {
             while rounds < warm_up + u64::from(sample) * ROUNDS_PER_SAMPLE
