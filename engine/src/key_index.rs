@@ -156,7 +156,7 @@ impl Default for Table {
 /// The hash of `topic#key`, which is RocketMQ's index key format.
 fn hash(topic: &str, key: &str) -> u64 {
     let size = topic.len() + 1 + key.len();
-    let mut joined = [0; 128];
+    let mut joined = [0; 256];
     if let Some(joined) = joined.get_mut(..size) {
         joined[..topic.len()].copy_from_slice(topic.as_bytes());
         joined[topic.len()] = b'#';
