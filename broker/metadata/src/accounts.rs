@@ -11,7 +11,7 @@ use crate::copies::TableUpdate;
 use crate::error::Error;
 use crate::meta::Meta;
 use crate::walk::entry_after;
-use auth::Account;
+use auth::{Account, CompiledAccount};
 use config::settings::Settings;
 use protocol::header::access::DeleteAclRequest;
 use std::collections::{BTreeMap, BTreeSet};
@@ -181,7 +181,7 @@ impl Accounts {
     /// Returns the updates that initialize a core's copy of the table.
     pub fn updates(&self) -> impl Iterator<Item = TableUpdate> {
         let accounts = self.all().filter(|_account| !self.uses_files);
-        accounts.map(|account| TableUpdate::Account(Arc::clone(account)))
+        accounts.map(|account| account_update(account))
     }
 
     /// Converts a change to an update for the cores. Returns `None` for other records, or if the ACL 1.0 files define
@@ -190,11 +190,20 @@ impl Accounts {
     pub fn update_of(&self, change: &Meta) -> Option<TableUpdate> {
         match change {
             _ if self.uses_files => None,
-            Meta::Account(account) => Some(TableUpdate::Account(Arc::clone(account))),
+            Meta::Account(account) => Some(account_update(account)),
             Meta::AccountDeleted(username) => Some(TableUpdate::AccountDeleted(username.as_str().into())),
             _ => None,
         }
     }
+}
+
+/// Compiles an account once for all cores, because each of its keys takes more than 1 KiB.
+fn account_update(account: &Account) -> TableUpdate {
+    let (compiled, parsed) = CompiledAccount::read(account);
+    if let Err(error) = parsed {
+        tracing::error!(user = account.username, %error, "failed to parse the ACL of a user; denying all its requests");
+    }
+    TableUpdate::Account(Arc::new(compiled))
 }
 
 #[cfg(test)]

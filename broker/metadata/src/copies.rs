@@ -5,7 +5,7 @@
 
 use crate::split_map::SplitMap;
 use crate::static_topics::StaticTopic;
-use auth::{Account, AclTable};
+use auth::{AclTable, CompiledAccount};
 use config::settings::{PERM_READ, PERM_WRITE};
 use filter::Filter;
 use protocol::body::subscription::SubscriptionData;
@@ -160,7 +160,7 @@ pub enum TableUpdate {
     /// A group's last consumer left.
     SubscriptionsRemoved(Arc<str>),
     /// A user was created or updated.
-    Account(Arc<Account>),
+    Account(Arc<CompiledAccount>),
     AccountDeleted(Arc<str>),
     /// Replaces all users and their permissions.
     Acl(Arc<AclTable>),
@@ -247,11 +247,7 @@ impl TableCopies {
             }
             TableUpdate::Subscriptions(group, all) => drop(self.subscriptions.insert(group, all)),
             TableUpdate::SubscriptionsRemoved(group) => drop(self.subscriptions.remove(&group)),
-            TableUpdate::Account(account) => {
-                if let Err(error) = self.acl.set(&account) {
-                    tracing::error!(user = account.username, %error, "failed to parse the ACL of a user; denying all its requests");
-                }
-            }
+            TableUpdate::Account(account) => self.acl.insert(&account),
             TableUpdate::AccountDeleted(username) => self.acl.remove(&username),
             TableUpdate::Acl(rights) => self.acl = (*rights).clone(),
             TableUpdate::ColdReadLimit(group, Some(bytes)) => drop(self.cold_read_limits.insert(group, bytes)),

@@ -65,6 +65,16 @@ impl AclTable {
         read
     }
 
+    /// Inserts a copy of a compiled account, replacing any with the same name. All copies share the keys.
+    pub fn insert(&mut self, account: &CompiledAccount) {
+        // Requests clone the name, so cores must not share its reference count.
+        let copy = CompiledAccount {
+            name: Arc::from(&*account.name),
+            ..account.clone()
+        };
+        self.accounts.insert(Arc::clone(&copy.name), copy);
+    }
+
     pub fn remove(&mut self, username: &str) {
         self.accounts.remove(username);
     }
@@ -114,7 +124,8 @@ impl AclTable {
 }
 
 impl CompiledAccount {
-    fn read(account: &Account) -> (CompiledAccount, Result<(), Invalid>) {
+    /// Compiles an account. If a rule cannot be parsed, the account has no rules and the error is returned with it.
+    pub fn read(account: &Account) -> (CompiledAccount, Result<(), Invalid>) {
         let mut known = CompiledAccount {
             name: account.username.as_str().into(),
             key: Key::new(&account.password),
