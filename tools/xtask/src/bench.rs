@@ -34,7 +34,7 @@ pub(crate) struct Options {
     /// How often each broker is measured. The tables show the median and the range.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Length of each measurement.
+    /// Length of each measurement. The rows `latency` and `quota` measure four times as long.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=3600))]
     seconds: u32,
     /// Seconds of load before each measurement.
@@ -47,7 +47,7 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 4096, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1024..))]
     jvm_heap: u32,
     /// Messages of 1 KiB in each backlog.
-    #[arg(long, default_value_t = 400_000, value_name = "MESSAGES", value_parser = clap::value_parser!(u64).range(1000..))]
+    #[arg(long, default_value_t = 400_000, value_name = "MESSAGES", value_parser = clap::value_parser!(u64).range(1000..=1_000_000_000))]
     backlog: u64,
     /// Messages per second for the fixed-rate run of the mix. The search starts at four times this rate.
     #[arg(long, default_value_t = 1000, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
@@ -61,7 +61,7 @@ pub(crate) struct Options {
     /// Values of `cores` in the row `cores` [default: the powers of two below the number of CPUs, and that number].
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=1024))]
     cores: Vec<u16>,
-    /// Write results.md and the charts to this directory [default: a new one in target/bench].
+    /// Write results.md and the charts to this directory, which must have no results yet [default: a new one in target/bench].
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
     /// Use the programs in this directory instead of building them.
@@ -112,6 +112,8 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
     if cases.is_empty() {
         return Err("none of these --rows applies to these --brokers; see cargo xtask bench --help".to_owned());
     }
+    // Otherwise an unusable --data would fail every measurement, after the builds.
+    drop(cluster::create_sandbox(options)?);
     let mut report = Report::create(options)?;
     let has_cloud_disk =
         !cases.iter().any(|case| case.row.needs_cloud_disk()) || check_cloud_disk(options, &mut report);
@@ -119,7 +121,7 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
     cases.retain(can_run);
     let round_s: u64 = cases.iter().map(|case| case.estimate_s(options)).sum();
     eprintln!(
-        "{} measurements per round; about {} minutes in all, after downloads and builds; results go to {}",
+        "{} measurements per round; about {} min in all, after downloads and builds; results go to {}",
         cases.len(),
         (round_s * u64::from(options.rounds)).div_ceil(60),
         report.directory().display()
@@ -141,6 +143,7 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
             report.save()?;
         }
     }
+    report.finish()?;
     print!("{}", report.markdown());
     match failures {
         0 => Ok(()),

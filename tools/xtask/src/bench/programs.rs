@@ -103,7 +103,12 @@ fn ringmq_directory(options: &Options) -> Result<PathBuf, String> {
 
 fn minimal_client(options: &Options) -> Result<PathBuf, String> {
     match &options.minimal_client {
-        Some(file) => file.canonicalize().map_err(run::failed_to("find", file)),
+        Some(file) => file.canonicalize().map_err(|error| {
+            format!(
+                "failed to find {}: {error}; correct --minimal-client, or omit it to build the client",
+                file.display()
+            )
+        }),
         None => Ok(build("peers", &["minimal-client"])?.join("minimal-client")),
     }
 }

@@ -6,20 +6,27 @@ use crate::run::{self, failed_to};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+const RESULTS: &str = "results.md";
+
 pub(super) struct Report<'a> {
     options: &'a Options,
     directory: PathBuf,
     versions: Vec<String>,
     results: Results,
     notes: Vec<String>,
+    is_finished: bool,
 }
 
 impl<'a> Report<'a> {
-    /// The default directory is new, so that a run does not overwrite an earlier one.
+    /// Refuses a directory with results, because they may have taken hours.
     pub(super) fn create(options: &'a Options) -> Result<Report<'a>, String> {
         let now_s = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let default = || run::target().join(format!("bench/results-{now_s}"));
         let directory = options.output.clone().unwrap_or_else(default);
+        let results = directory.join(RESULTS);
+        if results.exists() {
+            return Err(format!("{} already exists; choose another --output", results.display()));
+        }
         fs::create_dir_all(&directory).map_err(failed_to("create", &directory))?;
         Ok(Report {
             options,
@@ -27,6 +34,7 @@ impl<'a> Report<'a> {
             versions: Vec::new(),
             results: Results::default(),
             notes: Vec::new(),
+            is_finished: false,
         })
     }
 
@@ -46,9 +54,14 @@ impl<'a> Report<'a> {
         self.notes.push(note);
     }
 
+    pub(super) fn finish(&mut self) -> Result<(), String> {
+        self.is_finished = true;
+        self.save()
+    }
+
     pub(super) fn save(&self) -> Result<(), String> {
         let files = [
-            ("results.md", Some(self.markdown())),
+            (RESULTS, Some(self.markdown())),
             ("throughput.svg", charts::throughput(&self.results)),
             (
                 "latency.svg",
@@ -66,6 +79,7 @@ impl<'a> Report<'a> {
         let mut text = format!(
             "# Benchmark results\n\n- Machine: {}\n- Versions: {}\n\
              - Settings: `--rounds {} --seconds {} --warmup {} --jvm-warmup {} --jvm-heap {} --backlog {}`\n\
+             - Messages: 1 KiB, except in the production mix\n\
              - Cells: the median of the rounds, and their range in parentheses\n",
             machine(),
             self.versions.join(", "),
@@ -76,6 +90,9 @@ impl<'a> Report<'a> {
             options.jvm_heap,
             options.backlog,
         );
+        if !self.is_finished {
+            text += "- **Incomplete:** the run was interrupted or is still in progress\n";
+        }
         for table in self.results.tables() {
             text += &format!("\n## {}\n\n{}", self.title(table), self.results.markdown(table));
         }

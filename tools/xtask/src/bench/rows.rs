@@ -16,7 +16,7 @@ pub(super) enum Row {
     Fsync,
     /// A backlog of batches, 1 MB per pull.
     BacklogLarge,
-    /// A backlog of single sends, 32 messages per pull.
+    /// A backlog of single sends, with the default pull size of each broker's client.
     BacklogSmall,
     /// A backlog in 8 of 256 busy queues.
     BacklogSparse,
@@ -48,7 +48,7 @@ impl Row {
             Row::Batch => "Batch sends",
             Row::Fsync | Row::CloudFsync => "64 producers, fsync before each response",
             Row::BacklogLarge => "Backlog, 1 MB per pull",
-            Row::BacklogSmall => "Backlog, 32 messages per pull",
+            Row::BacklogSmall => "Backlog, default pull size",
             Row::BacklogSparse => "Backlog in 8 of 256 busy queues",
             Row::Latency => "Send latency",
             Row::Mix => "Production mix",
