@@ -82,14 +82,14 @@ impl KeyRuns {
         Ok(now.is_some_and(|now| now.is_ok_and(|now| now != self.manifest)))
     }
 
-    /// Checks all pages and visits each entry with the path of its run. Problems are added to `findings`.
+    /// Checks all pages and visits each entry. Problems are added to `findings`.
     ///
     /// # Errors
     /// The manifest cannot be read.
     pub(super) fn check(
         &self,
         findings: &mut Vec<(PathBuf, String)>,
-        visit: &mut dyn FnMut(&Path, KeyEntry),
+        visit: &mut dyn FnMut(KeyEntry),
     ) -> Result<Checked, Error> {
         let mut checked = Checked {
             pages: 0,
@@ -98,8 +98,7 @@ impl KeyRuns {
         for (sequence, file) in &self.runs {
             let path = run_path(&self.directory, *sequence);
             let count = match file {
-                Ok(file) => check_run(file, self.shard, *sequence, &mut |entry| visit(&path, entry))
-                    .map_err(Error::unavailable(&path))?,
+                Ok(file) => check_run(file, self.shard, *sequence, visit).map_err(Error::unavailable(&path))?,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Err(error.to_string()),
                 Err(error) => {
                     return Err(Error::unavailable(&path)(io::Error::new(

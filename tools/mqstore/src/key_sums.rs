@@ -13,8 +13,7 @@ const RANGES_MAX: u64 = 1 << 16;
 /// Log2 of the minimum range size in bytes.
 const RANGE_BITS_MIN: u32 = 20;
 
-/// The log positions covered by the key index. At these positions, the index entries must match the log's messages
-/// exactly.
+/// The log positions covered by the key index. At these positions, every key of a message must have an entry.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Covered {
     positions: Range<u64>,

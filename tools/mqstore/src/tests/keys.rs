@@ -133,13 +133,40 @@ fn a_changed_entry_is_found_despite_a_valid_page_crc_and_is_repaired() {
         change(&mut run.entries()[last..][..ENTRY_SIZE]);
         run.write();
         let reasons = store.key_findings();
-        let [lacking, stray] = &reasons[..] else {
+        let [lacking] = &reasons[..] else {
             panic!("{name}: {reasons:?}");
         };
         assert!(lacking.contains("lacks 1 entry"), "{name}: {lacking}");
-        assert!(stray.contains("1 entry matching no key"), "{name}: {stray}");
         store.repair_keys();
     }
+}
+
+#[test]
+fn a_message_that_ends_in_a_differing_range_is_not_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut options = StoreOptions::new(directory.path(), 1);
+    options.segment_size = 8 << 20;
+    let messages = run(async {
+        let layout = prepare_store(&options).await.unwrap();
+        let shard = Shard::open(&layout, ShardId::ZERO, Hooks::default()).await.unwrap().0;
+        let mut messages = Vec::new();
+        for _ in 0..3 {
+            messages.push(send(&shard, "Orders", 0, &vec![b'x'; 600 << 10]).await);
+        }
+        shard.close().await.unwrap();
+        messages
+    });
+    assert!(messages[1].contains(&(1 << 20)));
+    let store = TestStore { directory, messages };
+    let manifest = manifest(&store.path("index"), ShardId::ZERO).unwrap().unwrap().unwrap();
+    let mut run = ChangedRun::new(&store, *manifest.runs.iter().max().unwrap());
+    let last = run.last();
+    add_one(run.entries(), last);
+    run.write();
+    store.assert_only_finding(&format!(
+        "lacks 1 entry for the messages at {}",
+        store.messages[2].start
+    ));
 }
 
 #[test]
@@ -200,12 +227,11 @@ fn a_killed_store_is_clean_before_and_after_recovery_duplicates_entries() {
     // One entry is duplicated.
     assert_eq!((findings, counts.messages, counts.index_entries), (Vec::new(), 2, 3));
 
-    // Change one of the duplicates: no entry is missing, but the changed one matches no key.
+    // Change one of the duplicates: no entry is missing, and the changed one is like that of a truncated message.
     let mut run = ChangedRun::new(&store, 1);
     run.entries()[7] ^= 1;
     run.write();
-    store.assert_only_finding("1 entry matching no key");
-    store.repair_keys();
+    assert_eq!(store.verify().1, []);
 }
 
 #[test]
@@ -222,8 +248,7 @@ fn entries_of_a_truncated_tail_are_not_corruption() {
     file.write_all_at(&[0; 4096], early.start).unwrap();
     let (counts, findings) = store.verify();
     assert_eq!((findings, counts.messages, counts.end), (Vec::new(), 1, early.start));
-    // The index stores times in seconds, and no machine reboots within one second.
-    std::thread::sleep(std::time::Duration::from_millis(1100));
+    // As after a failover, the record that takes its position need not be newer.
     run(async {
         let shard = open(store.directory.path()).await;
         assert_eq!(send(&shard, "Orders", 0, b"another").await.start, early.start);
@@ -242,7 +267,7 @@ fn runs_that_are_merged_away_meanwhile_are_read_to_the_end() {
         .unwrap();
     fs::remove_file(store.path("index/00000000000000000000.run")).unwrap();
     let mut entries = 0;
-    let checked = runs.check(&mut findings, &mut |_run, _entry| entries += 1).unwrap();
+    let checked = runs.check(&mut findings, &mut |_entry| entries += 1).unwrap();
     assert_eq!((entries, checked.is_whole, findings.len()), (162, true, 0));
     // A missing run that the manifest still lists is corruption.
     let reasons = store.key_findings();
