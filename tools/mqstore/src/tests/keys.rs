@@ -150,23 +150,24 @@ fn a_message_that_ends_in_a_differing_range_is_not_reported() {
         let layout = prepare_store(&options).await.unwrap();
         let shard = Shard::open(&layout, ShardId::ZERO, Hooks::default()).await.unwrap().0;
         let mut messages = Vec::new();
-        for _ in 0..3 {
+        for _ in 0..5 {
             messages.push(send(&shard, "Orders", 0, &vec![b'x'; 600 << 10]).await);
         }
         shard.close().await.unwrap();
         messages
     });
-    assert!(messages[1].contains(&(1 << 20)));
+    // Ranges have 1 MiB. The first and the third will differ.
+    assert!(messages[3].contains(&(2 << 20)));
     let store = TestStore { directory, messages };
     let manifest = manifest(&store.path("index"), ShardId::ZERO).unwrap().unwrap().unwrap();
+    let mut run = ChangedRun::new(&store, *manifest.runs.iter().min().unwrap());
+    run.entries()[..8].fill(0);
+    run.write();
     let mut run = ChangedRun::new(&store, *manifest.runs.iter().max().unwrap());
     let last = run.last();
     add_one(run.entries(), last);
     run.write();
-    store.assert_only_finding(&format!(
-        "lacks 1 entry for the messages at {}",
-        store.messages[2].start
-    ));
+    store.assert_only_finding("lacks 2 entries");
 }
 
 #[test]
