@@ -14,7 +14,7 @@ use super::{RunError, Verify};
 use engine::inspect::{Checkpoint, KeyEntry, KeyManifest, RecordKind, key_entries_of};
 use mqadmin::output::counted;
 use protocol::message::record::RecordView;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 /// Maximum number of entries compared individually in one pass. This bounds memory use, and equals the number of
@@ -24,8 +24,8 @@ const ENTRIES_AT_ONCE: usize = 1 << 20;
 /// The expected entries for a part of the log.
 #[derive(Debug)]
 struct Expected {
-    /// Each expected entry, and whether it was found in a run.
-    entries: BTreeMap<KeyEntry, bool>,
+    /// The entries that have not been found in a run yet.
+    entries: BTreeSet<KeyEntry>,
     /// The covered positions, excluding corrupt ranges found while reading.
     covered: Covered,
     from: u64,
@@ -42,15 +42,13 @@ impl Expected {
             && self.covered.holds(position)
             && let Ok(record) = RecordView::decode(bytes)
         {
-            let entries = key_entries_of(&record, position);
-            self.entries.extend(entries.map(|entry| (entry, false)));
+            self.entries.extend(key_entries_of(&record, position));
         }
     }
 
     /// Describes the expected entries that were not found, if any.
     fn lacking(&self, covered: &Covered) -> Option<String> {
-        let lacking = self.entries.iter().filter(|(_, is_there)| !**is_there);
-        let positions = lacking.map(|(entry, _)| entry.position);
+        let positions = self.entries.iter().map(|entry| entry.position);
         let positions = positions.filter(|position| covered.holds(*position));
         let count = positions.clone().count();
         let (first, last) = (positions.clone().min()?, positions.max()?);
@@ -126,32 +124,25 @@ impl Verify<'_> {
             };
             let covered = self.still_covered(&expected.covered, &runs.manifest)?;
             let checked = runs.check(findings, &mut |entry| {
-                if sums.differ_at(entry.position)
-                    && let Some(is_there) = expected.entries.get_mut(&entry)
-                {
-                    *is_there = true;
+                if sums.differ_at(entry.position) {
+                    expected.entries.remove(&entry);
                 }
             })?;
             if !checked.is_whole {
                 return Ok(());
             }
-            let problems = self.problems(&expected, &covered, sums.count_differing_from(expected.to));
-            next = problems.is_empty().then(|| sums.differing_from(expected.to)).flatten();
-            findings.extend(problems);
+            if let Some(reason) = expected.lacking(&covered) {
+                findings.push((self.key_dir(), reason));
+                let (to, more) = (expected.to, sums.count_differing_from(expected.to));
+                if more > 0 {
+                    let reason = format!("{more} more log ranges from {to} on may also not match the index");
+                    findings.push((self.key_dir(), reason));
+                }
+                break;
+            }
+            next = sums.differing_from(expected.to);
         }
         Ok(())
-    }
-
-    /// Describes the problems in the compared entries. `more` is the number of differing ranges not yet compared.
-    fn problems(&self, expected: &Expected, covered: &Covered, more: usize) -> Vec<(PathBuf, String)> {
-        let lacking = expected.lacking(covered).map(|reason| (self.key_dir(), reason));
-        let mut problems: Vec<(PathBuf, String)> = lacking.into_iter().collect();
-        if !problems.is_empty() && more > 0 {
-            let from = expected.to;
-            let reason = format!("{more} more log ranges from {from} on may also not match the index");
-            problems.push((self.key_dir(), reason));
-        }
-        problems
     }
 
     /// Rereads the mismatching ranges starting at `from`, up to the memory limit, and collects their expected entries.
@@ -163,7 +154,7 @@ impl Verify<'_> {
             checkpoint,
         );
         let mut expected = Expected {
-            entries: BTreeMap::new(),
+            entries: BTreeSet::new(),
             covered: self.covered.clone(),
             from,
             to: u64::MAX,
