@@ -18,7 +18,7 @@ use crate::aligned::AlignedBuffer;
 use crate::open_file::OpenFile;
 use bytes::Bytes;
 use io_uring::squeue::Entry;
-use io_uring::{IoUring, opcode, types};
+use io_uring::{IoUring, Submitter, opcode, types};
 use slab::Slab;
 use smallvec::SmallVec;
 use std::cell::RefCell;
@@ -115,7 +115,7 @@ pub(crate) fn build() -> io::Result<IoUring> {
         return Err(rustix::io::Errno::INVAL.into());
     }
     // A seccomp profile may allow io_uring_setup and still refuse io_uring_enter.
-    submit_pushed(&ring)?;
+    submit_pushed(&ring.submitter())?;
     let mut known = io_uring::Probe::new();
     ring.submitter().register_probe(&mut known)?;
     let operations = [opcode::Read::CODE, opcode::Writev::CODE, opcode::Fsync::CODE];
@@ -201,14 +201,12 @@ impl Ring {
         let total: usize = ranges.iter().map(|(_position, size)| size).sum();
         let mut held = Held::new(file);
         held.into = Vec::with_capacity(total);
-        let mut next = held.into.as_mut_ptr();
-        let entries = ranges.iter().map(|&(position, size)| {
+        let (descriptor, mut next) = (types::Fd(file.as_raw_fd()), held.into.as_mut_ptr());
+        let entries = ranges.iter().map(move |&(position, size)| {
             let into = next;
             next = next.wrapping_add(size);
             let length = u32::try_from(size).unwrap_or(u32::MAX);
-            opcode::Read::new(types::Fd(file.as_raw_fd()), into, length)
-                .offset(position)
-                .build()
+            opcode::Read::new(descriptor, into, length).offset(position).build()
         });
         let (count, mut held) = self.run(entries, held).await?;
         if count != total {
@@ -298,19 +296,24 @@ impl Ring {
         let mut state = self.state.borrow_mut();
         let State { uring, operations } = &mut *state;
         let (mut pending, mut result, key) = (0, 0, operations.vacant_key());
+        let (submitter, mut queue, _) = uring.split();
         'entries: for entry in entries {
             let entry = entry.user_data(key as u64);
             // SAFETY: the entry's descriptor and buffers belong to `held`, which the table takes below and releases
             // only after all completions. The buffers do not move with the table, and they are at least as long as the
             // entry's length.
-            while unsafe { uring.submission().push(&entry) }.is_err() {
-                if let Err(error) = submit_pushed(uring) {
+            while unsafe { queue.push(&entry) }.is_err() {
+                queue.sync();
+                if let Err(error) = submit_pushed(&submitter) {
                     result = -i64::from(error.raw_os_error().unwrap_or(libc::EIO));
                     break 'entries;
                 }
+                queue.sync();
             }
             pending += 1;
         }
+        // Publishes the entries to the kernel.
+        drop(queue);
         let stage = if pending == 0 {
             Stage::Completed
         } else {
@@ -323,7 +326,7 @@ impl Ring {
             held,
         });
         // On failure the entries stay queued and `reap` submits them again: they must not be taken back.
-        let _retried = submit_pushed(uring);
+        let _retried = submit_pushed(&submitter);
         key
     }
 
@@ -396,7 +399,7 @@ impl Ring {
             if !backlog {
                 break;
             }
-            let entered = submit_pushed(uring);
+            let entered = submit_pushed(&uring.submitter());
             if uring.completion().is_empty() {
                 if let Err(error) = entered {
                     tracing::error!(%error, "failed to submit to io_uring; will retry");
@@ -411,9 +414,9 @@ impl Ring {
     }
 }
 
-fn submit_pushed(uring: &IoUring) -> io::Result<()> {
+fn submit_pushed(submitter: &Submitter<'_>) -> io::Result<()> {
     loop {
-        match uring.submit() {
+        match submitter.submit() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             done => return done.map(|_count| ()),
         }

@@ -55,6 +55,20 @@ fn bytes_that_the_page_cache_lacks_come_from_the_disk() {
 }
 
 #[test]
+fn more_ranges_than_the_submission_queue_takes_are_read_in_order() {
+    on_each_io_path(|directory| async move {
+        let file = new_file(&directory).await;
+        let numbers = (0..6000_u64).flat_map(u64::to_be_bytes).collect();
+        file.write_at(0, &[numbers]).await.unwrap();
+        for count in [2, 255, 256, 257, 3000] {
+            let ranges: Vec<(u64, usize)> = (0..count).map(|number| (16 * number, 8)).collect();
+            let expected: Bytes = (0..count).flat_map(|number| (2 * number).to_be_bytes()).collect();
+            assert!(file.read_ranges(&ranges).await.unwrap() == expected, "{count} ranges");
+        }
+    });
+}
+
+#[test]
 fn positions_past_4_gib_do_not_wrap() {
     on_each_io_path(|directory| async move {
         let file = new_file(&directory).await;
