@@ -170,6 +170,7 @@ impl RecordFields<'_> {
     ///
     /// # Errors
     /// [`RecordError::TooLong`] if the topic, properties or body exceed their maximum length.
+    #[inline]
     pub fn encoded_size(&self) -> Result<usize, RecordError> {
         const BODY_LENGTH_MAX: usize = 1 << 30;
         let topic = checked_length("topic", self.topic.len(), GROUP_TOPIC_LENGTH_MAX)?;
@@ -185,6 +186,14 @@ impl RecordFields<'_> {
     /// # Errors
     /// Same as [`Self::encoded_size`]. Nothing is written on error.
     pub fn encode(&self, out: &mut BytesMut) -> Result<Encoded, RecordError> {
+        self.encode_with_crc(crc32fast::hash(self.body), out)
+    }
+
+    /// Like [`Self::encode`], for a caller that has the CRC-32 of the body.
+    ///
+    /// # Errors
+    /// Same as [`Self::encode`].
+    pub fn encode_with_crc(&self, body_crc: u32, out: &mut BytesMut) -> Result<Encoded, RecordError> {
         let size = self.encoded_size()?;
         let too_long = RecordError::TooLong {
             field: "record",
@@ -194,7 +203,6 @@ impl RecordFields<'_> {
         let wire_size = i32::try_from(size).map_err(|_| too_long)?;
         let start = out.len();
         out.reserve(size);
-        let body_crc = crc32fast::hash(self.body);
         let in_v1 = u8::try_from(self.topic.len())
             .ok()
             .filter(|length| usize::from(*length) <= V1_TOPIC_LENGTH_MAX);
