@@ -29,7 +29,7 @@ use bytes::Bytes;
 use cold::Block;
 use cold::size::Rereads;
 use coverage::Coverage;
-use exact::Exact;
+use exact::Wanted;
 use gathering::{Gathering, Limits};
 use protocol::message::record::RecordView;
 use protocol::model::QueueOffset;
@@ -38,6 +38,10 @@ use runtime::sync::Notify;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
+use std::slice;
+
+/// A read from memory looks up only this many entries at first, because a read of a backlog uses none of them.
+const HOT_PROBE: usize = 4;
 
 /// Serves all reads of a shard, and owns the block cache.
 pub(crate) struct Reader {
@@ -144,6 +148,11 @@ impl Reader {
             if inspected >= ENTRIES_MAX || wanted == 0 {
                 break true;
             }
+            let wanted = wanted.min(if inspected == 0 {
+                HOT_PROBE
+            } else {
+                ENTRIES_MAX - inspected
+            });
             entries.clear();
             if self
                 .indexes
@@ -215,13 +224,18 @@ impl Reader {
         if planned == 0 {
             return Ok(Step::Full);
         }
-        let mut exact: Exact = self.read_exactly(&old, Route::Cheapest).await;
-        for entry in &entries[..planned] {
+        let mut exact = self.read_exactly(old, Route::Cheapest).await;
+        let mut rest = &entries[..planned];
+        while let Some(entry) = rest.first() {
+            let mut taken = &rest[..1];
+            // A filter decides about each record.
+            let candidates = if request.filter.is_some() { taken } else { rest };
             if !request.wants(entry.tag_hash) {
                 gathering.skip();
-            } else if let Some(within) = exact.verified(entry) {
-                add(&self.read_cold, 1);
-                gathering.offer(request, entry, exact.bytes(), within);
+            } else if let Some((count, within)) = exact.verified(candidates) {
+                taken = &rest[..count];
+                add(&self.read_cold, count as u64);
+                gathering.offer(request, taken, exact.bytes(), within);
             } else if !self.offer_from_tail(request, gathering, entry) {
                 let queue_offset = gathering.result.next;
                 let read = self.read_with_batch(entry, request.queue, queue_offset).await;
@@ -229,37 +243,42 @@ impl Reader {
                     return Ok(Step::Removed);
                 };
                 add(&self.read_cold, 1);
-                gathering.offer(request, entry, &buffer, within);
+                gathering.offer(request, taken, &buffer, within);
             }
+            rest = &rest[taken.len()..];
         }
         Ok(Step::More)
     }
 
-    /// Plans a read within one segment. Returns the number of entries that fit into the result, and the subset whose
-    /// records are older than the tail cache and must be read.
-    fn plan(&self, request: &ReadRequest, gathering: &Gathering, entries: &[StoredEntry]) -> (usize, Vec<StoredEntry>) {
+    /// Plans a read within one segment. Returns the number of entries that fit into the result, and the ranges of those
+    /// records that are older than the tail cache and must be read.
+    fn plan(&self, request: &ReadRequest, gathering: &Gathering, entries: &[StoredEntry]) -> (usize, Wanted) {
         let tail_start = self.log.tail().start().unwrap_or(u64::MAX);
-        let (mut old, mut count, mut size) = (Vec::with_capacity(entries.len()), 0, 0);
+        let mut old = self.wanted(entries.len());
         let Some(first) = entries.iter().position(|entry| request.wants(entry.tag_hash)) else {
             return (entries.len(), old);
         };
-        let (segment_end, wanted) = (self.log.end_of(entries[first].position), gathering.entries_wanted());
-        for (planned, entry) in (first..).zip(&entries[first..]) {
-            if !request.wants(entry.tag_hash) {
-                continue;
+        let (mut count, mut size) = (gathering.result.count, gathering.result.size);
+        let (segment_end, count_max) = (
+            self.log.end_of(entries[first].position),
+            count + gathering.entries_wanted(),
+        );
+        let mut rest = &entries[first..];
+        while let [entry, after @ ..] = rest
+            && count < count_max
+        {
+            if request.wants(entry.tag_hash) {
+                if gathering.would_be_full((count, size), entry) || entry.position >= segment_end {
+                    break;
+                }
+                (count, size) = (count + 1, size + entry.record_size as usize);
+                if entry.position < tail_start {
+                    old.add(entry);
+                }
             }
-            if gathering.would_be_full((count, size), entry) || entry.position >= segment_end {
-                return (planned, old);
-            }
-            (count, size) = (count + 1, size + entry.record_size as usize);
-            if entry.position < tail_start {
-                old.push(*entry);
-            }
-            if count == wanted {
-                return (planned + 1, old);
-            }
+            rest = after;
         }
-        (entries.len(), old)
+        (entries.len() - rest.len(), old)
     }
 
     /// Returns false if the record is not in the tail cache.
@@ -269,7 +288,7 @@ impl Reader {
             return false;
         };
         add(&self.read_hot, 1);
-        gathering.offer(request, entry, batch, within);
+        gathering.offer(request, slice::from_ref(entry), batch, within);
         true
     }
 
@@ -283,8 +302,10 @@ impl Reader {
     ) -> Result<Option<(Bytes, std::ops::Range<usize>)>, ReadError> {
         let checked = self.checked_on_disk(entry.position, entry.record_size as usize).await;
         if let Err(ReadError::Damaged { .. }) = checked {
-            let mut alone = self.read_exactly(&[*entry], Route::Exact).await;
-            if let Some(within) = alone.verified(entry) {
+            let mut wanted = self.wanted(1);
+            wanted.add(entry);
+            let mut alone = self.read_exactly(wanted, Route::Exact).await;
+            if let Some((_count, within)) = alone.verified(&[*entry]) {
                 return Ok(Some((alone.bytes().clone(), within)));
             }
         }

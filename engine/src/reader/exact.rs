@@ -13,13 +13,42 @@ use bytes::Bytes;
 use protocol::message::record::{PHYSICAL_OFFSET_AT, RecordView};
 use std::ops::Range;
 
-/// Records that were read together, in one buffer.
-#[derive(Debug, Default)]
-pub(super) struct Exact {
-    bytes: Bytes,
-    /// The log ranges in the buffer, in order, as (position, size) pairs.
+/// The ranges of the log that contain some records of one segment.
+#[derive(Debug)]
+pub(super) struct Wanted {
+    /// (position, size) pairs, in order.
     ranges: Vec<(u64, usize)>,
-    /// The index of the range that contains the last returned record, and that range's offset in the buffer.
+    /// The position after the last range.
+    end: u64,
+    /// Records that are at most this far apart share a range.
+    gap_max: u64,
+}
+
+impl Wanted {
+    /// Records must be added in log order.
+    #[inline(always)]
+    pub(super) fn add(&mut self, entry: &StoredEntry) {
+        if !entry.has_checksum() {
+            return;
+        }
+        if entry.position.wrapping_sub(self.end) <= self.gap_max
+            && let Some((_position, size)) = self.ranges.last_mut()
+        {
+            *size += usize::try_from(entry.end() - self.end).expect("a gap and a record fit into memory");
+        } else {
+            self.ranges.push((entry.position, entry.record_size as usize));
+        }
+        self.end = entry.end();
+    }
+}
+
+/// Records that were read together, in one buffer.
+#[derive(Debug)]
+pub(super) struct Exact {
+    /// The wanted ranges, or nothing if the read failed.
+    bytes: Bytes,
+    wanted: Wanted,
+    /// The index of the range that contains the last located record, and that range's offset in the buffer.
     cursor: (usize, usize),
 }
 
@@ -28,20 +57,37 @@ impl Exact {
         &self.bytes
     }
 
-    /// The record's range in the buffer, if it was read and is intact. Records must be requested in log order.
-    #[inline(always)]
-    pub(super) fn verified(&mut self, entry: &StoredEntry) -> Option<Range<usize>> {
+    /// The number of leading records that are intact and adjacent in the buffer, and their range in it. `None` if the
+    /// first was not read or is corrupt. Records must be requested in log order.
+    // Inlined into a future, the loop would keep its variables in memory.
+    #[inline(never)]
+    pub(super) fn verified(&mut self, entries: &[StoredEntry]) -> Option<(usize, Range<usize>)> {
+        let start = self.locate(entries.first()?)?;
+        let (mut rest, mut end) = (self.bytes.get(start..)?, entries[0].position);
+        let first_other = entries.iter().position(|entry| {
+            let follows_gap = (1..=self.wanted.gap_max).contains(&entry.position.wrapping_sub(end));
+            match rest.split_at_checked(entry.record_size as usize) {
+                Some((record, after)) if !follows_gap && is_intact(entry, record) => {
+                    (rest, end) = (after, entry.end());
+                    false
+                }
+                _ => true,
+            }
+        });
+        let count = first_other.unwrap_or(entries.len());
+        (count > 0).then_some((count, start..self.bytes.len() - rest.len()))
+    }
+
+    /// The offset of a record in the buffer.
+    fn locate(&mut self, entry: &StoredEntry) -> Option<usize> {
         let (index, offset) = &mut self.cursor;
-        let &(position, _size) = loop {
-            let range @ &(position, size) = self.ranges.get(*index)?;
+        loop {
+            let &(position, size) = self.wanted.ranges.get(*index)?;
             if entry.end() <= position + size as u64 {
-                break range;
+                return Some(*offset + usize::try_from(entry.position.checked_sub(position)?).ok()?);
             }
             (*index, *offset) = (*index + 1, *offset + size);
-        };
-        let start = *offset + usize::try_from(entry.position.checked_sub(position)?).ok()?;
-        let within = start..start + entry.record_size as usize;
-        is_intact(entry, self.bytes.get(within.clone())?).then_some(within)
+        }
     }
 }
 
@@ -50,8 +96,8 @@ fn is_intact(entry: &StoredEntry, record: &[u8]) -> bool {
 }
 
 impl Reader {
-    /// Reads the records of these entries, which lie in one segment, in order.
-    pub(super) async fn read_exactly(&self, entries: &[StoredEntry], route: Route) -> Exact {
+    /// An empty set of ranges, with room for `records`.
+    pub(super) fn wanted(&self, records: usize) -> Wanted {
         // A direct read fetches whole blocks anyway. Otherwise only the seal between two batches is worth reading
         // along.
         let gap_max = if self.log.segments().is_direct() {
@@ -59,23 +105,20 @@ impl Reader {
         } else {
             SEAL_SIZE
         } as u64;
-        let mut ranges: Vec<(u64, usize)> = Vec::with_capacity(entries.len());
-        let mut end = 0;
-        for entry in entries.iter().filter(|entry| entry.has_checksum()) {
-            match (ranges.last_mut(), entry.position.checked_sub(end)) {
-                (Some((_position, size)), Some(gap)) if gap <= gap_max => {
-                    *size += usize::try_from(entry.end() - end).expect("a gap and a record fit into memory");
-                }
-                _ => ranges.push((entry.position, entry.record_size as usize)),
-            }
-            end = entry.end();
+        Wanted {
+            ranges: Vec::with_capacity(records),
+            end: 0,
+            gap_max,
         }
-        let bytes = self.read_ranges(&ranges, route).await;
-        bytes.map_or_else(Exact::default, |bytes| Exact {
+    }
+
+    pub(super) async fn read_exactly(&self, wanted: Wanted, route: Route) -> Exact {
+        let bytes = self.read_ranges(&wanted.ranges, route).await.unwrap_or_default();
+        Exact {
             bytes,
-            ranges,
+            wanted,
             cursor: (0, 0),
-        })
+        }
     }
 
     /// Reads the message at a position supplied by a client or the key index. The record is verified against its

@@ -47,16 +47,12 @@ impl Gathering {
 
     /// Whether adding `next` would exceed the limits.
     pub(super) fn is_full(&self, next: &StoredEntry) -> bool {
-        self.would_be_full((0, 0), next)
+        self.would_be_full((self.result.count, self.result.size), next)
     }
 
-    /// Like `is_full`, but assumes that `count` more messages and `size` more bytes have been added. The first message
-    /// always fits.
+    /// Like `is_full`, for a result of `count` messages and `size` bytes. The first message always fits.
     pub(super) fn would_be_full(&self, (count, size): (usize, usize), next: &StoredEntry) -> bool {
-        let (count, size) = (
-            self.result.count + count,
-            self.result.size + size + next.record_size as usize,
-        );
+        let size = size + next.record_size as usize;
         let limit = match next.position >= self.limits.in_memory_from {
             true => self.limits.in_memory,
             false => self.limits.on_disk,
@@ -92,18 +88,28 @@ impl Gathering {
         self.result.next.0 += 1;
     }
 
-    /// Adds the record at `within` in a buffer, or skips it if the filter rejects it. Adjacent records are merged into
-    /// one part, which is faster to send.
+    /// Adds the records at `within` in a buffer. With a filter there must be only one, which is skipped if the filter
+    /// rejects it. Adjacent records are merged into one part, which is faster to send.
     #[inline(always)]
-    pub(super) fn offer(&mut self, request: &ReadRequest, entry: &StoredEntry, buffer: &Bytes, within: Range<usize>) {
-        self.skip();
+    pub(super) fn offer(
+        &mut self,
+        request: &ReadRequest,
+        entries: &[StoredEntry],
+        buffer: &Bytes,
+        within: Range<usize>,
+    ) {
+        assert!(
+            entries.len() == 1 || request.filter.is_none(),
+            "a filter sees each record"
+        );
+        self.result.next.0 += i64::try_from(entries.len()).expect("the length of a slice fits");
         if !request.wants_record(&buffer[within.clone()]) {
             return;
         }
         self.result.status = ReadStatus::Found;
-        self.result.count += 1;
+        self.result.count += entries.len();
         self.result.size += within.len();
-        self.end = Some(entry.end());
+        self.end = entries.last().map(|last| last.end());
         match &mut self.open {
             Some((open, part)) if std::ptr::eq(&**open, &**buffer) && part.end == within.start => part.end = within.end,
             _ => {

@@ -117,6 +117,37 @@ fn intact_records_of_a_corrupt_batch_are_served_in_both_flush_modes_and_after_a_
 }
 
 #[test]
+fn records_that_are_adjacent_near_and_far_apart_are_read_together() {
+    for flush in [FlushMode::Async, FlushMode::Sync] {
+        let directory = tempfile::tempdir().unwrap();
+        let options = uncached(directory.path(), flush);
+        let test = async {
+            let (shard, _) = open(&options).await;
+            let (mut random, mut bodies) = (fastrand::Rng::with_seed(1), Vec::new());
+            for _ in 0..1000 {
+                let (queue, body) = (random.u32(..2), vec![random.u8(..); random.usize(1..5000)]);
+                let appended = append(&shard, "t", queue, &body).await;
+                if random.u8(..4) == 0 {
+                    shard.committed(appended.batch).await.unwrap();
+                }
+                bodies.extend((queue == 0).then_some(body));
+            }
+            send(&shard, "last", 0, b"last").await;
+            let read = read_all(&shard, "t", 0).await;
+            assert!(read.iter().map(|(_offset, body)| body).eq(&bodies), "{flush:?}");
+            let stats = shard.stats();
+            assert_eq!(stats.read_cold + stats.read_hot, bodies.len() as u64);
+            assert!(stats.read_cold > 400, "{flush:?}");
+            assert!(
+                flush == FlushMode::Sync || stats.cold_cache_bytes == 0,
+                "a block was read"
+            );
+        };
+        runtime::core::run_here(&runtime::probe::probe(), test).unwrap();
+    }
+}
+
+#[test]
 fn a_corrupt_record_is_never_served_and_its_intact_neighbours_are() {
     let directory = tempfile::tempdir().unwrap();
     let options = uncached(directory.path(), FlushMode::Async);
