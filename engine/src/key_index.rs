@@ -167,7 +167,7 @@ fn hash(topic: &str, key: &str) -> u64 {
 }
 
 fn second(store_time_ms: i64) -> u32 {
-    u32::try_from(store_time_ms.div_euclid(1000).max(0)).unwrap_or(u32::MAX)
+    u32::try_from(u64::try_from(store_time_ms).unwrap_or(0) / 1000).unwrap_or(u32::MAX)
 }
 
 fn entry(topic: &str, key: &str, position: u64, store_time_ms: i64) -> KeyEntry {

@@ -403,6 +403,7 @@ impl ShardCount {
 
     /// Returns `None` unless `shards` is 1 to 128.
     #[must_use]
+    #[inline]
     pub fn new(shards: u8) -> Option<Self> {
         NonZeroU8::new(shards).filter(|n| n.get() <= SHARDS_MAX).map(Self)
     }

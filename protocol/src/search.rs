@@ -62,15 +62,21 @@ fn find(bytes: &[u8], mut from: usize, matches: impl Fn(u8x16) -> u8x16) -> Opti
 }
 
 /// Searches the last 16 bytes, and ignores those before `from`.
-#[inline(never)]
+#[inline(always)]
 fn find_near_end(bytes: &[u8], from: usize, matches: impl Fn(u8x16) -> u8x16) -> Option<usize> {
-    let lane = bytes.last_chunk().copied().unwrap_or_else(|| {
-        let mut padded = [0; LANE];
-        padded[LANE - bytes.len()..].copy_from_slice(bytes);
-        padded
-    });
-    let mask = matches(u8x16::new(lane)).to_bitmask() >> (LANE - (bytes.len() - from));
-    (mask != 0).then(|| from + mask.trailing_zeros() as usize)
+    let lane = bytes
+        .last_chunk()
+        .map_or_else(|| padded(bytes), |lane| u8x16::new(*lane));
+    let mask = matches(lane).to_bitmask() << bytes.len().wrapping_sub(from) >> LANE;
+    (mask != 0).then(|| from.wrapping_add(mask.trailing_zeros() as usize))
+}
+
+/// A lane that ends with `bytes`.
+#[inline(never)]
+fn padded(bytes: &[u8]) -> u8x16 {
+    let mut lane = [0; LANE];
+    lane[LANE - bytes.len()..].copy_from_slice(bytes);
+    u8x16::new(lane)
 }
 
 #[cfg(test)]

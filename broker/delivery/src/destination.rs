@@ -32,16 +32,22 @@ impl<'a> Destination<'a> {
     ///
     /// # Errors
     /// The configuration disables this type of message, or its delay exceeds the maximum.
+    #[inline]
     pub fn of(topic: &'a str, message: &Incoming, settings: &Settings) -> Result<Destination<'a>, Error> {
         if let Some(name) = topic.strip_prefix(topics::RETRY_PREFIX) {
             // A pop retry topic is named `%RETRY%group+topic`.
             let group = name.split_once('+').map_or(name, |(group, _topic)| group);
             return Ok(Destination::Retry(group));
         }
-        let timing = message.timing();
-        if timing.is_default() && !message.transaction_half() {
+        if message.timing().is_default() && !message.transaction_half() {
             return Ok(Destination::Queue);
         }
+        Destination::of_deferred(message, settings)
+    }
+
+    /// The destination of a half message, or of one with a timing property.
+    fn of_deferred(message: &Incoming, settings: &Settings) -> Result<Destination<'a>, Error> {
+        let timing = message.timing();
         let now_ms = runtime::wall_clock_ms();
         let due_ms = timing.due_ms(now_ms).filter(|&due_ms| due_ms > now_ms);
         if let Some(due_ms) = due_ms {

@@ -48,6 +48,15 @@ pub struct Place {
 }
 
 impl Incoming {
+    /// An instance with room for `size` bytes of properties.
+    #[must_use]
+    pub fn with_capacity(size: usize) -> Incoming {
+        Incoming {
+            stored: String::with_capacity(size),
+            ..Incoming::default()
+        }
+    }
+
     /// Parses the properties of a send request. Calls `make_unique_id` if the message has no unique ID.
     ///
     /// # Errors
@@ -121,22 +130,47 @@ impl Incoming {
     fn take_escaped(&mut self, raw: &str) -> Result<bool, Error> {
         for entry in properties::iter_escaped(raw) {
             let Some((name, value)) = entry else { return Ok(false) };
-            self.take(name, value)?;
+            if self.take(name, value, self.stored.len())? {
+                self.stored.push_str(name);
+                self.stored.push(properties::NAME_VALUE_SEPARATOR);
+                self.push_terminated(value);
+            }
         }
         Ok(true)
     }
 
     fn take_all(&mut self, sent: &str) -> Result<(), Error> {
-        for (name, value) in properties::iter(sent) {
-            self.take(name, value)?;
+        // Adjacent properties are copied together. The range includes the last separator, which `sent` may lack.
+        let mut kept = 0..0;
+        for (start, (name, value)) in properties::iter_with_starts(sent) {
+            if start != kept.end {
+                self.push_kept(sent, std::mem::replace(&mut kept, start..start));
+            }
+            if self.take(name, value, self.stored.len() + (start - kept.start))? {
+                kept.end = start + name.len() + value.len() + 2;
+            }
         }
+        self.push_kept(sent, kept);
         Ok(())
     }
 
     #[inline(always)]
-    fn take(&mut self, name: &str, value: &str) -> Result<(), Error> {
-        // The range that the value has in `stored`, if it is kept.
-        let start = self.stored.len() + name.len() + 1;
+    fn push_kept(&mut self, sent: &str, kept: Range<usize>) {
+        if !kept.is_empty() {
+            self.push_terminated(&sent[kept.start..kept.end - 1]);
+        }
+    }
+
+    #[inline(always)]
+    fn push_terminated(&mut self, text: &str) {
+        self.stored.push_str(text);
+        self.stored.push(properties::PROPERTY_SEPARATOR);
+    }
+
+    /// Parses a property. Returns whether the caller must store it, which it does at position `at`.
+    #[inline(always)]
+    fn take(&mut self, name: &str, value: &str, at: usize) -> Result<bool, Error> {
+        let start = at + name.len() + 1;
         let range = Some(start..start + value.len());
         match name {
             names::UNIQ_KEY => self.unique_id = range,
@@ -144,15 +178,15 @@ impl Incoming {
             names::LITE_TOPIC => self.lite_topic = range,
             names::WAIT => {
                 // As in Java, every value other than "true" is false.
-                self.wait = value.eq_ignore_ascii_case("true");
+                self.wait = value == "true" || value.eq_ignore_ascii_case("true");
                 if self.wait {
                     // The default is not stored with every message.
-                    return Ok(());
+                    return Ok(false);
                 }
             }
-            names::POP_CK | names::MSG_REGION | names::TRACE_ON | names::CLUSTER | KEPT_FROM => return Ok(()),
+            names::POP_CK | names::MSG_REGION | names::TRACE_ON | names::CLUSTER | KEPT_FROM => return Ok(false),
             // A message that is sent again still has the offset at which its LMQ consumer received it.
-            names::INNER_MULTI_QUEUE_OFFSET => return Ok(()),
+            names::INNER_MULTI_QUEUE_OFFSET => return Ok(false),
             names::TAGS => self.tag_hash = tag_hash(Some(value)),
             names::TRAN_MSG => self.transaction_half = value.eq_ignore_ascii_case("true"),
             names::DELAY
@@ -173,11 +207,7 @@ impl Incoming {
             names::INNER_MULTI_DISPATCH => self.lmqs = range,
             _ => {}
         }
-        self.stored.push_str(name);
-        self.stored.push(properties::NAME_VALUE_SEPARATOR);
-        self.stored.push_str(value);
-        self.stored.push(properties::PROPERTY_SEPARATOR);
-        Ok(())
+        Ok(true)
     }
 
     /// Locates the last message's values, so that they can be read after further calls of [`Incoming::read_next`].
@@ -194,6 +224,7 @@ impl Incoming {
 
     /// The properties to store for an earlier message.
     #[must_use]
+    #[inline]
     pub fn stored_at(&self, place: &Place) -> &str {
         self.text(Some(&place.stored))
     }
@@ -330,6 +361,7 @@ impl Timing {
 
     /// Whether the message has no timing property, which is the common case.
     #[must_use]
+    #[inline]
     pub(crate) fn is_default(&self) -> bool {
         *self == Timing::default()
     }
@@ -396,6 +428,32 @@ mod tests {
     #[test]
     fn the_lmq_offset_of_an_earlier_delivery_is_dropped() {
         assert_eq!(read("INNER_MULTI_QUEUE_OFFSET\u{1}7\u{2}").stored(), read("").stored());
+    }
+
+    #[test]
+    fn dropped_and_malformed_properties_do_not_move_the_values_of_the_others() {
+        let pieces = [
+            "KEYS\u{1}é",
+            "UNIQ_KEY\u{1}U\u{1}",
+            "WAIT\u{1}true",
+            "",
+            "a",
+            "b\u{1}",
+            "\u{1}c",
+            "d\u{1}e",
+        ];
+        for number in 0..pieces.len().pow(4) {
+            let sent = [0, 3, 6, 9].map(|shift| pieces[number >> shift & 7]).join("\u{2}");
+            let kept = properties::iter(&sent).filter(|(name, _value)| *name != names::WAIT);
+            let kept: String = kept.flat_map(|(name, value)| [name, "\u{1}", value, "\u{2}"]).collect();
+            let incoming = read(&sent);
+            assert!(incoming.stored().starts_with(&(kept + names::MSG_REGION)), "{sent:?}");
+            assert_eq!(incoming.keys().next(), properties::get(&sent, names::KEYS));
+            assert_eq!(
+                incoming.unique_id(),
+                properties::get(&sent, names::UNIQ_KEY).unwrap_or("MADE")
+            );
+        }
     }
 
     #[test]

@@ -302,7 +302,8 @@ impl SendRequest<'_> {
         {
             return Err(Error::MessageIllegal("a batch cannot have a delay level".to_owned()));
         }
-        let mut incoming = Incoming::default();
+        let added = self.settings.added_properties.as_str().len();
+        let mut incoming = Incoming::with_capacity(items.iter().map(|item| item.properties.len() + 1 + added).sum());
         let mut places = Vec::with_capacity(items.len());
         for item in &items {
             self.read_batch_item(&mut incoming, &item.properties, topic)?;

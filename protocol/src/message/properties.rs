@@ -168,6 +168,12 @@ names! {
 /// Iterates over names and values, in order.
 #[inline]
 pub fn iter(properties: &str) -> impl Iterator<Item = (&str, &str)> {
+    iter_with_starts(properties).map(|(_start, entry)| entry)
+}
+
+/// Like [`iter`], with the position of each name.
+#[inline]
+pub fn iter_with_starts(properties: &str) -> impl Iterator<Item = (usize, (&str, &str))> {
     const SEPARATORS: [u8; 2] = [NAME_VALUE_SEPARATOR as u8, PROPERTY_SEPARATOR as u8];
     let (bytes, mut next) = (properties.as_bytes(), 0);
     std::iter::from_fn(
@@ -178,7 +184,10 @@ pub fn iter(properties: &str) -> impl Iterator<Item = (&str, &str)> {
                 let end = search::byte(bytes, name_end, PROPERTY_SEPARATOR as u8).unwrap_or(bytes.len());
                 next = end + 1;
                 if start < name_end && name_end + 1 < end {
-                    return properties.get(start..name_end).zip(properties.get(name_end + 1..end));
+                    return Some((
+                        start,
+                        (properties.get(start..name_end)?, properties.get(name_end + 1..end)?),
+                    ));
                 }
             }
             None

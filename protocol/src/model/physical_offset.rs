@@ -74,6 +74,7 @@ impl OffsetForm {
     /// If the position exceeds [`PhysicalOffset::POSITION_MAX`]. No log grows that large, so this is a bug in the
     /// caller.
     #[must_use]
+    #[inline]
     pub const fn offset(self, shard: ShardId, position: u64) -> PhysicalOffset {
         assert!(
             position <= PhysicalOffset::POSITION_MAX,
@@ -93,6 +94,7 @@ impl OffsetForm {
 
     /// The byte position in the shard's commitlog.
     #[must_use]
+    #[inline]
     pub const fn position(self, offset: PhysicalOffset) -> u64 {
         let higher = (offset.0 >> (self.shard_at + self.shard_bits)) << self.shard_at;
         higher | (offset.0 & !(u64::MAX << self.shard_at))
