@@ -43,7 +43,7 @@ pub const TABLES_UNLOADED: &str = "config/import-unfinished";
 /// In a shard's directory: names the shared memory of a killed broker of 0.1.0, or is a link that stops 0.1.x.
 pub const CRASH_MEMORY: &str = "crash-memory";
 /// In a shard's directory: all metadata must be fetched from the master again.
-pub(crate) const METADATA_WANTED: &str = "metadata-wanted";
+pub const METADATA_WANTED: &str = "metadata-wanted";
 /// With [`METADATA_WANTED`]: the metadata was lost with the checkpoints. An operator accepts that by deleting this file.
 pub(crate) const METADATA_LOST: &str = "metadata-lost";
 

@@ -22,6 +22,7 @@ use super::quarantine::Quarantine;
 use super::walk::{Batch, CorruptRange, LogWalk, Step};
 use engine::archive::is_restore_gap;
 use engine::inspect::{Checkpoint, Manifest, Metadata, RecordKind, deletion_of, key_entries_of, next_offset_of};
+use engine::store_files::METADATA_WANTED;
 use engine::{in_consume_queue, tag_hash_of};
 use protocol::message::record::RecordView;
 use protocol::message::waiting;
@@ -113,6 +114,7 @@ pub fn verify_shard(files: &StoreFiles, shard: ShardId, watcher: &mut dyn Watche
         seen: BTreeMap::new(),
         corruption: Vec::new(),
         rebuilt_from: 0,
+        truncated_from: u64::MAX,
         covered: Covered::default(),
         key_sums: KeySums::default(),
         quarantine: Quarantine::read(files.root())?,
@@ -129,6 +131,11 @@ pub fn verify_shard(files: &StoreFiles, shard: ShardId, watcher: &mut dyn Watche
     verify.key_sums = KeySums::new(&verify.covered, walk.position());
     verify.log(&mut walk, checkpoint.as_ref())?;
     verify.corrupt_marks(checkpoint.as_ref())?;
+    // A slave creates this marker before it truncates its log. The consume queues follow when the shard is reopened.
+    let is_marked = read_if_exists(&files.shard_dir(shard).join(METADATA_WANTED))?.is_some();
+    if is_marked && checkpoint.as_ref().is_none_or(|checkpoint| !checkpoint.clean) {
+        verify.truncated_from = verify.counts.end;
+    }
     if let Some(manifest) = manifest {
         verify.consume_queues(&manifest, &mut walk)?;
     }
@@ -145,6 +152,8 @@ struct Verify<'a> {
     corruption: Vec<CorruptRange>,
     /// Messages below this position must have entries in the consume queue pages.
     rebuilt_from: u64,
+    /// The next start removes what the consume queues have from this position on.
+    truncated_from: u64,
     /// The positions whose messages must be in the key index.
     covered: Covered,
     key_sums: KeySums,

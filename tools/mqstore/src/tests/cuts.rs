@@ -14,6 +14,8 @@ fn truncated() -> (TestStore, PathBuf) {
         for number in 0..200_u32 {
             send(&shard, "Late", number % 2, format!("{number:0700}").as_bytes()).await;
         }
+        let deletion = shard.delete_queues("Orders").unwrap();
+        shard.committed(deletion).await.unwrap();
         shard.close().await.unwrap();
         drop(shard);
         let options = StoreOptions {
@@ -49,6 +51,19 @@ fn a_cut_file_is_listed_and_holds_every_truncated_message_in_order() {
         ..Filter::default()
     };
     assert_eq!(run(resend(&file, &second_half, None)).unwrap().sent["Late"], 100);
+}
+
+#[test]
+fn a_store_verifies_before_its_indexes_follow_a_truncation() {
+    let (store, _path) = truncated();
+    assert_eq!(store.verify().1, []);
+    fs::remove_file(store.path("metadata-wanted")).unwrap();
+    let unexplained = store.verify().1;
+    assert!(
+        unexplained
+            .iter()
+            .any(|finding| finding.reason.contains("beyond the end of the log"))
+    );
 }
 
 #[test]

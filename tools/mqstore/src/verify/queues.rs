@@ -158,6 +158,7 @@ impl Verify<'_> {
         self.counts.pages += 1;
         for run in page.runs() {
             match &run.content {
+                RunContent::Deleted { position, .. } if *position >= self.truncated_from => {}
                 RunContent::Deleted { queue_alone, .. } => {
                     forget(in_pages, run.topic, queue_alone.then_some(run.queue_id));
                 }
@@ -185,7 +186,7 @@ impl Verify<'_> {
     /// Whether a position is retained and not known to be corrupt.
     fn is_kept(&self, position: u64) -> bool {
         let is_corrupt = |range: &CorruptRange| (range.from..range.to).contains(&position);
-        position >= self.counts.min && !self.corruption.iter().any(is_corrupt)
+        (self.counts.min..self.truncated_from).contains(&position) && !self.corruption.iter().any(is_corrupt)
     }
 
     fn entry(
