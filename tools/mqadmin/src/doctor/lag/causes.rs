@@ -243,6 +243,10 @@ impl<'a> Group<'a> {
             _ if report.is_limited => None,
             // Such a queue can be assigned to a client that does not subscribe to its topic.
             _ if is_disputed && queue.in_flight == 0 => None,
+            // A client that discards the messages for another client's tags commits no offset, although it works.
+            _ if is_disputed && live.is_some_and(|one| !one.is_pop) => self
+                .obstacle(report, queue)
+                .filter(|cause| !matches!(cause, Cause::StuckClient | Cause::SlowConsumption)),
             _ => self.obstacle(report, queue),
         };
         let suspect = subscribers.idle.filter(|_client| cause == Some(Cause::StuckClient));

@@ -243,6 +243,15 @@ fn differing_topics_or_filters_are_found_even_without_lag() {
 }
 
 #[test]
+fn a_client_that_receives_only_the_tags_of_another_is_not_stuck() {
+    let mut report = report(&["x"], [stalled("x")]);
+    assert!(report.backlog.queues[0].in_flight > 0);
+    assert_eq!(causes(&report), [Some(StuckClient)]);
+    report.backlog.members.insert("y".to_owned(), member("T", "A"));
+    assert_eq!(causes(&report), [Some(SubscriptionsDiffer)]);
+}
+
+#[test]
 fn no_client_is_blamed_for_the_state_of_a_broker() {
     let with = |change: fn(&mut Report)| {
         let mut report = report(&["x"], [stalled("gone")]);
