@@ -461,6 +461,12 @@ pub fn java_hash(text: &str) -> i32 {
     ascii.unwrap_or_else(|| text.encode_utf16().fold(0, add))
 }
 
+/// Java's `String.trim`. Unlike [`str::trim`], it keeps spaces such as U+3000, which can be part of a tag or key.
+#[must_use]
+pub fn java_trim(text: &str) -> &str {
+    text.trim_matches(|char| char <= ' ')
+}
+
 /// Tag hash of a consume queue entry: Java's hash of the tag, sign-extended; 0 without a tag.
 #[must_use]
 pub fn tag_hash(tag: Option<&str>) -> i64 {

@@ -12,6 +12,7 @@ pub use tags::Tags;
 use protocol::body::subscription::{self, SQL92, SubscriptionData, SubscriptionError};
 use protocol::message::properties::names::RETRY_TOPIC;
 use protocol::message::record::RecordView;
+use protocol::model::java_trim;
 use std::sync::Arc;
 
 /// Selects the messages that a consumer receives.
@@ -60,7 +61,7 @@ impl Filter {
     /// The type is unknown, or the expression is invalid.
     pub fn parse(expression_type: &str, expression: &str) -> Result<Filter, Error> {
         if subscription::is_tag_type(expression_type) {
-            return Ok(Filter::of_tags(Tags::of_expression(expression.trim())?));
+            return Ok(Filter::of_tags(Tags::of_expression(java_trim(expression))?));
         }
         if expression_type != SQL92 {
             return Err(Error::UnknownType(expression_type.to_owned()));

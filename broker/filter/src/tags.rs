@@ -1,7 +1,7 @@
 //! Filters by tag.
 
 use protocol::body::subscription::{ALL, SubscriptionData, SubscriptionError, tags};
-use protocol::model::java_hash;
+use protocol::model::{java_hash, java_trim};
 
 /// The Java hash codes of the subscribed tags, in ascending order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,8 +20,8 @@ impl Tags {
     /// Collects the tags of a subscription. An empty result matches all messages. Uses the expression as well as the
     /// client's hashes, because some clients hash tags, or `*`, without trimming whitespace.
     pub(crate) fn of_subscription(data: &SubscriptionData) -> Tags {
-        let expression = data.sub_string.trim();
-        if expression.is_empty() || expression == ALL {
+        let expression = java_trim(&data.sub_string);
+        if expression.is_empty() || expression.trim() == ALL {
             return Tags::of(Vec::new());
         }
         let mut hashes: Vec<i32> = data.code_set.iter().copied().collect();
@@ -68,6 +68,20 @@ mod tests {
         );
         assert!(!filter.wants_tag(tag_hash(Some("TagC"))) && !filter.wants_tag(tag_hash(None)));
         assert!(!filter.reads_properties());
+    }
+
+    #[test]
+    fn spaces_that_java_does_not_trim_are_part_of_a_tag() {
+        for tag in ["A\u{3000}", "\u{a0}A", "\u{3000}"] {
+            for expression in [tag.to_owned(), format!("B ||\t{tag} || C")] {
+                let data = SubscriptionData::of_tags("t", &expression).unwrap();
+                assert!(data.tags_set.contains(tag), "{expression:?}");
+                for filter in [Filter::parse("TAG", &expression).unwrap(), Filter::of(&data).unwrap()] {
+                    assert!(filter.wants_tag(tag_hash(Some(tag))), "{expression:?}");
+                    assert!(!filter.wants_tag(tag_hash(Some("A"))), "{expression:?}");
+                }
+            }
+        }
     }
 
     /// If only one of the two paths trimmed whitespace, a consumer would receive none of its subscribed messages.

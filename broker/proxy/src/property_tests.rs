@@ -17,6 +17,7 @@ use prost::Message as _;
 use protocol::lite_topic;
 use protocol::message::properties::{self, names};
 use protocol::message::receipt::{PopTexts, PopTopic, ReceiptHandle};
+use protocol::model::java_trim;
 
 pub(crate) fn config() -> ProptestConfig {
     ProptestConfig {
@@ -160,9 +161,9 @@ proptest! {
     fn an_expression_is_forwarded_unchanged(kind: i32, expression in text(), size: i32) {
         match subscription_of("T", Some(&FilterExpression { kind, expression: expression.clone() })) {
             Ok(sent) if sent.expression_type == "SQL92" => prop_assert_eq!(sent.sub_string, expression),
-            Ok(sent) if expression.trim().is_empty() => prop_assert_eq!(sent.sub_string, "*"),
-            Ok(sent) => prop_assert_eq!(sent.sub_string, expression.trim()),
-            Err(_no_tag) => prop_assert!(expression.trim().chars().all(|letter| letter == '|')),
+            Ok(sent) if java_trim(&expression).is_empty() => prop_assert_eq!(sent.sub_string, "*"),
+            Ok(sent) => prop_assert_eq!(sent.sub_string, java_trim(&expression)),
+            Err(_no_tag) => prop_assert!(java_trim(&expression).chars().all(|letter| letter == '|')),
         }
         prop_assert!(batch_of(size).is_ok_and(|size| (1..=32).contains(&size)) || size <= 0);
     }

@@ -5,6 +5,7 @@ use crate::wire::{Code, FilterExpression, FilterType};
 use protocol::body::subscription::{ALL, SQL92, SubscriptionData};
 use protocol::message::properties::names;
 use protocol::message::record::RecordView;
+use protocol::model::java_trim;
 
 /// Converts a filter. SQL92 expressions are validated by the broker.
 pub(crate) fn subscription_of(topic: &str, filter: Option<&FilterExpression>) -> Outcome<SubscriptionData> {
@@ -16,7 +17,7 @@ pub(crate) fn subscription_of(topic: &str, filter: Option<&FilterExpression>) ->
             ..SubscriptionData::default()
         });
     }
-    let expression = filter.map_or(ALL, |filter| filter.expression.trim());
+    let expression = filter.map_or(ALL, |filter| java_trim(&filter.expression));
     SubscriptionData::of_tags(topic, expression)
         .map_err(|error| Refusal::new(Code::IllegalFilterExpression, error.to_string()))
 }

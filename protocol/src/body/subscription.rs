@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::java_hash;
+use crate::model::{java_hash, java_trim};
 
 /// The expression that matches every message.
 pub const ALL: &str = "*";
@@ -69,7 +69,7 @@ pub fn tags(expression: &str) -> Result<impl Iterator<Item = &str>, Subscription
             expression: expression.to_owned(),
         });
     }
-    Ok(expression.split("||").map(str::trim).filter(|tag| !tag.is_empty()))
+    Ok(expression.split("||").map(java_trim).filter(|tag| !tag.is_empty()))
 }
 
 impl SubscriptionData {

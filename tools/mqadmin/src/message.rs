@@ -5,6 +5,7 @@ use super::error::Error;
 use super::registry::{Entry, Run};
 use clap::{ArgAction, Args};
 use client::{Message, Producer, RouteQueue, SendResult};
+use protocol::model::java_trim;
 use serde_json::json;
 use std::io::Write;
 
@@ -48,12 +49,12 @@ impl Run for SendMessage {
             let fix = "omit -m, or send from a client with message tracing enabled";
             return Err(Error::other("mqadmin does not send message traces", fix));
         }
-        let mut message = Message::new(self.topic.trim(), self.body.trim().to_owned());
+        let mut message = Message::new(self.topic.trim(), java_trim(&self.body).to_owned());
         if let Some(tags) = &self.tags {
-            message = message.tag(tags.trim());
+            message = message.tag(java_trim(tags));
         }
         if let Some(keys) = &self.key {
-            message = message.keys(keys.trim());
+            message = message.keys(java_trim(keys));
         }
         let place = self.broker.as_ref().map(|broker_name| Place {
             broker_name: broker_name.trim().to_owned(),

@@ -13,6 +13,7 @@ use protocol::body::heartbeat::{ConsumeType, MessageModel};
 use protocol::body::subscription::ALL;
 use protocol::message::properties::{self, names};
 use protocol::message::sys_flag;
+use protocol::model::java_trim;
 use protocol::response_code::ResponseCode;
 use serde_json::json;
 use std::io::Write;
@@ -201,7 +202,7 @@ impl Run for QueryMsgByKey {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let query = KeyQuery {
             topic: self.topic.trim().to_owned(),
-            key: self.key.trim().to_owned(),
+            key: java_trim(&self.key).to_owned(),
             by_unique_id: false,
             max: self.max,
             begin: self.begin,

@@ -70,7 +70,7 @@ fn long(text: &str) -> Result<i64, Incomparable> {
 
 /// Parses a number like Java's `Double.valueOf`, but does not support hexadecimal numbers.
 pub(super) fn double(text: &str) -> Result<f64, Incomparable> {
-    let text = text.trim_matches(|char| char <= ' ');
+    let text = protocol::model::java_trim(text);
     let (sign, digits) = match text.as_bytes().first() {
         Some(b'-') => (-1.0, &text[1..]),
         Some(b'+') => (1.0, &text[1..]),

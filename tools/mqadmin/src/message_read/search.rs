@@ -12,6 +12,7 @@ use clap::{ArgAction, Args};
 use client::ReceivedMessage;
 use protocol::message::id::OffsetMessageId;
 use protocol::message::properties::names;
+use protocol::model::java_trim;
 use runtime::Instant;
 use serde_json::{Value, json};
 use std::io::Write;
@@ -46,7 +47,7 @@ impl Selection {
         cursor: Option<Place>,
     ) -> Result<Merge, Error> {
         let query = Query {
-            key: key.or(self.key.as_deref()).map(|key| key.trim().to_owned()),
+            key: key.or(self.key.as_deref()).map(|key| java_trim(key).to_owned()),
             queues: None,
             store_time_ms: self.begin.unwrap_or(0)..self.end.unwrap_or(i64::MAX),
             cursor,
@@ -209,5 +210,5 @@ pub(super) fn print_rows(
 /// Whether a message has one of the tags of an expression such as `A || B`.
 pub(super) fn has_tag(message: &ReceivedMessage, expression: &str) -> bool {
     let tag = message.property(names::TAGS);
-    matches!(expression.trim(), "" | "*") || expression.split("||").any(|wanted| Some(wanted.trim()) == tag)
+    matches!(java_trim(expression), "" | "*") || expression.split("||").any(|wanted| Some(java_trim(wanted)) == tag)
 }
