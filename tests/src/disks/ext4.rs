@@ -65,6 +65,10 @@ impl Ext4 {
         if std::mem::take(&mut self.mounted) {
             let outcome = until_released("umount", &[text(&self.at)]);
             outcome.unwrap_or_else(|problem| panic!("{problem}"));
+            // The mount namespace of a concurrent test can have a copy of the mount, and the next mount would then
+            // reuse the old, possibly failed file system. Removing the mount point detaches all copies.
+            let renewed = std::fs::remove_dir(&self.at).and_then(|()| std::fs::create_dir(&self.at));
+            renewed.unwrap_or_else(|error| panic!("failed to recreate {}: {error}", self.at.display()));
         }
     }
 
