@@ -11,10 +11,11 @@ use tests::servers_on_hosts::name_servers;
 const LIMIT: Duration = Duration::from_secs(150);
 
 #[test]
-#[ignore = "long: the brokers of each server forward for 40 s"]
+#[ignore = "long: the brokers of each server forward for 70 s"]
 fn stopping_each_server_in_turn_fails_no_send() {
     let mut cluster = Cluster::new(Programs::Current).unwrap_or_else(|why| skip::because(&why));
-    cluster.broker_keys = "enableShutdownGracefully=true\n";
+    // A client that turns to the stopped name server misses one route refresh.
+    cluster.broker_keys = "enableShutdownGracefully=true\nshutdownWaitTimeSeconds=70\n";
     cluster.start();
     cluster.await_in_sync();
     for command in [
