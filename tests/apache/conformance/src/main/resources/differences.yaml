@@ -12,7 +12,7 @@
 
 intended:
   - subject: Pull size
-    ringmq: As requested, up to 1,024 messages and 1 MiB by default. `maxMsgBytes` applies.
+    ringmq: As requested, up to 800 messages and, by default, 1 MiB. `maxMsgBytes` applies.
     apache: At most 32 messages by default. `maxMsgBytes` is ignored.
     reason: Larger pulls need fewer requests.
     rules:
