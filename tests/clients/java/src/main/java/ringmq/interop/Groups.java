@@ -43,7 +43,7 @@ final class Groups {
         DefaultMQProducer producer = w.producer();
         String group = producer.getProducerGroup();
         sendNumbered(producer, topic, "m", 1);
-        producer.getDefaultMQProducerImpl().getMqClientFactory().sendHeartbeatToAllBrokerWithLock();
+        World.register(producer);
         ProducerConnection there = w.cluster.admin.examineProducerConnectionInfo(group, topic);
         Check.equal(1, there.getConnectionSet().size(), "connections");
         Connection connection = there.getConnectionSet().iterator().next();

@@ -132,7 +132,7 @@ public final class Mqadmin {
             return world.cluster.admin.examineConsumeStats(group, topic).getOffsetTable().values().stream()
                 .mapToLong(offset -> offset.getConsumerOffset()).sum() == 8;
         });
-        producer.getDefaultMQProducerImpl().getMqClientFactory().sendHeartbeatToAllBrokerWithLock();
+        World.register(producer);
         values.put("namesrv", world.cluster.namesrv);
         values.put("cluster", world.cluster.broker.getCluster());
         values.put("broker", world.brokerAddr());

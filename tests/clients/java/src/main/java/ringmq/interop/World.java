@@ -186,6 +186,11 @@ final class World implements AutoCloseable {
         endings.add(producer::shutdown);
     }
 
+    /** Sends a heartbeat. The client skips one while its periodic heartbeat is in flight. */
+    static void register(DefaultMQProducer producer) throws Exception {
+        Check.eventually(10_000, () -> "a heartbeat", producer.getDefaultMQProducerImpl().getMqClientFactory()::sendHeartbeatToAllBrokerWithLock);
+    }
+
     /** A push consumer that starts at the first message and adds every message to {@code into}. It is not started. */
     DefaultMQPushConsumer pushConsumer(String group, Collection<MessageExt> into) {
         DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(group, hook());
