@@ -16,7 +16,6 @@ use protocol::header::offset::{
 use protocol::header::pull::{PullHeader, PullResponse, pull_flag};
 use protocol::message::properties::names;
 use protocol::message::record::{RecordError, RecordView, Records};
-use protocol::model::java_trim;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::{Connection, Invocation, RequestError};
@@ -76,8 +75,7 @@ impl PullResult {
     /// Drops messages whose tag does not match the expression. Brokers compare only tag hashes, so they can return
     /// false positives.
     fn retain_tags(&mut self, expression: &str) {
-        let expression = java_trim(expression);
-        if expression == subscription::ALL {
+        if subscription::matches_all(expression) {
             return;
         }
         let wanted: Vec<&str> = subscription::tags(expression).into_iter().flatten().collect();

@@ -1,6 +1,6 @@
 //! Filters by tag.
 
-use protocol::body::subscription::{ALL, SubscriptionData, SubscriptionError, tags};
+use protocol::body::subscription::{SubscriptionData, SubscriptionError, matches_all, tags};
 use protocol::model::{java_hash, java_trim};
 
 /// The Java hash codes of the subscribed tags, in ascending order.
@@ -10,8 +10,7 @@ pub struct Tags(Box<[i32]>);
 impl Tags {
     /// Parses a tag expression. An empty result matches all messages.
     pub(crate) fn of_expression(expression: &str) -> Result<Tags, SubscriptionError> {
-        // Some clients send `*` with surrounding whitespace.
-        if expression.is_empty() || expression.trim() == ALL {
+        if matches_all(expression) {
             return Ok(Tags::of(Vec::new()));
         }
         Ok(Tags::of(tags(expression)?.map(java_hash).collect()))
@@ -21,7 +20,7 @@ impl Tags {
     /// client's hashes, because some clients hash tags, or `*`, without trimming whitespace.
     pub(crate) fn of_subscription(data: &SubscriptionData) -> Tags {
         let expression = java_trim(&data.sub_string);
-        if expression.is_empty() || expression.trim() == ALL {
+        if matches_all(expression) {
             return Tags::of(Vec::new());
         }
         let mut hashes: Vec<i32> = data.code_set.iter().copied().collect();
@@ -87,7 +86,7 @@ mod tests {
     /// If only one of the two paths trimmed whitespace, a consumer would receive none of its subscribed messages.
     #[test]
     fn a_padded_star_matches_all_in_pulls_and_heartbeats() {
-        for expression in ["*", "", "* ", "*\u{b}", " *"] {
+        for expression in ["*", "", "* ", "*\u{b}", " *", "*\u{1}", "*\u{3000}"] {
             assert!(
                 matches!(Filter::parse("", expression), Ok(Filter::All)),
                 "{expression:?}"

@@ -2,7 +2,7 @@
 
 use crate::refusal::{Outcome, Refusal};
 use crate::wire::{Code, FilterExpression, FilterType};
-use protocol::body::subscription::{ALL, SQL92, SubscriptionData};
+use protocol::body::subscription::{ALL, SQL92, SubscriptionData, matches_all};
 use protocol::message::properties::names;
 use protocol::message::record::RecordView;
 use protocol::model::java_trim;
@@ -25,5 +25,7 @@ pub(crate) fn subscription_of(topic: &str, filter: Option<&FilterExpression>) ->
 /// Whether a record has one of the subscribed tags. Brokers compare only hashes, and gRPC clients do not filter.
 pub(crate) fn has_wanted_tag(subscription: &SubscriptionData, record: &RecordView<'_>) -> bool {
     let tags = &subscription.tags_set;
-    tags.is_empty() || record.property(names::TAGS).is_some_and(|tag| tags.contains(tag))
+    tags.is_empty()
+        || matches_all(&subscription.sub_string)
+        || record.property(names::TAGS).is_some_and(|tag| tags.contains(tag))
 }

@@ -178,6 +178,19 @@ fn a_tag_with_the_same_hash_is_neither_received_nor_pulled() {
     assert_eq!(client.call("PullMessage", &pull).bodies(), ["Aa"]);
 }
 
+#[test]
+fn a_padded_star_receives_every_tag() {
+    let cluster = Cluster::new("");
+    cluster.set_group("g", true, 16);
+    let client = cluster.client("c", 0);
+    for expression in [" * ", "*\u{3000}"] {
+        cluster.world.send_with("T", 0, "TAGS\u{1}A\u{2}", b"tagged");
+        let received = client.finish(client.start_receive("g", expression, 8, Duration::from_secs(5)));
+        assert_eq!(received.bodies(), ["tagged"], "{expression:?}");
+        client.acknowledge("g", &received);
+    }
+}
+
 fn consumers(world: &World) -> ConsumerConnection {
     let response = world.request(
         RequestCode::GET_CONSUMER_CONNECTION_LIST,

@@ -59,6 +59,15 @@ pub fn is_tag_type(expression_type: &str) -> bool {
     expression_type.is_empty() || expression_type == TAG
 }
 
+/// Whether a tag expression matches every message. Some clients send `*` with surrounding whitespace.
+#[must_use]
+pub fn matches_all(expression: &str) -> bool {
+    expression == ALL || {
+        let expression = java_trim(expression);
+        expression.is_empty() || expression.trim() == ALL
+    }
+}
+
 /// Splits a tag expression at `||` and trims each tag.
 ///
 /// # Errors

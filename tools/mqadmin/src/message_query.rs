@@ -10,7 +10,7 @@ use super::registry::{Entry, Run};
 use clap::{ArgAction, Args};
 use client::{Admin, KeyQuery, Message, Producer, ReceivedMessage};
 use protocol::body::heartbeat::{ConsumeType, MessageModel};
-use protocol::body::subscription::ALL;
+use protocol::body::subscription::matches_all;
 use protocol::message::properties::{self, names};
 use protocol::message::sys_flag;
 use protocol::model::java_trim;
@@ -495,7 +495,7 @@ async fn track(admin: &Admin, home: &str, group: &str, message: &ReceivedMessage
         .any(|(queue, offset)| queue.queue_id == message.queue_id && offset.consumer_offset > message.queue_offset);
     let wanted = connection.subscription_table.get(&message.topic).is_none_or(|data| {
         let tags = &data.tags_set;
-        data.sub_string == ALL || tags.is_empty() || message.tag().is_some_and(|tag| tags.contains(tag))
+        matches_all(&data.sub_string) || tags.is_empty() || message.tag().is_some_and(|tag| tags.contains(tag))
     });
     Ok(match (is_past, wanted) {
         (true, true) => "CONSUMED",

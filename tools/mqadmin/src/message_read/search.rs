@@ -10,6 +10,7 @@ use crate::registry::Run;
 use crate::time_text::{local_with_millis, parse};
 use clap::{ArgAction, Args};
 use client::ReceivedMessage;
+use protocol::body::subscription::{matches_all, tags};
 use protocol::message::id::OffsetMessageId;
 use protocol::message::properties::names;
 use protocol::model::java_trim;
@@ -210,5 +211,5 @@ pub(super) fn print_rows(
 /// Whether a message has one of the tags of an expression such as `A || B`.
 pub(super) fn has_tag(message: &ReceivedMessage, expression: &str) -> bool {
     let tag = message.property(names::TAGS);
-    matches!(java_trim(expression), "" | "*") || expression.split("||").any(|wanted| Some(java_trim(wanted)) == tag)
+    matches_all(expression) || tags(expression).is_ok_and(|mut tags| tags.any(|wanted| Some(wanted) == tag))
 }

@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::message_text;
 use crate::registry::Run;
 use clap::Args;
-use protocol::model::java_trim;
+use protocol::body::subscription::matches_all;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -115,7 +115,7 @@ impl Tail {
         }
         // Short backlogs come first, so that the others get the part of the budget that they leave.
         reads.sort_by_key(|(_replica, _queue_id, offsets)| offsets.end - offsets.start);
-        let is_filtered = !matches!(java_trim(&self.expression), "" | "*");
+        let is_filtered = !matches_all(&self.expression);
         let mut budget = i64::from(self.limit) * if is_filtered { FILTERED_FACTOR } else { 1 };
         let mut planned = Vec::new();
         for (done, (replica, queue_id, offsets)) in reads.iter().enumerate() {
