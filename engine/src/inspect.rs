@@ -14,6 +14,7 @@ pub use crate::key_index::inspect::{
 pub use crate::log::batch_scan::{BatchScan, InvalidBatch, last_not_zero, records_in, seals_in};
 use crate::log::control_record as control;
 pub use crate::log::control_record::{RecordKind, Seal, own_offset};
+use crate::metadata_markers::Completeness;
 pub use crate::queue_floors::salvage::FloorSalvage;
 use crate::{MetaRecord, StoreIdentity, checkpoint, store};
 use protocol::message::record::RecordView;
@@ -63,6 +64,12 @@ impl Description {
     pub fn decode(text: &[u8]) -> Result<Description, String> {
         store::inspect(text)
     }
+}
+
+/// Whether the contents of a shard's `metadata-wanted` file show that it has since become a master.
+#[must_use]
+pub fn is_metadata_loss_accepted(marker: &[u8]) -> bool {
+    Completeness::of(Some(marker), false) == Completeness::Accepted
 }
 
 /// The number of acknowledged but unwritten bytes that a killed broker of an earlier release left in shared memory.

@@ -21,7 +21,9 @@ use super::key_sums::{Covered, KeySums};
 use super::quarantine::Quarantine;
 use super::walk::{Batch, CorruptRange, LogWalk, Step};
 use engine::archive::is_restore_gap;
-use engine::inspect::{Checkpoint, Manifest, Metadata, RecordKind, deletion_of, key_entries_of, next_offset_of};
+use engine::inspect::{
+    Checkpoint, Manifest, Metadata, RecordKind, deletion_of, is_metadata_loss_accepted, key_entries_of, next_offset_of,
+};
 use engine::store_files::METADATA_WANTED;
 use engine::{in_consume_queue, tag_hash_of};
 use protocol::message::record::RecordView;
@@ -132,7 +134,8 @@ pub fn verify_shard(files: &StoreFiles, shard: ShardId, watcher: &mut dyn Watche
     verify.log(&mut walk, checkpoint.as_ref())?;
     verify.corrupt_marks(checkpoint.as_ref())?;
     // A slave creates this marker before it truncates its log. The consume queues follow when the shard is reopened.
-    let is_marked = read_if_exists(&files.shard_dir(shard).join(METADATA_WANTED))?.is_some();
+    let marker = read_if_exists(&files.shard_dir(shard).join(METADATA_WANTED))?;
+    let is_marked = marker.is_some_and(|marker| !is_metadata_loss_accepted(&marker));
     if is_marked && checkpoint.as_ref().is_none_or(|checkpoint| !checkpoint.clean) {
         verify.truncated_from = verify.counts.end;
     }

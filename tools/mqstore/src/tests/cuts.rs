@@ -57,8 +57,10 @@ fn a_cut_file_is_listed_and_holds_every_truncated_message_in_order() {
 fn a_store_verifies_before_its_indexes_follow_a_truncation() {
     let (store, _path) = truncated();
     assert_eq!(store.verify().1, []);
-    fs::remove_file(store.path("metadata-wanted")).unwrap();
+    fs::write(store.path("metadata-wanted"), "accepted\n").unwrap();
     let unexplained = store.verify().1;
+    fs::remove_file(store.path("metadata-wanted")).unwrap();
+    assert_eq!(store.verify().1, unexplained);
     assert!(
         unexplained
             .iter()
