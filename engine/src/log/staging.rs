@@ -287,7 +287,7 @@ impl Staging {
         *place.expect("a decoded record contains a physical offset") = physical_offset.to_wire().to_be_bytes();
         self.note_record();
         if let Some(arrival) = arrival(physical_offset) {
-            self.open.arrivals.push(arrival, crc32fast::hash(&self.block[start..]));
+            self.open.arrivals.push(arrival, checksum::of(&self.block[start..]));
         }
         position
     }
