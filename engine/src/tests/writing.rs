@@ -555,10 +555,19 @@ fn print_timings() {
 
 #[test]
 fn a_producer_that_outruns_segment_allocation_is_slowed_and_not_refused() {
+    outrun_allocation(1 << 19);
+}
+
+#[test]
+fn a_producer_is_also_slowed_if_segments_are_smaller_than_the_write_buffer() {
+    outrun_allocation(64 << 20);
+}
+
+fn outrun_allocation(staged_bytes_max: usize) {
     let directory = tempfile::tempdir().unwrap();
     let options = StoreOptions {
         segment_size: 1 << 20,
-        staged_bytes_max: 1 << 19,
+        staged_bytes_max,
         ..options(directory.path())
     };
     run(async {

@@ -103,12 +103,7 @@ impl Writer {
             self.allocation.requested.notify_one();
         }
         let staged_max = self.log.options().staged_bytes_max as u64;
-        let room = match self.log.layout().allocation_step() {
-            Some(step) => staged_max.min(step / 2),
-            // This much space may never be allocated ahead.
-            None if staged_max > self.log.layout().segment_size() => return,
-            None => staged_max,
-        };
+        let room = staged_max.min(self.space_ahead() / 2);
         let is_late =
             || self.end() + room > self.allocation.prepared.get() && self.allocation.failure.borrow().is_none();
         while is_late() && !self.log.stopping() {
@@ -130,12 +125,19 @@ impl Writer {
         Ok(())
     }
 
+    /// The least space that is allocated after the log's end once allocation has caught up.
+    fn space_ahead(&self) -> u64 {
+        let segment_size = self.log.layout().segment_size();
+        let whole_segments = AHEAD.clamp(segment_size, SEGMENTS_AHEAD_MAX * segment_size);
+        self.log.layout().allocation_step().unwrap_or(whole_segments)
+    }
+
     /// The position up to which space should be allocated.
     fn allocation_target(&self) -> u64 {
-        let (end, segment_size) = (self.end(), self.log.layout().segment_size());
+        let end = self.end();
         match self.log.layout().allocation_step() {
             Some(step) => (end + step).max(self.allocation.wanted.get()),
-            None => self.log.end_of(end) + AHEAD.clamp(segment_size, SEGMENTS_AHEAD_MAX * segment_size),
+            None => self.log.end_of(end) + self.space_ahead(),
         }
     }
 
