@@ -122,7 +122,7 @@ fn unit(service: &Planned, services: &[Planned], program: &Path) -> String {
          RestartPreventExitStatus=2 253\n\
          # Startup can take long: a slave waits for its master, and a large store needs recovery.\n\
          TimeoutStartSec=infinity\n\
-         TimeoutStopSec=90\n\
+         TimeoutStopSec=120\n\
          LimitNOFILE=655350\n\
          LimitMEMLOCK=infinity\n\
          LimitCORE=infinity\n\

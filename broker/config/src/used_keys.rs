@@ -359,7 +359,7 @@ used_keys! {
     enable_shutdown_gracefully: bool = "enableShutdownGracefully", Kind::Bool, "false", updatable;
     /// With enableShutdownGracefully: seconds between unregistering and closing the ports. The service manager's stop
     /// timeout must be longer.
-    shutdown_wait_time_seconds: i64 = "shutdownWaitTimeSeconds", I32, "40", updatable;
+    shutdown_wait_time_seconds: i64 = "shutdownWaitTimeSeconds", I32, "70", updatable;
     /// Idle time after which a connection is closed, in seconds.
     server_channel_max_idle_time_seconds: u64 = "serverChannelMaxIdleTimeSeconds", POSITIVE, "120";
 

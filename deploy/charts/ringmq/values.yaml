@@ -66,8 +66,8 @@ broker:
   resources:
     requests: {cpu: "2", memory: 4Gi}
     limits: {cpu: "2", memory: 4Gi}
-  # How long a stopping broker forwards requests. It must exceed the clients' route refresh interval (30 s).
-  shutdownWaitSeconds: 40
+  # How long a stopping broker forwards requests. It must exceed twice the clients' route refresh interval (30 s).
+  shutdownWaitSeconds: 70
   # The path of container/seccomp.json below the kubelet's seccomp directory. It allows io_uring.
   # If empty, the runtime's default profile applies, and the broker usually falls back to threads.
   seccompProfile: ""

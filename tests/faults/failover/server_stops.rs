@@ -14,8 +14,7 @@ const LIMIT: Duration = Duration::from_secs(150);
 #[ignore = "long: the brokers of each server forward for 70 s"]
 fn stopping_each_server_in_turn_fails_no_send() {
     let mut cluster = Cluster::new(Programs::Current).unwrap_or_else(|why| skip::because(&why));
-    // A client that turns to the stopped name server misses one route refresh.
-    cluster.broker_keys = "enableShutdownGracefully=true\nshutdownWaitTimeSeconds=70\n";
+    cluster.broker_keys = "enableShutdownGracefully=true\n";
     cluster.start();
     cluster.await_in_sync();
     for command in [

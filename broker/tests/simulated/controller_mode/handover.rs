@@ -307,7 +307,7 @@ fn a_master_that_stops_gracefully_forwards_until_clients_have_moved() {
     group.simulation.stop(master.node);
     group.run_for(1);
     producer.verify(&group, slave);
-    group.run_for(30);
+    group.run_for(60);
     group.send_ok(master, 1);
     group.run_for(10);
     assert_eq!(group.send(master), None);

@@ -40,7 +40,7 @@ fn await_in_sync(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "long: each of four brokers forwards for 40 s"]
+#[ignore = "long: each of four brokers forwards for 70 s"]
 fn handovers_and_a_rolling_restart_fail_no_send() {
     let cluster = Cluster::new();
     let names = cluster.ports[0].namesrv_address();
