@@ -17,7 +17,7 @@ use crate::sim::file as sim;
 use crate::task::blocking;
 use crate::world::is_simulated;
 use bytes::{Bytes, BytesMut};
-use rustix::fs::{AtFlags, OFlags, StatxFlags};
+use rustix::fs::{AtFlags, StatxFlags};
 use std::fmt;
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -92,11 +92,11 @@ impl Cause {
 }
 
 fn try_open(path: &Path) -> io::Result<Result<std::fs::File, Cause>> {
-    let flags = i32::try_from((OFlags::DIRECT | OFlags::DSYNC).bits()).unwrap_or(0);
+    // rustix defines `OFlags::DSYNC` as `O_SYNC`, which also commits the journal for each new modification time.
     let opened = std::fs::OpenOptions::new()
         .read(true)
         .write(true)
-        .custom_flags(flags)
+        .custom_flags(libc::O_DIRECT | libc::O_DSYNC)
         .open(path);
     let file = match opened {
         Ok(file) => file,

@@ -361,6 +361,26 @@ fn direct_writes_are_whole_blocks_of_any_parts_and_read_back_from_any_position()
     });
 }
 
+/// With `O_SYNC`, each write also commits the file system's journal, for the file's modification time.
+#[test]
+fn a_direct_write_syncs_its_data_but_not_the_timestamps() {
+    on_each_io_path(|directory| async move {
+        if let Some(refusal) = runtime::direct_refusal(&directory).await.unwrap() {
+            skip::because(&refusal.to_string());
+        }
+        let path = directory.canonicalize().unwrap().join("direct");
+        std::fs::write(&path, []).unwrap();
+        let _direct = runtime::DirectFile::open(&path).await.unwrap();
+        let mut descriptors = std::fs::read_dir("/proc/self/fd").unwrap().map(Result::unwrap);
+        let descriptor = descriptors.find(|entry| std::fs::read_link(entry.path()).is_ok_and(|file| file == path));
+        let info = Path::new("/proc/self/fdinfo").join(descriptor.unwrap().file_name());
+        let info = std::fs::read_to_string(info).unwrap();
+        let flags = info.lines().find_map(|line| line.strip_prefix("flags:")).unwrap();
+        let flags = i32::from_str_radix(flags.trim(), 8).unwrap();
+        assert_eq!(flags & (libc::O_DIRECT | libc::O_SYNC), libc::O_DIRECT | libc::O_DSYNC);
+    });
+}
+
 #[test]
 fn the_loop_keeps_running_during_direct_writes() {
     on_each_io_path(|directory| async move {
