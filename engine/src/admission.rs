@@ -4,6 +4,7 @@
 //! ([`reads`]), and a commit can no longer take further messages ([`commits`]). Both limits follow the measured disk.
 
 pub(crate) mod commits;
+mod pacing;
 pub(crate) mod reads;
 #[cfg(test)]
 mod tests;

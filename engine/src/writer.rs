@@ -3,7 +3,7 @@
 //! The first append after a pause wakes the writer, which runs after the tasks that are ready in that iteration of the
 //! event loop. Their appends form one batch, without a timer. The next batch fills while this one is written. Only one
 //! commit is in flight at a time, since two cost more than a single larger one. A durable write may also wait for
-//! those of other shards ([`crate::admission::commits`]).
+//! its turn on a saturated disk ([`crate::admission::commits`]).
 //!
 //! Async flush: write, commit; the flusher syncs in the background, once per interval or after [`SYNC_SIZE`], and only
 //! when there is something to sync. Sync flush: write, sync, commit. Where the log is written directly (see
@@ -255,11 +255,11 @@ impl Writer {
         stats.disk_full = self.is_disk_full();
     }
 
-    /// Whether the next commit is a small durable write that competes with those of other shards.
+    /// Whether the next commit is a small durable write, for which the disk's requests are scarcer than its bandwidth.
     fn waits_for_turn(&self) -> bool {
         let is_durable = self.log.options().flush == FlushMode::Sync || self.log_writer.is_direct();
         let staged = self.end().saturating_sub(self.log.written());
-        is_durable && self.log.layout().shards().get() > 1 && (1..LARGE_WRITE).contains(&staged)
+        is_durable && (1..LARGE_WRITE).contains(&staged)
     }
 
     /// Writes and commits all appended batches. Returns false if there are none.

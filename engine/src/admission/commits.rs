@@ -1,12 +1,13 @@
 //! Group commit across shards: limits the durable writes in flight to what the disk serves in parallel.
 //!
 //! A shard that waits for its turn keeps filling its batch, so a disk that limits requests gets fewer and larger
-//! writes. A write waits only for other writes, never for a timer.
+//! writes. A write waits only for other writes, unless the disk has been stalling ([`super::pacing`]).
 //!
 //! The *base latency* is the shortest recent latency of a write. If writes take several times as long, they mostly wait
 //! in the disk's queue, and the limit shrinks in proportion. Otherwise it grows up to the shard count, where no write
 //! waits for a turn.
 
+use super::pacing::Pacing;
 use super::{Slots, lock};
 use runtime::Instant;
 use std::sync::Mutex;
@@ -33,6 +34,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct CommitAdmission {
     slots: Slots,
     latencies: Mutex<Latencies>,
+    pacing: Mutex<Pacing>,
 }
 
 impl CommitAdmission {
@@ -48,16 +50,23 @@ impl CommitAdmission {
         CommitAdmission {
             slots: Slots::new(shards.into()),
             latencies: Mutex::new(latencies),
+            pacing: Mutex::default(),
         }
     }
 
     /// Runs `commit` in its turn. It must take its batches only then.
     pub(crate) async fn run<T, E>(&self, commit: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+        let delay = lock(&self.pacing).schedule(Instant::now());
+        if !delay.is_zero() {
+            runtime::sleep(delay).await;
+        }
         let held = self.slots.acquire(1).await;
         let (began, is_alone) = (Instant::now(), self.slots.held() == 1);
         let measured = async {
             let outcome = commit.await?;
-            let limit = lock(&self.latencies).add(began, is_alone);
+            let now = Instant::now();
+            lock(&self.pacing).add(began, now);
+            let limit = lock(&self.latencies).add(began, now, is_alone);
             self.slots.resize(|_limit| limit);
             Ok(outcome)
         };
@@ -80,8 +89,7 @@ struct Latencies {
 
 impl Latencies {
     /// Adds a write that has just completed. Returns the number of writes that may now be in flight.
-    fn add(&mut self, began: Instant, is_alone: bool) -> u32 {
-        let now = Instant::now();
+    fn add(&mut self, began: Instant, now: Instant, is_alone: bool) -> u32 {
         let latency = now - began;
         if self.period_start.is_none_or(|start| now - start > BASE_PERIOD) {
             (self.period_start, self.shortest) = (Some(now), [latency, self.shortest[0]]);

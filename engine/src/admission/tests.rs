@@ -99,6 +99,87 @@ fn commits_are_not_slowed_on_a_parallel_disk_or_for_one_producer() {
     }
 }
 
+/// Commits on each shard without a break. Returns the number of writes, and the mean time that a shard was stalled.
+async fn saturate(admission: &CommitAdmission, shards: u8, seconds: u64, disk: impl AsyncFn()) -> (u32, Duration) {
+    let (writes, stalled) = (Cell::new(0), Cell::new(Duration::ZERO));
+    let write = async |_shard| loop {
+        let began = Instant::now();
+        let commit = async {
+            disk().await;
+            Ok::<_, ()>(())
+        };
+        admission.run(commit).await.unwrap();
+        writes.set(writes.get() + 1);
+        if began.elapsed() > Duration::from_millis(20) {
+            stalled.set(stalled.get() + began.elapsed());
+        }
+    };
+    race(join_all((0..shards).map(&write)), sleep(Duration::from_secs(seconds))).await;
+    (writes.get(), stalled.get() / u32::from(shards))
+}
+
+/// The latency of a disk that is not stalled.
+const FAST: Duration = Duration::from_micros(200);
+const PERIOD: Duration = Duration::from_millis(100);
+
+#[test]
+fn a_budget_of_requests_is_spent_evenly_until_it_is_raised() {
+    for shards in [1, SHARDS] {
+        simulate(async move {
+            let (budget, period) = (Cell::new(150), Cell::new((Instant::now() + PERIOD, 0)));
+            let disk = async || loop {
+                let (end, used) = period.get();
+                if Instant::now() >= end {
+                    period.set((end + PERIOD, 0));
+                } else if used < budget.get() {
+                    period.set((end, used + 1));
+                    return sleep(FAST).await;
+                } else {
+                    runtime::sleep_until(end).await;
+                }
+            };
+            let admission = CommitAdmission::new(shards);
+            saturate(&admission, shards, 3, &disk).await;
+            let (writes, stalled) = saturate(&admission, shards, 20, &disk).await;
+            assert!(
+                writes > 26_000 && stalled < Duration::from_secs(2),
+                "{shards} shards: {writes} of 30000 writes, stalled for {stalled:?}"
+            );
+
+            budget.set(u32::MAX);
+            sleep(Duration::from_secs(30)).await;
+            let (writes, _) = saturate(&admission, shards, 1, &disk).await;
+            assert!(writes > 4_900 * u32::from(shards), "{shards} shards: {writes} writes");
+        });
+    }
+}
+
+#[test]
+fn stalls_that_spacing_does_not_remove_cost_few_writes() {
+    simulate(async {
+        let next_stall = Cell::new(Instant::now());
+        let disk = async || {
+            if Instant::now() >= next_stall.get() {
+                next_stall.set(Instant::now() + PERIOD);
+                sleep(PERIOD / 2).await;
+            }
+            sleep(FAST).await;
+        };
+        let (writes, _) = saturate(&CommitAdmission::new(1), 1, 20, disk).await;
+        assert!(writes > 47_000, "{writes} of 50000 writes");
+    });
+}
+
+#[test]
+fn stalls_slow_later_writes_for_no_longer_than_they_lasted() {
+    simulate(async {
+        let admission = CommitAdmission::new(1);
+        saturate(&admission, 1, 1, async || sleep(PERIOD).await).await;
+        let (writes, _) = saturate(&admission, 1, 3, async || sleep(FAST).await).await;
+        assert!(writes >= 10_000, "{writes} writes");
+    });
+}
+
 #[test]
 fn a_hung_or_cancelled_commit_does_not_stop_other_shards() {
     simulate(async {
