@@ -14,7 +14,7 @@ x-server: &server
     interval: 2s
     start_period: 60s
   restart: unless-stopped
-  stop_grace_period: 60s
+  stop_grace_period: 120s
 
 x-broker: &broker
   <<: *server

@@ -22,7 +22,7 @@ services:
       interval: 2s
       start_period: 60s
     restart: unless-stopped
-    stop_grace_period: 60s
+    stop_grace_period: 120s
 
 volumes:
   store:

@@ -5,7 +5,7 @@
 //! `ready` and the list of services.
 
 use crate::layout::{self, Kind, Layout, Placement, Planned};
-use crate::services::{self, Cluster, Service};
+use crate::services::{self, Cluster, STOP_LIMIT_S, Service};
 use crate::{Failure, check, existing, first_message, secure, status};
 use broker::config::{BrokerConfig, BrokerRole, Severity};
 use broker::startup::program::{self, BAD_CONFIGURATION, Preflight};
@@ -99,7 +99,7 @@ pub(crate) fn down(options: &DownOptions) -> Result<(), Failure> {
         return Ok(());
     }
     Err(format!(
-        "{} did not exit within a minute; check the logs",
+        "{} did not exit within {STOP_LIMIT_S} s; check the logs",
         still_running.join(", ")
     )
     .into())
@@ -451,7 +451,7 @@ fn watch(cluster: &Cluster, children: Vec<Child>) -> Result<(), Failure> {
         return Ok(());
     }
     Err(format!(
-        "{} did not exit within a minute; check the logs",
+        "{} did not exit within {STOP_LIMIT_S} s; check the logs",
         still_running.join(", ")
     )
     .into())

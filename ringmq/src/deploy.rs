@@ -6,6 +6,7 @@
 use crate::Failure;
 use crate::cluster;
 use crate::layout::{Kind, Layout, Placement, Planned};
+use crate::services::STOP_LIMIT_S;
 use broker::startup::start::print_output;
 use std::fmt::Write as _;
 use std::fs;
@@ -122,7 +123,7 @@ fn unit(service: &Planned, services: &[Planned], program: &Path) -> String {
          RestartPreventExitStatus=2 253\n\
          # Startup can take long: a slave waits for its master, and a large store needs recovery.\n\
          TimeoutStartSec=infinity\n\
-         TimeoutStopSec=120\n\
+         TimeoutStopSec={STOP_LIMIT_S}\n\
          LimitNOFILE=655350\n\
          LimitMEMLOCK=infinity\n\
          LimitCORE=infinity\n\
@@ -164,7 +165,7 @@ fn compose_file(services: &[Planned], host: &HostSettings) -> String {
              \x20     - {{type: bind, source: {folder}, target: {folder}}}\n    read_only: true\n    user: \"{}:{}\"\n    cap_drop: [ALL]\n\
              \x20   security_opt: [{}, \"no-new-privileges:true\"]\n\
              \x20   ulimits: {{nofile: {{soft: 655350, hard: 655350}}, memlock: -1}}\n\
-             \x20   restart: unless-stopped\n    stop_grace_period: 60s\n",
+             \x20   restart: unless-stopped\n    stop_grace_period: {STOP_LIMIT_S}s\n",
             service.name,
             subcommand(service.kind),
             yaml(&host.program),
@@ -210,6 +211,20 @@ mod tests {
             text.contains("security_opt: [\"seccomp=/srv/c d/seccomp.json\", "),
             "{text}"
         );
+    }
+
+    #[test]
+    fn every_stop_timeout_outlasts_a_graceful_stop() {
+        let wait = broker::config::table().find("shutdownWaitTimeSeconds").unwrap();
+        assert!(STOP_LIMIT_S >= wait.default.parse::<u64>().unwrap() + 50);
+        let unit = include_str!("../../deploy/systemd/ringmq-broker.service");
+        assert!(unit.contains(&format!("\nTimeoutStopSec={STOP_LIMIT_S}\n")));
+        for compose in [
+            include_str!("../../deploy/container/compose.yaml"),
+            include_str!("../../deploy/container/compose-2m2s.yaml"),
+        ] {
+            assert!(compose.contains(&format!(" stop_grace_period: {STOP_LIMIT_S}s\n")));
+        }
     }
 
     #[test]

@@ -11,6 +11,9 @@ use std::time::{Duration, Instant};
 
 /// The service name of the broker that runs inside `ringmq up`.
 pub(crate) const SINGLE_BROKER: &str = "broker (ringmq up)";
+/// The seconds that a service gets to stop. They cover a graceful stop with the default wait, and a flush to a slow
+/// disk.
+pub(crate) const STOP_LIMIT_S: u64 = 120;
 
 /// A service that was started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -173,8 +176,6 @@ pub(crate) fn started(pid: u32) -> Option<u64> {
 /// Stops the services, brokers first so that they can unregister from the name servers. Returns the names of those
 /// that did not exit in time.
 pub(crate) fn stop(services: &[Service]) -> Vec<&str> {
-    /// Shutdown timeout, long enough for a broker to flush everything to a slow disk.
-    const LIMIT: Duration = Duration::from_secs(60);
     let mut still_running = Vec::new();
     for brokers in [true, false] {
         let of_kind = || {
@@ -185,7 +186,7 @@ pub(crate) fn stop(services: &[Service]) -> Vec<&str> {
         of_kind().for_each(Service::request_stop);
         still_running.extend(
             of_kind()
-                .filter(|service| !service.await_exit(LIMIT))
+                .filter(|service| !service.await_exit(Duration::from_secs(STOP_LIMIT_S)))
                 .map(|service| service.name.as_str()),
         );
     }
