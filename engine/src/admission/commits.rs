@@ -10,6 +10,7 @@
 use super::pacing::Pacing;
 use super::{Slots, lock};
 use runtime::Instant;
+use std::pin::pin;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -32,25 +33,16 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct CommitAdmission {
-    slots: Slots,
-    latencies: Mutex<Latencies>,
     pacing: Mutex<Pacing>,
+    /// `None` for a single shard, which has only one commit in flight anyway.
+    turns: Option<Turns>,
 }
 
 impl CommitAdmission {
     pub(crate) fn new(shards: u8) -> CommitAdmission {
-        let latencies = Latencies {
-            shards: shards.into(),
-            limit: shards.into(),
-            shortest: [Duration::MAX; 2],
-            period_start: None,
-            last_alone: None,
-            window: None,
-        };
         CommitAdmission {
-            slots: Slots::new(shards.into()),
-            latencies: Mutex::new(latencies),
             pacing: Mutex::default(),
+            turns: (shards > 1).then(|| Turns::new(shards)),
         }
     }
 
@@ -60,13 +52,48 @@ impl CommitAdmission {
         if !delay.is_zero() {
             runtime::sleep(delay).await;
         }
+        let measured = pin!(async {
+            let began = Instant::now();
+            let outcome = commit.await?;
+            lock(&self.pacing).add(began, Instant::now());
+            Ok(outcome)
+        });
+        match &self.turns {
+            Some(turns) => turns.run(measured).await,
+            None => measured.await,
+        }
+    }
+}
+
+/// The limit on the writes in flight.
+#[derive(Debug)]
+pub(super) struct Turns {
+    slots: Slots,
+    latencies: Mutex<Latencies>,
+}
+
+impl Turns {
+    pub(super) fn new(shards: u8) -> Turns {
+        let latencies = Latencies {
+            shards: shards.into(),
+            limit: shards.into(),
+            shortest: [Duration::MAX; 2],
+            period_start: None,
+            last_alone: None,
+            window: None,
+        };
+        Turns {
+            slots: Slots::new(shards.into()),
+            latencies: Mutex::new(latencies),
+        }
+    }
+
+    pub(super) async fn run<T, E>(&self, commit: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         let held = self.slots.acquire(1).await;
         let (began, is_alone) = (Instant::now(), self.slots.held() == 1);
         let measured = async {
             let outcome = commit.await?;
-            let now = Instant::now();
-            lock(&self.pacing).add(began, now);
-            let limit = lock(&self.latencies).add(began, now, is_alone);
+            let limit = lock(&self.latencies).add(began, Instant::now(), is_alone);
             self.slots.resize(|_limit| limit);
             Ok(outcome)
         };

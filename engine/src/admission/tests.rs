@@ -1,6 +1,6 @@
 //! The limits, on modelled disks in simulated time.
 
-use super::commits::CommitAdmission;
+use super::commits::{CommitAdmission, Turns};
 use super::reads::ReadAdmission;
 use runtime::sim::{Options, Simulation};
 use runtime::sync::{Notify, Semaphore, join_all, race};
@@ -183,7 +183,7 @@ fn stalls_slow_later_writes_for_no_longer_than_they_lasted() {
 #[test]
 fn a_hung_or_cancelled_commit_does_not_stop_other_shards() {
     simulate(async {
-        let admission = CommitAdmission::new(1);
+        let admission = Turns::new(1);
         for _ in 0..3 {
             let hung = || admission.run(std::future::pending::<Result<(), ()>>());
             race(race(hung(), hung()), sleep(Duration::from_millis(1))).await;
