@@ -3,9 +3,10 @@
 //! Such a disk is fast until the budget of a period is used up, and then stalls. Its speed keeps the batches small, so
 //! the budget carries few messages. Writes at even intervals have larger batches and no stalls.
 //!
-//! Writes can also stall for reasons that spacing does not remove. Three rules bound the cost of that mistake:
+//! Writes can also stall for reasons that spacing does not remove. These rules bound the cost of that mistake:
 //!
 //! - The spacing is measured only while it is off, so it never compounds.
+//! - It grows only if two measurements in a row agree, because any other stall inflates one.
 //! - It is kept for no longer than the stalls have lasted.
 //! - It is dropped if the stalls continue.
 
@@ -13,7 +14,8 @@ use runtime::Instant;
 use std::ops::Range;
 use std::time::Duration;
 
-/// The length of a measurement. It starts at the end of a stall, so it spans whole periods of a throttled disk.
+/// The minimum length of a measurement. It runs from the end of one stall to the end of another, so it spans whole
+/// periods of a throttled disk. Without a final stall, it is discarded after twice this time.
 const MEASUREMENT: Duration = Duration::from_millis(250);
 /// The spacing is measured again after this time at the latest, because the disk's limit can change.
 const KEEP_MAX: Duration = Duration::from_secs(30);
@@ -37,6 +39,8 @@ pub(super) struct Pacing {
     phase: Option<Phase>,
     /// The last time span in which every measurement found the disk stalling, including their kept results.
     stalling: Option<Range<Instant>>,
+    /// The mean interval between writes in the last of those measurements.
+    last_interval: Duration,
 }
 
 /// A measurement, or the time for which its result is kept.
@@ -80,11 +84,16 @@ impl Pacing {
         }
         let is_stalling = phase.stalled * STALLING_PARTS >= elapsed;
         match phase.kept_for {
-            None if is_stalling => {
+            None if !has_stalled && elapsed < 2 * MEASUREMENT => {}
+            None if has_stalled && is_stalling => {
                 let continued = self.stalling.take().filter(|last| phase.start - last.end < MEASUREMENT);
-                let since = continued.map_or(phase.start, |last| last.start);
-                let (length, interval) = ((now - since).min(KEEP_MAX), elapsed / phase.writes);
-                self.stalling = Some(since..now + length);
+                let measured = elapsed / phase.writes;
+                let (since, interval) = match continued {
+                    Some(last) => (last.start, measured.min(self.last_interval)),
+                    None => (phase.start, measured),
+                };
+                let length = (now - since).min(KEEP_MAX);
+                (self.stalling, self.last_interval) = (Some(since..now + length), measured);
                 self.spacing = (interval + interval / MARGIN_PARTS).min(SPACING_MAX);
                 *phase = Phase::new(now, Some(length));
             }

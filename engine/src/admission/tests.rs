@@ -122,36 +122,80 @@ async fn saturate(admission: &CommitAdmission, shards: u8, seconds: u64, disk: i
 const FAST: Duration = Duration::from_micros(200);
 const PERIOD: Duration = Duration::from_millis(100);
 
+/// A fast disk that serves a limited number of requests per period.
+struct Budget {
+    requests: Cell<u32>,
+    /// The end of the current period, and its requests so far.
+    period: Cell<(Instant, u32)>,
+    stalls: Cell<u32>,
+}
+
+impl Budget {
+    fn new(requests: u32) -> Budget {
+        Budget {
+            requests: Cell::new(requests),
+            period: Cell::new((Instant::now() + PERIOD, 0)),
+            stalls: Cell::new(0),
+        }
+    }
+
+    async fn request(&self) {
+        loop {
+            let (end, used) = self.period.get();
+            if Instant::now() >= end {
+                self.period.set((end + PERIOD, 0));
+            } else if used < self.requests.get() {
+                self.period.set((end, used + 1));
+                return sleep(FAST).await;
+            } else {
+                self.stalls.update(|stalls| stalls + 1);
+                runtime::sleep_until(end).await;
+            }
+        }
+    }
+}
+
 #[test]
 fn a_budget_of_requests_is_spent_evenly_until_it_is_raised() {
-    for shards in [1, SHARDS] {
+    // One shard needs 30, 52 and 72 ms of each period to use up these budgets.
+    for (shards, requests) in [(1, 150), (1, 260), (1, 360), (SHARDS, 150)] {
         simulate(async move {
-            let (budget, period) = (Cell::new(150), Cell::new((Instant::now() + PERIOD, 0)));
-            let disk = async || loop {
-                let (end, used) = period.get();
-                if Instant::now() >= end {
-                    period.set((end + PERIOD, 0));
-                } else if used < budget.get() {
-                    period.set((end, used + 1));
-                    return sleep(FAST).await;
-                } else {
-                    runtime::sleep_until(end).await;
-                }
-            };
+            let budget = Budget::new(requests);
+            let disk = async || budget.request().await;
             let admission = CommitAdmission::new(shards);
             saturate(&admission, shards, 3, &disk).await;
             let (writes, stalled) = saturate(&admission, shards, 20, &disk).await;
             assert!(
-                writes > 26_000 && stalled < Duration::from_secs(2),
-                "{shards} shards: {writes} of 30000 writes, stalled for {stalled:?}"
+                writes * 150 > 26_000 * requests && stalled < Duration::from_secs(2),
+                "{shards} shards, {requests} per period: {writes} writes, stalled for {stalled:?}"
             );
 
-            budget.set(u32::MAX);
+            budget.requests.set(u32::MAX);
             sleep(Duration::from_secs(30)).await;
             let (writes, _) = saturate(&admission, shards, 1, &disk).await;
             assert!(writes > 4_900 * u32::from(shards), "{shards} shards: {writes} writes");
         });
     }
+}
+
+#[test]
+fn an_unrelated_stall_during_a_measurement_does_not_lower_the_paced_rate() {
+    simulate(async {
+        let (admission, budget) = (CommitAdmission::new(1), Budget::new(150));
+        saturate(&admission, 1, 8, async || budget.request().await).await;
+        // Paced writes do not stall, so the second stall from now on is within a measurement.
+        let hangs_after = Cell::new(Some(budget.stalls.get() + 2));
+        let disk = async || {
+            if hangs_after.get() == Some(budget.stalls.get()) {
+                hangs_after.set(None);
+                sleep(3 * PERIOD).await;
+            }
+            budget.request().await;
+        };
+        let (writes, _) = saturate(&admission, 1, 20, disk).await;
+        assert_eq!(hangs_after.get(), None);
+        assert!(writes > 26_000, "{writes} of 30000 writes");
+    });
 }
 
 #[test]
