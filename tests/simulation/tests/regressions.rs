@@ -251,6 +251,10 @@ seeds! {
 
     /// A Raft connection stayed in TCP's backoff long after its packet loss had ended.
     correlated_257: Test("namesrv/controller/src/simulation_tests/network_faults.rs::a_follower_returns_promptly_when_its_packet_loss_ends");
+
+    /// A group counted as repaired although its SyncStateSet had shrunk during the check.
+    #[ignore = "ci: a regression seed"]
+    correlated_700698: TestBug;
 }
 
 /// Returns the seed, the options and the command that a test's name stands for.

@@ -202,6 +202,8 @@ impl Servers<'_> {
             let repaired = self.eventually(|servers| {
                 servers.check_in_sync(group)?;
                 servers.check_serving(group)?;
+                // A send may have succeeded only because the master has since removed a slave whose packets are late.
+                servers.check_in_sync(group)?;
                 let mut members = servers.members(group).into_iter();
                 let lagging = members.find(|index| !servers.has_everything(group, *index));
                 lagging.map_or(Ok(()), |index| {
