@@ -203,7 +203,10 @@ impl BrokerNode {
         let state = Rc::<ProcessState>::default();
         let election = election(all);
         let config = config(&name, address, plan, &election);
-        let store = store_options(&config, (plan.segment_size, plan.cores), all.retention);
+        let mut store = store_options(&config, (plan.segment_size, plan.cores), all.retention);
+        if all.bursts {
+            store.staged_bytes_max = 1 << 20;
+        }
         start_process(simulation, node, &state, move || (config.clone(), store.clone()));
         let slave = plan
             .slave

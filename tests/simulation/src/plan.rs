@@ -126,6 +126,8 @@ pub struct Plan {
     /// Maximum pause between two sends of a producer.
     pub pause_between_sends: Duration,
     pub body_bytes_max: u64,
+    /// Whether a producer sends more at once than a shard has allocated, to masters whose write buffers can hold it.
+    pub bursts: bool,
     /// Whether disks ignore syncs.
     pub canary: bool,
     /// Whether controllers elect the masters.
@@ -261,6 +263,8 @@ impl Plan {
             retention: rng.below(4) == 0 && !options.replicated && !options.elected && !options.waiting,
             pause_between_sends: Duration::from_millis(4 << rng.below(5)),
             body_bytes_max: 100 << rng.below(7),
+            // A separate generator keeps the plans of the regression seeds.
+            bursts: seeded_rng(seed ^ 9 << 50).below(16) == 0,
             canary,
             elected: options.elected,
             waiting: options.waiting,

@@ -1,4 +1,4 @@
-//! Producers with different send modes: sequential, pipelined, batched, and with retries.
+//! Producers with different send modes: sequential, pipelined, batched, in bursts, and with retries.
 
 use crate::cluster::{CLUSTER, NAME_SERVERS};
 use crate::plan::Plan;
@@ -9,7 +9,7 @@ use client::{Admin, Client, Error, Message, Producer, RouteQueue, SendResult, Se
 use protocol::body::topic::TopicConfig;
 use protocol::response_code::ResponseCode;
 use runtime::rng::random_below;
-use runtime::sync::Semaphore;
+use runtime::sync::{Semaphore, join_all};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -24,6 +24,10 @@ pub(crate) const REQUEST_LIMIT: Duration = Duration::from_millis(1_500);
 /// Maximum in-flight sends of the pipelined producer.
 const DEPTH: usize = 16;
 const BATCH_MAX: u64 = 8;
+/// A burst has about 1 MiB, which is twice the space that is allocated ahead with the smallest segments.
+const BURST_SENDS: usize = 64;
+const BURST_BODY_BYTES_MAX: u64 = 32 << 10;
+const BURST_PAUSE_MAX: Duration = Duration::from_secs(4);
 
 /// How a producer sends.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +40,8 @@ enum SendMode {
     Pipelined,
     /// Several messages in one request.
     Batches,
+    /// Many concurrent large sends to one queue, without retries.
+    Bursts,
 }
 
 const SEND_MODES: [SendMode; 4] = [
@@ -73,8 +79,12 @@ pub fn start(recorder: &Shared, plan: &Plan) {
         let pause = plan.pause_between_sends;
         runtime::spawn(async move { Rc::new(sender).produce(mode, pause).await });
     }
-    let (recorder, body_bytes_max) = (Rc::clone(recorder), plan.body_bytes_max);
     let number = u32::try_from(SEND_MODES.len()).unwrap_or(u32::MAX);
+    if plan.bursts {
+        let sender = Sender::new(recorder, number + 1, BURST_BODY_BYTES_MAX);
+        runtime::spawn(Rc::new(sender).produce(SendMode::Bursts, BURST_PAUSE_MAX));
+    }
+    let (recorder, body_bytes_max) = (Rc::clone(recorder), plan.body_bytes_max);
     runtime::spawn(async move {
         let sender = Rc::new(Sender::new(&recorder, number, body_bytes_max));
         sender.churn_topics().await;
@@ -157,6 +167,11 @@ impl Sender {
                     });
                 }
                 SendMode::Batches => self.send_batch().await,
+                SendMode::Bursts => {
+                    if let Some(queue) = self.queue_for(random_below(1 << 20)).await {
+                        join_all((0..BURST_SENDS).map(|_send| self.send_to(&queue, None))).await;
+                    }
+                }
             }
             self.recorder.pause(pause).await;
         }
