@@ -33,6 +33,8 @@ public final class Defaults {
     }
 
     public static void main(String[] arguments) throws Exception {
+        // A JVM loads Netty during its first request, which can exceed the default timeout on a busy machine.
+        new World.Cluster(arguments[0]).close();
         // Each client refreshes its routes on its own timer. One requester starts before the replier and one after it.
         DefaultMQProducer early = producer(arguments[0], "early");
         startReplier(arguments[0]);
