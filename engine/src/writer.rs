@@ -399,6 +399,8 @@ impl Writer {
                 if let Err(error) = synced {
                     return Err(self.log.fence_with("sync", segment.path().to_owned(), &error));
                 }
+                // The throttle may have received a writeback error meanwhile, and a sync succeeds for dropped pages.
+                self.log.check_fence()?;
             }
             position = end;
             self.advance_synced(position);

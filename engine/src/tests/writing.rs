@@ -1,6 +1,7 @@
 //! Appends and commits, including disk failures.
 
 use super::*;
+use runtime::sim::{FaultKind, Faults};
 
 #[test]
 fn appends_in_one_iteration_form_one_group_commit_and_are_readable_after_it() {
@@ -272,6 +273,53 @@ fn a_write_that_fails_in_its_second_segment_loses_no_acknowledged_message_in_a_p
         found.len(),
         acknowledged.len()
     );
+}
+
+/// A buffered log that is throttled from 50 kB on, and that nothing syncs in the background.
+fn throttled_store() -> StoreOptions {
+    let hour = Duration::from_secs(3600);
+    StoreOptions {
+        flush: FlushMode::Async,
+        write_path: WritePath::Buffered,
+        segment_size: 1 << 20,
+        unsynced_bytes_max: 200_000,
+        flush_interval: hour,
+        checkpoint_interval: hour,
+        checkpoint_bytes: 1 << 30,
+        ..options(Path::new("/store"))
+    }
+}
+
+#[test]
+fn a_sync_makes_nothing_durable_if_a_writeback_fails_meanwhile() {
+    Machine::new().run(async |machine| {
+        let (shard, _) = open(&throttled_store()).await;
+        send(&shard, "t", 0, &[1; 60_000]).await;
+        faults::SYNCS_HANG.set(true);
+        let flushing = shard.clone();
+        let flush = runtime::spawn(async move { flushing.flush().await.is_ok() });
+        until(|| faults::SYNC_HANGS.get()).await;
+
+        let failing = Faults::none().with(FaultKind::SyncError, runtime::sim::MILLION);
+        machine.world.set_faults(machine.node, failing);
+        shard.append(&message(&shard, "t", 0, b"throttled")).unwrap();
+        until(|| shard.stats().fenced.is_some()).await;
+        machine.world.set_faults(machine.node, Faults::none());
+        faults::SYNCS_HANG.set(false);
+        assert_eq!((flush.await, shard.stats().flushed), (Some(false), 0));
+    });
+}
+
+#[test]
+fn a_throttle_without_a_descriptor_of_its_own_waits_for_a_sync() {
+    Machine::new().run(async |machine| {
+        let (shard, _) = open(&throttled_store()).await;
+        send(&shard, "t", 0, &[1; 60_000]).await;
+        let written = shard.stats().written;
+        machine.inject(Transient::Descriptors);
+        send(&shard, "t", 0, b"throttled").await;
+        assert_eq!(shard.stats().flushed, written);
+    });
 }
 
 #[test]

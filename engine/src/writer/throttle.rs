@@ -4,6 +4,7 @@
 //! file system's journal and therefore the next buffered write. Producers may therefore run ahead by what the disk
 //! writes in one flush interval, and are then limited to the speed of the disk.
 
+use crate::error::FenceReason;
 use crate::writer::Writer;
 use crate::writer::writeback::PART_SIZE;
 use runtime::Instant;
@@ -79,20 +80,8 @@ pub(crate) async fn run_throttle(writer: Rc<Writer>) {
         }
         let (from, begin) = (writer.taken(), Instant::now());
         let to = writer.end_of_part(from).min(writer.log.written());
-        if let Some(segment) = writer.log.segments().get(from) {
-            // A write error is reported once per open file, and the flusher's sync must receive it too.
-            let file = match File::open(segment.path(), OpenOptions::existing()).await {
-                Ok(own) => Ok(Rc::new(own)),
-                Err(_no_room_for_it) => segment.file().await,
-            };
-            // A segment that cannot be opened is no longer pinned, so it is synced already.
-            if let Ok(file) = file
-                && let Err(error) = file.write_back(from - segment.base, to - from).await
-                && writer.log.segments().get(from).is_some()
-            {
-                writer.log.fence_with("write back", segment.path().to_owned(), &error);
-                return;
-            }
+        if writer.write_back(from, to).await.is_err() {
+            return;
         }
         let ahead = writer.ahead();
         writer
@@ -112,6 +101,23 @@ impl Writer {
         while self.ahead() > self.window() && !self.log.stopping() {
             runtime::mark!("write waits: the disk is behind");
             race(self.throttle.taken.notified(), self.log.stopped()).await;
+        }
+    }
+
+    /// Waits until the disk has accepted a range of one segment. An error fences the shard.
+    async fn write_back(&self, from: u64, to: u64) -> Result<(), FenceReason> {
+        let Some(segment) = self.log.segments().get(from) else {
+            return Ok(());
+        };
+        // A writeback error is reported once per descriptor. With the log's own, this could hide it from a sync.
+        let Ok(file) = File::open(segment.path(), OpenOptions::existing()).await else {
+            return self.sync_to(to).await;
+        };
+        match file.write_back(from - segment.base, to - from).await {
+            Err(error) if self.log.segments().get(from).is_some() => {
+                Err(self.log.fence_with("write back", segment.path().to_owned(), &error))
+            }
+            _ => Ok(()),
         }
     }
 
