@@ -515,7 +515,7 @@ impl ControllerSession {
             let (address, for_clients) = (state.master_ha_address.clone(), state.master_address.clone());
             self.replica.run_on(replica, move |replica| {
                 replica.set_master_ha_address(address);
-                replica.set_master_broker_address(for_clients);
+                replica.replace_master_client(for_clients);
                 replica.master_changed.notify_waiters();
             });
         }

@@ -29,6 +29,7 @@ mod known_controllers;
 mod known_slaves;
 pub mod lock_quorum;
 pub mod master;
+pub mod master_client;
 mod members;
 mod persisted_sync_state;
 pub mod phase;

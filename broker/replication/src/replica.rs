@@ -12,6 +12,7 @@
 use crate::controller_client::GroupState;
 use crate::gate::Gate;
 use crate::known_slaves::KnownSlaves;
+use crate::master_client::MasterClient;
 use crate::members::Members;
 use crate::phase::Phase;
 use crate::registration_status::RegistrationStatus;
@@ -66,8 +67,7 @@ pub struct Replica {
     pub registration_status: RegistrationStatus,
     /// On a slave: the address of the master's HA port.
     master: RefCell<Option<String>>,
-    /// On a slave: the address of the master's client port.
-    master_broker: RefCell<Option<String>>,
+    master_client: RefCell<Option<Rc<MasterClient>>>,
 }
 
 /// The start times of the last successful polls of an Apache master.
@@ -113,7 +113,7 @@ impl Replica {
             apache_polls: ApachePolls::default(),
             registration_status: RegistrationStatus::default(),
             master: RefCell::default(),
-            master_broker: RefCell::default(),
+            master_client: RefCell::default(),
         })
         .register()
     }
@@ -178,12 +178,19 @@ impl Replica {
     /// On core 0 of a slave: the last reported address of the master's client port.
     #[must_use]
     pub fn master_broker_address(&self) -> Option<String> {
-        self.master_broker.borrow().clone()
+        self.master_client().map(|master| master.address.clone())
     }
 
-    /// Records the client address that a name server or the controllers reported.
-    pub fn set_master_broker_address(&self, address: String) {
-        *self.master_broker.borrow_mut() = Some(address);
+    /// The client for the master of a slave, or for the predecessor of an elected master.
+    #[must_use]
+    pub fn master_client(&self) -> Option<Rc<MasterClient>> {
+        self.master_client.borrow().clone()
+    }
+
+    /// Makes later requests use new connections, to the address that a name server or the controllers reported.
+    pub(crate) fn replace_master_client(&self, address: String) {
+        let client = MasterClient::new(address, &self.connections);
+        self.master_client.replace(Some(Rc::new(client)));
     }
 }
 

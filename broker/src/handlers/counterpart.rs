@@ -9,7 +9,8 @@ use bytes::Bytes;
 use protocol::frame::Frame;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
-use remoting::{NoRequests, RequestError, RpcClient};
+use remoting::RequestError;
+use replication::master_client::MasterClient;
 use shard::requests::Request;
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,17 +28,17 @@ pub(crate) fn is_local_only(request: &Request) -> bool {
 pub(super) fn awaits_heartbeats(core: &Core) -> bool {
     let elected_at = core.replica.elected_at.get();
     elected_at.is_some_and(|time| time.elapsed() < core.settings().client_expiry)
-        && core.replica.master_broker_address().is_some()
+        && core.replica.master_client().is_some()
 }
 
 /// The broker that can help with a request. With controllers, this is the master of a slave, or the predecessor of a
 /// new master.
-pub(super) fn address(core: &Core, request: &Request) -> Option<String> {
+pub(super) fn find(core: &Core, request: &Request) -> Option<Rc<MasterClient>> {
     let exists = core.settings().assigned_identity.is_some() && (core.is_slave() || awaits_heartbeats(core));
     if !exists || is_local_only(request) {
         return None;
     }
-    core.replica.master_broker_address()
+    core.replica.master_client()
 }
 
 /// Repeats an authorized request at the counterpart. Returns `None` if there is none, or it does not respond.
@@ -54,9 +55,8 @@ pub(super) async fn invoke(
     fields: impl FnOnce(&mut HeaderWriter<'_>),
     body: Bytes,
 ) -> Option<Frame> {
-    let address = address(core, cause)?;
-    let connect = || RpcClient::new(core.connections.clone(), Rc::new(NoRequests));
-    let client = core.forwarder.counterpart.get_or_init(connect);
+    let client = find(core, cause)?;
+    let address = client.address.as_str();
     let fill = |out: &mut HeaderWriter<'_>| {
         fields(out);
         out.put_bool(LOCAL_ONLY, true);
@@ -64,7 +64,7 @@ pub(super) async fn invoke(
             out.put(name, &value);
         }
     };
-    let response = client.invoke(&address, code, fill, body, TIMEOUT).await;
+    let response = client.counterpart.invoke(address, code, fill, body, TIMEOUT).await;
     let log = |error: &RequestError| tracing::debug!(address, %code, %error, "another replica did not respond; continuing without it");
     response.inspect_err(log).ok()
 }

@@ -32,8 +32,7 @@ pub(super) async fn client_ids(core: &Core, control: &Control, request: &Request
 
 async fn of_counterpart(core: &Core, request: &Request, group: &str) -> Option<Vec<String>> {
     let failed_at = &core.forwarder.members_failed_at;
-    if counterpart::address(core, request).is_none() || failed_at.get().is_some_and(|time| time.elapsed() < RETRY_DELAY)
-    {
+    if counterpart::find(core, request).is_none() || failed_at.get().is_some_and(|time| time.elapsed() < RETRY_DELAY) {
         return None;
     }
     let fill = |out: &mut HeaderWriter<'_>| out.put("consumerGroup", group);

@@ -15,7 +15,7 @@ use crate::serving::send_quotas;
 use metadata::error::Error;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode as Code;
-use remoting::{Connection, NoRequests, RequestError, RpcClient};
+use remoting::{Connection, RequestError};
 use replication::tail_recovery::fixed_roles;
 use runtime::sync::{Either, race};
 use shard::requests::Request;
@@ -103,8 +103,8 @@ async fn run(core: Rc<Core>) {
     let forwarder = &core.forwarder;
     let oldest = || forwarder.waiting.borrow().first().map(|first| first.arrived);
     while let Some(arrived) = oldest() {
-        let master = core.replica.master_broker_address().filter(|_address| core.is_slave());
-        let has_changed = **forwarder.destination.borrow() != master;
+        let master = core.replica.master_client().filter(|_master| core.is_slave());
+        let has_changed = !forwarder.is_destination(master.as_ref());
         let must_wait = core.replica.is_being_promoted() || (has_changed && forwarder.has_in_flight());
         // A quota may delay the earlier requests when they reach the new master.
         let quota_delay = send_quotas::DELAY_MAX * u32::from(core.quotas.in_use());
@@ -117,10 +117,13 @@ async fn run(core: Rc<Core>) {
             forwarder.destination.replace(Rc::new(master.clone()));
         }
         let connection = match &master {
-            Some(master) => match race(connect(&core, master), core.replica.master_changed.notified()).await {
-                Either::First(connection) => Some(connection),
-                Either::Second(()) => continue,
-            },
+            Some(master) => {
+                let connecting = master.forwarding.connection(&master.address);
+                match race(connecting, core.replica.master_changed.notified()).await {
+                    Either::First(connection) => Some(connection),
+                    Either::Second(()) => continue,
+                }
+            }
             None => None,
         };
         forwarder.waiting_bytes.set(0);
@@ -149,14 +152,6 @@ fn serve_returned(core: &Rc<Core>) {
     }
 }
 
-async fn connect(core: &Core, master: &str) -> Result<Rc<Connection>, RequestError> {
-    let client = core.forwarder.client.get_or_init(|| {
-        // Use this core's connection set, which also holds its client connections.
-        RpcClient::new(core.connections.clone(), Rc::new(NoRequests))
-    });
-    client.connection(master).await
-}
-
 /// Writes a request to the master's connection immediately, and relays the response when it arrives.
 fn forward(core: &Rc<Core>, row: &Row, mut request: Request, connection: Result<Rc<Connection>, RequestError>) {
     // Authorize here: a master of an older release would apply this broker's own permissions.
@@ -173,7 +168,7 @@ fn forward(core: &Rc<Core>, row: &Row, mut request: Request, connection: Result<
     let sent = connection.and_then(|connection| connection.request(request.code(), fill, request.frame.body().clone()));
     let limit = if row.held { HELD_TIMEOUT } else { TIMEOUT };
     let destination = Rc::clone(&*core.forwarder.destination.borrow());
-    let master = destination.as_deref().unwrap_or_default().to_owned();
+    let master = destination.as_deref().map_or("", |master| &master.address).to_owned();
     // Later requests do not wait for a long poll.
     let in_flight = (!row.held).then_some(destination);
     let core = Rc::clone(core);

@@ -255,6 +255,10 @@ seeds! {
     /// A group counted as repaired although its SyncStateSet had shrunk during the check.
     #[ignore = "ci: a regression seed"]
     correlated_700698: TestBug;
+
+    /// A former master forwarded a send over a connection that an earlier power cut had left half open.
+    #[ignore = "ci: a regression seed"]
+    correlated_700671: Test("broker/tests/simulated/controller_mode/mixed_routes.rs::a_send_on_the_old_route_reaches_a_new_master_that_once_lost_power");
 }
 
 /// Returns the seed, the options and the command that a test's name stands for.

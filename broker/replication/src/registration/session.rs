@@ -309,8 +309,10 @@ impl<'a> Session<'a> {
 
     /// Records the master's addresses, and sends its HA address to every core if it has changed.
     fn record_master(&self, response: RegisterBrokerResponse) {
-        if let Some(address) = response.master_addr.filter(|address| !address.is_empty()) {
-            self.replica.set_master_broker_address(address);
+        if let Some(address) = response.master_addr.filter(|address| !address.is_empty())
+            && self.replica.master_broker_address().as_ref() != Some(&address)
+        {
+            self.replica.replace_master_client(address);
         }
         let Some(address) = response.ha_server_addr.filter(|address| !address.is_empty()) else {
             return;

@@ -326,3 +326,33 @@ fn a_transaction_check_waits_until_its_producer_reaches_the_new_master() {
         *producer.pushed.0.borrow() == [Code::CHECK_TRANSACTION_STATE]
     });
 }
+
+/// Leaves the former master with half-open connections to the broker that then becomes master again.
+fn repeat_after_a_power_cut_and_a_handover(request: impl Fn(&Group, Member, Member)) {
+    let (group, old, new) = Group::pair("");
+    group.send_ok(old, 1);
+    hand_over(&group, old, new);
+    request(&group, old, new);
+    hand_over(&group, new, old);
+    group.simulation.crash(new.node);
+    group.await_that("the slave has left", || group.state().in_sync == 1);
+    group.simulation.restart(new.node);
+    group.await_that("the slave is in sync", || group.state().in_sync == 2);
+    group.step();
+    hand_over(&group, old, new);
+    request(&group, old, new);
+}
+
+#[test]
+fn a_send_on_the_old_route_reaches_a_new_master_that_once_lost_power() {
+    repeat_after_a_power_cut_and_a_handover(|group, old, _new| group.send_ok(old, 1));
+}
+
+#[test]
+fn the_old_route_lists_the_members_of_a_new_master_that_once_lost_power() {
+    repeat_after_a_power_cut_and_a_handover(|group, old, new| {
+        let consumer = Client::new(group, "a");
+        consumer.register_consumer(new);
+        assert_eq!(consumer.members(old), ["a"]);
+    });
+}
