@@ -358,9 +358,9 @@ impl Cluster {
         }
     }
 
-    /// Closes the connections to a former master if it stops responding while requests are in flight. One that lost
-    /// power leaves them open, with held pops that would wait out their time. One that handed over forwards those
-    /// requests, and closing would lose their responses.
+    /// Closes the connections to a former master when their requests have completed, or when it stops responding. One
+    /// that handed over forwards those requests, and closing earlier would lose their responses. One that loses power
+    /// leaves the connections half open, which would stall held pops, and fail requests after its next election.
     async fn watch_former_master(self: Rc<Self>, broker_name: String, address: String) {
         let clients = [&self.rpc, &self.reads];
         let connections = || {
@@ -368,15 +368,15 @@ impl Cluster {
                 .into_iter()
                 .filter_map(|client| client.open_connection(&address))
         };
+        let is_former = || self.master_address(&broker_name).as_ref() != Some(&address);
         // A thread may have only its connection for reads, and opening another would take longer to fail.
         while let Some(open) = connections().next()
-            && self.master_address(&broker_name).as_ref() != Some(&address)
+            && is_former()
         {
-            if self.is_suspect(&address) || self.probe_on(&open, &address, AUTO_CREATE_TOPIC).await.is_none() {
+            let is_down =
+                self.is_suspect(&address) || self.probe_on(&open, &address, AUTO_CREATE_TOPIC).await.is_none();
+            if is_down || (is_former() && connections().all(|connection| connection.waiting() == 0)) {
                 clients.into_iter().for_each(|client| client.disconnect(&address));
-                return;
-            }
-            if connections().all(|connection| connection.waiting() == 0) {
                 return;
             }
             runtime::sleep(MONITOR_INTERVAL).await;

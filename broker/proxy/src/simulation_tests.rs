@@ -201,6 +201,22 @@ fn a_request_stays_at_a_former_master_for_as_long_as_it_responds() {
 }
 
 #[test]
+fn sends_reach_a_former_master_that_is_elected_again_after_a_power_cut() {
+    let world = World::new();
+    let before = placement(&world);
+    world.register("a", 6, &[(0, 1), (1, 0)]);
+    world.wait(2);
+    world.simulation.crash(world.brokers[0]);
+    world.simulation.restart(world.brokers[0]);
+    world.wait(1);
+    world.register("a", 6, &[(0, 0), (1, 1)]);
+    world.wait(1);
+    for _thread in 0..world::THREADS {
+        assert_eq!(placement(&world), before);
+    }
+}
+
+#[test]
 fn a_push_consumers_receive_continues_at_the_new_master_with_the_same_attempt_id() {
     let world = World::new();
     let (simulation, pops) = (&world.simulation, || world.script.borrow().received.pops.clone());
