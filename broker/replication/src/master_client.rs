@@ -6,7 +6,7 @@ use std::rc::Rc;
 /// Each election replaces this client, even if the address is the same. The master may have lost power since its last
 /// epoch, and a send that fails on a half-open connection cannot be repeated without risking a duplicate.
 ///
-/// The connections of a replaced client complete their requests, and then close as idle.
+/// Dropping the client closes its connections, so each request in flight must hold a reference.
 #[derive(Debug)]
 pub struct MasterClient {
     pub address: String,
@@ -24,5 +24,12 @@ impl MasterClient {
             forwarding: client(),
             counterpart: client(),
         }
+    }
+}
+
+impl Drop for MasterClient {
+    fn drop(&mut self) {
+        self.forwarding.disconnect(&self.address);
+        self.counterpart.disconnect(&self.address);
     }
 }

@@ -24,8 +24,12 @@ use std::time::Duration;
 
 /// Timeout of a forwarded request. It equals a producer's default send timeout.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout of a forwarded long-polling request.
-const HELD_TIMEOUT: Duration = Duration::from_secs(60);
+/// The longest that the master holds a forwarded pop. It cannot see the consumer disconnect, and messages that it
+/// delivers after that stay invisible. Consumers poll again after an empty response.
+const POLL_TIME_MAX_MS: i64 = 1000;
+const POLL_TIME: &str = "pollTime";
+/// Timeout of a forwarded pop. It also allows for the master to hand over.
+const HELD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a request waits for a promotion, or for the requests that were forwarded to the previous master.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -152,6 +156,18 @@ fn serve_returned(core: &Rc<Core>) {
     }
 }
 
+fn write_header(request: &Request, header: &mut HeaderWriter<'_>) {
+    let poll_time = request.frame.ext().get(POLL_TIME);
+    let poll_time_ms = poll_time.and_then(|time| time.to_cow().parse::<i64>().ok());
+    if poll_time_ms.is_some_and(|time_ms| time_ms > POLL_TIME_MAX_MS) {
+        relay_fields(request, header, &[FORWARDED, POLL_TIME]);
+        header.put_i64(POLL_TIME, POLL_TIME_MAX_MS);
+    } else {
+        relay_fields(request, header, &[FORWARDED]);
+    }
+    header.put_i64(FORWARDED, hops(request) + 1);
+}
+
 /// Writes a request to the master's connection immediately, and relays the response when it arrives.
 fn forward(core: &Rc<Core>, row: &Row, mut request: Request, connection: Result<Rc<Connection>, RequestError>) {
     // Authorize here: a master of an older release would apply this broker's own permissions.
@@ -161,14 +177,11 @@ fn forward(core: &Rc<Core>, row: &Row, mut request: Request, connection: Result<
     requesters::note(core, &request);
     let room = send_quotas::uncount_forwarded(core, &mut request);
     let (to, request) = (request.reply_to(), &request);
-    let fill = |header: &mut HeaderWriter<'_>| {
-        relay_fields(request, header, &[FORWARDED]);
-        header.put_i64(FORWARDED, hops(request) + 1);
-    };
+    let fill = |header: &mut HeaderWriter<'_>| write_header(request, header);
     let sent = connection.and_then(|connection| connection.request(request.code(), fill, request.frame.body().clone()));
     let limit = if row.held { HELD_TIMEOUT } else { TIMEOUT };
     let destination = Rc::clone(&*core.forwarder.destination.borrow());
-    let master = destination.as_deref().map_or("", |master| &master.address).to_owned();
+    let master = Option::clone(&destination).expect("a request is forwarded only to a known master");
     // Later requests do not wait for a long poll.
     let in_flight = (!row.held).then_some(destination);
     let core = Rc::clone(core);
@@ -178,7 +191,9 @@ fn forward(core: &Rc<Core>, row: &Row, mut request: Request, connection: Result<
         match response.unwrap_or(Err(RequestError::TimedOut { limit })) {
             Ok(response) => relay_response(&core, &to, &response),
             Err(error) => {
-                let remark = format!("this broker is a slave now, and its master at {master} did not respond: {error}");
+                let address = &master.address;
+                let remark =
+                    format!("this broker is a slave now, and its master at {address} did not respond: {error}");
                 core.refuse(&to, &Error::NotAvailable(remark));
             }
         }

@@ -356,3 +356,20 @@ fn the_old_route_lists_the_members_of_a_new_master_that_once_lost_power() {
         assert_eq!(consumer.members(old), ["a"]);
     });
 }
+
+#[test]
+fn handovers_leave_no_connections_behind() {
+    let (group, old, new) = Group::pair("");
+    let consumer = Client::new(&group, "a");
+    consumer.register_consumer(old);
+    let connections = [(); 3].map(|()| {
+        hand_over(&group, old, new);
+        group.send_ok(old, 1);
+        consumer.members(old);
+        hand_over(&group, new, old);
+        let response = consumer.ok(new, Code::GET_BROKER_RUNTIME_INFO, &[], "");
+        let info: serde_json::Value = protocol::body::from_slice(response.0.body()).unwrap();
+        info["table"]["connections"].as_str().unwrap().to_owned()
+    });
+    assert_eq!(connections[1], connections[2]);
+}

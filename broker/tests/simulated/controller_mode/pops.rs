@@ -12,6 +12,11 @@ use std::path::Path;
 const INVISIBLE_SECONDS: u64 = 60;
 
 pub(super) fn pop(group: &Group, at: Member) -> Response {
+    long_poll(group, at, "0").unwrap()
+}
+
+/// The consumer disconnects after 10 s without a response.
+fn long_poll(group: &Group, at: Member, poll_ms: &str) -> Option<Response> {
     let invisible_ms = (INVISIBLE_SECONDS * 1000).to_string();
     let fields = [
         ("consumerGroup", "g"),
@@ -19,12 +24,11 @@ pub(super) fn pop(group: &Group, at: Member) -> Response {
         ("queueId", "0"),
         ("maxMsgNums", "32"),
         ("invisibleTime", &invisible_ms),
-        ("pollTime", "0"),
+        ("pollTime", poll_ms),
         ("bornTime", "1"),
         ("initMode", "0"),
     ];
-    let response = group.request(&at.address(), RequestCode::POP_MESSAGE, &fields, b"");
-    response.unwrap()
+    group.request(&at.address(), RequestCode::POP_MESSAGE, &fields, b"")
 }
 
 pub(super) fn offsets(popped: &Response) -> Vec<i64> {
@@ -89,6 +93,27 @@ fn deliveries_and_receipts_survive_handovers() {
     assert_eq!(offsets(&pop(&group, first)), [2]);
     super::handover::hand_over(&group, second, first);
     assert_eq!(offsets(&pop(&group, first)), [0_i64; 0]);
+}
+
+#[test]
+fn a_forwarded_pop_does_not_outlast_its_consumer() {
+    let (group, master, slave) = Group::pair("");
+    group.send_ok(master, 1);
+    assert_eq!(offsets(&pop(&group, slave)), [0]);
+    let empty = long_poll(&group, slave, "30000");
+    group.send_ok(master, 1);
+    assert_eq!(offsets(&pop(&group, master)), [1]);
+    assert_eq!(empty.unwrap().code(), ResponseCode::POLLING_TIMEOUT);
+}
+
+#[test]
+fn a_forwarded_pop_does_not_keep_waiting_for_a_master_that_lost_power() {
+    let (group, master, slave) = Group::pair("");
+    group.send_ok(master, 1);
+    assert_eq!(offsets(&pop(&group, slave)), [0]);
+    group.simulation.crash(master.node);
+    let code = long_poll(&group, slave, "30000").map(|response| response.code());
+    assert_eq!(code, Some(ResponseCode::SERVICE_NOT_AVAILABLE));
 }
 
 #[test]
