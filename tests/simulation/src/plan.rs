@@ -263,7 +263,7 @@ impl Plan {
             retention: rng.below(4) == 0 && !options.replicated && !options.elected && !options.waiting,
             pause_between_sends: Duration::from_millis(4 << rng.below(5)),
             body_bytes_max: 100 << rng.below(7),
-            // A separate generator keeps the plans of the regression seeds.
+            // A separate generator keeps the other values in the plans of the regression seeds.
             bursts: seeded_rng(seed ^ 9 << 50).below(16) == 0,
             canary,
             elected: options.elected,
