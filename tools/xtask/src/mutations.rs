@@ -7,7 +7,8 @@
 //!
 //! `? PATH::FUNCTION` names a scripted test, which must pass without the mutation and fail with it. Only `--scripted`
 //! runs such a mutation. The storage checks must detect the others in `storage.txt`, and the simulator those in
-//! `cluster.txt`. `! OPTIONS` selects another mode of the simulator than `--elected --waiting`.
+//! `cluster.txt`. `! ARGUMENTS` selects another storage check than `crash-states`, or another mode of the simulator
+//! than `--elected --waiting`.
 
 mod copy;
 mod lists;
@@ -73,9 +74,11 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
             let arguments = ["build", "--profile", "checks", "--package", "storage-checks"];
             let copy = MutatedCopy::build(suite, changed, &arguments)?;
             let program = copy.executable(Path::new("tests/storage"), "storage-checks")?;
-            // At least 16 seeds, which cover every combination of flush mode, write path and failing syncs.
-            let checks = ["crash-states --states 27000", "bit-flips --flips 5000"];
-            detect_all(&mutations, |mutation| seeded::detect(program, &checks, &mutation.name))
+            detect_all(&mutations, |mutation| {
+                // At least 16 seeds, which cover every combination of flush mode, write path and failing syncs.
+                let check = mutation.mode.as_deref().unwrap_or("crash-states --states 27000");
+                seeded::detect(program, check, &mutation.name)
+            })
         }
         Suite::Clusters => {
             let arguments = ["build", "--release", "--workspace", "--bin", "simulate"];
@@ -84,7 +87,7 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
             detect_all(&mutations, |mutation| {
                 let mode = mutation.mode.as_deref().unwrap_or("--elected --waiting");
                 let check = format!("{mode} --first --jobs 1 --seeds {}", options.seeds);
-                seeded::detect(program, &[&check], &mutation.name)
+                seeded::detect(program, &check, &mutation.name)
             })
         }
         Suite::Scripted => run_scripted(&mutations, changed),

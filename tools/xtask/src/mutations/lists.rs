@@ -18,7 +18,7 @@ pub(super) struct Mutation {
     pub(super) name: String,
     pub(super) suite: Suite,
     pub(super) test: Option<ScriptedTest>,
-    /// The options of the simulator, unless they are the default.
+    /// The arguments of the storage checks or the simulator, unless they are the default.
     pub(super) mode: Option<String>,
     edits: Vec<Edit>,
 }
@@ -64,7 +64,7 @@ fn parse(text: &str, default: Suite) -> Result<Vec<Mutation>, String> {
                 mutation.test = Some(ScriptedTest::parse(rest).map_err(|error| format!("line {number}: {error}"))?);
                 mutation.suite = Suite::Scripted;
             }
-            ("!", Some(mutation)) if mutation.suite == Suite::Clusters => mutation.mode = Some(rest.to_owned()),
+            ("!", Some(mutation)) if mutation.suite != Suite::Scripted => mutation.mode = Some(rest.to_owned()),
             ("@", Some(_)) => file = rest,
             ("-", Some(Mutation { edits, .. })) => match edits.last_mut().filter(|edit| edit.replacement.is_empty()) {
                 Some(edit) => edit.original.push(rest.trim().to_owned()),

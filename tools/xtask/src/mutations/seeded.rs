@@ -4,16 +4,8 @@ use super::VARIABLE;
 use std::path::Path;
 use std::process::Command;
 
-/// Runs the checks until one fails with the mutation, and returns that failure.
-pub(super) fn detect(program: &Path, checks: &[&str], mutation: &str) -> Result<Option<String>, String> {
-    checks
-        .iter()
-        .find_map(|check| first_failure(program, check, mutation).transpose())
-        .transpose()
-}
-
 /// Runs a check with one mutation enabled, and returns the first failure that it reports.
-fn first_failure(program: &Path, check: &str, mutation: &str) -> Result<Option<String>, String> {
+pub(super) fn detect(program: &Path, check: &str, mutation: &str) -> Result<Option<String>, String> {
     let output = Command::new(program)
         .args(check.split(' '))
         .env(VARIABLE, mutation)
