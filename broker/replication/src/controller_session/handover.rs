@@ -189,8 +189,15 @@ impl ControllerSession {
 
     async fn elect_one_of(&self, mut candidates: &[i64]) -> Result<(), HandoverError> {
         let config = &self.settings.config;
-        while !self.has_successor() {
+        // A request without a response may still take effect, and the controllers then reject its repetition.
+        // Resuming, or naming the next candidate, would turn that election into a failover.
+        let mut may_be_elected = false;
+        loop {
             let (id, others) = candidates.split_first().ok_or(HandoverError::NoSlave)?;
+            // Only a response proves that the candidate can take over: a new leader must elect it again.
+            if self.has_successor() && self.known.borrow().master != Some(*id) {
+                break;
+            }
             let fill = |out: &mut HeaderWriter<'_>| {
                 out.put("clusterName", &config.broker_cluster_name);
                 out.put("brokerName", &config.broker_name);
@@ -201,11 +208,18 @@ impl ControllerSession {
             let code = RequestCode::CONTROLLER_ELECT_MASTER;
             match self.controllers.request(code, fill, Bytes::new()).await {
                 Ok(_elected) => break,
-                Err(ControllerError::Rejected { code, remark }) if others.is_empty() => {
-                    return Err(HandoverError::Rejected { code, remark });
+                Err(ControllerError::Rejected { code, remark })
+                    if !may_be_elected && code != ResponseCode::CONTROLLER_FENCED_MASTER_EPOCH =>
+                {
+                    if others.is_empty() {
+                        return Err(HandoverError::Rejected { code, remark });
+                    }
+                    candidates = others;
                 }
-                Err(ControllerError::Rejected { .. }) => candidates = others,
-                Err(_no_leader) => runtime::sleep(RETRY_DELAY).await,
+                Err(_unknown_outcome) => {
+                    may_be_elected = true;
+                    runtime::sleep(RETRY_DELAY).await;
+                }
             }
         }
         self.heartbeat_due.notify_one();

@@ -1,13 +1,14 @@
 //! Planned changes of master, under a producer that never refreshes its route and never retries.
 
 use super::{CONTROLLER, Group, Member};
-use crate::world::Response;
+use crate::world::{LIMIT, Response};
 use bytes::Bytes;
+use protocol::frame::Frame;
 use protocol::header_writer::HeaderWriter;
 use protocol::message::record::Records;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use remoting::{Connections, Limits, NoRequests, RpcClient};
+use remoting::{Connections, Limits, NoRequests, RequestError, RpcClient};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -115,6 +116,14 @@ fn bodies(group: &Group, at: Member) -> Vec<String> {
 fn request_handover(group: &Group, from: Member) -> Response {
     let response = group.request(&from.address(), RequestCode::HAND_OVER_MASTER, &[], b"");
     response.unwrap()
+}
+
+fn spawn_handover(group: &Group, from: Member) -> runtime::JoinHandle<Result<Frame, RequestError>> {
+    group.simulation.spawn(group.client, async move {
+        let rpc = RpcClient::new(Connections::new(Limits::default()), Rc::new(NoRequests));
+        let (code, limit) = (RequestCode::HAND_OVER_MASTER, Duration::from_secs(9));
+        rpc.invoke(&from.address(), code, |_none| {}, Bytes::new(), limit).await
+    })
 }
 
 #[track_caller]
@@ -259,6 +268,41 @@ fn a_master_resumes_without_failing_a_send_if_no_election_takes_place() {
     group.send_ok(slave, 1);
 }
 
+/// Verifies that a handover succeeds and fails no send, with a fault that begins as it is requested.
+fn hand_over_despite(fault: impl Fn(&Group)) {
+    let (group, master, slave) = Group::pair("");
+    let producer = Producer::start(&group, master);
+    let handover = spawn_handover(&group, master);
+    fault(&group);
+    let response = group.simulation.block_on(group.client, handover, LIMIT);
+    let response = Response(response.unwrap().unwrap().unwrap());
+    assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
+    producer.verify(&group, slave);
+    assert_eq!(group.state().master, Some(slave.address()));
+}
+
+#[test]
+fn a_handover_completes_when_a_stalled_controller_receives_its_request_twice() {
+    for stall_ms in [900, 1100, 1300] {
+        hand_over_despite(|group| {
+            group.simulation.pause(group.controller);
+            group.simulation.run_for(Duration::from_millis(stall_ms));
+            group.simulation.resume(group.controller);
+        });
+    }
+}
+
+#[test]
+fn a_handover_completes_when_the_controller_restarts_before_it_responds() {
+    hand_over_despite(|group| {
+        let elections = || group.simulation.hits("election committed");
+        let before = elections();
+        group.simulation.run_until(|| elections() > before, LIMIT).unwrap();
+        group.simulation.kill(group.controller);
+        group.simulation.restart(group.controller);
+    });
+}
+
 #[test]
 fn an_idle_master_does_not_hand_over_to_a_hung_slave() {
     let (group, master, slave) = Group::pair("");
@@ -280,13 +324,7 @@ fn killing_either_broker_during_a_handover_loses_no_message() {
     for (kills_master, millis) in [(true, 4), (true, 20), (false, 4), (false, 20)] {
         let (group, master, slave) = Group::pair("");
         group.send_ok(master, 3);
-        group.simulation.spawn(group.client, async move {
-            let rpc = RpcClient::new(Connections::new(Limits::default()), Rc::new(NoRequests));
-            let (code, limit) = (RequestCode::HAND_OVER_MASTER, Duration::from_secs(9));
-            let _either = rpc
-                .invoke(&master.address(), code, |_none| {}, Bytes::new(), limit)
-                .await;
-        });
+        spawn_handover(&group, master);
         group.simulation.run_for(Duration::from_millis(millis));
         let victim = if kills_master { master } else { slave };
         group.simulation.kill(victim.node);
