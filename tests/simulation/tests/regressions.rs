@@ -256,6 +256,10 @@ seeds! {
     #[ignore = "ci: a regression seed"]
     correlated_700698: TestBug;
 
+    /// A sole replica was cloned while an earlier fault still delayed its heartbeat.
+    #[ignore = "ci: a regression seed"]
+    operator_810294: TestBug;
+
     /// A former master forwarded a send over a connection that an earlier power cut had left half open.
     #[ignore = "ci: a regression seed"]
     correlated_700671: Test("broker/tests/simulated/controller_mode/mixed_routes.rs::a_send_on_the_old_route_reaches_a_new_master_that_once_lost_power");

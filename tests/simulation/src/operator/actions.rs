@@ -230,6 +230,12 @@ impl Site {
         let Some(copy) = self.spare_machine().filter(|_copy| self.plan.controllers > 0) else {
             return Ok(None);
         };
+        if !stop_original && self.members().len() == 1 {
+            // A sole replica that misses its heartbeats cannot be fenced (docs/concepts/replication.md, Limitations).
+            // A packet that was delayed before the faults ended is in flight for up to this long.
+            self.end_faults();
+            self.wait(Duration::from_secs(2));
+        }
         self.settle()?;
         let original = self.pick(&self.members()).unwrap_or(0);
         self.note(format!(
