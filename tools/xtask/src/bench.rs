@@ -7,6 +7,7 @@
 mod charts;
 mod cloud_disk;
 mod cluster;
+mod jit;
 mod load;
 mod programs;
 mod report;
@@ -40,7 +41,8 @@ pub(crate) struct Options {
     /// Seconds of load before each measurement.
     #[arg(long, default_value_t = 3, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(..=3600))]
     warmup: u32,
-    /// Additional seconds of load if the broker or the client is a JVM, while it compiles its code.
+    /// Additional seconds of load if the broker or the client is a JVM, while it compiles its code. Apache gets twice as
+    /// many with a slave, a proxy or the Java client.
     #[arg(long, default_value_t = 30, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(..=3600))]
     jvm_warmup: u32,
     /// Heap of Apache's broker and of Kafka. A master and a slave get half each.
@@ -119,6 +121,12 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
         !cases.iter().any(|case| case.row.needs_cloud_disk()) || check_cloud_disk(options, &mut report);
     let can_run = |case: &Case| has_cloud_disk || !case.row.needs_cloud_disk();
     cases.retain(can_run);
+    if cases.iter().any(|case| case.jvm_warmup_s(options) > 0) && !jit::can_prioritize() {
+        let note = "Failed to raise the priority of the JVMs' compilers. On few CPUs, a JVM then needs minutes to reach \
+                    its full speed; run as root, or increase --jvm-warmup.";
+        eprintln!("{note}");
+        report.add_note(note.to_owned());
+    }
     let round_s: u64 = cases.iter().map(|case| case.estimate_s(options)).sum();
     eprintln!(
         "{} measurements per round; about {} min in all, after downloads and builds; results go to {}",

@@ -5,7 +5,7 @@ use super::programs::Programs;
 use super::rows::Case;
 use super::sandbox::{MOUNT_POINT, Sandbox};
 use super::servers::{CLUSTER, PORTS, Server, Servers};
-use super::{Broker, Options};
+use super::{Broker, Options, jit};
 use crate::run;
 use serde_json::Value;
 use std::fs::{self, File};
@@ -65,6 +65,11 @@ impl<'a> Cluster<'a> {
     pub(super) fn sync(&self) -> Result<(), String> {
         let mut sync = Command::new("sync");
         output_of("sync", sync.arg("-f").arg(&self.servers.data).output()).map(drop)
+    }
+
+    /// Must precede a measurement of latency.
+    pub(super) fn reset_jit_priority(&self) -> Result<(), String> {
+        self.broker_pids.iter().copied().try_for_each(jit::reset_priority)
     }
 
     /// Creates the topic of the minimal client, and waits until all its queues accept messages.

@@ -80,6 +80,14 @@ impl<'a> Load<'a> {
             .java_client(mode, self.whole_warmup_s(), self.options.seconds)
     }
 
+    /// The lengths of the runs that warm a JVM. It discards compiled code when clients first reconnect, so that must
+    /// happen before the measured run.
+    fn jvm_warmup_runs_s(&self) -> impl Iterator<Item = u32> {
+        let total_s = self.case.jvm_warmup_s(self.options);
+        let runs_s = [total_s - total_s / 3, total_s / 3];
+        runs_s.into_iter().filter(|seconds| *seconds > 0)
+    }
+
     fn whole_warmup_s(&self) -> u32 {
         self.case.jvm_warmup_s(self.options) + self.options.warmup
     }

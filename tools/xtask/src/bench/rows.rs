@@ -117,13 +117,15 @@ impl Case {
         rows.flat_map(cases_of).collect()
     }
 
-    /// The seconds of load that a JVM gets before the usual warm-up.
+    /// The seconds of load that the JVMs get before the usual warm-up.
     pub(super) fn jvm_warmup_s(self, options: &Options) -> u32 {
-        if self.broker.is_jvm() || self.row.needs_java_client() {
-            options.jvm_warmup
-        } else {
-            0
-        }
+        let servers = match self.row {
+            _ if !self.broker.is_jvm() => 0,
+            // A slave or a proxy has its own code to compile.
+            Row::Mix | Row::Grpc => 2,
+            _ => 1,
+        };
+        options.jvm_warmup * (servers + u32::from(self.row.needs_java_client()))
     }
 
     /// The start-up times and fill rates are those of a machine with two CPUs.
@@ -184,6 +186,18 @@ mod tests {
         let options = Arguments::parse_from(format!("bench {arguments}").split(' ')).options;
         let names: Vec<String> = Case::selected(&options, number).iter().map(Case::to_string).collect();
         names.join(" ")
+    }
+
+    #[test]
+    fn each_java_program_adds_its_warm_up() {
+        let options = Arguments::parse_from(["bench", "--jvm-warmup", "10"]).options;
+        let warmups_s = |broker| {
+            let cores = None;
+            [Row::Single, Row::Mix, Row::Grpc, Row::JavaE2e]
+                .map(|row| Case { row, broker, cores }.jvm_warmup_s(&options))
+        };
+        assert_eq!(warmups_s(Broker::Apache), [10, 20, 20, 20]);
+        assert_eq!(warmups_s(Broker::Ringmq), [0, 0, 0, 10]);
     }
 
     #[test]

@@ -3,9 +3,9 @@
 //! Unless a row needs an fsync, every broker acknowledges a message when it is in the page cache. Settings that are not
 //! named here keep their defaults.
 
-use super::Broker;
 use super::programs::Programs;
 use super::rows::{Case, Row};
+use super::{Broker, jit};
 use crate::run;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -94,6 +94,7 @@ impl Servers<'_> {
     pub(super) fn java(&self, class_path: impl AsRef<Path>, flags: &str, heap_mib: u32) -> Command {
         let mut java = Command::new("java");
         java.env("ROCKETMQ_HOME", &self.home).args(flags.split_whitespace());
+        java.args(jit::priority_flags());
         java.args([format!("-Xms{heap_mib}m"), format!("-Xmx{heap_mib}m")]);
         java.arg(format!("-Duser.home={}", self.home.display()));
         java.arg("-cp").arg(class_path.as_ref());

@@ -62,6 +62,7 @@ impl Load<'_> {
         self.cluster.create_topic(8)?;
         // The JVM compiles code after a number of calls, which a closed loop reaches sooner.
         self.warm_jvm("send")?;
+        self.cluster.reset_jit_priority()?;
         let rate = self.options.latency_rate;
         let report = self.run_timed(&format!("pace --rate {rate}"), latency_seconds(self.options))?;
         self.record("measured", &report)?;
@@ -80,13 +81,10 @@ impl Load<'_> {
     }
 
     fn warm_jvm(&self, command: &str) -> Result<(), String> {
-        match self.case.jvm_warmup_s(self.options) {
-            0 => Ok(()),
-            seconds => self
-                .cluster
-                .minimal_client(&format!("{command} --seconds {seconds}"))
-                .map(drop),
-        }
+        self.jvm_warmup_runs_s().try_for_each(|seconds| {
+            let command = format!("{command} --seconds {seconds}");
+            self.cluster.minimal_client(&command).map(drop)
+        })
     }
 
     fn run_timed(&self, command: &str, seconds: u32) -> Result<Value, String> {

@@ -9,8 +9,12 @@ impl Load<'_> {
     pub(super) fn mix(&mut self) -> Result<Values, String> {
         let (rate, seconds, limit_s) = (self.options.mix_rate, self.options.seconds, self.options.search_seconds);
         // The lagging group starts after 3.5 s.
-        let warmup_s = self.whole_warmup_s().max(4);
-        let fixed = self.mqbench(&format!("mix --rate {rate} --warmup {warmup_s} --duration {seconds}"))?;
+        let warmup_s = self.options.warmup.max(4);
+        let run = |seconds: u32| self.mqbench(&format!("mix --rate {rate} --warmup {warmup_s} --duration {seconds}"));
+        self.jvm_warmup_runs_s()
+            .try_for_each(|seconds| run(seconds).map(drop))?;
+        self.cluster.reset_jit_priority()?;
+        let fixed = run(seconds)?;
         self.record("fixed", &fixed)?;
         let search = self.mqbench(&format!("mix --search --rate {} --time-limit {limit_s}", 4 * rate))?;
         self.record("search", &search)?;
