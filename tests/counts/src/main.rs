@@ -9,6 +9,7 @@ mod valgrind;
 
 use clap::{Parser, ValueEnum};
 use counts::{Session, Workload};
+use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{fs, io};
@@ -104,7 +105,16 @@ fn name_of(workload: Workload) -> String {
     value.get_name().to_owned()
 }
 
+/// The broker inherits the CPU. With several, the kernel's choice of a CPU for its write worker decides whether a write
+/// needs another iteration of the event loop, which adds about 3,000 instructions.
+fn stay_on_one_cpu() -> io::Result<()> {
+    let mut cpus = CpuSet::new();
+    cpus.set(sched_getcpu());
+    Ok(sched_setaffinity(None, &cpus)?)
+}
+
 fn run(options: &Options) -> io::Result<()> {
+    stay_on_one_cpu()?;
     let directory = std::env::var_os("RINGMQ_BIN_DIR").unwrap_or_else(|| "target/release".into());
     let program = &std::path::absolute(Path::new(&directory).join("mqbroker"))?;
     let mut workloads = Workload::value_variants().to_vec();
