@@ -100,7 +100,7 @@ enum Task {
     Dist(dist::Options),
     /// Measure RingMQ, Apache RocketMQ, Kafka and NATS, and write Markdown tables and charts. Needs Java, Maven and Go.
     #[command(
-        after_help = "Examples:\n  cargo xtask bench                          all rows, 3 rounds\n  cargo xtask bench --rows mix --rounds 1    the production mix, in about 4 minutes\n  cargo xtask bench --brokers ringmq --rows single,batch"
+        after_help = "Examples:\n  cargo xtask bench                          all rows, 3 rounds\n  cargo xtask bench --rows mix --rounds 1    the production mix, in about 5 minutes\n  cargo xtask bench --brokers ringmq --rows single,batch"
     )]
     Bench(bench::Options),
     /// Measure CPU, memory, writes and stalls with N and 10 N topics, groups, queues, clients and other objects.

@@ -69,7 +69,7 @@ impl<'a> Cluster<'a> {
 
     /// Must precede a measurement of latency.
     pub(super) fn reset_jit_priority(&self) -> Result<(), String> {
-        self.broker_pids.iter().copied().try_for_each(jit::reset_priority)
+        self.sandbox.pids().try_for_each(jit::reset_priority)
     }
 
     /// Creates the topic of the minimal client, and waits until all its queues accept messages.

@@ -10,6 +10,8 @@ use std::process::Command;
 use std::sync::LazyLock;
 
 const HIGHEST_PRIORITY: &str = "-20";
+/// Parts of the names of the threads that get the compiler's priority.
+const THREAD_NAMES: [&str; 2] = ["Compiler", "Sweeper"];
 
 /// Whether this user may raise a thread's priority.
 pub(super) fn can_prioritize() -> bool {
@@ -40,8 +42,10 @@ pub(super) fn reset_priority(pid: u32) -> Result<(), String> {
     let threads = PathBuf::from(format!("/proc/{pid}/task"));
     for thread in threads.read_dir().map_err(failed_to("list", &threads))? {
         let thread = thread.map_err(failed_to("list", &threads))?;
-        let is_compiler =
-            || std::fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name.contains("Compiler"));
+        let is_compiler = || {
+            std::fs::read_to_string(thread.path().join("comm"))
+                .is_ok_and(|name| THREAD_NAMES.iter().any(|part| name.contains(part)))
+        };
         if is_compiler() {
             let output = Command::new("renice")
                 .args(["0", "-p"])

@@ -65,6 +65,10 @@ impl Sandbox {
         Ok(&mut self.processes[index])
     }
 
+    pub(super) fn pids(&self) -> impl Iterator<Item = u32> {
+        self.processes.iter().map(Child::id)
+    }
+
     /// Sends SIGTERM to a process that was spawned, and waits for its end.
     pub(super) fn terminate(&mut self, pid: u32) -> io::Result<()> {
         let process = self.processes.iter_mut().find(|process| process.id() == pid);
