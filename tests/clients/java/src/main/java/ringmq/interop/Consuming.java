@@ -280,7 +280,7 @@ final class Consuming {
         Check.eventually(10_000, () -> "4 queues are held", () -> held(consumer, topic).size() == 4);
         Thread.sleep(500);
         // In case the heartbeat after the rebalance was skipped.
-        Check.eventually(5_000, () -> "a heartbeat", () -> consumer.getDefaultMQPushConsumerImpl().getmQClientFactory().sendHeartbeatToAllBrokerWithLock());
+        World.sendHeartbeat(consumer);
         awaitExactly(before, numbered("first", 40), "before the restart");
         consumer.shutdown();
         sendNumbered(producer, topic, "second", 40);

@@ -61,7 +61,8 @@ final class Filtering {
         awaitExactly(got, List.of("11", "12", "13", "15", "17", "18", "19"), "amounts from 10 to 19");
         got.clear();
         consumer.subscribe(topic, MessageSelector.bySql("city STARTSWITH 'K\u00f6' AND amount < 5"));
-        // The broker receives the new expression with the heartbeat that the call above sends.
+        // Until the broker has the new expression, the old one can skip new messages.
+        World.sendHeartbeat(consumer);
         sendAmounts(producer, topic, 10);
         awaitExactly(got, List.of("0", "2", "4"), "after a change of the expression");
     }

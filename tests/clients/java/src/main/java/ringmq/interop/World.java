@@ -207,6 +207,12 @@ final class World implements AutoCloseable {
         return consumer;
     }
 
+    /** Sends the current subscriptions. {@code subscribe} skips its own heartbeat if another one is in progress. */
+    static void sendHeartbeat(DefaultMQPushConsumer consumer) throws Exception {
+        var client = consumer.getDefaultMQPushConsumerImpl().getmQClientFactory();
+        Check.eventually(5_000, () -> "a heartbeat", client::sendHeartbeatToAllBrokerWithLock);
+    }
+
     /**
      * Starts and stops a consumer, so that the broker knows the group and its retry topic has a route. The first
      * consumer of a new group polls its retry topic only after the next rebalance, up to 20 s later.
