@@ -10,7 +10,7 @@ use crate::balancers::Opening;
 use crate::connections::Core;
 use crate::sniff::{is_undecided, other_protocol};
 use bytes::BytesMut;
-use protocol::frame::{FRAME_LENGTH_MAX, frame_size_within, split_frame_within};
+use protocol::frame::{FRAME_LENGTH_MAX, Frame, frame_size_within, split_frame_within};
 use runtime::sync::{Either, race};
 use std::future::Future;
 use std::io;
@@ -201,33 +201,57 @@ async fn take_frames(
         if connection.is_closed() {
             return Ok(false);
         }
-        let frame = split_frame_within(buffer, connection.limits.frame_length_max);
-        let Some(frame) = frame.map_err(CloseReason::Malformed)? else {
-            return Ok(true);
-        };
-        if frame.is_response() {
-            let unmatched = connection.pending.borrow_mut().complete(frame);
+        match take_frame(connection, handler, buffer)? {
+            Taken::Nothing => return Ok(true),
+            Taken::Handled => {}
+            Taken::Deferred(request) => {
+                wait_while(connection, is_slow).await;
+                if connection.is_closed() {
+                    return Ok(false);
+                }
+                serve(connection, handler, *request);
+            }
+        }
+    }
+}
+
+enum Taken {
+    /// The buffer has no complete frame.
+    Nothing,
+    Handled,
+    /// A request that must wait for output to drain.
+    Deferred(Box<Frame>),
+}
+
+/// Not async, because every frame would then be copied into the future and out again.
+#[inline(always)]
+fn take_frame(connection: &Rc<Connection>, handler: &dyn Handler, buffer: &mut BytesMut) -> Result<Taken, CloseReason> {
+    match split_frame_within(buffer, connection.limits.frame_length_max) {
+        Err(error) => return Err(CloseReason::Malformed(error)),
+        Ok(None) => return Ok(Taken::Nothing),
+        Ok(Some(response)) if response.is_response() => {
+            let unmatched = connection.pending.borrow_mut().complete(response);
             if let Some(response) = unmatched {
                 handler.on_answer(connection, response);
             }
-            continue;
         }
         // Only requests wait for output to drain. If responses did too, two peers could deadlock.
-        if connection.is_output_backlogged() {
-            wait_while(connection, is_slow).await;
-            if connection.is_closed() {
-                return Ok(false);
-            }
-        }
-        if !connection.limits.signed {
-            connection.recognize();
-        }
-        if !frame.is_oneway() {
-            connection.in_flight.set(connection.in_flight.get() + 1);
-        }
-        let _serving = frame.request_code().name().map(runtime::stalls::serving);
-        handler.on_request(connection, frame);
+        Ok(Some(request)) if connection.is_output_backlogged() => return Ok(Taken::Deferred(Box::new(request))),
+        Ok(Some(request)) => serve(connection, handler, request),
     }
+    Ok(Taken::Handled)
+}
+
+#[inline(always)]
+fn serve(connection: &Rc<Connection>, handler: &dyn Handler, request: Frame) {
+    if !connection.limits.signed {
+        connection.recognize();
+    }
+    if !request.is_oneway() {
+        connection.in_flight.set(connection.in_flight.get() + 1);
+    }
+    let _serving = request.request_code().name().map(runtime::stalls::serving);
+    handler.on_request(connection, request);
 }
 
 fn must_pause(connection: &Connection) -> bool {
