@@ -320,7 +320,8 @@ async fn put_delay_offsets(core: &Rc<Core>, table: &mut BTreeMap<String, String>
 
 /// Collects the counts that each core has recorded since the previous call. Returns whether any core recorded activity.
 pub(crate) async fn gather_stats(core: &Rc<Core>, control: &Control) -> bool {
-    let deltas = core.call_all(|core| async move { core.stats.take() }).await;
+    // The histograms have 10 KB, which every move would copy.
+    let deltas = core.call_all(|core| async move { Box::new(core.stats.take()) }).await;
     // Counts that arrive after a deletion must not recreate its series.
     let is_topic = |topic: &str| core.tables.borrow().topic(topic).is_some() || names::is_system_topic(topic);
     control.stats.borrow_mut().set_rules(item_rules(&core.settings()));

@@ -186,6 +186,7 @@ fn authorize<'h>(core: &Core, request: &Request, header: &'h PullHeader<'_>) -> 
     admission::permit_consumer(core, request, &header.topic, &header.consumer_group)
 }
 
+#[inline(always)]
 fn decode<'r>(core: &Core, request: &'r Request) -> Result<PullHeader<'r>, Error> {
     PullHeader::decode(request.frame.ext()).map_err(|error| admission::malformed(core, request, error))
 }
@@ -364,6 +365,7 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
     })
 }
 
+#[inline(always)]
 fn serve(core: &Rc<Core>, accepted: Accepted) {
     if accepted.is_proxied_broadcast {
         return broadcast::serve(core, accepted);

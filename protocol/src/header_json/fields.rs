@@ -89,11 +89,10 @@ impl<'a> JsonExt<'a> {
     pub(crate) fn last_named(&self, name: &str) -> Option<Option<RawText<'a>>> {
         let name = name.as_bytes();
         // Many keys have the same length, so comparing the first byte saves most calls of `memcmp`.
-        let is_named = |key: &[u8]| key.len() == name.len() && key.first() == name.first() && key == name;
-        let found = self
-            .plain_places()?
-            .iter()
-            .rposition(|place| is_named(self.key_at(place)));
+        let is_named = |key: &[u8]| key.first() == name.first() && key == name;
+        let found = self.plain_places()?.iter().rposition(|place @ &[start, end, ..]| {
+            usize::from(end.wrapping_sub(start)) == name.len() && is_named(self.key_at(place))
+        });
         Some(found.and_then(|number| self.value(number)))
     }
 
