@@ -17,10 +17,6 @@ use valgrind::{Broker, Tool};
 
 /// The messages before the count starts, while the broker's buffers and tables grow.
 const WARMUP: usize = 256;
-const COUNTED: usize = 512;
-/// The run with the fewest instructions is reported. It has the least work of periodic tasks, whose share Valgrind
-/// inflates.
-const RUNS: usize = 3;
 
 /// Count the broker's instructions, allocations and copied bytes per message, without the kernel's. Needs Valgrind.
 #[derive(Debug, Parser)]
@@ -58,7 +54,7 @@ impl Setup<'_> {
 
     fn warm_session(self, broker: &Broker, workload: Workload) -> io::Result<Session> {
         let mut session = Session::open(broker.address, &name_of(workload), self.signed)?;
-        workload.prepare(&mut session, WARMUP + RUNS * COUNTED)?;
+        workload.prepare(&mut session, WARMUP + run_count(workload) * counted(workload))?;
         workload.run(&mut session, WARMUP)?;
         Ok(session)
     }
@@ -70,15 +66,15 @@ impl Setup<'_> {
             workload.run(&mut self.warm_session(&broker, workload)?, messages)?;
             broker.copied_bytes()
         };
-        Ok(total(COUNTED)?.saturating_sub(total(0)?))
+        Ok(total(counted(workload))?.saturating_sub(total(0)?))
     }
 
     fn print_row(self, options: &Options, broker: &mut Broker, workload: Workload) -> io::Result<()> {
         let (Setup { cores, signed, .. }, name) = (self, name_of(workload));
         let mut session = self.warm_session(broker, workload)?;
         let mut runs = Vec::new();
-        for _run in 0..RUNS {
-            let profile = fs::read_to_string(broker.profile(|| workload.run(&mut session, COUNTED))?)?;
+        for _run in 0..run_count(workload) {
+            let profile = fs::read_to_string(broker.profile(|| workload.run(&mut session, counted(workload)))?)?;
             let totals =
                 valgrind::totals(&profile).ok_or_else(|| io::Error::other("Callgrind's profile has no summary"));
             runs.push((totals?, profile));
@@ -88,6 +84,7 @@ impl Setup<'_> {
             fs::create_dir_all(directory)?;
             fs::write(directory.join(format!("{name}-{cores}-{signed}.out")), &profile)?;
         }
+        let per_message = |total: u64| total as f64 / counted(workload) as f64;
         let [instructions, allocations] = <[u64; 2]>::from(totals).map(per_message);
         let copied = options.copies.then(|| self.copied_bytes(workload)).transpose()?;
         let copied = copied.map_or("-".to_owned(), |bytes| format!("{:.0}", per_message(bytes)));
@@ -96,8 +93,19 @@ impl Setup<'_> {
     }
 }
 
-fn per_message(total: u64) -> f64 {
-    total as f64 / COUNTED as f64
+/// The messages in a run. 512 would be only four batches, which do not reach every queue.
+fn counted(workload: Workload) -> usize {
+    (16 * workload.messages_per_step()).max(512)
+}
+
+/// The run with the fewest instructions is reported. It has the least work of periodic tasks, whose share Valgrind
+/// inflates.
+fn run_count(workload: Workload) -> usize {
+    match workload {
+        // These runs are so short that one checkpoint can overlap three of them.
+        Workload::BacklogPull => 10,
+        _ => 3,
+    }
 }
 
 fn name_of(workload: Workload) -> String {
