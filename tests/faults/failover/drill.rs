@@ -12,7 +12,7 @@ use tests::harness::{JavaLoad, Waits, assert_nothing_lost, seed};
 use tests::servers_on_hosts::name_servers;
 
 /// Number of acknowledged messages which shows that sending has resumed.
-const SOME: u64 = 60;
+pub(crate) const SOME: u64 = 60;
 /// Duration of a fault that causes no failover; longer than every timeout in the cluster.
 const OUTAGE: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_secs(1);

@@ -79,6 +79,8 @@ fn queue_locks_survive_a_failover() {
     }
     drill.quick.unlock("first");
     drill.inject(&[(Master, Fault::Killed)], SlaveTakesOver);
+    // `inject` waits only for the other client. This one may still have a connection attempt from the outage.
+    drill.stale.await_more(drill::SOME);
     assert!(drill.stale.lock("second"), "the lock was released");
     assert!(
         !drill.quick.lock("first"),
