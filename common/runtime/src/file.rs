@@ -383,6 +383,27 @@ async fn replace_with_access(path: &Path, contents: Vec<u8>, access: Access) -> 
     .await
 }
 
+/// Atomically replaces a file, and keeps its old version as `previous`, which must be in the same directory.
+///
+/// The new file and the old one exchange their names, so `path` and an existing `previous` are two complete files at
+/// every moment. Where that is not supported, `path` is missing between two renames.
+///
+/// # Errors
+/// As open(2), write(2), fsync(2) and rename(2). Each file then has either its old or its new contents.
+pub async fn rotate(path: &Path, previous: &Path, contents: Bytes) -> io::Result<()> {
+    #[cfg(feature = "sim")]
+    if is_simulated() {
+        return sim::rotate(path, previous, contents).await;
+    }
+    let (path, previous) = (path.to_owned(), previous.to_owned());
+    let ticket = Ticket::take(&path);
+    crate::task::blocking(move || {
+        ticket.wait();
+        crate::replace::rotate(&path, &previous, &contents)
+    })
+    .await
+}
+
 /// Checks that an existing file is writable. [`replace`] needs only a writable directory, so without this check it
 /// would overwrite a read-only file.
 ///

@@ -1,6 +1,8 @@
 //! Atomic replacement of a real file, preserving symbolic links, mode and owner.
 
 use crate::file::{parent, temporary_name};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::io::Errno;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
@@ -21,14 +23,44 @@ pub(crate) enum Access {
 /// Writes a temporary file beside the target and renames it. Blocks the thread.
 pub(crate) fn replace(path: &Path, contents: &[u8], access: Access) -> io::Result<()> {
     let (target, existing) = follow_links(path)?;
-    let temporary = temporary_name(&target);
     let model = existing.filter(|_existing| access == Access::Inherited);
-    let replaced = create(&temporary, access, model.as_ref()).and_then(|mut file| {
+    write_and_install(&target, contents, access, model.as_ref(), |new| {
+        fs::rename(new, &target)
+    })
+}
+
+/// Implements [`crate::file::rotate`]. Blocks the thread.
+pub(crate) fn rotate(path: &Path, previous: &Path, contents: &[u8]) -> io::Result<()> {
+    write_and_install(path, contents, Access::Inherited, None, |new| {
+        match renameat_with(CWD, new, CWD, path, RenameFlags::EXCHANGE) {
+            Ok(()) => fs::rename(new, previous),
+            // There is no file yet, or the file system (NFS) or a system call filter does not support the exchange.
+            Err(Errno::NOENT | Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM) => {
+                match fs::rename(path, previous) {
+                    Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+                    _ => fs::rename(new, path),
+                }
+            }
+            Err(error) => Err(error.into()),
+        }
+    })
+}
+
+/// Writes and syncs a temporary file beside `target`, lets `install` rename it, and syncs the directory.
+fn write_and_install(
+    target: &Path,
+    contents: &[u8],
+    access: Access,
+    model: Option<&Metadata>,
+    install: impl FnOnce(&Path) -> io::Result<()>,
+) -> io::Result<()> {
+    let temporary = temporary_name(target);
+    let replaced = create(&temporary, access, model).and_then(|mut file| {
         file.write_all(contents)?;
         file.sync_all()?;
         // Opened before the rename, so that running out of descriptors leaves the old file in place.
-        let directory = File::open(parent(&target))?;
-        fs::rename(&temporary, &target)?;
+        let directory = File::open(parent(target))?;
+        install(&temporary)?;
         directory.sync_all()
     });
     if replaced.is_err() {
@@ -49,7 +81,7 @@ fn follow_links(path: &Path) -> io::Result<(PathBuf, Option<Metadata>)> {
             Err(error) => return Err(error),
         }
     }
-    Err(rustix::io::Errno::LOOP.into())
+    Err(Errno::LOOP.into())
 }
 
 fn create(path: &Path, access: Access, model: Option<&Metadata>) -> io::Result<File> {
@@ -122,6 +154,23 @@ mod tests {
         replace(&link, b"new", Access::Inherited).unwrap();
         assert!(link.is_symlink());
         assert_eq!((fs::read(&target).unwrap(), mode(&target)), (b"new".to_vec(), 0o640));
+    }
+
+    #[test]
+    fn a_rotation_keeps_the_last_two_versions_and_a_failed_one_changes_nothing() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, previous) = (directory.path().join("file"), directory.path().join("previous"));
+        let versions = || [&path, &previous].map(|path| fs::read_to_string(path).unwrap_or_default());
+        for expected in [["1", ""], ["2", "1"], ["3", "2"]] {
+            rotate(&path, &previous, expected[0].as_bytes()).unwrap();
+            assert_eq!(versions(), expected);
+        }
+        fs::remove_file(&path).unwrap();
+        rotate(&path, &previous, b"4").unwrap();
+        assert_eq!(versions(), ["4", "2"]);
+        fs::create_dir(temporary_name(&path)).unwrap();
+        rotate(&path, &previous, b"5").unwrap_err();
+        assert_eq!(versions(), ["4", "2"]);
     }
 
     #[test]

@@ -62,6 +62,8 @@ enum Entry {
 enum NameChange {
     Add(PathBuf, u64),
     Rename(PathBuf, PathBuf, u64),
+    /// Two names, each with its new inode.
+    Exchange([(PathBuf, u64); 2]),
     Remove(PathBuf),
 }
 
@@ -296,6 +298,18 @@ impl Disk {
         Ok(())
     }
 
+    /// Atomically exchanges the names of two files.
+    pub(crate) fn exchange(&mut self, one: &Path, other: &Path) -> io::Result<()> {
+        let (one, other) = (plain(one), plain(other));
+        let (Some(Entry::File(first)), Some(Entry::File(second))) = (self.entry(&one), self.entry(&other)) else {
+            return Err(io::ErrorKind::NotFound.into());
+        };
+        let change = NameChange::Exchange([(one, second), (other, first)]);
+        change.apply(&mut self.names);
+        self.rename_later(change);
+        Ok(())
+    }
+
     pub(crate) fn remove(&mut self, path: &Path) -> io::Result<()> {
         let path = plain(path);
         match self.entry(&path) {
@@ -404,8 +418,10 @@ impl Disk {
         let mut named = inodes_of(&self.names);
         named.extend(inodes_of(&self.durable_names));
         for (_, change) in &self.pending_names {
-            if let NameChange::Add(_, inode) | NameChange::Rename(_, _, inode) = change {
-                named.insert(*inode);
+            match change {
+                NameChange::Add(_, inode) | NameChange::Rename(_, _, inode) => named.extend([inode]),
+                NameChange::Exchange([(_, one), (_, other)]) => named.extend([one, other]),
+                NameChange::Remove(_) => {}
             }
         }
         self.inodes
@@ -792,7 +808,9 @@ impl NameChange {
         let parent = |path| Path::parent(path).unwrap_or(Path::new(""));
         match self {
             NameChange::Add(path, _) | NameChange::Remove(path) => vec![parent(path)],
-            NameChange::Rename(from, to, _) => vec![parent(from), parent(to)],
+            NameChange::Rename(from, to, _) | NameChange::Exchange([(from, _), (to, _)]) => {
+                vec![parent(from), parent(to)]
+            }
         }
     }
 
@@ -813,6 +831,7 @@ impl NameChange {
                 names.remove(from);
                 names.insert(to.clone(), Entry::File(*inode));
             }
+            NameChange::Exchange(pair) => names.extend(pair.clone().map(|(path, inode)| (path, Entry::File(inode)))),
             NameChange::Remove(path) => {
                 names.remove(path);
             }

@@ -220,13 +220,33 @@ pub(crate) async fn read(path: &Path) -> io::Result<Vec<u8>> {
 
 pub(crate) async fn replace(path: &Path, contents: Vec<u8>) -> io::Result<()> {
     let temporary = crate::file::temporary_name(path);
-    let options = OpenOptions::read_write();
-    let file = SimFile::open(&temporary, options).await?;
-    file.set_len(0).await?;
-    file.write_at(0, &[Bytes::from(contents)]).await?;
-    file.sync_data().await?;
+    write_synced(&temporary, contents.into()).await?;
     rename(&temporary, path).await?;
     sync_directory(crate::file::parent(path)).await
+}
+
+pub(crate) async fn rotate(path: &Path, previous: &Path, contents: Bytes) -> io::Result<()> {
+    let temporary = crate::file::temporary_name(path);
+    let remove_temporary = || drop(change(&expect_here(), |disk| disk.remove(&temporary)));
+    // A leftover is not overwritten, because a power cut may give it the name `path` again.
+    remove_temporary();
+    let rotated = async {
+        write_synced(&temporary, contents).await?;
+        match change(&attempt(Operation::Write)?, |disk| disk.exchange(&temporary, path)) {
+            Ok(()) => rename(&temporary, previous).await?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => rename(&temporary, path).await?,
+            Err(error) => return Err(error),
+        }
+        sync_directory(crate::file::parent(path)).await
+    };
+    rotated.await.inspect_err(|_error| remove_temporary())
+}
+
+async fn write_synced(path: &Path, contents: Bytes) -> io::Result<()> {
+    let file = SimFile::open(path, OpenOptions::read_write()).await?;
+    file.set_len(0).await?;
+    file.write_at(0, &[contents]).await?;
+    file.sync_data().await
 }
 
 pub(crate) async fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
