@@ -23,9 +23,12 @@
 
 use crate::error::Error;
 use crate::index_file::{Reader, seal, unseal};
+use crate::log::health::is_out_of_space;
 use crate::message::{LATER_META_KINDS, MetaRecord};
+use crate::reserve::Reserve;
 use crate::role::{EpochStart, Epochs};
-use bytes::BufMut;
+use crate::store_files::{CHECKPOINT, PREVIOUS_CHECKPOINT};
+use bytes::{BufMut, Bytes};
 use protocol::model::PhysicalOffset;
 use runtime::file;
 use std::io;
@@ -224,12 +227,19 @@ impl Checkpoint {
 
     /// Like [`Checkpoint::write`], for the result of [`Checkpoint::encode_with`].
     pub(crate) async fn write_encoded(directory: &Path, bytes: Vec<u8>) -> Result<(), Error> {
-        let path = current(directory);
-        match file::rename(&path, &previous(directory)).await {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(Error::io("rename", &path)(error)),
-            _ => {}
+        let (path, previous, bytes) = (current(directory), previous(directory), Bytes::from(bytes));
+        let write = || file::rotate(&path, &previous, bytes.clone());
+        let mut written = write().await;
+        if written.as_ref().is_err_and(is_out_of_space) {
+            Reserve::new(directory).release_if_needed().await;
+            written = write().await;
         }
-        file::replace(&path, bytes).await.map_err(Error::io("write", &path))
+        // Without a new checkpoint, the shard can neither start nor delete segments, so the disk would stay full.
+        if written.as_ref().is_err_and(is_out_of_space) && file::rename(&path, &previous).await.is_ok() {
+            tracing::warn!(path = %previous.display(), "the disk is full; deleted the older checkpoint to write a new one");
+            written = write().await;
+        }
+        written.map_err(Error::io("write", &path))
     }
 
     /// The highest log position recorded in the shard's checkpoints; 0 if there are none.
@@ -257,7 +267,7 @@ impl Checkpoint {
     /// the log may have grown.
     ///
     /// A corrupt current checkpoint is renamed to `checkpoint.damaged`. Otherwise the next write would rename it over
-    /// the previous checkpoint, and a crash at that moment would leave no valid checkpoint.
+    /// the intact previous checkpoint.
     pub(crate) async fn read(
         directory: &Path,
         store_id: u64,
@@ -297,11 +307,11 @@ impl Checkpoint {
 }
 
 pub(crate) fn current(directory: &Path) -> PathBuf {
-    directory.join("checkpoint")
+    directory.join(CHECKPOINT)
 }
 
 pub(crate) fn previous(directory: &Path) -> PathBuf {
-    directory.join("checkpoint.previous")
+    directory.join(PREVIOUS_CHECKPOINT)
 }
 
 /// Writes length-prefixed bytes, truncated to 4096.

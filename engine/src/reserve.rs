@@ -8,8 +8,9 @@
 //! and each startup releases only half of the remainder.
 
 use crate::inspect::PAGE_SIZE;
+use crate::queue_floors;
 use crate::recovery::QUEUE_FILE_PAGES;
-use crate::{checkpoint, queue_floors};
+use crate::store_files::{CHECKPOINT, PREVIOUS_CHECKPOINT};
 use runtime::file::{self, File, OpenOptions};
 use runtime::volume::Volume;
 use std::io;
@@ -69,9 +70,9 @@ impl Reserve {
     /// The bytes to reserve. Deleting a segment may take two new checkpoints and a new queue floors file. The space of
     /// the files that they replace is not counted, which leaves room for tables that have grown in the meantime.
     async fn size(&self) -> io::Result<u64> {
-        // After a failed write, only the previous checkpoint exists.
-        let current = len_of(&checkpoint::current(&self.directory)).await?;
-        let previous = len_of(&checkpoint::previous(&self.directory)).await?;
+        // After a write has failed on a full disk, only the previous checkpoint may exist.
+        let current = len_of(&self.directory.join(CHECKPOINT)).await?;
+        let previous = len_of(&self.directory.join(PREVIOUS_CHECKPOINT)).await?;
         let floors = len_of(&self.directory.join(queue_floors::FILE_NAME)).await?;
         Ok(SIZE_MIN + (2 * current.max(previous) + floors) / STEP * STEP)
     }

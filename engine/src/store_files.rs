@@ -40,6 +40,9 @@ pub const RESYNC: &str = "resync.json";
 pub const COPIES_APACHE: &str = "copies-apache-master";
 /// Marks [`crate::StoreState::TablesUnloaded`].
 pub const TABLES_UNLOADED: &str = "config/import-unfinished";
+/// In a shard's directory: its last two checkpoints.
+pub(crate) const CHECKPOINT: &str = "checkpoint";
+pub(crate) const PREVIOUS_CHECKPOINT: &str = "checkpoint.previous";
 /// In a shard's directory: names the shared memory of a killed broker of 0.1.0, or is a link that stops 0.1.x.
 pub const CRASH_MEMORY: &str = "crash-memory";
 /// In a shard's directory: all metadata must be fetched from the master again.

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 mod backlogs;
 mod catching_up;
+mod checkpoint_copies;
 mod copied_log;
 mod corruption;
 mod crash;

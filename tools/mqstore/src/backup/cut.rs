@@ -115,7 +115,7 @@ impl ShardCut {
             is_replica: false,
             truncations,
         };
-        // The broker renames the current checkpoint before it writes the next.
+        // The current checkpoint can be missing while the broker writes the next.
         for name in ["checkpoint", "checkpoint.previous"] {
             let path = directory.join(name);
             let Some(bytes) = read_if_exists(&path)? else { continue };

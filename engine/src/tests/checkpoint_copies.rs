@@ -1,0 +1,92 @@
+//! Only checkpoints have the metadata of deleted segments, so two valid ones must remain whatever interrupts a write.
+
+use super::*;
+use crate::checkpoint::{self, Checkpoint};
+use crate::reserve::Reserve;
+use runtime::sim::{CrashPoint, DiskImage, Fate};
+
+const DIRECTORY: &str = "/shard";
+
+async fn write(number: u64) -> Result<(), Error> {
+    let checkpoint = Checkpoint {
+        start: number,
+        ..Checkpoint::default()
+    };
+    checkpoint.write(Path::new(DIRECTORY)).await
+}
+
+/// The numbers of the current and the previous checkpoint; 0 for one that is missing or corrupt.
+fn numbers(disk: &DiskImage) -> [u64; 2] {
+    [checkpoint::current, checkpoint::previous].map(|name| {
+        let bytes = disk.file(&name(Path::new(DIRECTORY))).unwrap_or_default();
+        Checkpoint::decode(&bytes).map_or(0, |checkpoint| checkpoint.start)
+    })
+}
+
+fn machine_with_two_checkpoints() -> Machine {
+    let machine = Machine::new();
+    machine.run(async |_machine| {
+        runtime::file::create_directory(Path::new(DIRECTORY)).await.unwrap();
+        write(1).await.unwrap();
+        write(2).await.unwrap();
+    });
+    machine
+}
+
+/// Writes a checkpoint, checks the disk after a power cut at each step, and returns those steps.
+fn write_with_power_cuts(machine: &Machine, number: u64) -> Vec<CrashPoint> {
+    let points: Rc<RefCell<Vec<CrashPoint>>> = Rc::default();
+    let (world, seen) = (&machine.world, Rc::clone(&points));
+    world.observe_disk(machine.node, move |point| seen.borrow_mut().push(point));
+    machine.run(async move |_machine| write(number).await.unwrap());
+    assert_eq!(numbers(&world.crash_point(machine.node).cut(&[]))[0], number);
+    for point in points.borrow().iter() {
+        let changes = point.unsynced().len();
+        for kept in 0..1_usize << changes {
+            let fate = |change| [Fate::Lost, Fate::Kept][kept >> change & 1];
+            let fates: Vec<Fate> = (0..changes).map(fate).collect();
+            let [current, previous] = numbers(&point.cut(&fates));
+            assert!(current > previous && previous > 0, "{current}, {previous}: {fates:?}");
+        }
+    }
+    points.take()
+}
+
+#[test]
+fn a_crash_during_a_checkpoint_leaves_two_valid_ones() {
+    let points = write_with_power_cuts(&machine_with_two_checkpoints(), 3);
+    let mut states: Vec<_> = points.iter().map(|point| numbers(&point.killed())).collect();
+    states.dedup();
+    assert_eq!(states, [[2, 1], [3, 1], [3, 2]]);
+    // A killed process leaves a temporary file and unsynced names to the next one.
+    for point in points {
+        let machine = Machine::new();
+        machine.world.kill(machine.node);
+        machine.world.set_disk(machine.node, point.killed());
+        machine.world.restart(machine.node);
+        write_with_power_cuts(&machine, 4);
+    }
+}
+
+#[test]
+fn a_failed_checkpoint_leaves_two_valid_ones() {
+    for kind in [Transient::Descriptors, Transient::Memory, Transient::WriteError] {
+        machine_with_two_checkpoints().run(async move |machine| {
+            machine.inject(kind);
+            write(3).await.unwrap_err();
+            assert_eq!(numbers(&machine.world.disk(machine.node)), [2, 1], "{kind:?}");
+        });
+    }
+}
+
+#[test]
+fn a_full_disk_releases_the_reserve_before_it_drops_a_checkpoint() {
+    let machine = machine_with_two_checkpoints();
+    machine.run(async |_machine| Reserve::new(Path::new(DIRECTORY)).allocate_if_space_allows().await);
+    machine.world.fill_disk(machine.node, 0);
+    write_with_power_cuts(&machine, 3);
+
+    machine.world.fill_disk(machine.node, 0);
+    machine.run(async |_machine| write(4).await.unwrap());
+    assert_eq!(numbers(&machine.world.disk(machine.node)), [4, 3]);
+}
