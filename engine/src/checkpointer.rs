@@ -244,6 +244,13 @@ impl Checkpointer {
         self.checkpoint_at_least(self.signal.taken_at(), false).await
     }
 
+    /// Saves state that the log cannot restore. It must be in both checkpoints, because recovery falls back to the
+    /// previous one.
+    pub(crate) async fn save_unlogged_state(&self) -> Result<(), Error> {
+        self.take_checkpoint().await?;
+        self.take_checkpoint().await
+    }
+
     /// Takes a checkpoint that advances the replay position of every index to at least `target`.
     async fn checkpoint_at_least(&self, target: u64, clean: bool) -> Result<(), Error> {
         let _lock = self.log.lock_checkpoints().await;

@@ -96,7 +96,7 @@ impl Transitions {
         // The gap must be durable before anything is written after it, or recovery would treat it as the end of the
         // log.
         let mut backoff = Backoff::default();
-        while let Err(error) = self.checkpointer.take_checkpoint().await {
+        while let Err(error) = self.checkpointer.save_unlogged_state().await {
             if self.log.stopping() || matches!(error, Error::Index(IndexError::Fenced { .. })) {
                 return Err(self
                     .log

@@ -19,7 +19,7 @@ pub(crate) async fn advance_catalog(state: &State) -> Result<(), Error> {
     }
     if let Some(manifest) = state.unsaved_manifest.get() {
         // After a restart, the log could not restore this catalog, and consumers would skip the deleted segments.
-        let saved = engine.checkpoint().await;
+        let saved = engine.save_unlogged_metadata().await;
         saved.map_err(|error| Error::store("saving the catalog", &error))?;
         state
             .unsaved_manifest

@@ -150,14 +150,22 @@ impl Shard {
             .set_async_snapshot(Rc::new(move || Box::pin(snapshot())));
     }
 
+    /// Saves metadata that did not come from the log, so that it survives the loss of either checkpoint file.
+    ///
+    /// # Errors
+    /// An I/O error or [`Error::Fenced`].
+    pub async fn save_unlogged_metadata(&self) -> Result<(), Error> {
+        // The last checkpoint is out of date, even if nothing was committed since the start.
+        self.0.checkpointer.require_snapshot();
+        self.0.checkpointer.save_unlogged_state().await
+    }
+
     /// Saves the metadata that the broker has received and applied, and clears [`Shard::metadata_wanted`].
     ///
     /// # Errors
     /// An I/O error or [`Error::Fenced`].
     pub async fn metadata_came(&self) -> Result<(), Error> {
-        // The last checkpoint is out of date, even if nothing was committed since the start.
-        self.0.checkpointer.require_snapshot();
-        self.checkpoint().await?;
+        self.save_unlogged_metadata().await?;
         metadata_markers::clear(&self.directory()).await?;
         self.0.metadata.set(Completeness::Complete);
         Ok(())

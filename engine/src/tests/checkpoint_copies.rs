@@ -90,3 +90,51 @@ fn a_full_disk_releases_the_reserve_before_it_drops_a_checkpoint() {
     machine.run(async |_machine| write(4).await.unwrap());
     assert_eq!(numbers(&machine.world.disk(machine.node)), [4, 3]);
 }
+
+/// Runs a master and a new slave, kills the slave, corrupts its current checkpoint, and recovers it.
+fn recover_from_previous<T: 'static>(work: impl AsyncFnOnce(&Shard, &Shard) -> T + 'static) -> (T, Recovered) {
+    let machine = Machine::new();
+    let (result, options) = machine.run(async |_machine| {
+        let layout = prepare_store(&options(Path::new("/master"))).await.unwrap();
+        let (master, _) = Shard::open(&layout, ShardId::ZERO, Hooks::default()).await.unwrap();
+        let options = StoreOptions {
+            copy_of: Some(layout.identity()),
+            ..options(Path::new("/slave"))
+        };
+        let (slave, _) = open(&options).await;
+        slave.follow().await.unwrap();
+        (work(&master, &slave).await, options)
+    });
+    let current = checkpoint::current(Path::new("/slave/shard-00"));
+    machine.world.flip_bit(machine.node, &current, 20, 0).unwrap();
+    (result, machine.run(async move |_machine| open(&options).await.1))
+}
+
+#[test]
+fn metadata_from_the_master_survives_a_corrupt_checkpoint() {
+    let (metadata, recovered) = recover_from_previous(async |_master, slave| {
+        let metadata = || {
+            let payload = b"topic".to_vec();
+            vec![MetaRecord { kind: 7, payload }]
+        };
+        slave.want_metadata().await.unwrap();
+        slave.set_async_snapshot(move || std::future::ready(metadata()));
+        slave.metadata_came().await.unwrap();
+        metadata()
+    });
+    assert_eq!(recovered.metadata, metadata);
+}
+
+#[test]
+fn batches_after_a_skipped_range_survive_a_corrupt_checkpoint() {
+    let (end, recovered) = recover_from_previous(async |master, slave| {
+        send(master, "t", 0, b"before").await;
+        copied_log::copy(master, slave, 1).await;
+        send(master, "t", 0, b"skipped").await;
+        slave.skip_to(master.log_end()).await.unwrap();
+        send(master, "t", 0, b"after").await;
+        copied_log::copy(master, slave, 1).await;
+        slave.log_end().position
+    });
+    assert_eq!(recovered.end, end);
+}

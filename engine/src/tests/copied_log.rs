@@ -68,7 +68,7 @@ impl Pair {
     }
 }
 
-async fn copy(master: &Shard, slave: &Shard, at_once: usize) {
+pub(super) async fn copy(master: &Shard, slave: &Shard, at_once: usize) {
     while slave.log_end().position < master.committed_position() {
         let parts = master.batches_from(slave.log_end().position, at_once).await.unwrap();
         assert!(!parts.is_empty());
