@@ -235,8 +235,8 @@ impl Checkpoint {
             written = write().await;
         }
         // Without a new checkpoint, the shard can neither start nor delete segments, so the disk would stay full.
-        if written.as_ref().is_err_and(is_out_of_space) && file::rename(&path, &previous).await.is_ok() {
-            tracing::warn!(path = %previous.display(), "the disk is full; deleted the older checkpoint to write a new one");
+        if written.as_ref().is_err_and(is_out_of_space) && keep_only_one(&path, &previous).await.is_ok() {
+            tracing::warn!(path = %path.display(), "the disk is full; deleted one of two checkpoints to write a new one");
             written = write().await;
         }
         written.map_err(Error::io("write", &path))
@@ -303,6 +303,15 @@ impl Checkpoint {
             }
         }
         Ok(None)
+    }
+}
+
+/// Frees the space of one checkpoint, and leaves the newest valid one as `previous`.
+async fn keep_only_one(current: &Path, previous: &Path) -> io::Result<()> {
+    if unseal(MAGIC, &file::read(current).await?).is_ok() {
+        file::rename(current, previous).await
+    } else {
+        file::remove(current).await
     }
 }
 

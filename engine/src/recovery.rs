@@ -133,8 +133,11 @@ pub(crate) async fn open_shard(
         synced.map_err(Error::io("sync the directory", &directory))?;
     }
     let mut walk = LogWalk::new(&log, layout.log_identity(id));
+    if let Some(floors) = &floors {
+        drop_released_segments(&log, &mut walk, checkpoint.as_ref(), floors.log_start).await?;
+    }
     if let Some(checkpoint) = &mut checkpoint {
-        prepare_walk(&log, &mut walk, checkpoint, floors.as_ref()).await;
+        checkpoint.damage = recheck(&mut walk, &checkpoint.damage, log.min().unwrap_or(0)).await;
     }
     let mut end = find_end(&mut walk, &log, checkpoint.as_ref(), &mut found).await?;
     mark_missing_segments(&log, &mut end);
@@ -149,8 +152,9 @@ pub(crate) async fn open_shard(
     {
         metadata_markers::mark_wanted(&directory).await?;
     }
+    let lacks_checkpoints = checkpoint.is_none();
     // Only a checkpoint has the metadata of deleted segments.
-    if checkpoint.is_none() && found.min > 0 {
+    if lacks_checkpoints && found.min > 0 {
         metadata_markers::mark_lost(&directory).await?;
     }
     let mut completeness = metadata_markers::read(&directory).await?;
@@ -200,6 +204,10 @@ pub(crate) async fn open_shard(
     checkpoint.clock_gaps = ages.gaps_to_keep(false);
     checkpoint.unsynced_max = layout.unsynced_reach();
     checkpoint.write(&directory).await?;
+    if lacks_checkpoints {
+        // The next recovery needs a previous checkpoint to fall back to.
+        checkpoint.write(&directory).await?;
+    }
     let physical = |position| layout.log_identity(id).physical(position);
     found.damage = checkpoint
         .damage
@@ -230,21 +238,30 @@ pub(crate) async fn open_shard(
     Ok((components, found))
 }
 
-/// Drops the segments that retention had released before a crash, and unmarks corrupt ranges that now pass
-/// verification.
-async fn prepare_walk(
+/// Drops the segments below `start`, the recorded start of the log, unless recovery needs them. Retention has released
+/// them, or a new slave allocated them before it learned where its master's log starts.
+async fn drop_released_segments(
     log: &SegmentedLog,
     walk: &mut LogWalk<'_>,
-    checkpoint: &mut Checkpoint,
-    floors: Option<&QueueFloors>,
-) {
-    if let Some(start) = floors.map(|floors| floors.log_start)
-        && checkpoint.start >= start
-        && log.get(start).is_some_and(|segment| segment.base == start)
-    {
+    checkpoint: Option<&Checkpoint>,
+    start: u64,
+) -> Result<(), ReadError> {
+    if log.min() >= Some(start) || log.get(start).is_none_or(|segment| segment.base != start) {
+        return Ok(());
+    }
+    let are_needed = match checkpoint {
+        Some(checkpoint) => checkpoint.start < start,
+        // Their metadata can replace that of the lost checkpoints, but a new slave's are empty.
+        None => match walk.batch(log.min().unwrap_or(0), None).await {
+            Ok(_) => true,
+            Err(Unsound::Corrupt(_)) => false,
+            Err(Unsound::Unreadable(error)) => return Err(error),
+        },
+    };
+    if !are_needed {
         log.expire_below(start);
     }
-    checkpoint.damage = recheck(walk, &checkpoint.damage, log.min().unwrap_or(0)).await;
+    Ok(())
 }
 
 /// Marks the holes that the scan did not reach as corrupt. Readers would otherwise take them for expired data, and skip

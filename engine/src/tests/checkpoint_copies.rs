@@ -3,6 +3,7 @@
 use super::*;
 use crate::checkpoint::{self, Checkpoint};
 use crate::reserve::Reserve;
+use crate::store_files::{CHECKPOINT, METADATA_LOST, PREVIOUS_CHECKPOINT};
 use runtime::sim::{CrashPoint, DiskImage, Fate};
 
 const DIRECTORY: &str = "/shard";
@@ -91,8 +92,33 @@ fn a_full_disk_releases_the_reserve_before_it_drops_a_checkpoint() {
     assert_eq!(numbers(&machine.world.disk(machine.node)), [4, 3]);
 }
 
-/// Runs a master and a new slave, kills the slave, corrupts its current checkpoint, and recovers it.
-fn recover_from_previous<T: 'static>(work: impl AsyncFnOnce(&Shard, &Shard) -> T + 'static) -> (T, Recovered) {
+#[test]
+fn a_full_disk_drops_a_corrupt_checkpoint_rather_than_the_valid_one() {
+    let machine = machine_with_two_checkpoints();
+    let current = checkpoint::current(Path::new(DIRECTORY));
+    machine.world.flip_bit(machine.node, &current, 20, 0).unwrap();
+    machine.world.fill_disk(machine.node, 0);
+    machine.run(async |_machine| write(3).await.unwrap());
+    assert_eq!(numbers(&machine.world.disk(machine.node)), [3, 1]);
+}
+
+#[test]
+fn a_new_shard_has_two_checkpoints() {
+    Machine::new().run(async |_machine| {
+        let _shard = open(&options(Path::new("/store"))).await;
+        for name in [checkpoint::current, checkpoint::previous] {
+            let bytes = runtime::file::read(&name(Path::new("/store/shard-00"))).await;
+            assert!(Checkpoint::decode(&bytes.unwrap()).is_ok());
+        }
+    });
+}
+
+/// Runs a master and a new slave, kills the slave, corrupts the named files, and recovers it. Also returns whether the
+/// slave has marked its metadata as lost.
+fn recover_without<T: 'static>(
+    names: &[&str],
+    work: impl AsyncFnOnce(&Shard, &Shard) -> T + 'static,
+) -> (T, Recovered, bool) {
     let machine = Machine::new();
     let (result, options) = machine.run(async |_machine| {
         let layout = prepare_store(&options(Path::new("/master"))).await.unwrap();
@@ -105,14 +131,18 @@ fn recover_from_previous<T: 'static>(work: impl AsyncFnOnce(&Shard, &Shard) -> T
         slave.follow().await.unwrap();
         (work(&master, &slave).await, options)
     });
-    let current = checkpoint::current(Path::new("/slave/shard-00"));
-    machine.world.flip_bit(machine.node, &current, 20, 0).unwrap();
-    (result, machine.run(async move |_machine| open(&options).await.1))
+    let path = |name| Path::new("/slave/shard-00").join(name);
+    for name in names {
+        machine.world.flip_bit(machine.node, &path(*name), 20, 0).unwrap();
+    }
+    let recovered = machine.run(async move |_machine| open(&options).await.1);
+    let is_lost = machine.world.file(machine.node, &path(METADATA_LOST)).is_some();
+    (result, recovered, is_lost)
 }
 
 #[test]
 fn metadata_from_the_master_survives_a_corrupt_checkpoint() {
-    let (metadata, recovered) = recover_from_previous(async |_master, slave| {
+    let (metadata, recovered, _) = recover_without(&[CHECKPOINT], async |_master, slave| {
         let metadata = || {
             let payload = b"topic".to_vec();
             vec![MetaRecord { kind: 7, payload }]
@@ -127,7 +157,7 @@ fn metadata_from_the_master_survives_a_corrupt_checkpoint() {
 
 #[test]
 fn batches_after_a_skipped_range_survive_a_corrupt_checkpoint() {
-    let (end, recovered) = recover_from_previous(async |master, slave| {
+    let (end, recovered, _) = recover_without(&[CHECKPOINT], async |master, slave| {
         send(master, "t", 0, b"before").await;
         copied_log::copy(master, slave, 1).await;
         send(master, "t", 0, b"skipped").await;
@@ -137,4 +167,23 @@ fn batches_after_a_skipped_range_survive_a_corrupt_checkpoint() {
         slave.log_end().position
     });
     assert_eq!(recovered.end, end);
+}
+
+/// Until its first retention round, the slave has the empty segments that it allocated for a log from position 0.
+#[test]
+fn a_new_slave_without_a_valid_checkpoint_marks_its_metadata_as_lost() {
+    let position = 2 * (64 << 10);
+    let (end, recovered, is_lost) = recover_without(&[CHECKPOINT, PREVIOUS_CHECKPOINT], async move |master, slave| {
+        send_large(master, "t", 8).await;
+        let chain = master.chain_at(position).await.unwrap().unwrap();
+        slave.begin_at(LogPosition { position, chain }).unwrap();
+        slave.metadata_came().await.unwrap();
+        copied_log::copy(master, slave, 1).await;
+        let first = Path::new("/slave/shard-00/commitlog/00000000000000000000");
+        slave.close().await.unwrap();
+        runtime::file::replace(first, vec![0; 64 << 10]).await.unwrap();
+        slave.log_end().position
+    });
+    assert!(is_lost && recovered.damage.is_empty(), "{recovered:?}");
+    assert_eq!((recovered.min, recovered.end), (position, end));
 }
