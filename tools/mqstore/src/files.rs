@@ -2,7 +2,7 @@
 //! unaffected.
 
 use super::commitlog_paths;
-use engine::inspect::Description;
+use engine::inspect::{Checkpoint, Description};
 use engine::{StoreState, store_files};
 use protocol::model::ShardId;
 use std::collections::BTreeMap;
@@ -191,7 +191,33 @@ impl StoreFiles {
         exists(&self.shard_dir(shard).join("checkpoint"))
     }
 
-    /// Lists the segments of a shard.
+    /// Returns the newest valid checkpoint of a shard.
+    ///
+    /// # Errors
+    /// A checkpoint file exists but cannot be read.
+    pub fn checkpoint(&self, shard: ShardId) -> Result<Option<Checkpoint>, Error> {
+        for name in ["checkpoint", "checkpoint.previous"] {
+            let bytes = read_if_exists(&self.shard_dir(shard).join(name))?;
+            let found = bytes.and_then(|bytes| Checkpoint::decode(&bytes).ok());
+            let is_ours =
+                |found: &Checkpoint| found.store_id == self.description.store_id && found.shard == shard.get();
+            if let Some(mut found) = found.filter(is_ours) {
+                // The broker may have restarted and appended to the log after the previous checkpoint.
+                found.clean &= name == "checkpoint";
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The start of the log according to the queue floors. If they are unreadable, no segment counts as released, so
+    /// the log can still be salvaged.
+    fn recorded_log_start(&self, shard: ShardId) -> Option<u64> {
+        let floors = std::fs::read(self.shard_dir(shard).join("queue-floors")).ok()?;
+        engine::backup::floors_log_start(&floors, self.description.store_id, shard.get()).ok()
+    }
+
+    /// Lists the segments of a shard. Like recovery, it skips those that the broker has released but not yet deleted.
     ///
     /// # Errors
     /// [`Error::NoCommitlog`], [`Error::Io`].
@@ -211,7 +237,16 @@ impl StoreFiles {
                 }
             }
         }
-        LogFiles::find(directories, self.description.segment_size)
+        let mut log = LogFiles::find(directories, self.description.segment_size)?;
+        if let Some(start) = self.recorded_log_start(shard)
+            && log.min() < Some(start)
+            && log.bases.contains_key(&start)
+            && self.checkpoint(shard)?.is_some_and(|last| last.start >= start)
+        {
+            log.start = start;
+            log.refresh()?;
+        }
+        Ok(log)
     }
 }
 
@@ -268,6 +303,8 @@ pub fn read_at(file: &File, position: u64, size: usize, into: &mut Vec<u8>) -> i
 pub struct LogFiles {
     directories: Vec<PathBuf>,
     segment_size: u64,
+    /// Segments below this position are ignored.
+    start: u64,
     /// Maps each segment's start position to the index of its directory.
     bases: BTreeMap<u64, usize>,
     open: Option<(u64, Arc<File>)>,
@@ -285,6 +322,7 @@ impl LogFiles {
         let mut log = LogFiles {
             directories,
             segment_size: segment_size.max(1),
+            start: 0,
             bases: BTreeMap::new(),
             open: None,
             failure: None,
@@ -302,7 +340,7 @@ impl LogFiles {
         self.bases.clear();
         for (number, directory) in self.directories.iter().enumerate() {
             let bases = numbered_files(directory)?.into_iter();
-            let bases = bases.filter(|base| base.is_multiple_of(self.segment_size));
+            let bases = bases.filter(|base| *base >= self.start && base.is_multiple_of(self.segment_size));
             self.bases.extend(bases.map(|base| (base, number)));
         }
         Ok(())

@@ -2,7 +2,6 @@
 
 use super::files::{Error, StoreFiles, exists, numbered_files};
 use super::scan::LogScan;
-use super::verify::checkpoint_of;
 use super::walk::LogWalk;
 use crate::apache_store::ApacheStore;
 use protocol::model::{ShardCount, ShardId};
@@ -75,7 +74,7 @@ impl Store {
     pub fn scan(&self, shard: ShardId) -> Result<LogScan, Error> {
         match self {
             Store::RingMq(files) => {
-                let checkpoint = checkpoint_of(files, shard)?;
+                let checkpoint = files.checkpoint(shard)?;
                 let walk = LogWalk::new(
                     files.log(shard)?.salvaging(),
                     shard,

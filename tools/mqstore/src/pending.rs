@@ -6,7 +6,7 @@
 use super::files::{Error, read_if_exists};
 use super::open::Store;
 use super::scan::Item;
-use super::verify::{RunError, checkpoint_of};
+use super::verify::RunError;
 use engine::inspect::Metadata;
 use protocol::body::offset::ConsumerOffsetSerializeWrapper;
 use protocol::body::{from_slice, lenient};
@@ -166,7 +166,7 @@ fn progress_of(store: &Store, shard: ShardId) -> Result<Progress, RunError> {
     let mut progress = Progress::default();
     let mut scan = store.scan(shard)?;
     if let Store::RingMq(files) = store
-        && let Some(checkpoint) = checkpoint_of(files, shard)?
+        && let Some(checkpoint) = files.checkpoint(shard)?
     {
         for record in &checkpoint.metadata {
             progress.take(record.kind, &record.payload);

@@ -374,6 +374,23 @@ fn a_missing_middle_segment_is_corruption_but_a_missing_first_one_is_retention()
 }
 
 #[test]
+fn an_empty_segment_before_the_start_of_a_new_slaves_log_is_not_corruption() {
+    let directory = tempfile::tempdir().unwrap();
+    let position = 3 * SEGMENT_SIZE;
+    run(async {
+        let shard = open(directory.path()).await;
+        shard.begin_at(engine::LogPosition { position, chain: 0 }).unwrap();
+        shard.checkpoint().await.unwrap();
+        send(&shard, "Orders", 0, b"first").await;
+        shard.close().await.unwrap();
+    });
+    let unused = fs::File::create(directory.path().join(format!("shard-00/commitlog/{:020}", 0)));
+    unused.unwrap().set_len(SEGMENT_SIZE).unwrap();
+    let (counts, findings) = verify(directory.path());
+    assert_eq!((findings, counts.min), (Vec::new(), position));
+}
+
+#[test]
 fn arbitrary_bytes_do_not_cause_a_panic() {
     let store = TestStore::new();
     let mut random = 0x9e37_79b9_7f4a_7c15_u64;

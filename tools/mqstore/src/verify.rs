@@ -79,24 +79,6 @@ struct QueueSeen {
     is_placed: bool,
 }
 
-/// Returns the newest valid checkpoint of a shard.
-///
-/// # Errors
-/// A checkpoint file exists but cannot be read.
-pub fn checkpoint_of(files: &StoreFiles, shard: ShardId) -> Result<Option<Checkpoint>, Error> {
-    for name in ["checkpoint", "checkpoint.previous"] {
-        let bytes = read_if_exists(&files.shard_dir(shard).join(name))?;
-        let found = bytes.and_then(|bytes| Checkpoint::decode(&bytes).ok());
-        let is_ours = |found: &Checkpoint| found.store_id == files.description.store_id && found.shard == shard.get();
-        if let Some(mut found) = found.filter(is_ours) {
-            // The broker may have restarted and appended to the log after the previous checkpoint.
-            found.clean &= name == "checkpoint";
-            return Ok(Some(found));
-        }
-    }
-    Ok(None)
-}
-
 /// A map keyed by topic and queue ID.
 pub(super) type Queues<T> = BTreeMap<String, BTreeMap<u32, T>>;
 

@@ -115,21 +115,28 @@ impl ShardCut {
             is_replica: false,
             truncations,
         };
-        // The current checkpoint can be missing while the broker writes the next.
+        // As in recovery, the previous checkpoint replaces a missing or corrupt one.
+        let mut corruption = None;
         for name in ["checkpoint", "checkpoint.previous"] {
             let path = directory.join(name);
             let Some(bytes) = read_if_exists(&path)? else { continue };
             let corrupt = |reason| Error::corrupt(&path, reason);
-            let mut checkpoint = Checkpoint::decode(&bytes).map_err(corrupt)?;
+            let mut checkpoint = match Checkpoint::decode(&bytes) {
+                Ok(checkpoint) => checkpoint,
+                Err(reason) => {
+                    corruption.get_or_insert(corrupt(reason));
+                    continue;
+                }
+            };
             checkpoint.metadata = Vec::new();
             // The shard may have been opened since.
             checkpoint.clean = false;
             cut.is_replica = engine::backup::is_replica(&bytes).map_err(corrupt)?;
             cut.end = start.max(checkpoint.start);
             (cut.checkpoint, cut.checkpoint_file) = (Some(checkpoint), Some(bytes));
-            break;
+            return Ok(cut);
         }
-        Ok(cut)
+        corruption.map_or(Ok(cut), Err)
     }
 
     /// Checks that the checkpoint describes the log that was read.

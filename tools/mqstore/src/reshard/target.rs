@@ -9,7 +9,6 @@ use super::source::{Source, names_in};
 use super::survey::Survey;
 use super::{Error, Reshard};
 use crate::files::{self, exists, read_if_exists};
-use crate::verify::checkpoint_of;
 use bytes::Bytes;
 use engine::store_files::UNFINISHED;
 use engine::{Hooks, ImportWriter, MetaRecord, ResourceLimits, StoreLayout, StoreOptions};
@@ -49,7 +48,7 @@ impl Marker {
         let files = &source.files;
         let mut source_logs = Vec::new();
         for shard in files.description.shards.shards() {
-            let end = checkpoint_of(files, shard)?.map(|checkpoint| checkpoint.end);
+            let end = files.checkpoint(shard)?.map(|checkpoint| checkpoint.end);
             source_logs.push((files.log(shard)?.min(), end));
         }
         Ok(Marker {

@@ -118,6 +118,19 @@ fn a_corrupt_batch_is_reported_and_the_rest_is_backed_up() {
 }
 
 #[test]
+fn a_backup_needs_only_one_valid_checkpoint() {
+    let (store, work) = (TestStore::new(), tempfile::tempdir().unwrap());
+    let end = store.verify().0.end;
+    store.flip(&store.path("checkpoint"), 20);
+    assert!(back_up(store.directory.path(), work.path()).backup.is_complete());
+    assert_eq!(recovered_end(&restore(work.path(), 1).unwrap()), end);
+
+    store.flip(&store.path("checkpoint.previous"), 20);
+    let refused = backup_of(store.directory.path(), work.path()).run(&mut |_, _| {});
+    assert!(matches!(refused, Err(Error::Corrupt { .. })), "{refused:?}");
+}
+
+#[test]
 fn no_broker_starts_on_the_result_of_a_failed_restore() {
     let (store, work) = (TestStore::new(), tempfile::tempdir().unwrap());
     back_up(store.directory.path(), work.path());

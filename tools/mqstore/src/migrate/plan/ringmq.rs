@@ -6,7 +6,7 @@ use crate::migrate::inventory::{KnownFiles, MessageCounts, Offsets, Tables, is_r
 use crate::open::Store;
 use crate::pending::{Pending, TopicPending};
 use crate::scan::Item;
-use crate::verify::{Queues, RunError, checkpoint_of, queue_mut};
+use crate::verify::{Queues, RunError, queue_mut};
 use engine::inspect::{Metadata, deletion_of};
 use engine::{Incomplete, MetaRecord, StoreState, store_files};
 use migration::{Loss, Plan, Unrecognized};
@@ -116,7 +116,7 @@ fn check_files(root: &Path, named: &[PathBuf], plan: &mut Plan) -> Result<(), fi
 pub(crate) fn is_closed(root: &Path) -> Result<bool, files::Error> {
     let store = StoreFiles::find(root, None)?;
     for shard in store.description.shards.shards() {
-        if checkpoint_of(&store, shard)?.is_some_and(|checkpoint| !checkpoint.clean) {
+        if store.checkpoint(shard)?.is_some_and(|checkpoint| !checkpoint.clean) {
             return Ok(false);
         }
     }
@@ -128,7 +128,7 @@ fn final_metadata(root: &Path) -> Result<Option<Vec<Vec<MetaRecord>>>, files::Er
     let store = StoreFiles::find(root, None)?;
     let mut shards = Vec::new();
     for shard in store.description.shards.shards() {
-        let checkpoint = checkpoint_of(&store, shard)?.filter(|checkpoint| checkpoint.clean);
+        let checkpoint = store.checkpoint(shard)?.filter(|checkpoint| checkpoint.clean);
         shards.push(checkpoint.map(|checkpoint| checkpoint.metadata));
     }
     // Imported tables are in files until the broker's first start.

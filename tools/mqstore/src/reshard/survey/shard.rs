@@ -7,7 +7,6 @@ use crate::reshard::Error;
 use crate::reshard::placement::{Layout, home_of};
 use crate::reshard::queues::{Queue, Queues};
 use crate::reshard::tables::{self, Tables};
-use crate::verify::checkpoint_of;
 use crate::walk::{LogWalk, Step};
 use engine::inspect::{Checkpoint, Deletion, Metadata, RecordKind, deletion_of};
 use protocol::message::record::RecordView;
@@ -49,7 +48,7 @@ impl ShardSurvey {
     /// Reads everything but the log.
     pub(super) fn begin(files: &StoreFiles, id: ShardId) -> Result<ShardSurvey, Error> {
         let shards = files.description.shards;
-        let checkpoint = checkpoint_of(files, id)?.filter(|checkpoint| checkpoint.clean);
+        let checkpoint = files.checkpoint(id)?.filter(|checkpoint| checkpoint.clean);
         let checkpoint = checkpoint.ok_or_else(|| Error::NotClosed {
             directory: files.root().to_owned(),
             reason: format!("shard {id} was not shut down cleanly"),
