@@ -275,10 +275,10 @@ fn a_write_that_fails_in_its_second_segment_loses_no_acknowledged_message_in_a_p
     );
 }
 
-/// A buffered log that is throttled from 50 kB on, and that nothing syncs in the background.
-fn throttled_store() -> StoreOptions {
+/// A buffered log whose next write is throttled, and that nothing syncs in the background.
+async fn open_throttled() -> Shard {
     let hour = Duration::from_secs(3600);
-    StoreOptions {
+    let options = StoreOptions {
         flush: FlushMode::Async,
         write_path: WritePath::Buffered,
         segment_size: 1 << 20,
@@ -287,14 +287,18 @@ fn throttled_store() -> StoreOptions {
         checkpoint_interval: hour,
         checkpoint_bytes: 1 << 30,
         ..options(Path::new("/store"))
-    }
+    };
+    let (shard, _) = open(&options).await;
+    // Simulated time passes once all tasks have started. A throttle that starts after the send would write it back.
+    runtime::sleep(Duration::from_millis(1)).await;
+    send(&shard, "t", 0, &[1; 60_000]).await;
+    shard
 }
 
 #[test]
 fn a_sync_makes_nothing_durable_if_a_writeback_fails_meanwhile() {
     Machine::new().run(async |machine| {
-        let (shard, _) = open(&throttled_store()).await;
-        send(&shard, "t", 0, &[1; 60_000]).await;
+        let shard = open_throttled().await;
         faults::SYNCS_HANG.set(true);
         let flushing = shard.clone();
         let flush = runtime::spawn(async move { flushing.flush().await.is_ok() });
@@ -313,8 +317,7 @@ fn a_sync_makes_nothing_durable_if_a_writeback_fails_meanwhile() {
 #[test]
 fn a_throttle_without_a_descriptor_of_its_own_waits_for_a_sync() {
     Machine::new().run(async |machine| {
-        let (shard, _) = open(&throttled_store()).await;
-        send(&shard, "t", 0, &[1; 60_000]).await;
+        let shard = open_throttled().await;
         let written = shard.stats().written;
         machine.inject(Transient::Descriptors);
         send(&shard, "t", 0, b"throttled").await;
