@@ -13,6 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The checkpoint files of a shard, newest first.
+pub(crate) const CHECKPOINTS: [&str; 2] = ["checkpoint", "checkpoint.previous"];
+
 /// A segment that has not been modified for this long is assumed to have no writer.
 const RECENT_WRITE_WINDOW: Duration = Duration::from_secs(10);
 
@@ -196,18 +199,24 @@ impl StoreFiles {
     /// # Errors
     /// A checkpoint file exists but cannot be read.
     pub fn checkpoint(&self, shard: ShardId) -> Result<Option<Checkpoint>, Error> {
-        for name in ["checkpoint", "checkpoint.previous"] {
+        for name in CHECKPOINTS {
             let bytes = read_if_exists(&self.shard_dir(shard).join(name))?;
-            let found = bytes.and_then(|bytes| Checkpoint::decode(&bytes).ok());
-            let is_ours =
-                |found: &Checkpoint| found.store_id == self.description.store_id && found.shard == shard.get();
-            if let Some(mut found) = found.filter(is_ours) {
+            if let Some(mut found) = bytes.and_then(|bytes| self.decode_checkpoint(shard, &bytes).ok()) {
                 // The broker may have restarted and appended to the log after the previous checkpoint.
                 found.clean &= name == "checkpoint";
                 return Ok(Some(found));
             }
         }
         Ok(None)
+    }
+
+    /// Like recovery, this accepts only a checkpoint that `shard` has written.
+    pub(crate) fn decode_checkpoint(&self, shard: ShardId, bytes: &[u8]) -> Result<Checkpoint, &'static str> {
+        let checkpoint = Checkpoint::decode(bytes)?;
+        if checkpoint.store_id != self.description.store_id || checkpoint.shard != shard.get() {
+            return Err("the file belongs to another store or shard");
+        }
+        Ok(checkpoint)
     }
 
     /// The start of the log according to the queue floors. If they are unreadable, no segment counts as released, so

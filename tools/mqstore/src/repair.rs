@@ -12,12 +12,11 @@
 
 mod floors;
 
-use super::files::{Error, StoreFiles, read_if_exists};
+use super::files::{CHECKPOINTS, Error, StoreFiles, read_if_exists};
 use super::findings::{Finding, Part};
 use super::quarantine::{self, LostRange, Quarantine, crc_of_range, visit_range};
 use super::verify::{RunError, Watcher, verify_shard};
 use super::window::Window;
-use engine::inspect::Checkpoint;
 use protocol::message::record::RecordView;
 use protocol::model::ShardId;
 use serde::Serialize;
@@ -172,12 +171,10 @@ impl Plan {
     }
 
     fn checkpoints(&mut self, files: &StoreFiles, shard: ShardId) -> Result<(), Error> {
-        for name in ["checkpoint", "checkpoint.previous"] {
+        for name in CHECKPOINTS {
             let path = files.shard_dir(shard).join(name);
             let Some(bytes) = read_if_exists(&path)? else { continue };
-            let is_ours =
-                |found: &Checkpoint| found.store_id == files.description.store_id && found.shard == shard.get();
-            if !Checkpoint::decode(&bytes).is_ok_and(|found| is_ours(&found)) {
+            if files.decode_checkpoint(shard, &bytes).is_err() {
                 self.move_away(shard, Part::Checkpoint, path);
             }
         }

@@ -13,7 +13,7 @@ mod keys;
 mod queues;
 
 use super::entry_sums::EntrySums;
-use super::files::{Error, StoreFiles, numbered_files, read_if_exists};
+use super::files::{CHECKPOINTS, Error, StoreFiles, numbered_files, read_if_exists};
 use super::findings::{Counts, Finding, Part};
 use super::intervals::Intervals;
 use super::key_pages;
@@ -165,13 +165,10 @@ impl Verify<'_> {
 
     fn checkpoints(&mut self) -> Result<Option<Checkpoint>, RunError> {
         let mut newest = None;
-        for name in ["checkpoint", "checkpoint.previous"] {
+        for name in CHECKPOINTS {
             let path = self.files.shard_dir(self.shard).join(name);
             let Some(bytes) = read_if_exists(&path)? else { continue };
-            match Checkpoint::decode(&bytes) {
-                Ok(found) if found.store_id != self.files.description.store_id || found.shard != self.shard.get() => {
-                    self.found_in_file(Part::Checkpoint, &path, "the file belongs to another store or shard")?;
-                }
+            match self.files.decode_checkpoint(self.shard, &bytes) {
                 Ok(found) => newest = newest.or(Some(found)),
                 Err(reason) => self.found_in_file(Part::Checkpoint, &path, reason)?,
             }

@@ -8,13 +8,20 @@ use crate::world::{LIMIT, STORE, World};
 use engine::archive::RESTORE_OFFSET_GAP;
 use protocol::message::delay_levels::DelayLevels;
 use protocol::request_code::RequestCode;
+use std::path::Path;
 use tiered::restore::{Error, Restore, Restored, Users};
 use tiered::tables::SecretKey;
 
 const KEY: &str = "0123456789abcdef";
 
-/// Destroys the broker's disk, and restores its store.
+/// Destroys the broker's disk, restores its store, and starts it.
 pub(super) fn restore(world: &World, key: Option<&'static str>) -> Result<Restored, Error> {
+    let restored = restore_store(world, key)?;
+    world.restart();
+    Ok(restored)
+}
+
+fn restore_store(world: &World, key: Option<&'static str>) -> Result<Restored, Error> {
     let simulation = &world.simulation;
     simulation.kill(world.broker);
     let run = async move {
@@ -31,7 +38,6 @@ pub(super) fn restore(world: &World, key: Option<&'static str>) -> Result<Restor
     let restored = simulation.block_on(node, run, LIMIT).unwrap()?;
     simulation.crash(node);
     simulation.set_disk(world.broker, simulation.disk(node));
-    world.restart();
     Ok(restored)
 }
 
@@ -96,6 +102,26 @@ fn a_restore_has_everything_up_to_its_recovery_point_and_reuses_no_offset() {
     restore(&world, None).unwrap();
     assert!(send(&world, "T", 7..8, true)[0].number("queueOffset") > next);
     check(&["m0", "m1", "m2", "m3", "m5", "m7"]);
+}
+
+#[test]
+fn a_restored_store_needs_only_one_valid_checkpoint() {
+    for name in ["checkpoint", "checkpoint.previous"] {
+        let world = world("");
+        create_group(&world, "puller");
+        send(&world, "T", 0..4, true);
+        ok(world.commit("puller", "T", 0, 3));
+        evict(&world);
+        restore_store(&world, None).unwrap();
+        for shard in ["shard-00", "shard-01"] {
+            let path = Path::new(STORE).join(shard).join(name);
+            world.simulation.flip_bit(world.broker, &path, 20, 0).unwrap();
+        }
+        world.restart();
+        assert!(lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "T"), "{name}");
+        assert_eq!(world.committed("puller", "T", 0).number("offset"), 3, "{name}");
+        assert_eq!(read_all(&world, "T"), expected(0..4), "{name}");
+    }
 }
 
 #[test]

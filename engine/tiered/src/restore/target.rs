@@ -36,6 +36,8 @@ pub(super) async fn write(
     let half_queue = queue_at_home(names::TRANS_HALF_TOPIC, id, 0, layout.shards());
     let imported = source.import_local_messages(&writer, half_queue.get()).await?;
     source.set_ends(&writer, imported).await?;
+    // The tables and the catalog are only in the snapshot.
+    writer.shard().save_unlogged_metadata().await?;
     writer.shard().close().await?;
     Ok(())
 }

@@ -16,7 +16,7 @@
 use super::Error;
 use super::cursor::Cursor;
 use super::repository::names_in;
-use crate::files::{StoreFiles, exists, read_if_exists};
+use crate::files::{CHECKPOINTS, StoreFiles, exists, read_if_exists};
 use engine::StoreState;
 use engine::inspect::{Checkpoint, Metadata, RecordKind, records_in};
 use metadata::meta::Meta;
@@ -117,11 +117,11 @@ impl ShardCut {
         };
         // As in recovery, the previous checkpoint replaces a missing or corrupt one.
         let mut corruption = None;
-        for name in ["checkpoint", "checkpoint.previous"] {
+        for name in CHECKPOINTS {
             let path = directory.join(name);
             let Some(bytes) = read_if_exists(&path)? else { continue };
             let corrupt = |reason| Error::corrupt(&path, reason);
-            let mut checkpoint = match Checkpoint::decode(&bytes) {
+            let mut checkpoint = match files.decode_checkpoint(shard, &bytes) {
                 Ok(checkpoint) => checkpoint,
                 Err(reason) => {
                     corruption.get_or_insert(corrupt(reason));

@@ -9,6 +9,7 @@ use super::repository::{
 };
 use super::verify::{read_chunk, read_file};
 use super::{Error, Progress};
+use crate::files::CHECKPOINTS;
 use crate::overlap::check_separate;
 use engine::{StoreIdentity, StoreLayout, StoreOptions};
 use protocol::model::ShardId;
@@ -124,7 +125,10 @@ impl StoreWriter<'_> {
             self.write_segment(&commitlog.join(format!("{base:020}")), chunks, &restored)?;
         }
         if let Some(file) = &copy.checkpoint {
-            self.convert(file, &directory.join("checkpoint"), |bytes| restored.checkpoint(bytes))?;
+            // Only a checkpoint has the metadata of deleted segments, so recovery needs one to fall back to.
+            for name in CHECKPOINTS {
+                self.convert(file, &directory.join(name), |bytes| restored.checkpoint(bytes))?;
+            }
         }
         if let Some(file) = &copy.floors {
             self.convert(file, &directory.join("queue-floors"), |bytes| restored.floors(bytes))?;

@@ -6,6 +6,7 @@ use crate::files::StoreFiles;
 use engine::{StoreOptions, prepare_store};
 use metadata::meta::{Meta, TopicChange};
 use protocol::body::topic::{DataVersion, TopicConfig};
+use protocol::model::ShardId;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -128,6 +129,28 @@ fn a_backup_needs_only_one_valid_checkpoint() {
     store.flip(&store.path("checkpoint.previous"), 20);
     let refused = backup_of(store.directory.path(), work.path()).run(&mut |_, _| {});
     assert!(matches!(refused, Err(Error::Corrupt { .. })), "{refused:?}");
+}
+
+#[test]
+fn a_backup_ignores_the_checkpoint_of_another_store() {
+    let (store, other, work) = (TestStore::new(), TestStore::new(), tempfile::tempdir().unwrap());
+    let end = store.verify().0.end;
+    append(other.directory.path(), b"a longer log");
+    fs::copy(other.path("checkpoint"), store.path("checkpoint")).unwrap();
+    assert!(back_up(store.directory.path(), work.path()).backup.is_complete());
+    assert_eq!(recovered_end(&restore(work.path(), 1).unwrap()), end);
+}
+
+#[test]
+fn a_restored_store_needs_only_one_valid_checkpoint() {
+    let (store, work) = (TestStore::new(), tempfile::tempdir().unwrap());
+    let end = store.verify().0.end;
+    back_up(store.directory.path(), work.path());
+    let restored = restore(work.path(), 1).unwrap();
+    store.flip(&restored.join("shard-00/checkpoint"), 20);
+    let remaining = StoreFiles::find(&restored, None).unwrap().checkpoint(ShardId::ZERO);
+    assert_eq!(remaining.unwrap().map(|checkpoint| checkpoint.synced), Some(end));
+    assert_eq!(recovered_end(&restored), end);
 }
 
 #[test]
