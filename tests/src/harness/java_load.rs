@@ -91,6 +91,13 @@ impl JavaLoad {
         }
     }
 
+    /// Pauses the process while `work` runs.
+    pub fn pause_during(&self, work: impl FnOnce()) {
+        self.process.pause();
+        work();
+        self.process.resume();
+    }
+
     /// Stops the senders, reads all messages back and returns the checker's report.
     pub fn result(mut self) -> Report {
         self.process.write_line("stop");

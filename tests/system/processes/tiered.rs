@@ -86,9 +86,11 @@ fn outgrow_the_disk(bucket: &Bucket, disk_size: usize, history_size: usize, line
     group.await_in_sync(1);
     group.start_broker(0);
     await_thirds(&mut load, 2);
-    group.await_in_sync(2);
-
-    bucket.set_available(false);
+    // The load can outrun the uploads. The disk must fill because of the outage, after an upload has begun to wait.
+    load.pause_during(|| {
+        await_uploaded(&group.await_in_sync(2));
+        bucket.set_available(false);
+    });
     await_that("a full disk refuses sends", LIMIT, || {
         let sent = run_on_loop(async {
             let producer = Producer::new(&Client::new(&group.name_server()).unwrap(), "p");
