@@ -230,6 +230,10 @@ seeds! {
     /// The checker expected a pop to extend the retention of the bucket.
     operator_tiered_20: TestBug;
 
+    /// A rounding error left the disk one byte too full for a log of exactly the allowed size.
+    #[ignore = "ci: a regression seed"]
+    operator_tiered_114: TestBug;
+
     /// A retention that was lowered on a running slave deleted the history after its promotion and a restart.
     #[ignore = "ci: a regression seed"]
     operator_tiered_352: Test("broker/tests/simulated/controller_mode/tiered.rs::a_file_that_was_edited_on_a_running_slave_does_not_shorten_the_retention_at_a_later_restart");

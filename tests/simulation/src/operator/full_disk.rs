@@ -11,8 +11,8 @@ use super::topics::{QUEUES_MAX, SPARE, Traffic};
 use super::verify::Phase;
 use std::time::Duration;
 
-/// The free space at `diskSpaceWarningLevelRatio`.
-const FREE_AT_LIMIT: u64 = DISK_CAPACITY / 10;
+/// The least free space with which a disk is below `diskSpaceWarningLevelRatio`.
+const FREE_AT_LIMIT: u64 = DISK_CAPACITY / 10 + 1;
 /// The segments of a shard that expiry cannot free: the newest ones, and room for relocated values.
 const SEGMENTS_KEPT: u64 = 4;
 /// The empty segments that a shard allocates ahead.
