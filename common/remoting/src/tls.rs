@@ -264,12 +264,8 @@ fn tls_config(options: &TlsOptions, files: &Files) -> Result<TlsConfig, TlsError
     })
 }
 
-#[expect(
-    deprecated,
-    reason = "ring has no post-quantum algorithms; the provider that has them is built by a C toolchain of some size"
-)]
 fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }
 
 fn server(files: &Files, provider: &Arc<CryptoProvider>) -> Result<Option<ServerConfig>, TlsError> {
@@ -529,6 +525,25 @@ mod tests {
         let error = |password| with(password).err().unwrap().to_string();
         assert!(error("").ends_with("fix: set tls.server.keyPassword"));
         assert!(error("hush").ends_with("with tls.server.keyPassword: the password is wrong"));
+    }
+
+    #[test]
+    fn keys_on_every_documented_curve_are_accepted() {
+        use rcgen::{PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ECDSA_P521_SHA512, PKCS_ED25519};
+        for algorithm in [
+            &PKCS_ECDSA_P256_SHA256,
+            &PKCS_ECDSA_P384_SHA384,
+            &PKCS_ECDSA_P521_SHA512,
+            &PKCS_ED25519,
+        ] {
+            let key = rcgen::KeyPair::generate_for(algorithm).unwrap();
+            let certificate = rcgen::CertificateParams::default().self_signed(&key).unwrap().pem();
+            let pems = [
+                ("tls.server.certPath", certificate.as_str()),
+                ("tls.server.keyPath", &key.serialize_pem()),
+            ];
+            assert!(tls_config_of("enforcing", false, &[], &pems).unwrap().server.is_some());
+        }
     }
 
     #[test]

@@ -4,11 +4,10 @@
 //! PBE-SHA1-RC4-128) or with PBE-MD5-DES (the default of OpenSSL 1.0), and the traditional form with a `DEK-Info`
 //! header. The weak ciphers only read local files; connections never use them.
 
+use aws_lc_rs::{digest, pbkdf2};
 use cbc::cipher::block_padding::Pkcs7;
 use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt as _, KeyInit, KeyIvInit as _, StreamCipher as _};
-use md5::Md5;
-use ring::pbkdf2;
-use sha1::{Digest as _, Sha1};
+use md5::{Digest as _, Md5};
 use std::num::NonZeroU32;
 use yasna::models::ObjectIdentifier;
 use yasna::{ASN1Error, BERReader};
@@ -199,6 +198,7 @@ fn pbes2(parameters: &[u8], password: &str, data: &[u8]) -> Result<Vec<u8>, Decr
 /// Derives 40 bytes as in RFC 7292, appendix B.2, with SHA-1. `purpose` is 1 for a key and 2 for an IV.
 fn pkcs12_derive(password: &str, salt: &[u8], iterations: NonZeroU32, purpose: u8) -> Vec<u8> {
     const BLOCK: usize = 64;
+    let sha1 = |bytes: &[u8]| digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, bytes);
     let filled = |bytes: &[u8]| -> Vec<u8> {
         let size = bytes.len().next_multiple_of(BLOCK);
         bytes.iter().copied().cycle().take(size).collect()
@@ -207,10 +207,10 @@ fn pkcs12_derive(password: &str, salt: &[u8], iterations: NonZeroU32, purpose: u
     let mut input = [filled(salt), filled(&password)].concat();
     let mut derived = Vec::new();
     for _part in 0..2 {
-        let first = Sha1::digest([&[purpose; BLOCK], input.as_slice()].concat());
-        let part = (1..iterations.get()).fold(first, |digest, _round| Sha1::digest(digest));
-        derived.extend_from_slice(&part);
-        let addend = filled(&part);
+        let first = sha1(&[&[purpose; BLOCK], input.as_slice()].concat());
+        let part = (1..iterations.get()).fold(first, |digest, _round| sha1(digest.as_ref()));
+        derived.extend_from_slice(part.as_ref());
+        let addend = filled(part.as_ref());
         for block in input.chunks_mut(BLOCK) {
             let mut carry = true;
             for (byte, added) in block.iter_mut().zip(&addend).rev() {

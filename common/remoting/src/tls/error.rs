@@ -40,8 +40,8 @@ pub enum TlsError {
     #[error("{key} contains no readable private key; it must be in PEM form")]
     NoPrivateKey { key: String },
     #[error(
-        "{key}={} has an unsupported key type or size, such as P-521, DSA or RSA below 2048 bits; fix: issue the \
-         certificate for an RSA (2048, 3072 or 4096 bits), P-256, P-384 or Ed25519 key",
+        "{key}={} has an unsupported key type or size, such as secp256k1, DSA or RSA below 2048 bits; fix: issue the \
+         certificate for an RSA (2048 to 8192 bits), P-256, P-384, P-521 or Ed25519 key",
         path.display()
     )]
     UnsupportedKey { key: String, path: PathBuf },

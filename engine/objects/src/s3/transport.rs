@@ -35,9 +35,8 @@ tokio::task_local! {
 pub(super) struct Transport(Client<HttpsConnector<Connector>, Upload>);
 
 impl Transport {
-    #[expect(deprecated, reason = "like the servers, it does without post-quantum algorithms")]
     pub(super) fn new(server: &Server) -> Result<Transport, Error> {
-        let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| Error::Unavailable(format!("failed to set up TLS: {error}")))?
             .with_root_certificates(trusted_roots(server)?)
