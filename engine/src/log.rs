@@ -5,7 +5,7 @@
 
 pub(crate) mod batch_scan;
 pub(crate) mod batches;
-pub(crate) mod checksum;
+mod checksum;
 pub(crate) mod control_record;
 pub(crate) mod crash_memory;
 pub(crate) mod cut;

@@ -1,7 +1,5 @@
 //! The public and the stored form of a consume queue entry.
 
-use crate::log::checksum;
-
 /// The location of one message in the commitlog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
@@ -36,7 +34,7 @@ impl StoredEntry {
     /// Adds the checksum of `record` to an entry. The record must have been sealed in memory or verified against its
     /// seal.
     pub(crate) fn of_record(entry: Entry, record: &[u8]) -> StoredEntry {
-        StoredEntry::with_checksum(entry, checksum::of(record))
+        StoredEntry::with_checksum(entry, crc32fast::hash(record))
     }
 
     pub(crate) fn with_checksum(entry: Entry, checksum: u32) -> StoredEntry {
@@ -52,7 +50,7 @@ impl StoredEntry {
 
     /// Whether `record` matches the entry's size and checksum.
     pub(crate) fn verifies(self, record: &[u8]) -> bool {
-        self.has_checksum() && record.len() == self.record_size as usize && checksum::of(record) == self.checksum
+        self.has_checksum() && record.len() == self.record_size as usize && crc32fast::hash(record) == self.checksum
     }
 
     /// The position after the record.

@@ -43,16 +43,13 @@ static REMAINDERS: [[u32; 256]; 4] = {
     remainders
 };
 
-/// The CRC of `bytes`. At the size of a record, libdeflate is faster than `crc32fast`, but it cannot continue a CRC.
-#[inline]
-pub(crate) fn of(bytes: &[u8]) -> u32 {
-    libdeflater::crc32(bytes)
-}
-
 /// The CRC of `record`, which has just been encoded from a body of `body_size` bytes.
 pub(crate) fn of_record(record: &[u8], encoded: Encoded, body_size: usize) -> u32 {
     let (head, rest) = record.split_at(encoded.body_at);
-    let crc = extend(combine(of(head), encoded.body_crc, body_size), &rest[body_size..]);
+    let crc = extend(
+        combine(crc32fast::hash(head), encoded.body_crc, body_size),
+        &rest[body_size..],
+    );
     debug_assert_eq!(crc, crc32fast::hash(record));
     crc
 }
@@ -116,13 +113,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_libraries_agree_at_every_size_and_alignment() {
+    fn an_extended_crc_equals_that_of_the_whole_at_every_size_and_alignment() {
         let mut bytes = vec![0; 1 << 18];
         fastrand::Rng::with_seed(1).fill(&mut bytes);
         for size in (0..4200).chain([65_535, 65_536, 200_001]) {
             for start in 0..64 {
                 let part = &bytes[start..start + size];
-                assert_eq!(of(part), crc32fast::hash(part), "{size} bytes at {start}");
+                let (head, rest) = part.split_at(start.min(size));
+                assert_eq!(
+                    extend(crc32fast::hash(head), rest),
+                    crc32fast::hash(part),
+                    "{size} bytes at {start}"
+                );
             }
         }
     }

@@ -220,7 +220,7 @@ impl Staging {
         let physical_offset = self.identity.physical(position);
         let fields = message.record((queue_offset, physical_offset), store_timestamp);
         let start = self.block.len();
-        let encoded = fields.encode_with_crc(checksum::of(message.body), &mut self.block)?;
+        let encoded = fields.encode(&mut self.block)?;
         let size = encoded.size;
         let crc = checksum::of_record(&self.block[start..], encoded, message.body.len());
         (self.open.crc, self.open.summed) = (checksum::combine(self.crc_up_to(start), crc, size), start + size);
@@ -287,7 +287,7 @@ impl Staging {
         *place.expect("a decoded record contains a physical offset") = physical_offset.to_wire().to_be_bytes();
         self.note_record();
         if let Some(arrival) = arrival(physical_offset) {
-            self.open.arrivals.push(arrival, checksum::of(&self.block[start..]));
+            self.open.arrivals.push(arrival, crc32fast::hash(&self.block[start..]));
         }
         position
     }
