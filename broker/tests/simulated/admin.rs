@@ -45,9 +45,25 @@ pub(crate) fn delete_group(world: &World, group: &str) {
     ok(world.request(RequestCode::DELETE_SUBSCRIPTIONGROUP, &fields, b""));
 }
 
-/// Whether the response to a request that lists a table contains `text`.
-pub(crate) fn lists(world: &World, code: RequestCode, text: &str) -> bool {
-    String::from_utf8_lossy(ok(world.request(code, &[], b"")).0.body()).contains(text)
+/// Whether the response to a request that lists a table has `name` as a whole JSON string, or as one side of the key
+/// `TOPIC@GROUP`.
+pub(crate) fn lists(world: &World, code: RequestCode, name: &str) -> bool {
+    assert!(!name.contains('"'), "{name} could never match");
+    let text = listing(world, code);
+    let mut strings = text.split('"').skip(1).step_by(2);
+    strings.any(|string| string == name || string.split('@').any(|side| side == name))
+}
+
+pub(crate) fn listing(world: &World, code: RequestCode) -> String {
+    String::from_utf8_lossy(ok(world.request(code, &[], b"")).0.body()).into_owned()
+}
+
+#[test]
+fn a_part_of_a_name_is_not_listed() {
+    let world = World::new("", &[]);
+    create_topic(&world, "orders", 1, "");
+    let listed = ["orders", "ord", "T"].map(|name| lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, name));
+    assert_eq!(listed, [true, false, false]);
 }
 
 pub(crate) fn runtime_info(world: &World, key: &str) -> String {

@@ -78,8 +78,8 @@ fn changes_between_the_slices_of_a_snapshot_survive_a_crash() {
     world.simulation.crash(world.broker);
     world.restart();
     assert_eq!(ok(world.committed("g", "T", 0)).number("offset"), 1);
-    assert!(!lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "\"many-0\""));
-    assert!(lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "\"many-999\""));
+    assert!(!lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "many-0"));
+    assert!(lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "many-999"));
 }
 
 #[test]
@@ -156,5 +156,5 @@ fn a_master_without_checkpoints_starts_only_with_its_whole_log_or_with_consent()
     world.simulation.kill(world.broker);
     world.simulation.set_disk(world.broker, restored);
     world.restart();
-    assert!(lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "\"late\""));
+    assert!(lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "late"));
 }

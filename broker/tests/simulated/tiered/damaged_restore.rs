@@ -2,7 +2,7 @@
 
 use super::copy_matrix::{assert_verifies, new_node};
 use super::{catalogs, expected, metric, objects_with, prefix, read_all, send, set_outage, world};
-use crate::admin::{create_topic, delete_topic, lists, ok};
+use crate::admin::{create_topic, delete_topic, listing, lists, ok};
 use crate::pending_messages::{COMMIT, end, half};
 use crate::pop::{self, pop};
 use crate::world::{LIMIT, STORE, World};
@@ -213,7 +213,7 @@ fn messages_stay_readable_and_retained_without_their_metadata() {
         assert!(restored.lacks_users);
         world.run_for(40);
         for setting in ["COMPACTION", r#""reserve.time":"9000""#] {
-            assert!(lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, setting));
+            assert!(listing(&world, RequestCode::GET_ALL_TOPIC_CONFIG).contains(setting));
         }
         assert_eq!(
             [read_all(&world, "T"), read_all(&world, "C")],
