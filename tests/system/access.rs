@@ -1,22 +1,13 @@
 //! A cluster with authentication: real clients sign in, and every broker request is denied to users without permission.
 
-#[path = "access/balancers.rs"]
 mod balancers;
-#[path = "access/clients.rs"]
 mod clients;
-#[path = "access/limits.rs"]
 mod limits;
-#[path = "access/proxy_only.rs"]
 mod proxy_only;
-#[path = "access/revocations.rs"]
 mod revocations;
-#[path = "access/secrets.rs"]
 mod secrets;
-#[path = "access/tenants.rs"]
 mod tenants;
-#[path = "access/upgrade.rs"]
 mod upgrade;
-#[path = "access/wire.rs"]
 mod wire;
 
 use auth::Credentials;

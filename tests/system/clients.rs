@@ -1,7 +1,6 @@
 //! Unmodified RocketMQ clients against a running cluster: one test per client, each with all of its scenarios.
 #![expect(clippy::print_stdout, reason = "the test reports its measurements")]
 
-#[path = "clients/matrix.rs"]
 mod matrix;
 
 use std::fs::File;

@@ -1,13 +1,10 @@
-//! The console in a real browser. After changing its pages, check all of them with `cargo test -p tests --test console
-//! -- --ignored`. Its HTTP API is tested in `ringmq/tests/http.rs`.
+//! The console in a real browser. After changing its pages, check all of them with
+//! `cargo test --workspace --test system console:: -- --ignored`.
+//! Its HTTP API is tested in `ringmq/tests/programs/http.rs`.
 
-#[path = "console/health.rs"]
 mod health;
-#[path = "console/jobs.rs"]
 mod jobs;
-#[path = "console/lag.rs"]
 mod lag;
-#[path = "console/messages.rs"]
 mod messages;
 
 use std::env;

@@ -1,8 +1,6 @@
 //! RocketMQ's unmodified 5.x gRPC clients against a proxy and a broker.
 
-#[path = "grpc/address_server.rs"]
 mod address_server;
-#[path = "grpc/fifo_faults.rs"]
 mod fifo_faults;
 
 use std::io::{Read as _, Write as _};

@@ -1,13 +1,9 @@
 //! The servers on ordinary hosts: stalled or closed output, signals, few descriptors, IPv6, read-only configuration.
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
-#[path = "hosts/container.rs"]
 mod container;
-#[path = "hosts/kubernetes.rs"]
 mod kubernetes;
-#[path = "hosts/mapped_ports.rs"]
 mod mapped_ports;
-#[path = "hosts/scripts.rs"]
 mod scripts;
 
 use client::{Admin, Client};

@@ -3,7 +3,7 @@
 //!
 //! A Java client sends from eight threads without retries, and records every acknowledgement for the checker. At least
 //! `ACKS_BETWEEN` messages are acknowledged between two kills, so each kill hits a busy broker. Then all messages are
-//! read back. `faults/kill.rs` does the same on a larger scale.
+//! read back. `tests/faults/broker/kill.rs` does the same on a larger scale.
 
 use checker::Report;
 use std::time::{Duration, Instant};

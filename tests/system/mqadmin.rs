@@ -1,7 +1,6 @@
 //! RingMQ's mqadmin against a running broker: the test cases for Apache's mqadmin, and those for the additional
 //! commands.
 
-#[path = "mqadmin/outages.rs"]
 mod outages;
 
 use bytes::Bytes;

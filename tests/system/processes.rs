@@ -1,10 +1,7 @@
 //! The programs from an operator's view: their output, shutdown and startup errors.
 
-#[path = "processes/grpc_load.rs"]
 mod grpc_load;
-#[path = "processes/quotas.rs"]
 mod quotas;
-#[path = "processes/tiered.rs"]
 mod tiered;
 
 use std::process::Command;

@@ -1,6 +1,5 @@
 //! Repository rules: file comments and names, and documentation that matches the code and the manifests.
 
-mod layers;
 mod tiers;
 
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Tests the `ringmq` process: a single broker, a cluster, and errors for invalid configuration files.
+//! Tests the programs as processes: a single broker, a cluster, the tools, and errors for invalid configuration files.
 //!
 //! Tests run concurrently, so each has its own fixed ports, including the HTTP and gRPC ports of `ringmq up`. A cluster
 //! also uses the ports that `ringmq/src/layout.rs` derives from them.
@@ -14,10 +14,14 @@ use tempfile::TempDir;
 mod buckets;
 mod controller_metrics;
 mod deploy;
+mod http;
 mod installation;
 mod local_clusters;
+mod moving;
+mod mqbroker;
 mod replication;
 mod takeover;
+mod tools;
 mod unused_storage;
 
 const RINGMQ: &str = env!("CARGO_BIN_EXE_ringmq");

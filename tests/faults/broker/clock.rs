@@ -1,8 +1,8 @@
 //! The broker's wall clock jumps forward and back by an hour (using libfaketime). No live segment may be deleted, no
 //! client may expire, and held pulls must return on time.
 
-use crate::Plan;
-use crate::kill::assert_clean;
+use super::Plan;
+use super::kill::assert_clean;
 use client::{Admin, Client, Message, Producer, PullConsumer, PullOptions, RouteQueue};
 use protocol::body::heartbeat::ConsumerData;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};

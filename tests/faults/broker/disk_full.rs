@@ -1,8 +1,8 @@
 //! Another file fills the disk under load and is then deleted. Sends fail while the disk is full, reads continue, and
 //! sends resume without a restart.
 
-use crate::Plan;
-use crate::kill::assert_clean;
+use super::Plan;
+use super::kill::assert_clean;
 use std::time::{Duration, Instant};
 use tests::disks::{Ext4, Filler, Journal, Loop};
 use tests::harness::{FlushMode, Separate, Setup, seed};

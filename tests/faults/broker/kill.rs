@@ -1,7 +1,7 @@
 //! Repeated kill -9. A short run uses the `client` crate. A long run also uses the Java client. At its default length
 //! of 10 minutes, each client has 150 kills and two million acknowledged messages.
 
-use crate::{Plan, against_apache};
+use super::{Plan, against_apache};
 use checker::Report;
 use std::time::{Duration, Instant};
 use tests::harness::{FlushMode, JavaLoad, Separate, Waits, assert_nothing_lost, seed, setting};

@@ -1,8 +1,8 @@
 //! The broker is paused and resumed, as happens under memory pressure or during the live migration of a virtual
 //! machine.
 
-use crate::Plan;
-use crate::kill::assert_clean;
+use super::Plan;
+use super::kill::assert_clean;
 use std::time::{Duration, Instant};
 use tests::harness::{FlushMode, Separate, Waits, seed};
 use tests::load::{Load, Options, check, read_back};

@@ -3,7 +3,7 @@
 //! With sync flush, no acknowledged message may be lost. With async flush, a suffix of each sender's messages may be
 //! lost, but none older than the flush interval plus the duration of one sync.
 
-use crate::{Plan, against_apache};
+use super::{Plan, against_apache};
 use checker::{Class, Report};
 use std::time::{Duration, Instant};
 use tests::disks::{Ext4, Journal, Loop};

@@ -5,7 +5,7 @@
 //!
 //! The control is a disk that ignores its last flushes. It must lose messages, or else the check is ineffective.
 
-use crate::Plan;
+use super::Plan;
 use checker::{Class, Report};
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -1,8 +1,8 @@
 //! All writes block, as on an unresponsive device. The process stays alive, no send is acknowledged, other requests are
 //! served normally, and sends resume when the device does.
 
-use crate::kill::assert_clean;
-use crate::{Plan, against_apache};
+use super::kill::assert_clean;
+use super::{Plan, against_apache};
 use client::{Client, PullConsumer, PullOptions};
 use std::time::{Duration, Instant};
 use tests::disks::{Ext4, Frozen, Journal, Loop};

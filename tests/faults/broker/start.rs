@@ -1,6 +1,6 @@
 //! Measures cold start time, memory when idle and under load, and restart time after a kill with a large log.
 
-use crate::Plan;
+use super::Plan;
 use bytes::Bytes;
 use client::{Client, NoFields};
 use protocol::ext::ExtText;

@@ -6,7 +6,7 @@
 //!
 //! With `--against apache`, the same test runs against Apache's broker and prints the counts without asserting them.
 
-use crate::{Plan, against_apache};
+use super::{Plan, against_apache};
 use checker::Report;
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -4,8 +4,8 @@
 //! caches routes for the default 30 s, so it keeps sending to a former master. If that broker acknowledged a message,
 //! the message would be missing at the end or share a queue offset with another one.
 
-use crate::cluster::{CLIENTS, Cluster, SERVERS, Service, partner};
-use crate::faults::{Fault, Repair};
+use super::cluster::{CLIENTS, Cluster, SERVERS, Service, partner};
+use super::faults::{Fault, Repair};
 use checker::Report;
 use std::time::{Duration, Instant};
 use tests::harness::{JavaLoad, Waits, assert_nothing_lost, seed};

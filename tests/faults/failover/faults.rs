@@ -1,6 +1,6 @@
 //! Faults that can be injected into a host, and their repairs.
 
-use crate::cluster::{Cluster, SERVERS, Service, WATCHED};
+use super::cluster::{Cluster, SERVERS, Service, WATCHED};
 use std::time::Duration;
 use tests::disks::{Filler, Frozen};
 

@@ -1,7 +1,7 @@
 //! Each server stops gracefully with all its processes at once, as in a node drain, under Java clients with default
 //! settings. Each server also runs a proxy, and the gRPC client knows all three.
 
-use crate::cluster::{CLIENTS, Cluster, SERVERS};
+use super::cluster::{CLIENTS, Cluster, SERVERS};
 use std::time::Duration;
 use tests::harness::{Client, Process, Programs, Server, build_maven, counter};
 use tests::hosts::address;

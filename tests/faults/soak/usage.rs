@@ -1,6 +1,6 @@
 //! One sample of the resources that a broker holds.
 
-use crate::{Broker, MIB};
+use super::{Broker, MIB};
 use client::{Admin, Client};
 use std::fmt;
 use std::io::{Read as _, Write as _};

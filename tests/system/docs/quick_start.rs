@@ -1,6 +1,6 @@
 //! Follows `docs/start.md` and the failover in the README, as a new user would.
 
-use crate::shell::{LIMIT, isolated_shell, outcome, shell};
+use super::shell::{LIMIT, isolated_shell, outcome, shell};
 use regex::Regex;
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,6 +1,6 @@
 //! Passes each configuration snippet in the documentation to the program that reads it.
 
-use crate::shell::{isolated_shell, outcome};
+use super::shell::{isolated_shell, outcome};
 use regex::{Captures, Regex};
 use std::fs;
 use std::path::Path;

@@ -3,9 +3,7 @@
 //! The topic is on two broker groups: `a` has a controller and two brokers, `b` has one broker and never fails.
 #![expect(clippy::print_stdout, reason = "the test reports its measurements")]
 
-#[path = "fifo_faults/full_disk.rs"]
 mod full_disk;
-#[path = "fifo_faults/rolling_restart.rs"]
 mod rolling_restart;
 
 use std::process::Command;

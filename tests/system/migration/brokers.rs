@@ -1,6 +1,6 @@
 //! Starts the brokers of both projects with the same settings.
 
-use crate::driver::{built, java};
+use super::driver::{built, java};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! A live migration from Apache RocketMQ 5.5.1 while clients keep sending and consuming.
 
-use crate::brokers::launch_apache;
-use crate::driver::built;
+use super::brokers::launch_apache;
+use super::driver::built;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tests::harness::{

@@ -1,7 +1,7 @@
 //! The migration procedures of the manual, each followed by a comparison of the old broker with the new one.
 
-use crate::brokers::{ADMIN, DELAY_LEVELS, LIMIT, SEGMENT_BYTES, Site, Source};
-use crate::driver::Driver;
+use super::brokers::{ADMIN, DELAY_LEVELS, LIMIT, SEGMENT_BYTES, Site, Source};
+use super::driver::Driver;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};

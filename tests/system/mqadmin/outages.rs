@@ -1,8 +1,6 @@
 //! Runs every command of `outages.txt`, in mqadmin and through the console, while a part of the cluster is unavailable.
 
-#[path = "redelivery.rs"]
 mod redelivery;
-#[path = "verdicts.rs"]
 mod verdicts;
 
 use client::{Client, Message, Producer, PullConsumer, PullOptions};

@@ -2,13 +2,9 @@
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 #![expect(clippy::print_stdout, reason = "the tests report their measurements")]
 
-#[path = "tiered/bucket.rs"]
 mod bucket;
-#[path = "tiered/group.rs"]
 mod group;
-#[path = "tiered/released.rs"]
 mod released;
-#[path = "tiered/speed.rs"]
 mod speed;
 
 use bucket::{Bucket, S3_URL};

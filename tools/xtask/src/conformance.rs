@@ -33,7 +33,7 @@ pub(crate) fn run(options: &Options) -> Result<Tally, String> {
             .run();
     }
     // Unlike `cargo build`, this builds the programs with the features of the tests, so nothing is compiled twice.
-    run::check("cargo", &["test", "--workspace", "--no-run", "--test", "mqbroker"])?;
+    run::check("cargo", &["test", "--workspace", "--no-run", "--test", "programs"])?;
     let episode = options.episode.map(|number| number.to_string());
     test("every_difference")?
         .variable("RINGMQ_CONFORMANCE_SEED", Some(options.seed.to_string()))

@@ -27,18 +27,20 @@ enum Peer {
 }
 
 pub(crate) fn run(options: &Options) -> Result<Tally, String> {
-    let filter = |name: &String| format!("--filterset=test(={})", name.replace('-', "_"));
-    let filters: Vec<String> = options.only.iter().map(filter).collect();
-    let filters: Vec<&str> = filters.iter().map(String::as_str).collect();
+    let names: Vec<String> = options.only.iter().map(|name| name.replace('-', "_")).collect();
+    let tests = match names.as_slice() {
+        [] => "broker::".to_owned(),
+        names => format!("broker::({})$", names.join("|")),
+    };
     // The variable may be set for other commands. Without --against, RingMQ must be tested.
     let library = options.against.and(options.apache_lib.as_ref());
-    let nextest = long_run("faults", options.minutes, &filters)?;
+    let nextest = long_run(&tests, options.minutes)?;
     let mut tally = nextest.variable("RINGMQ_TEST_APACHE_LIB", library).run()?;
-    if tally.passed + tally.failed.len() + tally.skipped.len() < filters.len() {
+    if tally.passed + tally.failed.len() + tally.skipped.len() < names.len() {
         let option = format!("--only {}", options.only.join(","));
         tally.add(Tally::one_failed(
             &option,
-            "a name is unknown or repeated; see tests/faults/broker/main.rs",
+            "a name is unknown or repeated; see tests/faults/broker.rs",
         ));
     }
     Ok(tally)
@@ -56,7 +58,7 @@ pub(crate) struct ChaosOptions {
 
 pub(crate) fn chaos(options: &ChaosOptions) -> Result<Tally, String> {
     let seed = options.seed.map(|seed| seed.to_string());
-    let nextest = long_run("chaos", options.minutes.unwrap_or(0), &[])?;
+    let nextest = long_run("chaos::", options.minutes.unwrap_or(0))?;
     nextest.variable("RINGMQ_TEST_SEED", seed).run()
 }
 
@@ -68,11 +70,13 @@ pub(crate) struct SoakOptions {
 }
 
 pub(crate) fn soak(options: &SoakOptions) -> Result<Tally, String> {
-    long_run("soak", options.minutes, &[])?.run()
+    long_run("soak::", options.minutes)?.run()
 }
 
-fn long_run(target: &str, minutes: u64, arguments: &[&str]) -> Result<Nextest, String> {
-    Ok(Nextest::long_run(target, minutes, arguments)?
+/// `tests` is a regular expression for the start of their names.
+fn long_run(tests: &str, minutes: u64) -> Result<Nextest, String> {
+    let filter = format!("--filterset=test(/^{tests}/)");
+    Ok(Nextest::long_run("faults", minutes, &[&filter])?
         .variable("RINGMQ_BIN_DIR", Some(programs::optimized()?))
         .variable("RINGMQ_TEST_MINUTES", Some(minutes.to_string())))
 }

@@ -73,7 +73,7 @@ enum Task {
     },
     /// Inject disk, clock and process faults into real servers, and count lost messages. Needs root.
     #[command(
-        after_help = "Examples:\n  cargo xtask faults --minutes 10\n  cargo xtask faults --only sync-error-zram,sync-error-fuse --against apache --apache-lib DIR\n\nA fault is reported as skipped if this machine lacks its prerequisite: FUSE, loop devices, zram, fsfreeze, libfaketime (Debian's\npackage libfaketime). `cargo test --package tests --test faults -- --list` lists every fault."
+        after_help = "Examples:\n  cargo xtask faults --minutes 10\n  cargo xtask faults --only sync-error-zram,sync-error-fuse --against apache --apache-lib DIR\n\nA fault is reported as skipped if this machine lacks its prerequisite: FUSE, loop devices, zram, fsfreeze, libfaketime (Debian's\npackage libfaketime). `cargo test --workspace --test faults broker:: -- --list` lists every fault."
     )]
     Faults(faults::Options),
     /// Kill, pause and partition real masters, slaves and name servers on three hosts, and count lost messages. Needs root.

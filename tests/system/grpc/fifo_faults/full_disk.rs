@@ -2,7 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
 use super::{Cluster, LIMIT};
-use crate::mqadmin;
+use crate::grpc::mqadmin;
 use client::{Admin, Client, PullConsumer, RouteQueue};
 use runtime::file::{self, File, OpenOptions};
 use std::io::{Read as _, Write as _};

@@ -1,5 +1,5 @@
 //! Refusals, and state that only a damaged or recovered store has. The broker's simulated tests compare what clients
-//! observe, and `tests/system/reshard.rs` kills the command.
+//! observe, and `tests/system/released/reshard.rs` kills the command.
 
 use super::placement::{Copies, home_of};
 use super::survey::Survey;

@@ -130,7 +130,7 @@ mod tests {
         for (file, target, module) in [
             ("broker/tests/simulated/pop/orderly.rs", "simulated", "pop::orderly::"),
             ("broker/tests/simulated/main.rs", "simulated", ""),
-            ("tests/simulation/tests/seeds.rs", "seeds", ""),
+            ("protocol/tests/golden.rs", "golden", ""),
             ("broker/shard/src/slaves.rs", "unit_broker_shard", "slaves::"),
         ] {
             let test = ScriptedTest::parse(&format!("{file}::f")).unwrap();

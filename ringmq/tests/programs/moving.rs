@@ -1,5 +1,4 @@
 //! Tests `mqstore import` and `export` on a store in Apache RocketMQ's format.
-#![expect(clippy::unwrap_used, reason = "a test should panic on any unexpected error")]
 
 use bytes::BytesMut;
 use mqstore::export::{Export, Summary as Exported};

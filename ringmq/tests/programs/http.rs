@@ -1,5 +1,4 @@
 //! Tests the HTTP port of a broker process: metrics, health and the console API, with and without authentication.
-#![expect(clippy::unwrap_used, reason = "a test should panic on any unexpected error")]
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;

@@ -331,6 +331,6 @@ fn every_guard_exists() {
             assert!(guard.exists(), "{name}: {guard:?} does not exist");
         }
     }
-    assert!(!Test("tests/simulation/tests/regressions.rs::every_guard").exists());
+    assert!(!Test("tests/simulation/tests/cluster/regressions.rs::every_guard").exists());
     assert!(!Mutation("Rewinds").exists());
 }

@@ -1,5 +1,4 @@
 //! Tests the output and exit codes of the `mqbroker` process.
-#![expect(clippy::unwrap_used, reason = "a test should panic on any unexpected error")]
 
 use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;

@@ -5,11 +5,11 @@ use regex::Regex;
 use tests::harness::workspace;
 use tests::markdown::source_files;
 
-/// The terms of the filter that select whole targets, and the sources of those targets.
+/// The terms of the filter that select whole targets or modules, and their sources.
 const TARGETS: [(&str, &str); 3] = [
     ("binary(simulated)", "^broker/tests/simulated/"),
     ("package(simulation)", "^tests/simulation/"),
-    ("binary(released)", "^tests/system/(released|backup|reshard).rs"),
+    ("test(/^released::/)", "^tests/system/released"),
 ];
 
 /// For each term of the filter, a pattern for `PATH::FUNCTION`.

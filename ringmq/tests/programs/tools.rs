@@ -1,5 +1,4 @@
 //! Tests the tools as processes: exit codes, machine-readable output, and that mqstore opens nothing for writing.
-#![expect(clippy::unwrap_used, reason = "a test should panic on any unexpected error")]
 
 use engine::{Hooks, NewMessage, Shard, StoreOptions, prepare_store};
 use protocol::model::{QueueId, ShardId};

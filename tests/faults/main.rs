@@ -1,0 +1,6 @@
+//! Real servers under disk, network, clock and process faults, and under long load. Most of these tests need root.
+
+mod broker;
+mod chaos;
+mod failover;
+mod soak;
