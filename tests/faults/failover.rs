@@ -191,11 +191,27 @@ fn the_third_release_is_upgraded_then_a_slave_is_replaced_and_a_master_killed() 
 }
 
 #[test]
+#[ignore = "ci: runs earlier releases"]
+fn the_fourth_release_is_upgraded_then_a_slave_is_replaced_and_a_master_killed() {
+    upgrade_with_controllers(Release::FOURTH);
+}
+
+#[test]
 #[ignore = "long: restarts every process twice, with six failovers"]
 fn masters_are_killed_during_an_upgrade_from_the_third_release_and_its_rollback() {
-    let mut drill = drill(Programs::Released(Release::THIRD), &[], |_cluster| {});
+    upgrade_and_roll_back(Release::THIRD);
+}
+
+#[test]
+#[ignore = "long: restarts every process twice, with six failovers"]
+fn masters_are_killed_during_an_upgrade_from_the_fourth_release_and_its_rollback() {
+    upgrade_and_roll_back(Release::FOURTH);
+}
+
+fn upgrade_and_roll_back(release: Release) {
+    let mut drill = drill(Programs::Released(release), &[], |_cluster| {});
     replace_programs(&mut drill, "upgrade", Programs::Current);
-    replace_programs(&mut drill, "rollback", Programs::Released(Release::THIRD));
+    replace_programs(&mut drill, "rollback", Programs::Released(release));
     drill.verify();
 }
 

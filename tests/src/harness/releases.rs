@@ -22,7 +22,9 @@ impl Release {
     pub const SECOND: Release = Release("3ae1e7b");
     /// Bucket format 1 and backup format 1.
     pub const THIRD: Release = Release("75dc918");
-    pub const ALL: [Release; 3] = [Release::FIRST, Release::SECOND, Release::THIRD];
+    /// The same formats as the third.
+    pub const FOURTH: Release = Release("3295499");
+    pub const ALL: [Release; 4] = [Release::FIRST, Release::SECOND, Release::THIRD, Release::FOURTH];
 
     /// The path of one of its programs.
     pub fn program(self, name: &str) -> PathBuf {

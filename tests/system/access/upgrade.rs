@@ -112,6 +112,12 @@ fn a_secured_cluster_of_the_third_release_is_upgraded_and_its_passwords_are_rota
     upgrade_and_rotate_passwords(Release::THIRD);
 }
 
+#[test]
+#[ignore = "ci: runs earlier releases"]
+fn a_secured_cluster_of_the_fourth_release_is_upgraded_and_its_passwords_are_rotated() {
+    upgrade_and_rotate_passwords(Release::FOURTH);
+}
+
 fn upgrade_and_rotate_passwords(release: Release) {
     let mut cluster = Cluster {
         directory: tempfile::tempdir().expect("a temporary directory"),

@@ -1,4 +1,4 @@
-//! Tiered storage across releases: the buckets and backups of 0.2.0, an upgrade, and a rollback.
+//! Tiered storage across releases: the buckets and backups of earlier ones, an upgrade, and a rollback.
 
 use super::bucket::Bucket;
 use super::group::Group;
@@ -9,23 +9,23 @@ use std::process::Command;
 use tests::harness::{Process, Programs, Release};
 use tests::load::{Load, Options, read_back};
 
-const OLD: Programs = Programs::Released(Release::THIRD);
-
-/// A group that 0.2.0 has started, and the acknowledged messages of each topic. Field order is drop order.
+/// A group that a release has started, and the acknowledged messages of each topic. Field order is drop order.
 struct Site {
+    release: Release,
     group: Group,
     topics: Vec<(String, HashSet<MessageId>)>,
     _bucket: Bucket,
 }
 
 impl Site {
-    fn start() -> Site {
+    fn start(release: Release) -> Site {
         let (bucket, lines) = (
             Bucket::directory(),
             format!("{SMALL}tieredStoreDeleteFileInterval=1000\n"),
         );
         let mut site = Site {
-            group: Group::start_using(&OLD, &bucket, 256 * MIB, &lines),
+            release,
+            group: Group::start_using(&Programs::Released(release), &bucket, 256 * MIB, &lines),
             topics: Vec::new(),
             _bucket: bucket,
         };
@@ -91,25 +91,36 @@ impl Site {
     fn verify_with_both_releases(&self) {
         let verify = format!("tiered verify --quiet -c {}", self.group.file(0).display());
         expect(0, "mqstore", &verify);
-        old_mqstore(&verify);
+        old_mqstore(self.release, &verify);
     }
 }
 
-fn old_mqstore(arguments: &str) {
-    let mut command = Command::new(Release::THIRD.program("mqstore"));
+fn old_mqstore(release: Release, arguments: &str) {
+    let mut command = Command::new(release.program("mqstore"));
     let (status, lines) = Process::start("mqstore", command.args(arguments.split(' '))).finish(LIMIT);
     assert!(status.success(), "{arguments}:\n{}", lines.join("\n"));
 }
 
 #[test]
 #[ignore = "ci: runs earlier releases"]
-fn history_survives_failovers_between_releases_and_a_rollback() {
-    let mut site = Site::start();
+fn history_survives_failovers_with_the_third_release_and_a_rollback() {
+    fail_over_and_roll_back(Release::THIRD);
+}
+
+#[test]
+#[ignore = "ci: runs earlier releases"]
+fn history_survives_failovers_with_the_fourth_release_and_a_rollback() {
+    fail_over_and_roll_back(Release::FOURTH);
+}
+
+fn fail_over_and_roll_back(release: Release) {
+    let mut site = Site::start(release);
+    let (old, new) = (Programs::Released(release), Programs::Current);
     // After the first step, each one kills the master. The next master is new, new, and then old.
-    for (broker, programs) in [(1, Programs::Current), (0, Programs::Current), (1, OLD), (0, OLD)] {
+    for (broker, programs) in [(1, &new), (0, &new), (1, &old), (0, &old)] {
         site.group.kill(broker);
         site.group.await_in_sync(1);
-        site.group.start_broker_using(broker, &programs);
+        site.group.start_broker_using(broker, programs);
         site.add_history(2);
     }
     site.verify_with_both_releases();
@@ -118,7 +129,17 @@ fn history_survives_failovers_between_releases_and_a_rollback() {
 #[test]
 #[ignore = "ci: runs earlier releases"]
 fn a_bucket_of_the_third_release_is_restored_and_continued() {
-    let mut site = Site::start();
+    restore_bucket(Release::THIRD);
+}
+
+#[test]
+#[ignore = "ci: runs earlier releases"]
+fn a_bucket_of_the_fourth_release_is_restored_and_continued() {
+    restore_bucket(Release::FOURTH);
+}
+
+fn restore_bucket(release: Release) {
+    let mut site = Site::start(release);
     site.destroy();
     let (file, store) = (site.group.file(0), site.group.store(0));
     let restore = format!("tiered restore --take-over -c {} {}", file.display(), store.display());
@@ -131,10 +152,20 @@ fn a_bucket_of_the_third_release_is_restored_and_continued() {
 #[test]
 #[ignore = "ci: runs earlier releases"]
 fn a_backup_of_the_third_release_reads_its_history_and_uploads_after_a_takeover() {
-    let (mut site, home) = (Site::start(), tempfile::tempdir().unwrap());
+    restore_backup(Release::THIRD);
+}
+
+#[test]
+#[ignore = "ci: runs earlier releases"]
+fn a_backup_of_the_fourth_release_reads_its_history_and_uploads_after_a_takeover() {
+    restore_backup(Release::FOURTH);
+}
+
+fn restore_backup(release: Release) {
+    let (mut site, home) = (Site::start(release), tempfile::tempdir().unwrap());
     let (store, backups) = (site.group.store(0), home.path().join("backups"));
     let (store, backups) = (store.display(), backups.display());
-    old_mqstore(&format!("backup create {store} {backups}"));
+    old_mqstore(release, &format!("backup create {store} {backups}"));
     // The bucket gets ahead of the backup.
     let master = site.group.await_in_sync(2);
     expect(0, "mqadmin", &format!("updateSubGroup -b {master} -g Later"));
@@ -154,7 +185,7 @@ fn a_backup_of_the_third_release_reads_its_history_and_uploads_after_a_takeover(
     expect(0, "mqadmin", &command);
     site.add_history(1);
 
-    site.group.start_broker_using(1, &OLD);
+    site.group.start_broker_using(1, &Programs::Released(release));
     site.group.await_in_sync(2);
     site.group.kill(0);
     site.add_history(1);
@@ -164,7 +195,7 @@ fn a_backup_of_the_third_release_reads_its_history_and_uploads_after_a_takeover(
 #[test]
 #[ignore = "ci: runs earlier releases"]
 fn stores_that_are_moved_during_an_upgrade_upload_after_an_election() {
-    let mut site = Site::start();
+    let mut site = Site::start(Release::THIRD);
     for broker in (0..2).rev() {
         site.group.kill(broker);
         let file = site.group.store(broker).join("store.json");
