@@ -76,6 +76,10 @@ pub(crate) fn up(layout: Layout, placement: &Placement, grpc_port: u16, detach: 
         )
     });
     print_output(&(ready(&cluster, &placement.data, begun.elapsed(), detach) + &console + &operator));
+    // The brokers write it only to their log files.
+    if let Some(warning) = broker::startup::start::UNOPTIMIZED_WARNING {
+        print_output(&format!("Warning: {warning}\n"));
+    }
     if detach {
         return Ok(());
     }

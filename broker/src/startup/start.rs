@@ -28,6 +28,12 @@ use std::time::Duration;
 /// How long to wait for startup to complete after a stop signal, so that the store can be closed cleanly.
 const START_GRACE: Duration = Duration::from_secs(3);
 
+/// The warning of a broker that was built without `--release`.
+pub const UNOPTIMIZED_WARNING: Option<&str> = match cfg!(debug_assertions) {
+    true => Some("this build is unoptimized and not for measurements or production; fix: build with --release"),
+    false => None,
+};
+
 /// Starts the broker's HTTP service, if the configuration enables it.
 pub type Http = fn(&BrokerConfig, Monitor) -> Option<BackgroundService>;
 
@@ -246,6 +252,9 @@ pub fn prepare(config: BrokerConfig) -> Result<Prepared, StartError> {
     let cores = plan::core_options(&config, resources.cores)?;
     plan::log_io(&config).install();
     tracing::info!("{}", cores.io);
+    if let Some(warning) = UNOPTIMIZED_WARNING {
+        tracing::warn!("{warning}");
+    }
     Ok(Prepared {
         config,
         broker: Broker::with_origin(settings, layout, cores.cores, origin),

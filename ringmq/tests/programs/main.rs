@@ -193,6 +193,14 @@ fn a_cluster_starts_is_listed_loses_a_master_gets_it_back_and_stops() {
     let stdout = text(&output.stdout);
     assert!(output.status.success(), "{stdout}{}", text(&output.stderr));
     assert!(stdout.starts_with("ready in "), "{stdout}");
+    let log = std::fs::read_to_string(format!("{data}/broker-a/broker-a.log")).unwrap();
+    for printed in [stdout, &log] {
+        assert_eq!(
+            printed.contains("not for measurements"),
+            cfg!(debug_assertions),
+            "{printed}"
+        );
+    }
     for service in [
         "namesrv-1",
         "namesrv-2",
