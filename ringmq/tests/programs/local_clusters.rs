@@ -5,7 +5,8 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-fn mqadmin(line: &str) -> String {
+/// Returns the output without its whitespace.
+pub(crate) fn mqadmin(line: &str) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_mqadmin"));
     let output = command.args(line.split(' ')).output().unwrap();
     assert!(output.status.success(), "{line}: {}", text(&output.stderr));

@@ -14,6 +14,7 @@ use tempfile::TempDir;
 mod buckets;
 mod controller_metrics;
 mod deploy;
+mod failover;
 mod http;
 mod installation;
 mod local_clusters;

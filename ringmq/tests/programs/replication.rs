@@ -39,7 +39,7 @@ fn up(data: &str) {
     );
 }
 
-fn kill(data: &str, name: &str) {
+pub(crate) fn kill(data: &str, name: &str) {
     let (_, pid, _) = services(&status(data).1)
         .into_iter()
         .find(|(service, ..)| service == name)
