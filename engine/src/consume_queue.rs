@@ -15,6 +15,7 @@
 //!
 //! No borrow is held across an await. A lock serializes changes to the files, while appends and reads continue.
 
+mod deprecated;
 mod directory;
 mod directory_reader;
 mod entry;

@@ -466,6 +466,14 @@ impl Shard {
         (self.0.log.min(), self.0.log.confirmed())
     }
 
+    /// The physical offsets of [`Shard::log_bounds`].
+    #[must_use]
+    #[deprecated = "use `log_bounds` and `physical_offset`"]
+    pub fn physical_bounds(&self) -> (PhysicalOffset, PhysicalOffset) {
+        let (min, committed) = self.log_bounds();
+        (self.physical_offset(min), self.physical_offset(committed))
+    }
+
     /// Whether new messages are refused because the disk is full.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {

@@ -1,5 +1,6 @@
 //! Tests the consume queues against a model: the list of records in a log.
 
+mod deprecated;
 mod growth;
 mod interrupted;
 

@@ -106,6 +106,24 @@ fn stores_of_every_released_format_open_intact_and_accept_messages() {
     }
 }
 
+#[test]
+#[expect(deprecated, reason = "it tests the deprecated method")]
+fn the_physical_bounds_enclose_the_messages_of_their_shard() {
+    let directory = tempfile::tempdir().unwrap();
+    run(async {
+        let mut made = options(directory.path());
+        made.shards = 3;
+        drop(prepare_store(&made).await.unwrap());
+        let (layout, shards) = open_all(directory.path()).await;
+        for (id, shard) in layout.shards().shards().zip(&shards) {
+            let appended = send(shard, TOPIC, 0, b"body").await;
+            let (min, end) = shard.physical_bounds();
+            assert!((min..end).contains(&appended.physical_offset));
+            assert_eq!([min, end].map(|bound| layout.offset_form().shard(bound)), [id; 2]);
+        }
+    });
+}
+
 /// Creates the contents of a new directory in `tests/fixtures/stores`, for a new format. The store is kept if
 /// `RINGMQ_NEW_STORE` names a new directory, and `--nocapture` shows its messages.
 #[test]
