@@ -76,7 +76,7 @@ impl Fake {
         let (to, address) = channel();
         let counts = Arc::new(Counts::default());
         let counted = Arc::clone(&counts);
-        let work = async move {
+        let work = async move || {
             let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap(), false).unwrap();
             let address = listener.local_address().unwrap().to_string();
             let node = Rc::new(Node {
@@ -98,7 +98,7 @@ impl Fake {
             serving.abort();
         };
         let thread = std::thread::spawn(move || {
-            runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), work).unwrap();
+            runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), work()).unwrap();
         });
         Fake {
             namesrv: address.recv().unwrap(),

@@ -28,7 +28,7 @@ pub(super) fn admit(core: &Core, row: &Row, request: &mut Request, peer: Peer) -
 }
 
 /// Begins the audit line of a request that needs the Create, Update or Delete permission, or resets an offset.
-pub(super) fn audit(row: &Row, request: &Request, parameters: &impl Parameters) -> Option<Box<AuditedChange>> {
+pub(super) fn audit(row: &Row, request: &Request, parameters: &dyn Parameters) -> Option<Box<AuditedChange>> {
     let fields: &[&str] = match row.access {
         Access::Topic(_, field) | Access::Group(_, field) | Access::GroupIfNamed(_, field) => &[field],
         Access::TopicAndGroup(_, topic, group) => &[topic, group],

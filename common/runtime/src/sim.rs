@@ -287,6 +287,7 @@ impl Simulation {
             incarnation,
             core: 0,
         };
+        let task: crate::task::ErasedTask = Box::pin(task);
         JoinHandle::simulated(self.world.spawn(place, task))
     }
 

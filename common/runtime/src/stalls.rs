@@ -120,24 +120,24 @@ impl Drop for Serving {
 
 /// A task whose runs are measured.
 pub(crate) struct Watched<T> {
-    task: Pin<Box<dyn Future<Output = T>>>,
+    task: T,
     name: TaskName,
     request: Option<&'static str>,
 }
 
 impl<T> Watched<T> {
-    pub(crate) fn new(task: Pin<Box<dyn Future<Output = T>>>, name: TaskName) -> Watched<T> {
+    pub(crate) fn new(task: T, name: TaskName) -> Watched<T> {
         let request = DETECTOR.with(|detector| detector.request.get());
         Watched { task, name, request }
     }
 }
 
-impl<T> Future for Watched<T> {
-    type Output = T;
+impl<T: Future + Unpin> Future for Watched<T> {
+    type Output = T::Output;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T::Output> {
         let started = start_run(self.request);
-        let outcome = self.task.as_mut().poll(cx);
+        let outcome = Pin::new(&mut self.task).poll(cx);
         if let Some(started) = started {
             end_run(started, &self.name);
         }

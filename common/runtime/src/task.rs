@@ -5,24 +5,25 @@ use crate::stalls::{TaskName, Watched};
 use crate::world::{is_simulated, simulated};
 use std::any::Any;
 use std::future::Future;
+use std::marker::PhantomData;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 /// A handle to a spawned task. Dropping the handle leaves the task running.
 #[derive(Debug)]
-pub struct JoinHandle<T>(Inner<T>);
+pub struct JoinHandle<T>(Inner, PhantomData<fn() -> T>);
 
 #[derive(Debug)]
-enum Inner<T> {
-    Real(tokio::task::JoinHandle<T>),
+enum Inner {
+    Real(tokio::task::JoinHandle<Box<dyn Any>>),
     #[cfg(feature = "sim")]
-    Simulated(crate::sim::task::Join<T>),
+    Simulated(crate::sim::task::Join<Box<dyn Any>>),
 }
 
 impl<T> JoinHandle<T> {
     #[cfg(feature = "sim")]
-    pub(crate) fn simulated(join: crate::sim::task::Join<T>) -> Self {
-        JoinHandle(Inner::Simulated(join))
+    pub(crate) fn simulated(join: crate::sim::task::Join<Box<dyn Any>>) -> Self {
+        JoinHandle(Inner::Simulated(join), PhantomData)
     }
 
     /// Cancels the task at its next suspension point.
@@ -45,13 +46,20 @@ impl<T> JoinHandle<T> {
     }
 }
 
-impl<T> Future for JoinHandle<T> {
+impl<T: 'static> Future for JoinHandle<T> {
     /// `None` if the task was aborted. A task's panic is propagated, so that a failed task is not mistaken for a slow
     /// one.
     type Output = Option<T>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
-        match &mut self.0 {
+        let output = ready!(self.0.poll(cx));
+        Poll::Ready(output.map(|output| *output.downcast().expect("the task returns this type")))
+    }
+}
+
+impl Inner {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Box<dyn Any>>> {
+        match self {
             Inner::Real(handle) => Pin::new(handle).poll(cx).map(|joined| match joined {
                 Ok(value) => Some(value),
                 Err(error) if error.is_cancelled() => None,
@@ -70,17 +78,38 @@ where
     F: Future + 'static,
     F::Output: 'static,
 {
-    spawn_boxed(Box::pin(task), TaskName::of::<F>())
+    JoinHandle(spawn_erased(Box::pin(task), TaskName::of::<F>()), PhantomData)
 }
 
-/// Spawns a boxed task. Monomorphized once per output type instead of once per task type, which would account for a
-/// third of the broker's code size and compile time.
-fn spawn_boxed<T: 'static>(task: Pin<Box<dyn Future<Output = T>>>, name: TaskName) -> JoinHandle<T> {
+fn spawn_erased(task: ErasedTask, name: TaskName) -> Inner {
     #[cfg(feature = "sim")]
     if let Some(here) = simulated() {
-        return JoinHandle::simulated(here.world.spawn(here.place, task));
+        return Inner::Simulated(here.world.spawn(here.place, task));
     }
-    JoinHandle(Inner::Real(tokio::task::spawn_local(Watched::new(task, name))))
+    Inner::Real(tokio::task::spawn_local(Watched::new(task, name)))
+}
+
+/// A task without its type and that of its output, so that tokio's code for tasks is compiled once. Most tasks return
+/// `()`, whose box needs no allocation.
+pub(crate) type ErasedTask = Pin<Box<dyn AnyFuture>>;
+
+/// An `async` block could box the output too, but would double the size of the task.
+pub(crate) trait AnyFuture {
+    fn poll_any(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Box<dyn Any>>;
+}
+
+impl<F: Future<Output: 'static>> AnyFuture for F {
+    fn poll_any(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Box<dyn Any>> {
+        Poll::Ready(Box::new(ready!(self.poll(cx))))
+    }
+}
+
+impl Future for dyn AnyFuture {
+    type Output = Box<dyn Any>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Box<dyn Any>> {
+        self.poll_any(cx)
+    }
 }
 
 /// Lets the other ready tasks of this core run first, for example to batch the work of one loop iteration.

@@ -15,12 +15,14 @@ pub struct Call<P> {
 }
 
 /// The decoded header or body of a request.
-pub trait Parameters: Sized {
+pub trait Parameters {
     /// Decodes the parameters from a request.
     ///
     /// # Errors
     /// The parameters are missing or malformed.
-    fn read(request: &Request) -> Result<Self, Error>;
+    fn read(request: &Request) -> Result<Self, Error>
+    where
+        Self: Sized;
 
     /// A text field of a header, by its name on the wire.
     fn field(&self, _name: &str) -> Option<&str> {

@@ -67,7 +67,7 @@ pub struct Aborted;
 #[derive(Debug)]
 pub struct Join<T>(runtime::JoinHandle<T>);
 
-impl<T> Future for Join<T> {
+impl<T: 'static> Future for Join<T> {
     type Output = Result<T, Aborted>;
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         Pin::new(&mut self.0).poll(cx).map(|done| done.ok_or(Aborted))
