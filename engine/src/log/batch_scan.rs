@@ -128,8 +128,8 @@ pub fn seals_in(bytes: &[u8], position: u64, store_id: u64, shard: ShardId) -> i
 
 /// The first index at or after `from` where a record would have the magic of a seal. The magic follows the size.
 fn find_seal_magic(bytes: &[u8], from: usize) -> Option<usize> {
-    let mut magics = bytes.get(from + size_of::<i32>()..)?.windows(size_of::<i32>());
-    Some(from + magics.position(|magic| magic == MAGIC_SEAL.to_be_bytes())?)
+    let magics = bytes.get(from + size_of::<i32>()..)?;
+    Some(from + memchr::memmem::find(magics, &MAGIC_SEAL.to_be_bytes())?)
 }
 
 /// The index of the last nonzero byte. Most scanned space was never written, so zeros are skipped in large steps.
