@@ -33,6 +33,7 @@ public final class StaticTopics {
     private static final String TOPIC = "st_orders";
     private static final int QUEUES = 4;
     private static final int LATE = 20;
+    private static final int SENDS_PER_PHASE = 400;
 
     /** Some commands hold a client that can be started only once, so every run creates new command objects. */
     private static final class Fresh extends MQAdminStartup {
@@ -115,7 +116,7 @@ public final class StaticTopics {
             sender.start();
             senders.add(sender);
         }
-        Thread.sleep(2_000);
+        awaitSends(2_000);
         for (int i = 0; i < LATE; i++) {
             Message message = new Message(TOPIC, ("late " + i).getBytes());
             message.setDelayTimeLevel(2);
@@ -123,9 +124,9 @@ public final class StaticTopics {
             sent.add("late " + i);
         }
         Fresh.run("remappingStaticTopic -b broker-b -t " + TOPIC + " -n " + namesrv);
-        Thread.sleep(4_000);
+        awaitSends(4_000);
         Fresh.run("remappingStaticTopic -b broker-a,broker-b -t " + TOPIC + " -n " + namesrv);
-        Thread.sleep(3_000);
+        awaitSends(3_000);
         done.set(true);
         for (Thread sender : senders) {
             sender.join();
@@ -142,6 +143,13 @@ public final class StaticTopics {
         System.out.printf("RESULT sent=%d failed=%d backward=%d live_missing=%d fresh_missing=%d out_of_order=%d twice=%d%n",
             sent.size(), failures.values().stream().mapToInt(Integer::intValue).sum(), backward.get(), live.missing(sent), fresh.missing(sent),
             live.outOfOrder.get() + fresh.outOfOrder.get(), live.twice() + fresh.twice());
+    }
+
+    /** Lets the senders run for at least this time. On a busy machine, they need longer to send enough messages. */
+    private void awaitSends(long millis) throws Exception {
+        int wanted = sent.size() + SENDS_PER_PHASE;
+        Thread.sleep(millis);
+        Check.eventually(60_000, () -> wanted + " sends; failures: " + failures, () -> sent.size() >= wanted);
     }
 
     private static List<MessageQueue> queues(DefaultMQProducer producer) {
