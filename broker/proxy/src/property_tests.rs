@@ -12,7 +12,6 @@ use crate::wire::{
 };
 use proptest::collection::{hash_map, vec};
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use prost::Message as _;
 use protocol::lite_topic;
 use protocol::message::properties::{self, names};
@@ -23,7 +22,6 @@ pub(crate) fn config() -> ProptestConfig {
     ProptestConfig {
         cases: 512,
         failure_persistence: None,
-        rng_seed: RngSeed::Fixed(24),
         ..ProptestConfig::default()
     }
 }

@@ -7,6 +7,7 @@ use super::{Process, clients_dir, lock, workspace};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 const BUILD_LIMIT: Duration = Duration::from_secs(900);
@@ -26,6 +27,14 @@ const JDK_8: &str = "openjdk=8.0.472";
 
 /// JVM options for runs of seconds. The C1 compiler alone halves their CPU time.
 const SHORT_RUN: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
+
+/// The major version of `javac`. Debian's Maven comes with only a Java runtime.
+static JDK_VERSION: LazyLock<Option<u32>> = LazyLock::new(|| {
+    let printed = String::from_utf8(Command::new("javac").arg("--version").output().ok()?.stdout).ok()?;
+    printed
+        .split(|c: char| !c.is_ascii_digit())
+        .find_map(|number| number.parse().ok())
+});
 
 /// The results of one client run.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -551,6 +560,9 @@ pub fn build_maven(what: &'static str, module: &str, name: &str, jar: &str) -> P
 }
 
 fn maven(what: &'static str, module: &str, name: &str, jar: &str, properties: &[(&str, &str)]) -> PathBuf {
+    if JDK_VERSION.is_none_or(|version| version < 17) {
+        skip::because("javac 17 or later is not installed");
+    }
     let sources = workspace().join(module);
     let out = clients_dir().join(name);
     build_once(what, &[&sources, &parent_module(&sources)], &out.join(jar), || {
@@ -559,6 +571,8 @@ fn maven(what: &'static str, module: &str, name: &str, jar: &str, properties: &[
             .args(["-q", "-B", "-f"])
             .arg(sources.join("pom.xml"))
             .arg(format!("-Dbuild.dir={}", out.display()))
+            // The tests install nothing outside the target directory.
+            .arg(format!("-Dmaven.repo.local={}", clients_dir().join("maven").display()))
             .args(properties.iter().map(|(name, value)| format!("-D{name}={value}")))
             .arg("package");
         if std::env::var_os("MAVEN_OPTS").is_none() {

@@ -35,11 +35,13 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Task {
-    /// Install missing tools and run the tests; the last line has the totals.
+    /// Run the tests; the last line has the totals. As root, --ci and --all install missing system packages.
     #[command(
-        after_help = "Examples:\n  cargo xtask test                      the default tests, with real Java and Go clients\n  cargo xtask test --all                everything; takes several hours\n  cargo xtask test --all --longer 10    ten times as many fresh seeds"
+        after_help = "Examples:\n  cargo xtask test                      unit tests, some simulations, a failover and the Java clients\n  cargo xtask test -p proxy             those that depend on the package proxy\n  cargo xtask test --all                everything; takes several hours\n  cargo xtask test --all --longer 10    ten times as many fresh seeds"
     )]
     Test(tests::Options),
+    /// Install the tools that the tests of CI need. System packages are installed only as root, and otherwise listed.
+    Setup,
     /// Recover a store from the disk states that a kill or a power failure can leave.
     #[command(
         after_help = "Examples:\n  cargo xtask crash-states --states 50000\n  cargo xtask crash-states --replay 7:1:345   one state from a failure report"
@@ -139,6 +141,7 @@ impl Task {
             Task::Bench(options) => bench::run(&options)?,
             Task::Scale { arguments } => measure::run("tests", "scale", arguments)?,
             Task::Counts { arguments } => measure::run("counts", "counts", arguments)?,
+            Task::Setup => requirements::ci_tier()?,
             Task::Lint => lint::run()?,
         }
         Ok(None)

@@ -12,7 +12,7 @@ use std::process::{Command, ExitStatus, Stdio};
 
 /// The exit code of nextest if tests have failed.
 const TESTS_FAILED: i32 = 100;
-/// The size of the test groups `real-time` and `clients`, which run beside one simulated test per CPU.
+/// The size of the test groups `real-time` and `clients`, which run beside one computing test per CPU.
 const REAL_TIME_TESTS: usize = 4;
 
 /// One `cargo nextest run`.

@@ -164,7 +164,9 @@ pub(crate) fn disk_space() -> Result<(), String> {
 }
 
 /// Installs the missing tools when running as root. For other users the tests that need them are skipped.
-pub(crate) fn clients() -> Result<(), String> {
+pub(crate) fn ci_tier() -> Result<(), String> {
+    // Debian lacks an S3 server.
+    from_conda_forge("seaweedfs", "weed", "seaweedfs=4");
     install(CLIENTS.iter())
 }
 
@@ -205,11 +207,6 @@ fn install(tools: impl Iterator<Item = &'static Requirement>) -> Result<(), Stri
     arguments.extend(packages);
     // This run level keeps the packages from starting their services.
     run::check_with("apt-get", &arguments, &[("RUNLEVEL", "1")]).map_err(|error| format!("{error}; {advice}"))
-}
-
-/// Installs SeaweedFS, which Debian lacks. Without it, the S3 tests are skipped.
-pub(crate) fn s3_server() {
-    from_conda_forge("seaweedfs", "weed", "seaweedfs=4");
 }
 
 /// Installs the Kubernetes programs, which Debian lacks. Without them, the tests of the chart are skipped.

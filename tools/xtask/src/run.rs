@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// A command in the workspace, without the variables with which `cargo run` describes xtask. The build script of `ring`
-/// watches them, so every change between `cargo` and `cargo xtask` would rebuild most crates.
+/// A command in the workspace, without the variables with which `cargo run` describes xtask. If a build script watched
+/// them, every change between `cargo` and `cargo xtask` would rebuild most crates.
 pub(crate) fn command(program: &str) -> Command {
     let mut command = Command::new(program);
     for name in std::env::vars_os().filter_map(|(name, _value)| name.into_string().ok()) {
@@ -47,6 +47,23 @@ pub(crate) fn output(program: &str, arguments: &[&str]) -> Result<String, String
         let (arguments, status) = (arguments.join(" "), output.status);
         Err(format!("{program} {arguments} failed with {status}:\n{errors}{text}"))
     }
+}
+
+/// Runs a build with its progress on standard error, and returns Cargo's JSON messages about it.
+pub(crate) fn cargo_messages(cargo: &mut Command) -> Result<Vec<serde_json::Value>, String> {
+    let output = cargo
+        .arg("--message-format=json-render-diagnostics")
+        .stderr(Stdio::inherit())
+        .output();
+    let output = output.map_err(|error| format!("failed to run cargo: {error}"))?;
+    if !output.status.success() {
+        return Err(format!("the build failed with {}", output.status));
+    }
+    let report = String::from_utf8_lossy(&output.stdout);
+    Ok(report
+        .lines()
+        .filter_map(|line| serde_json::from_str(line).ok())
+        .collect())
 }
 
 /// Describes the error of an operation on a file.

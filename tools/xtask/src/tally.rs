@@ -3,6 +3,10 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+const PANIC: &str = " panicked at ";
+/// The number of lines of each panic that are repeated at the end of the run.
+const PANIC_LINES: usize = 16;
+
 /// A suite that is a single program, such as the simulator, counts as one test.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tally {
@@ -25,6 +29,23 @@ impl Tally {
         Tally {
             failed: vec![format!("{name}: {cause}")],
             ..Tally::default()
+        }
+    }
+
+    /// The result of one test, which has called `skip::because` if there is a `skip`. Prints the output of a failure.
+    pub(crate) fn of_test(name: &str, failure: Option<&str>, skip: Option<&str>, output: &str) -> Tally {
+        // A skip unwinds without a panic message. Anything else is a failure, even if one thread has skipped.
+        let only_unwound = failure.is_none_or(|kind| kind.contains("exit code 101")) && !output.contains(PANIC);
+        match (skip, failure) {
+            (Some(reason), _) if only_unwound => Tally {
+                skipped: vec![format!("{name}: {reason}")],
+                ..Tally::default()
+            },
+            (_, Some(kind)) => {
+                println!("---- output of {name} ----\n{output}");
+                Tally::one_failed(name, &format!("{kind}{}", first_panic(output)))
+            }
+            (_, None) => Tally::one_passed(),
         }
     }
 
@@ -66,9 +87,22 @@ impl fmt::Display for Tally {
     }
 }
 
+/// CI services often keep only the end of a long log.
+fn first_panic(output: &str) -> String {
+    let lines = output.lines().skip_while(|line| !line.contains(PANIC));
+    let lines = lines.take_while(|line| *line != "stack backtrace:").take(PANIC_LINES);
+    lines.flat_map(|line| ["\n    ", line]).collect()
+}
+
 #[cfg(test)]
 mod tests {
-    use super::Tally;
+    use super::*;
+
+    #[test]
+    fn the_panic_of_a_failed_test_is_kept_without_its_other_output() {
+        let output = "progress\nthread 'a' panicked at a.rs:1:\nlost\nstack backtrace:\n 0: x\n";
+        assert_eq!(first_panic(output), "\n    thread 'a' panicked at a.rs:1:\n    lost");
+    }
 
     #[test]
     fn a_run_succeeds_only_with_a_passed_test_and_without_failures_or_forbidden_skips() {

@@ -10,7 +10,6 @@ use crate::run;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -34,27 +33,15 @@ impl MutatedCopy {
         changed.extend(workspace_files(&format!("{VERSION}-mutated-{name}"))?);
         copy_sources(&root, &changed)?;
         println!("+ cargo {} (in {})", arguments.join(" "), root.display());
-        let output = run::command("cargo")
+        let mut cargo = run::command("cargo");
+        cargo
             .args(arguments)
-            .args(["--locked", "--message-format=json-render-diagnostics"])
+            .arg("--locked")
             .current_dir(&root)
             .env("CARGO_BUILD_BUILD_DIR", shared)
             .env("CARGO_TARGET_DIR", root.join("target"))
-            .env("RUSTC_WORKSPACE_WRAPPER", "")
-            .stderr(Stdio::inherit())
-            .output()
-            .map_err(|error| format!("failed to run cargo: {error}"))?;
-        if !output.status.success() {
-            return Err(format!(
-                "the build of the mutated sources failed with {}",
-                output.status
-            ));
-        }
-        let report = String::from_utf8_lossy(&output.stdout);
-        let messages = report
-            .lines()
-            .filter_map(|line| serde_json::from_str(line).ok())
-            .collect();
+            .env("RUSTC_WORKSPACE_WRAPPER", "");
+        let messages = run::cargo_messages(&mut cargo)?;
         Ok(Self { root, messages })
     }
 

@@ -3,10 +3,6 @@
 use crate::tally::Tally;
 use roxmltree::{Document, Node};
 
-const PANIC: &str = " panicked at ";
-/// The number of lines of each panic that are repeated at the end of the run.
-const PANIC_LINES: usize = 16;
-
 /// The lines that `skip::because` has written: the binary and name of a test, a tab, and the reason.
 #[derive(Debug)]
 pub(super) struct Skips(pub(super) String);
@@ -34,16 +30,10 @@ pub(super) fn count(junit: &str, skips: &Skips) -> Result<Tally, String> {
         let output: String = children(case, ["system-out", "system-err"])
             .filter_map(|stream| stream.text())
             .collect();
-        // A skip unwinds without a panic message. Anything else is a failure, even if one thread has skipped.
-        let only_unwound = failure.is_none_or(|kind| kind.contains("exit code 101")) && !output.contains(PANIC);
-        match (skips.entries().find(|(test, _reason)| *test == name), failure) {
-            (Some((_test, reason)), _) if only_unwound => tally.skipped.push(format!("{name}: {reason}")),
-            (_, Some(kind)) => {
-                println!("---- output of {name} ----\n{output}");
-                tally.failed.push(format!("{name}: {kind}{}", first_panic(&output)));
-            }
-            (_, None) => tally.passed += 1,
-        }
+        let skip = skips
+            .entries()
+            .find_map(|(test, reason)| (test == name).then_some(reason));
+        tally.add(Tally::of_test(&name, failure, skip, &output));
     }
     Ok(tally)
 }
@@ -51,13 +41,6 @@ pub(super) fn count(junit: &str, skips: &Skips) -> Result<Tally, String> {
 fn children<'a, 'text>(node: Node<'a, 'text>, tags: [&str; 2]) -> impl Iterator<Item = Node<'a, 'text>> {
     node.children()
         .filter(move |child| tags.contains(&child.tag_name().name()))
-}
-
-/// CI services often keep only the end of a long log.
-fn first_panic(output: &str) -> String {
-    let lines = output.lines().skip_while(|line| !line.contains(PANIC));
-    let lines = lines.take_while(|line| *line != "stack backtrace:").take(PANIC_LINES);
-    lines.flat_map(|line| ["\n    ", line]).collect()
 }
 
 #[cfg(test)]
@@ -90,12 +73,6 @@ mod tests {
         for (binary, contents) in [("b", UNWOUND), ("a", &panic), ("a", timeout), ("a", abort)] {
             assert_eq!(result(binary, contents).to_string(), "0 passed, 1 failed, 0 skipped");
         }
-    }
-
-    #[test]
-    fn the_panic_of_a_failed_test_is_kept_without_its_other_output() {
-        let output = "progress\nthread 'a' panicked at a.rs:1:\nlost\nstack backtrace:\n 0: x\n";
-        assert_eq!(first_panic(output), "\n    thread 'a' panicked at a.rs:1:\n    lost");
     }
 
     #[test]

@@ -61,7 +61,10 @@ impl Run {
         }
         println!("==== {name}");
         let started = Instant::now();
-        let tally = suite.run(true).unwrap_or_else(|cause| Tally::one_failed(&name, &cause));
+        let seed = progress().seed();
+        let tally = suite
+            .run(Some(seed))
+            .unwrap_or_else(|cause| Tally::one_failed(&name, &cause));
         // The end of the run can be hours away, and an interrupted run never reaches it.
         tally.print_failures();
         println!("==== {name}: {tally}");

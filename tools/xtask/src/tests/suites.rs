@@ -1,5 +1,6 @@
 //! The suites that `cargo xtask test` runs, and their sizes.
 
+use super::default_tier;
 use crate::nextest::Nextest;
 use crate::tally::Tally;
 use crate::{Arguments, programs, run};
@@ -46,13 +47,13 @@ pub(super) struct Plan {
     pub(super) simulated: Vec<Suite>,
 }
 
-/// Every test is in exactly one of the selections after `Quick`.
+/// Every test is in exactly one of the selections after `Remainder`.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Selection {
-    /// The part of `Default` that needs only Rust.
-    Quick,
+    /// The part of `Regular` that is not in the default tier.
+    Remainder,
     /// The tests that are not ignored.
-    Default,
+    Regular,
     /// The ignored tests that the profile `ci` selects.
     Ci,
     /// The ignored tests of the engine, which need optimization.
@@ -81,7 +82,7 @@ pub(super) fn all(seed: u32, longer: u64) -> Result<Plan, String> {
     let simulations = SIMULATIONS.map(|(mode, seeds)| format!("{mode} --from {seed} --seeds {}", seeds * longer));
     Ok(Plan {
         alone: vec![
-            Suite::Tests(Selection::Default),
+            Suite::Tests(Selection::Regular),
             Suite::DocTests,
             Suite::Tests(Selection::Ci),
             Suite::Tests(Selection::Engine),
@@ -105,11 +106,17 @@ fn parse(line: &str) -> Arguments {
 }
 
 impl Suite {
-    /// `in_full` selects the full size of sampled tests (`skip::sample_or_full`).
-    pub(super) fn run(&self, in_full: bool) -> Result<Tally, String> {
+    /// With the seed of `--all`, property tests use it, and sampled tests have their full size (`skip::sample_or_full`).
+    pub(super) fn run(&self, fresh_seed: Option<u32>) -> Result<Tally, String> {
         match self {
-            Suite::Tests(selection) if in_full => selection.nextest()?.variable("RINGMQ_TEST_FULL", Some("1")).run(),
-            Suite::Tests(selection) => selection.nextest()?.run(),
+            Suite::Tests(selection) => match fresh_seed {
+                Some(seed) => selection
+                    .nextest()?
+                    .variable("RINGMQ_TEST_FULL", Some("1"))
+                    .variable("PROPTEST_RNG_SEED", Some(seed.to_string()))
+                    .run(),
+                None => selection.nextest()?.run(),
+            },
             Suite::DocTests => Ok(match run::output("cargo", &["test", "--workspace", "--doc"]) {
                 Ok(_output) => Tally::one_passed(),
                 Err(cause) => Tally::one_failed("doc tests", &cause),
@@ -128,8 +135,8 @@ impl Selection {
     fn nextest(self) -> Result<Nextest, String> {
         const IGNORED: &str = "--run-ignored=only";
         let nextest = match self {
-            Selection::Quick => Nextest::new("default", &["--workspace", "-E", "not package(tests)"])?,
-            Selection::Default => Nextest::new("default", &["--workspace"])?,
+            Selection::Remainder => Nextest::new("default", &["--workspace", "-E", &default_tier::remainder()])?,
+            Selection::Regular => Nextest::new("default", &["--workspace"])?,
             Selection::Ci => Nextest::new("ci", &["--workspace", IGNORED])?,
             Selection::Engine => {
                 let target = ["--package=engine", "--lib", "--cargo-profile=checks"];
