@@ -161,7 +161,7 @@ fn await_output(command: &str, pattern: &str) -> String {
 #[test]
 fn the_failover_in_the_readme_keeps_the_message() {
     let blocks = commands("README.md");
-    let (install, block) = blocks[0].split_once('\n').expect("the block has several commands");
+    let (install, block) = blocks[1].split_once('\n').expect("the block has several commands");
     assert!(install.starts_with(INSTALL.trim_end()), "{install}");
     // A busy machine needs longer than the reader's, for the slave to join and for the election.
     let in_sync = await_output("ringmq status", "^broker-a-s +slave .* yes");
