@@ -125,7 +125,7 @@ fn a_slave_forwards_changes_of_topics_and_groups_to_its_master() {
     world.use_slave();
     delete_topic(&world, "orders");
     world.use_master();
-    assert!(!lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "orders"));
+    assert!(!listing(&world, RequestCode::GET_ALL_TOPIC_CONFIG).contains("orders"));
 }
 
 #[test]

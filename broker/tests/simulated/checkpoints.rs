@@ -1,6 +1,6 @@
 //! Checkpoints and exports of large tables: what they write, changes between the slices of a snapshot, and their loss.
 
-use crate::admin::{create_topic, delete_topic, lists, ok};
+use crate::admin::{create_topic, delete_topic, listing, lists, ok};
 use crate::live_records::{SMALL_SEGMENTS, fill};
 use crate::pop::{acknowledge, pop};
 use crate::world::{STORE, World};
@@ -78,7 +78,7 @@ fn changes_between_the_slices_of_a_snapshot_survive_a_crash() {
     world.simulation.crash(world.broker);
     world.restart();
     assert_eq!(ok(world.committed("g", "T", 0)).number("offset"), 1);
-    assert!(!lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "many-0"));
+    assert!(!listing(&world, RequestCode::GET_ALL_TOPIC_CONFIG).contains("many-0"));
     assert!(lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "many-999"));
 }
 

@@ -1,6 +1,6 @@
 //! A deleted topic or group leaves no state, and no held request or pending message recreates it.
 
-use crate::admin::{create_group, create_topic, delete_group, delete_topic, lists, max_offset, ok};
+use crate::admin::{create_group, create_topic, delete_group, delete_topic, listing, lists, max_offset, ok};
 use crate::live_records::{SMALL_SEGMENTS, fill};
 use crate::pop::pop;
 use crate::world::{Response, World};
@@ -41,8 +41,8 @@ fn held_pulls_and_pops_do_not_bring_back_a_deleted_group() {
     delete_group(&world, "gone");
     ok(world.send("T", 0, b"wakes both"));
     world.run_for(30);
-    assert!(!lists(&world, RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, "gone"));
-    assert!(!lists(&world, RequestCode::GET_ALL_CONSUMER_OFFSET, "gone"));
+    assert!(!listing(&world, RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG).contains("gone"));
+    assert!(!listing(&world, RequestCode::GET_ALL_CONSUMER_OFFSET).contains("gone"));
     assert!(!has_statistics(&world, "GROUP_GET_NUMS", "T@gone"));
 }
 
@@ -127,7 +127,7 @@ fn deleting_a_topic_deletes_its_pop_retry_topics_but_not_another_groups_retry_to
     create_topic(&world, "%RETRY%g_T", 1, "");
     create_topic(&world, "%RETRY%g+T", 1, "");
     delete_topic(&world, "T");
-    assert!(!lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "%RETRY%g+T"));
+    assert!(!listing(&world, RequestCode::GET_ALL_TOPIC_CONFIG).contains("%RETRY%g+T"));
     assert!(lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "%RETRY%g_T"));
 }
 

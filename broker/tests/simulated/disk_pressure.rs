@@ -1,6 +1,6 @@
 //! A disk that refuses sends still accepts what consumers and deletions need.
 
-use crate::admin::{create_topic, delete_group, delete_topic, lists, max_offset, min_offset, ok};
+use crate::admin::{create_topic, delete_group, delete_topic, listing, lists, max_offset, min_offset, ok};
 use crate::live_records::SMALL_SEGMENTS;
 use crate::pending_messages::{COMMIT, bodies, end, half};
 use crate::pop::{acknowledge, change_time, pop};
@@ -62,7 +62,7 @@ fn only_new_messages_are_refused_and_the_slave_receives_the_rest() {
         );
     }
     assert_eq!(world.send("unborn", 0, b"m").code(), REFUSED);
-    assert!(!lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "unborn"));
+    assert!(!listing(&world, RequestCode::GET_ALL_TOPIC_CONFIG).contains("unborn"));
 
     let (response, popped) = pop(&world, &[]);
     assert_eq!(acknowledge(&world, &popped[0]), ResponseCode::SUCCESS);
@@ -98,7 +98,7 @@ fn only_new_messages_are_refused_and_the_slave_receives_the_rest() {
         assert_eq!(max_offset(&world, topic, 0), count, "{topic}");
     }
     assert_eq!(world.committed("puller", "T", 0).number("offset"), 2);
-    assert!(!lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "obsolete"));
+    assert!(!listing(&world, RequestCode::GET_ALL_TOPIC_CONFIG).contains("obsolete"));
     world.use_master();
     assert_eq!(bodies(&world, "paid", 0), [COMMIT]);
     resize(&world, 1000, 500);

@@ -1,6 +1,6 @@
 //! A slave that skips a corrupt range of its master's log must still end up with the master's queue offsets and tables.
 
-use crate::admin::{create_group, create_topic, delete_group, delete_topic, lists, max_offset};
+use crate::admin::{create_group, create_topic, delete_group, delete_topic, listing, lists, max_offset};
 use crate::corruption::find;
 use crate::replication::await_slave;
 use crate::world::{STORE, World};
@@ -101,8 +101,8 @@ fn a_slave_gets_the_table_changes_and_deletions_that_are_corrupt() {
         RequestCode::GET_ALL_TOPIC_CONFIG,
         RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG,
     );
-    assert!(lists(&world, topics, "Orders") && !lists(&world, topics, "Doomed"));
-    assert!(!lists(&world, groups, "leavers"));
+    assert!(lists(&world, topics, "Orders") && !listing(&world, topics).contains("Doomed"));
+    assert!(!listing(&world, groups).contains("leavers"));
     world.use_master();
     assert_eq!(send(&world, "Doomed", "new-0"), 0);
     await_slave(&world);

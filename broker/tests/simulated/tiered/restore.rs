@@ -1,7 +1,7 @@
 //! Brokers that are restored from their bucket.
 
 use super::{evict, expected, fill_segments, force_cleaning, objects_with, prefix, read_all, send, world};
-use crate::admin::{create_group, create_topic, delete_topic, lists, max_offset, ok, runtime_info};
+use crate::admin::{create_group, create_topic, delete_topic, listing, lists, max_offset, ok, runtime_info};
 use crate::pending_messages::half;
 use crate::pop::pop;
 use crate::world::{LIMIT, STORE, World};
@@ -69,7 +69,7 @@ fn a_restore_has_everything_up_to_its_recovery_point_and_reuses_no_offset() {
         "{restored:?}"
     );
     assert_eq!(world.committed("puller", "T", 0).number("offset"), 3);
-    assert!(!lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "deleted"));
+    assert!(!listing(&world, RequestCode::GET_ALL_TOPIC_CONFIG).contains("deleted"));
     assert_eq!(
         send(&world, "T", 5..6, false)[0].number("queueOffset"),
         lost + RESTORE_OFFSET_GAP
