@@ -1,12 +1,10 @@
 //! Tests the HTTP port of a broker process: metrics, health and the console API, with and without authentication.
 
+use crate::{MQADMIN, RINGMQ};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
-
-const RINGMQ: &str = env!("CARGO_BIN_EXE_ringmq");
-const MQADMIN: &str = env!("CARGO_BIN_EXE_mqadmin");
 
 /// A `ringmq up` process with its own data directory, killed on drop.
 struct Up {

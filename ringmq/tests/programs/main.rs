@@ -26,6 +26,7 @@ mod tools;
 mod unused_storage;
 
 const RINGMQ: &str = env!("CARGO_BIN_EXE_ringmq");
+const MQADMIN: &str = env!("CARGO_BIN_EXE_mqadmin");
 
 fn path(folder: &TempDir, name: &str) -> String {
     folder.path().join(name).display().to_string()

@@ -1,5 +1,6 @@
 //! Tests the tools as processes: exit codes, machine-readable output, and that mqstore opens nothing for writing.
 
+use crate::MQADMIN;
 use engine::{Hooks, NewMessage, Shard, StoreOptions, prepare_store};
 use protocol::model::{QueueId, ShardId};
 use runtime::probe::{IoPath, Refusal};
@@ -7,7 +8,6 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 const MQSTORE: &str = env!("CARGO_BIN_EXE_mqstore");
-const MQADMIN: &str = env!("CARGO_BIN_EXE_mqadmin");
 
 fn run(program: &str, arguments: &[&str]) -> Output {
     let mut command = Command::new(program);
