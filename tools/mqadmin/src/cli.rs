@@ -55,12 +55,12 @@ pub fn command_line() -> Command {
         }
         match entry.modern.split_once(' ') {
             Some((noun, verb)) => {
-                if let Some(place) = nouns.iter_mut().find(|command| command.get_name() == noun) {
-                    *place = std::mem::take(place).subcommand(one(entry, verb));
-                }
+                let place = nouns.iter_mut().find(|command| command.get_name() == noun);
+                let place = place.expect("NOUNS has the noun of every command");
+                *place = std::mem::take(place).subcommand(one(entry, verb));
             }
             None if !entry.modern.is_empty() => top = top.subcommand(one(entry, entry.modern)),
-            None => {}
+            None => assert!(!entry.apache.is_empty(), "every command has a name"),
         }
     }
     top.subcommands(nouns)
@@ -347,7 +347,3 @@ async fn context_of(matches: &ArgMatches) -> Result<Context, Error> {
     let headers = !matches.get_flag("no-headers");
     Context::new(&addresses, Duration::from_secs(seconds), format, headers)
 }
-
-#[cfg(test)]
-#[path = "cli_tests.rs"]
-mod tests;

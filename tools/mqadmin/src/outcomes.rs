@@ -226,7 +226,3 @@ pub(crate) fn by_address<T>(values: Vec<(Broker, T)>) -> BTreeMap<String, T> {
         .map(|(broker, value)| (broker.address, value))
         .collect()
 }
-
-#[cfg(test)]
-#[path = "outcomes_tests.rs"]
-mod tests;

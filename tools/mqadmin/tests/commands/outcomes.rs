@@ -1,6 +1,6 @@
 //! Runs commands against mock servers, of which the first closes every connection.
 
-use crate::run_embedded;
+use mqadmin::run_embedded;
 use protocol::body::route::{BrokerData, ClusterInfo};
 use protocol::body::to_java_json;
 use protocol::frame::Frame;

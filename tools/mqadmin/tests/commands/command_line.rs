@@ -1,6 +1,7 @@
 //! Tests the names, descriptions and examples of all commands, and Apache's short options.
 
-use super::*;
+use clap::Command;
+use mqadmin::command_line;
 use std::collections::BTreeSet;
 
 fn parses(line: &str) -> bool {
@@ -15,24 +16,35 @@ fn no_short_option_is_defined_twice() {
 
 #[test]
 fn every_command_has_a_unique_name_a_description_and_valid_examples() {
-    let mut names = BTreeSet::new();
-    for entry in registry::entries() {
-        for name in [entry.apache, entry.modern] {
-            assert!(name.is_empty() || names.insert(name), "duplicate command name {name}");
+    fn check(parent: &Command, examples: &mut BTreeSet<String>) {
+        let mut names = BTreeSet::new();
+        for command in parent.get_subcommands() {
+            let name = command.get_name();
+            assert!(names.insert(name), "duplicate command name {name}");
+            assert_ne!(command.get_about().expect(name).to_string(), "", "{name}");
+            if command.has_subcommands() {
+                check(command, examples);
+                continue;
+            }
+            let help = command.get_after_help().expect(name).to_string();
+            if !help.starts_with("Not supported: ") {
+                let lines = help
+                    .strip_prefix(
+                        "Examples:
+",
+                    )
+                    .expect(name)
+                    .lines();
+                assert!(lines.clone().count() >= 2, "{name}");
+                examples.extend(lines.map(str::to_owned));
+            }
         }
-        let name = if entry.apache.is_empty() {
-            entry.modern
-        } else {
-            entry.apache
-        };
-        assert!(!entry.about.is_empty(), "{name}");
-        if let Implementation::Missing(_) = entry.implementation {
-            continue;
-        }
-        assert!(!entry.modern.is_empty() && entry.examples.len() >= 2, "{name}");
-        for line in entry.command_lines() {
-            assert!(parses(&line), "{line}");
-        }
+    }
+    let mut examples = BTreeSet::new();
+    check(&command_line(), &mut examples);
+    assert!(examples.len() > 200, "found only {} examples", examples.len());
+    for line in examples {
+        assert!(parses(&line), "{line}");
     }
 }
 
@@ -41,15 +53,10 @@ fn all_96_subcommands_of_apache_are_known() {
     // The names of the commands that Apache's `MQAdminStartup` registers.
     let of_apache: BTreeSet<&str> = include_str!("apache-5.5.1-commands.txt").lines().collect();
     assert_eq!(of_apache.len(), 96);
-    let names = registry::entries().map(|entry| entry.apache);
-    assert_eq!(
-        names.filter(|name| !name.is_empty()).collect::<BTreeSet<_>>(),
-        of_apache
-    );
     let command = command_line();
-    for name in of_apache {
-        assert!(command.find_subcommand(name).is_some(), "{name}");
-    }
+    // The help lists only the noun-verb form.
+    let hidden = command.get_subcommands().filter(|command| command.is_hide_set());
+    assert_eq!(hidden.map(Command::get_name).collect::<BTreeSet<_>>(), of_apache);
 }
 
 #[test]
