@@ -3,7 +3,7 @@
 pub use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 
 use std::future::Future;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::task::Poll;
 
 /// The outcome of [`race`].
@@ -30,17 +30,35 @@ pub async fn race<A: Future, B: Future>(first: A, second: B) -> Either<A::Output
 
 /// Waits for all futures and returns their outputs in order.
 pub async fn join_all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
-    let mut futures: Vec<_> = futures.into_iter().map(|future| (Box::pin(future), None)).collect();
+    let futures = futures.into_iter();
+    let mut slots: Vec<Slot<'_, F::Output>> = Vec::with_capacity(futures.size_hint().0);
+    for future in futures {
+        slots.push((Box::pin(future), None));
+    }
+    join_slots(slots).await
+}
+
+/// A future without its type, so that the code that joins it is compiled once for each type of output.
+type Slot<'a, T> = (Pin<Box<dyn Future<Output = T> + 'a>>, Option<T>);
+
+fn join_slots<T>(mut slots: Vec<Slot<'_, T>>) -> impl Future<Output = Vec<T>> {
     std::future::poll_fn(move |cx| {
-        for (future, output) in futures.iter_mut().filter(|(_, output)| output.is_none()) {
-            if let Poll::Ready(value) = future.as_mut().poll(cx) {
-                *output = Some(value);
+        let mut is_pending = false;
+        for (future, output) in &mut slots {
+            if output.is_none() {
+                match future.as_mut().poll(cx) {
+                    Poll::Ready(value) => *output = Some(value),
+                    Poll::Pending => is_pending = true,
+                }
             }
         }
-        if futures.iter().any(|(_, output)| output.is_none()) {
+        if is_pending {
             return Poll::Pending;
         }
-        Poll::Ready(futures.iter_mut().filter_map(|(_, output)| output.take()).collect())
+        let mut outputs = Vec::with_capacity(slots.len());
+        for (_future, output) in &mut slots {
+            outputs.push(output.take().expect("no future is pending"));
+        }
+        Poll::Ready(outputs)
     })
-    .await
 }
