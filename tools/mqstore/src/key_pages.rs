@@ -143,7 +143,8 @@ fn check_run(
     let mut previous = None;
     while number < pages {
         let at = u64::from(number) * KEY_PAGE_SIZE as u64;
-        read_at(file, at, PAGES_AT_ONCE * KEY_PAGE_SIZE, &mut chunk)?;
+        let count = PAGES_AT_ONCE.min((pages - number) as usize);
+        read_at(file, at, count * KEY_PAGE_SIZE, &mut chunk)?;
         if chunk.len() < KEY_PAGE_SIZE {
             return Ok(Err(format!("the run is truncated at page {number} of {pages}")));
         }
