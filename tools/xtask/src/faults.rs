@@ -28,6 +28,12 @@ enum Peer {
 
 pub(crate) fn run(options: &Options) -> Result<Tally, String> {
     let names: Vec<String> = options.only.iter().map(|name| name.replace('-', "_")).collect();
+    let is_word = |name: &String| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    if let Some(name) = names.iter().find(|name| !is_word(name)) {
+        return Err(format!(
+            "there is no fault {name:?}; fix: name one of tests/faults/broker.rs"
+        ));
+    }
     let tests = match names.as_slice() {
         [] => "broker::".to_owned(),
         names => format!("broker::({})$", names.join("|")),
