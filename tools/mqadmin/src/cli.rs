@@ -195,6 +195,7 @@ pub struct EmbeddedOutput {
 ///
 /// # Errors
 /// The error that mqadmin would print to standard error.
+#[runtime::boxed(?Send)]
 pub async fn run_embedded(arguments: Vec<String>, credentials: Option<Credentials>) -> Result<Vec<u8>, EmbeddedError> {
     Ok(run_embedded_with_warnings(arguments, credentials).await?.document)
 }
@@ -203,6 +204,7 @@ pub async fn run_embedded(arguments: Vec<String>, credentials: Option<Credential
 ///
 /// # Errors
 /// The error that mqadmin would print to standard error. Its cause includes the warnings.
+#[runtime::boxed(?Send)]
 pub async fn run_embedded_with_warnings(
     arguments: Vec<String>,
     credentials: Option<Credentials>,

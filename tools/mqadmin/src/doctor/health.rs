@@ -25,6 +25,7 @@ pub struct ClusterHealth {
 }
 
 /// Checks every name server, broker and controller with the default thresholds. A failed request becomes a finding.
+#[runtime::boxed(?Send)]
 pub async fn cluster_health(client: &Client) -> ClusterHealth {
     evaluate(client, &ServerLimits::DEFAULT).await
 }
