@@ -21,6 +21,11 @@ use tokio::task::LocalSet;
 const IO_PATH: IoPath = IoPath::Blocking(Refusal::Configured);
 /// The lowest count of this many steps on each queue is used. Growing buffers and periodic tasks add to the others.
 const RUNS: usize = 8;
+/// For steps of one message, whose bound has no room for a periodic task. Consumer offsets are logged every 50 ms, which
+/// on a busy machine adds to most steps.
+const SINGLE_MESSAGE_RUNS: usize = 64;
+/// The lowest of so many counts can be an outlier, which would hide a regression. This many are dropped.
+const OUTLIERS: usize = 2;
 
 fn open(conf: &str, cores: usize) -> Arc<Broker> {
     let sources = Sources {
@@ -63,13 +68,18 @@ fn assert_allocations_per_message(cores: usize, signed: bool, bounds: &[(Workloa
     let measure = |&(workload, bound): &(Workload, f64)| {
         let mut session = Session::open(address, &format!("{workload:?}"), signed).unwrap();
         let messages = QUEUES * workload.messages_per_step();
-        workload.prepare(&mut session, RUNS * messages).unwrap();
-        let mut lowest = [u64::MAX; QUEUES];
-        for queue in (0..RUNS).flat_map(|_run| 0..QUEUES) {
+        let (runs, outliers) = match workload.messages_per_step() {
+            1 => (SINGLE_MESSAGE_RUNS, OUTLIERS),
+            _ => (RUNS, 0),
+        };
+        workload.prepare(&mut session, runs * messages).unwrap();
+        let mut counts = [const { Vec::new() }; QUEUES];
+        for queue in (0..runs).flat_map(|_run| 0..QUEUES) {
             let before = total();
             workload.step(&mut session, queue).unwrap();
-            lowest[queue] = lowest[queue].min(total() - before);
+            counts[queue].push(total() - before);
         }
+        let lowest = counts.map(|mut counts| *counts.select_nth_unstable(outliers).1);
         (workload, lowest.iter().sum::<u64>() as f64 / messages as f64, bound)
     };
     let found: Vec<_> = bounds.iter().map(measure).collect();
