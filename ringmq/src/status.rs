@@ -3,7 +3,7 @@
 use crate::Failure;
 use crate::layout::{self, Kind};
 use crate::services::{Cluster, SINGLE_BROKER, Service};
-use broker::startup::start::print_output;
+use broker::startup::start::{print_error, print_output};
 use client::{Admin, Client};
 use runtime::probe::{IoPath, Refusal};
 use serde_json::json;
@@ -58,14 +58,19 @@ fn elected(services: &[Service], data: &Path) -> BTreeMap<String, Elected> {
     let brokers = services
         .iter()
         .filter(|service| service.kind.is_broker() && service.is_running());
-    let addresses: Vec<String> = brokers.map(|service| service.address.clone()).collect();
     let query = async {
         let mut tasks = Vec::new();
-        for address in addresses {
+        for service in brokers {
+            let (name, address) = (service.name.clone(), service.address.clone());
             // The broker is queried directly, so the name server address is never used.
             let Some(admin) = admin(&address, data) else { continue };
             tasks.push(runtime::spawn(async move {
-                let mut info = admin.runtime_info(&address).await.ok()?;
+                let warn = |error: &client::Error| {
+                    print_error(&format!(
+                        "ringmq: failed to query the role of {name}, which an election may have changed: {error}\n"
+                    ));
+                };
+                let mut info = admin.runtime_info(&address).await.inspect_err(warn).ok()?;
                 let elected = Elected {
                     role: info.remove("electedAs")?,
                     epoch: info.remove("masterEpoch")?,
@@ -84,7 +89,7 @@ fn elected(services: &[Service], data: &Path) -> BTreeMap<String, Elected> {
 }
 
 /// # Errors
-/// No cluster was started with this data directory.
+/// No cluster was started with this data directory, or the TLS settings are invalid.
 pub(crate) fn run(options: &Options) -> Result<ExitCode, Failure> {
     let data = layout::absolute(&options.data)?;
     let Some(mut cluster) = Cluster::load(&data)? else {
@@ -94,6 +99,8 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, Failure> {
         )
         .into());
     };
+    runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), client::environment::speak_tls())
+        .map_err(|error| format!("failed to start an event loop: {error}"))??;
     for service in &mut cluster.services {
         if service.name == SINGLE_BROKER
             && service.is_running()

@@ -2,7 +2,8 @@
 
 use crate::local_clusters::mqadmin;
 use crate::replication::kill;
-use crate::{Down, path, run, status, text};
+use crate::{Down, RINGMQ, path, run, status, text};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 const PORTS: &str = "--namesrv-port 22001 --port 22111 --http-port 22051 --grpc-port 22071";
@@ -55,4 +56,33 @@ fn a_slave_replaces_its_killed_master_with_every_acknowledged_message() {
         .map(|rest| rest.split_once('.').unwrap().0.parse().unwrap())
         .collect();
     assert_eq!(numbers, Vec::from_iter(0..10), "{printed}");
+}
+
+#[test]
+fn status_shows_the_elected_roles_over_tls_and_otherwise_warns() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = path(&folder, "data");
+    let _down = Down(data.clone());
+    let ringmq = |line: &str, variable: (&str, &str)| {
+        let mut command = Command::new(RINGMQ);
+        command.args(line.split(' ')).args(["--data", &data]).envs([variable]);
+        let output = command.env_remove("NAMESRV_ADDR").output().unwrap();
+        assert!(output.status.success(), "{line}: {}", text(&output.stderr));
+        output
+    };
+    ringmq(
+        "up 2m2s --name-servers 3 --detach --namesrv-port 22601 --port 22711 --http-port 22651 --grpc-port 22671",
+        ("JAVA_OPT", "-Dtls.server.mode=enforcing"),
+    );
+
+    let warnings = ringmq("status", ("RINGMQ_TLS", "false")).stderr;
+    assert!(
+        text(&warnings).contains("the role of broker-a-s, "),
+        "{}",
+        text(&warnings)
+    );
+    await_that("all brokers report their roles", || {
+        let output = ringmq("status", ("RINGMQ_TLS", "true"));
+        text(&output.stdout).contains("in sync") && output.stderr.is_empty()
+    });
 }
