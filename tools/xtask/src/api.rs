@@ -120,16 +120,13 @@ fn parse_report(report: &str) -> Vec<String> {
     breaks
 }
 
-/// cargo-semver-checks does not compare types.
+/// The breaks that cargo-semver-checks misses, above all changed types.
 fn changed_signatures([released, current]: &[String; 2]) -> Result<Vec<String>, String> {
     let printed = run::output(
         "cargo",
         &["run", "--quiet", "--package=signatures", "--", released, current],
     )?;
-    Ok(printed
-        .lines()
-        .map(|line| format!("changed or removed: {line}"))
-        .collect())
+    Ok(printed.lines().map(str::to_owned).collect())
 }
 
 /// An accepted break that is not found is a problem too, because it may mean that a tool no longer finds any.
