@@ -76,7 +76,7 @@ fn is_of_credentials(signature: &str) -> bool {
     signature
         .split('(')
         .next()
-        .is_some_and(|item| item.contains(" auth::Credentials"))
+        .is_some_and(|item| item.contains("::Credentials"))
 }
 
 fn semver_breaks(tool: &str, [released, current]: &[String; 2]) -> Result<Vec<String>, String> {
@@ -163,6 +163,16 @@ mod tests {
             compare(&breaks, "# A comment.\n\nlisted\nstale\n"),
             ["new", "listed as an exception, but not found: stale"]
         );
+    }
+
+    #[test]
+    fn only_the_members_of_credentials_are_checked_in_their_crate() {
+        let signatures = [
+            "pub fn auth::Credentials::setting(&self)",
+            "impl core::clone::Clone for auth::credentials::Credentials",
+            "pub fn auth::relay_announcement(&auth::Credentials)",
+        ];
+        assert_eq!(signatures.map(is_of_credentials), [true, true, false]);
     }
 
     #[test]
