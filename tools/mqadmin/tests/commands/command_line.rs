@@ -28,13 +28,7 @@ fn every_command_has_a_unique_name_a_description_and_valid_examples() {
             }
             let help = command.get_after_help().expect(name).to_string();
             if !help.starts_with("Not supported: ") {
-                let lines = help
-                    .strip_prefix(
-                        "Examples:
-",
-                    )
-                    .expect(name)
-                    .lines();
+                let lines = help.strip_prefix("Examples:\n").expect(name).lines();
                 assert!(lines.clone().count() >= 2, "{name}");
                 examples.extend(lines.map(str::to_owned));
             }
