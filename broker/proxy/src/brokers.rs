@@ -11,6 +11,7 @@ use crate::wire::{Code, Resource};
 use bytes::Bytes;
 use client::Admin;
 use protocol::body::group::SubscriptionGroupConfig;
+use protocol::body::proxied_clients::{NEEDED_BYTES, OFFERED_BYTES};
 use protocol::body::topic::TopicConfig;
 use protocol::frame::{Frame, Serialize};
 use protocol::header::Header;
@@ -304,6 +305,16 @@ pub(crate) fn put_quota_user(out: &mut HeaderWriter<'_>, user: Option<&str>) {
     if let Some(user) = user {
         out.put(QUOTA_USER, user);
     }
+}
+
+pub(crate) fn put_offer(out: &mut HeaderWriter<'_>, bytes: usize) {
+    out.put_i64(OFFERED_BYTES, i64::try_from(bytes).unwrap_or(i64::MAX));
+}
+
+/// The size of the message that a broker has kept because it exceeds the offer.
+pub(crate) fn needed_above(response: &Frame, offered: usize) -> Option<usize> {
+    let needed = response.body().is_empty().then(|| response.ext().number(NEEDED_BYTES));
+    needed.flatten().filter(|size| *size > offered)
 }
 
 pub(crate) fn no_response(address: &str, error: &RequestError) -> Refusal {

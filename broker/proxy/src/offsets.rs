@@ -1,8 +1,9 @@
 //! Calls of pull consumers: pulling from a queue, and reading and updating offsets.
 
-use crate::brokers::{REQUEST_TIMEOUT, group_of, topic_of};
+use crate::brokers::{REQUEST_TIMEOUT, group_of, needed_above, put_offer, put_quota_user, topic_of};
 use crate::caller::Caller;
 use crate::calls::Poll;
+use crate::long_polls::unreserved_offer;
 use crate::messages::{Delivery, of_record};
 use crate::receiving::batch_of;
 use crate::refusal::{Outcome, Refusal, ok};
@@ -15,15 +16,18 @@ use crate::wire::{
 use bytes::Bytes;
 use protocol::body::heartbeat::ConsumeType;
 use protocol::ext::ExtText;
+use protocol::frame::Frame;
 use protocol::header::Header;
 use protocol::header::offset::{
     GetMaxOffsetRequest, GetMaxOffsetResponse, GetMinOffsetRequest, GetMinOffsetResponse, QueryConsumerOffsetRequest,
     QueryConsumerOffsetResponse, SearchOffsetRequest, SearchOffsetResponse, UpdateConsumerOffsetRequest,
 };
 use protocol::header::pull::{PullHeader, PullResponse, pull_flag};
+use protocol::header_writer::HeaderWriter;
 use protocol::message::record::Records;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
+use runtime::Instant;
 use runtime::memory::Reservation;
 use std::rc::Rc;
 use std::time::Duration;
@@ -86,16 +90,7 @@ pub(crate) async fn pull(
         lite_topic: None,
         broker_name: None,
     };
-    let write = |out: &mut protocol::header_writer::HeaderWriter<'_>| {
-        header.encode(out);
-        crate::brokers::put_quota_user(out, proxy.quota_user(caller));
-    };
-    let limit = polling + REQUEST_TIMEOUT;
-    let code = RequestCode::PULL_MESSAGE;
-    let response = proxy
-        .brokers
-        .invoke_with(&queue.address, code, write, Bytes::new(), limit)
-        .await?;
+    let (response, reserved) = pull_within_memory(proxy, caller, &queue.address, header, (poll, polling)).await?;
     let internal_error = |error: String| Refusal::new(Code::InternalServerError, error);
     let status = match response.response_code() {
         ResponseCode::SUCCESS => ok().unwrap_or_default(),
@@ -108,7 +103,6 @@ pub(crate) async fn pull(
         code => return Err(Refusal::of_broker(code, &response.remark().unwrap_or_default())),
     };
     let fields = PullResponse::decode(response.ext()).map_err(|error| internal_error(error.to_string()))?;
-    let reserved = poll.unread.try_reserve(response.body().len())?;
     let mut parts = vec![Pulled::Status(status)];
     let mut slice = runtime::TimeSlice::start();
     for record in Records::new(response.body()) {
@@ -136,6 +130,40 @@ pub(crate) async fn pull(
             .collect(),
         reserved,
     ))
+}
+
+/// Pulls messages that fit into the memory for responses. If they do not, it pulls again when this connection has its turn.
+async fn pull_within_memory(
+    proxy: &Proxy,
+    caller: &Caller,
+    address: &str,
+    mut header: PullHeader<'_>,
+    (poll, polling): (&Poll, Duration),
+) -> Outcome<(Box<Frame>, Reservation)> {
+    let (polling_end, mut reserved) = (Instant::now() + polling, poll.unread.reservation());
+    loop {
+        let offered = unreserved_offer(&proxy.shared.memory.clients).max(reserved.bytes());
+        let write = |out: &mut HeaderWriter<'_>| {
+            header.encode(out);
+            put_offer(out, offered);
+            put_quota_user(out, proxy.quota_user(caller));
+        };
+        let (code, limit) = (
+            RequestCode::PULL_MESSAGE,
+            (polling_end - Instant::now()) + REQUEST_TIMEOUT,
+        );
+        let response = proxy
+            .brokers
+            .invoke_with(address, code, write, Bytes::new(), limit)
+            .await?;
+        let needed = match needed_above(&response, offered) {
+            None if reserved.try_grow_to(response.body().len()) => return Ok((response, reserved)),
+            needed => needed.unwrap_or(response.body().len()),
+        };
+        drop(response);
+        reserved = poll.unread.grow(reserved, needed, polling_end).await?;
+        header.suspend_timeout_millis = 0;
+    }
 }
 
 /// Handles `UpdateOffset`.

@@ -1,6 +1,6 @@
 //! Sends a pop to a broker, and converts the response into gRPC messages with receipt handles.
 
-use crate::brokers::{REQUEST_TIMEOUT, put_quota_user};
+use crate::brokers::{REQUEST_TIMEOUT, needed_above, put_offer, put_quota_user};
 use crate::messages::{Delivery, of_record};
 use crate::receipts::{Source, acknowledge_one, to_dead_letters};
 use crate::refusal::{Outcome, Refusal};
@@ -68,9 +68,16 @@ pub(crate) struct Popped {
     pub(crate) receipt_handle: String,
 }
 
-/// Pops messages, and also returns the size of their records. Omits messages that have exhausted their delivery attempts
-/// or that match the filter only through a tag hash collision.
-pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest) -> Outcome<(Vec<Popped>, usize)> {
+pub(crate) enum PopResult {
+    /// The messages, and the size of their records.
+    Messages(Vec<Popped>, usize),
+    /// The broker has kept a message of this size, which exceeds the offer.
+    Needs(usize),
+}
+
+/// Pops messages of up to `offered` bytes; Apache's brokers and earlier releases ignore that limit. Omits messages that
+/// have exhausted their delivery attempts or that match the filter only through a tag hash collision.
+pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest, offered: usize) -> Outcome<PopResult> {
     let (brokers, address, limit) = (&proxy.brokers, &pop_request.address, pop_request.limit);
     let (code, header): (RequestCode, &dyn Header) = match &pop_request.header {
         PopHeader::Topic(header) => (RequestCode::POP_MESSAGE, header),
@@ -81,12 +88,16 @@ pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest) -> Outcome<
         if code == RequestCode::POP_MESSAGE {
             out.put(POP_CLIENT_ID, &pop_request.client_id);
         }
+        put_offer(out, offered);
         put_quota_user(out, pop_request.user.as_deref());
     };
     let response = brokers.invoke_with(address, code, write, Bytes::new(), limit).await?;
+    if let Some(size) = needed_above(&response, offered) {
+        return Ok(PopResult::Needs(size));
+    }
     match response.response_code() {
         ResponseCode::SUCCESS => {}
-        ResponseCode::POLLING_TIMEOUT | ResponseCode::PULL_NOT_FOUND => return Ok((Vec::new(), 0)),
+        ResponseCode::POLLING_TIMEOUT | ResponseCode::PULL_NOT_FOUND => return Ok(PopResult::Messages(Vec::new(), 0)),
         code => return Err(Refusal::of_broker(code, &response.remark().unwrap_or_default())),
     }
     let internal_error = |problem: String| {
@@ -129,7 +140,7 @@ pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest) -> Outcome<
             receipt_handle,
         });
     }
-    Ok((popped, response.body().len()))
+    Ok(PopResult::Messages(popped, response.body().len()))
 }
 
 /// Per-message metadata from the header of a pop response.

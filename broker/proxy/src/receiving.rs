@@ -10,7 +10,8 @@ use crate::clients::Client;
 use crate::http2::Arrival;
 use crate::in_flight::InFlightMessage;
 use crate::limits::Limits;
-use crate::popping::{PopHeader, PopRequest, Popped, pop};
+use crate::long_polls::unreserved_offer;
+use crate::popping::{PopHeader, PopRequest, PopResult, Popped, pop};
 use crate::receipts::{Source, checked_time};
 use crate::refusal::{Outcome, Refusal, ok};
 use crate::service::Proxy;
@@ -302,7 +303,7 @@ async fn pop_in_order(
 }
 
 /// Pops messages that fit into the memory for responses. A held pop has no reservation, because it may wait long. If
-/// its messages do not fit, they return to the broker until this connection has its turn.
+/// its messages do not fit, they stay at the broker, or return to it, until this connection has its turn.
 async fn pop_within_memory(
     proxy: &Rc<Proxy>,
     request: &mut PopRequest,
@@ -312,21 +313,27 @@ async fn pop_within_memory(
     let polling_end = Instant::now() + request.limit.saturating_sub(REQUEST_TIMEOUT);
     let mut reserved = unread.reservation();
     loop {
-        let popped = pop(proxy, request).await;
+        let offered =
+            unreserved_offer(&proxy.shared.memory.clients).max(reserved.bytes().saturating_sub(REDELIVERY_BYTES));
+        let popped = pop(proxy, request, offered).await;
         if let (Err(_gone), PopHeader::Lite(header)) = (&popped, &request.header) {
             // A broker that was down or unreachable has lost its clients' subscriptions.
             proxy.clients().mark_for_resync(&header.client_id);
         }
-        let (popped, size) = popped?;
-        if popped.is_empty() || reserved.try_grow_to(size) {
-            return Ok((popped, reserved));
-        }
-        runtime::mark!("receive waits for memory");
-        drop(reserved);
-        let tracked = proxy.shutdown.track();
-        Box::pin(renewal::release_now(proxy, &handles_of(popped), true)).await;
-        drop(tracked);
-        reserved = Box::pin(unread.reserve(size + REDELIVERY_BYTES, polling_end)).await?;
+        reserved = match popped? {
+            PopResult::Needs(size) => Box::pin(unread.grow(reserved, size + REDELIVERY_BYTES, polling_end)).await?,
+            PopResult::Messages(popped, size) => {
+                if popped.is_empty() || reserved.try_grow_to(size) {
+                    return Ok((popped, reserved));
+                }
+                runtime::mark!("receive returns its messages");
+                drop(reserved);
+                let tracked = proxy.shutdown.track();
+                Box::pin(renewal::release_now(proxy, &handles_of(popped), true)).await;
+                drop(tracked);
+                Box::pin(unread.reserve(size + REDELIVERY_BYTES, polling_end)).await?
+            }
+        };
         if is_cancelled() {
             return Ok((Vec::new(), reserved));
         }

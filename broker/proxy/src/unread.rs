@@ -62,11 +62,21 @@ impl Unread {
 
     /// Waits in turn with the other connections.
     pub(crate) async fn reserve(&self, size: usize, deadline: Instant) -> Outcome<Reservation> {
+        runtime::mark!("receive waits for memory");
         let limit = deadline - Instant::now();
         let granted = runtime::timeout(limit, self.account.reserve(size)).await.ok();
         granted
             .filter(|_granted| !limit.is_zero())
             .ok_or_else(|| self.refusal())
+    }
+
+    /// Enlarges a reservation. If it must wait for that, it first releases the reservation.
+    pub(crate) async fn grow(&self, mut reserved: Reservation, size: usize, deadline: Instant) -> Outcome<Reservation> {
+        if reserved.try_grow_to(size) {
+            return Ok(reserved);
+        }
+        drop(reserved);
+        self.reserve(size, deadline).await
     }
 
     fn refusal(&self) -> Refusal {

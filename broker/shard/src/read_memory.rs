@@ -5,6 +5,8 @@
 
 use bytes::Bytes;
 use engine::{ReadError, ReadRequest, ReadResult};
+use protocol::body::proxied_clients::OFFERED_BYTES;
+use protocol::frame::Frame;
 use runtime::Instant;
 use runtime::memory::{Reservation, Share};
 use std::cell::{Cell, RefCell};
@@ -26,6 +28,15 @@ pub struct ReadMemory {
     used: Cell<usize>,
     /// The last size that was refused; 0 if none was.
     lacking: Cell<usize>,
+    offer: Cell<Offer>,
+}
+
+/// The memory that a proxy has for the response.
+#[derive(Clone, Copy, Debug)]
+enum Offer {
+    UpTo(usize),
+    /// The first message has this size. No other is read, or small messages would always overtake it.
+    Exceeded(usize),
 }
 
 impl ReadMemory {
@@ -36,6 +47,32 @@ impl ReadMemory {
             reserved: RefCell::new(reserved),
             used: Cell::new(0),
             lacking: Cell::new(0),
+            offer: Cell::new(Offer::UpTo(usize::MAX)),
+        }
+    }
+
+    /// Applies the request's [`OFFERED_BYTES`], if it has that field.
+    pub fn accept_offer(&self, request: &Frame) {
+        if let Some(bytes) = request.ext().number(OFFERED_BYTES) {
+            self.offer.set(Offer::UpTo(bytes));
+        }
+    }
+
+    /// The size of the first message, if it exceeds the offer. The proxy then waits for memory, and not the broker.
+    #[must_use]
+    #[inline]
+    pub fn needed_by_proxy(&self) -> Option<usize> {
+        match self.offer.get() {
+            Offer::UpTo(_bytes) => None,
+            Offer::Exceeded(size) => Some(size),
+        }
+    }
+
+    fn note_read(&self, bytes: usize) {
+        self.used.update(|used| used + bytes);
+        let lacking = self.lacking.get();
+        if self.used.get() == 0 && matches!(self.offer.get(), Offer::UpTo(offered) if lacking > offered) {
+            self.offer.set(Offer::Exceeded(lacking));
         }
     }
 
@@ -48,8 +85,9 @@ impl ReadMemory {
     #[inline]
     fn fits(&self, bytes: usize) -> bool {
         let (mut reserved, total) = (self.reserved.borrow_mut(), self.used.get() + bytes);
+        let is_offered = matches!(self.offer.get(), Offer::UpTo(offered) if total <= offered);
         // An empty share admits any amount. Only a single message may rely on that, after its wait.
-        total <= reserved.bytes().max(reserved.share().limit()) && reserved.try_grow_to(total)
+        is_offered && total <= reserved.bytes().max(reserved.share().limit()) && reserved.try_grow_to(total)
     }
 
     fn reserve(&self, bytes: usize) -> bool {
@@ -64,15 +102,13 @@ impl ReadMemory {
     #[must_use]
     pub fn add(&self, bytes: usize) -> bool {
         let fits = self.reserve(bytes);
-        if fits {
-            self.used.update(|used| used + bytes);
-        }
+        self.note_read(if fits { bytes } else { 0 });
         fits
     }
 
     /// Like [`engine::Shard::read_hot`]. Its result shares the cache's memory, so it can be reserved afterwards.
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn read_hot(&self, engine: &engine::Shard, request: &ReadRequest) -> Option<ReadResult> {
         let mut result = engine.read_hot(request);
         match result.as_ref().map_or(0, |result| result.size) {
@@ -89,7 +125,7 @@ impl ReadMemory {
     /// The store cannot be read.
     pub async fn read(&self, engine: &engine::Shard, request: &ReadRequest) -> Result<ReadResult, ReadError> {
         let result = engine.read_reserving(request, &mut |bytes| self.reserve(bytes)).await?;
-        self.used.update(|used| used + result.size);
+        self.note_read(result.size);
         Ok(result)
     }
 
@@ -132,6 +168,7 @@ impl ReadMemory {
             reserved: RefCell::new(self.reserved.borrow_mut().take()),
             used: self.used.clone(),
             lacking: self.lacking.clone(),
+            offer: self.offer.clone(),
         }
     }
 
@@ -139,6 +176,7 @@ impl ReadMemory {
         self.reserved.borrow_mut().merge(lent.reserved.into_inner());
         self.used.set(lent.used.get());
         self.lacking.set(lent.lacking.get());
+        self.offer.set(lent.offer.get());
     }
 }
 

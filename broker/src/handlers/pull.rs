@@ -21,6 +21,7 @@ use metadata::backlog::RefusalKind;
 use metadata::copies::{SubscriptionGroup, Topic};
 use metadata::error::Error;
 use protocol::access::Action;
+use protocol::body::proxied_clients::NEEDED_BYTES;
 use protocol::field_name;
 use protocol::header::pull::{PullHeader, pull_flag};
 use protocol::message::record::Records;
@@ -385,6 +386,9 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
     };
     let reset = if is_committed { None } else { take_reset() };
     let is_filter_registered = header.sys_flag & pull_flag::SUBSCRIPTION == 0;
+    if !is_filter_registered {
+        request.read_memory().accept_offer(&request.frame);
+    }
     let is_proxied_broadcast = header.request_source == Some(broadcast::PROXY_FOR_BROADCAST)
         && settings.config.enable_broadcast_offset_store
         && request.logical.is_none();
@@ -422,6 +426,7 @@ fn serve(core: &Rc<Core>, accepted: Accepted) {
 }
 
 /// Reads the messages of a pull, shows them to `on_read`, and responds.
+#[inline(always)]
 fn read(core: &Rc<Core>, mut accepted: Accepted, on_read: impl FnOnce(&ReadResult) + 'static) {
     if let Some(result) = accepted
         .shard
@@ -480,7 +485,7 @@ async fn read_in_turn(accepted: &mut Accepted, first: Result<ReadResult, ReadErr
     while result.next == accepted.read.from && accepted.request.read_memory().is_lacking() {
         accepted.request.detach_frame();
         let memory = accepted.request.read_memory();
-        if !memory.wait(deadline).await {
+        if memory.needed_by_proxy().is_some() || !memory.wait(deadline).await {
             break;
         }
         result = accepted.shard.engine.read(&accepted.read, memory).await?;
@@ -584,6 +589,9 @@ fn respond(core: &Rc<Core>, accepted: Accepted, mut result: ReadResult) {
         header.put_named_i64(field_name!("topicSysFlag"), i64::from(accepted.topic.sys_flag));
         header.put_named_i64(field_name!("groupSysFlag"), i64::from(accepted.group.sys_flag));
         if code != ResponseCode::SUCCESS {
+            if let Some(bytes) = accepted.request.read_memory().needed_by_proxy() {
+                header.put(NEEDED_BYTES, &bytes.to_string());
+            }
             header.set_remark(remark(result.status));
         }
     };

@@ -14,6 +14,13 @@ pub const PROXY_HEARTBEAT: &str = "proxyHeartbeat";
 /// Header field in which a proxy names the client for which it pops. A pop of lite topics always has it.
 pub const POP_CLIENT_ID: &str = "clientId";
 
+/// Header field in which a proxy limits the bytes of messages in the response to a pop, or to a pull that carries its
+/// subscription. Unlike `maxMsgBytes`, it also applies to the first message.
+pub const OFFERED_BYTES: &str = "offeredBytes";
+
+/// Header field of an empty response: the size of the next message, which exceeds [`OFFERED_BYTES`].
+pub const NEEDED_BYTES: &str = "neededBytes";
+
 /// Body of a proxy's heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

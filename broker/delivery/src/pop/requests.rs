@@ -23,6 +23,7 @@ use metadata::error::Error;
 use metadata::limits::{Limit, Usage};
 use metadata::table_memory::bytes;
 use protocol::access::Action;
+use protocol::body::proxied_clients::NEEDED_BYTES;
 use protocol::header::Header as _;
 use protocol::header::pop::{
     LiteNotificationRequest, NotificationRequest, NotificationResponse, PeekMessageRequest, PollingInfoRequest,
@@ -55,6 +56,8 @@ const FROM_NEWEST: i32 = 1;
 const POLL_TIME_MAX_MS: u64 = 3_600_000;
 /// The memory of a running or held pop, without its request.
 const STATE_BYTES: usize = 3 << 10;
+/// If a proxy has not returned for a large message by then, the next held pop is woken for it.
+const PROXY_RETRY_TIME: Duration = Duration::from_millis(50);
 
 /// A pop or notification request in progress.
 #[derive(Debug)]
@@ -88,6 +91,7 @@ fn begin(pops: &Rc<Pops>, request: Request, accept: fn(&Rc<Pops>, Request) -> Re
     if !pop.request.reserve_poll(STATE_BYTES) {
         return respond_overloaded(pops, &pop, "more pops of this connection");
     }
+    pop.request.read_memory().accept_offer(&pop.request.frame);
     runtime::spawn(run(Rc::clone(pops), pop));
 }
 
@@ -315,6 +319,9 @@ async fn run(pops: Rc<Pops>, mut pop: Pop) {
         let nothing = matches!(&found, Ok(found) if found.count == 0);
         if nothing && pop.request.read_memory().is_lacking() {
             pops.held_pops.borrow_mut().end_poll(&pop.key);
+            if let Some(bytes) = pop.request.read_memory().needed_by_proxy() {
+                return respond_needed(&pops, &pop, bytes);
+            }
             let deadline = *memory_deadline.get_or_insert_with(|| ReadMemory::deadline(pop.deadline));
             if Box::pin(wait_for_memory(&pops, &mut pop, deadline)).await {
                 continue;
@@ -332,12 +339,7 @@ async fn run(pops: Rc<Pops>, mut pop: Pop) {
                     if more {
                         wake_one(&pops, &pop.key);
                     } else if let Some(end_ms) = first_deadline_ms {
-                        let mut held_pops = pops.held_pops.borrow_mut();
-                        let first_timer = held_pops.first_timer();
-                        held_pops.note_message_due(&pop.key, instant_of(end_ms));
-                        if held_pops.first_timer() != first_timer {
-                            pops.held_pops_changed.notify_one();
-                        }
+                        wake_at(&pops, &pop.key, instant_of(end_ms));
                     }
                 }
                 Err(error) => pops.refuse(&pop.request.reply_to(), &error),
@@ -660,6 +662,15 @@ fn respond_overloaded(pops: &Pops, pop: &Pop, what: &str) {
         .send(pops, &pop.request.reply_to());
 }
 
+/// Makes a proxy pop again once it has the memory.
+fn respond_needed(pops: &Pops, pop: &Pop, bytes: usize) {
+    wake_at(pops, &pop.key, Instant::now() + PROXY_RETRY_TIME);
+    Response::success()
+        .with_fields(move |out| out.put(NEEDED_BYTES, &bytes.to_string()))
+        .with_code(ResponseCode::POLLING_FULL, "the next message exceeds offeredBytes")
+        .send(pops, &pop.request.reply_to());
+}
+
 fn overload_remark(what: &str) -> String {
     format!("[OVERLOAD]this broker has no memory for {what}; fix: retry later, or give it more memory")
 }
@@ -780,6 +791,15 @@ fn wake_one(pops: &Rc<Pops>, key: &PopKey) -> bool {
         }
         WakeResult::Polling => true,
         WakeResult::NoWaiters => false,
+    }
+}
+
+fn wake_at(pops: &Pops, key: &PopKey, due: Instant) {
+    let mut held_pops = pops.held_pops.borrow_mut();
+    let first_timer = held_pops.first_timer();
+    held_pops.note_message_due(key, due);
+    if held_pops.first_timer() != first_timer {
+        pops.held_pops_changed.notify_one();
     }
 }
 
