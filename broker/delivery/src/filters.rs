@@ -9,6 +9,7 @@ use std::sync::Arc;
 ///
 /// # Errors
 /// The expression is invalid, or it filters by properties without `enablePropertyFilter`.
+#[inline(always)]
 pub fn allowed(config: &BrokerConfig, filter: Result<Arc<Filter>, filter::Error>) -> Result<Arc<Filter>, Error> {
     let by_properties = match &filter {
         Ok(filter) => filter.reads_properties(),

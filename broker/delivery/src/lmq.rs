@@ -47,10 +47,16 @@ pub fn names_of(lmqs: &str) -> impl Iterator<Item = &str> {
 /// Prepares a topic's records for delivery to consumers. As in Apache RocketMQ, an LMQ's records name the topic that
 /// they were sent to, and list their LMQs with an offset for each. Only this LMQ's offset is known; the others are -1.
 #[must_use]
+#[inline]
 pub fn for_consumers(topic: &str, parts: Vec<Bytes>) -> Vec<Bytes> {
-    if !topic.starts_with(topics::LMQ_PREFIX) {
-        return parts;
+    if topic.starts_with(topics::LMQ_PREFIX) {
+        all_as_sent(topic, &parts)
+    } else {
+        parts
     }
+}
+
+fn all_as_sent(topic: &str, parts: &[Bytes]) -> Vec<Bytes> {
     let records = parts.iter().flat_map(|part| Records::new(part).flatten());
     let copies = records.map(|record| {
         // A pop also returns the messages of retry topics, whose offsets are not the LMQ's.

@@ -11,6 +11,7 @@ const LOGICAL_PREFIX: &str = "__syslo__";
 ///
 /// # Errors
 /// The request is meant for another broker.
+#[inline]
 pub fn check(context: &Context, named: &str) -> Result<(), Error> {
     let own = &context.settings().config.broker_name;
     if named == own || named.is_empty() || named.starts_with(LOGICAL_PREFIX) {

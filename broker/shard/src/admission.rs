@@ -69,6 +69,7 @@ pub fn permit<T: Deref<Target = str>>(
 
 /// Pops deliver the messages of `%RETRY%group_topic` as those of the topic, so they need its permission too. The guard
 /// cannot check this, because only the tables show where such a name splits.
+#[inline(always)]
 fn require_retried_topics(context: &Context, request: &Request, action: Action, name: &str) -> Result<(), Error> {
     let Some(name) = name
         .strip_prefix(RETRY_PREFIX)

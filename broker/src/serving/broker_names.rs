@@ -35,18 +35,14 @@ impl BrokerNames {
     }
 
     pub(super) fn check(&self, core: &Core, request: &Request) -> Result<(), Error> {
-        let check = |field| match request.frame.ext().get(field) {
-            Some(named) => addressee::check(core, &named.to_cow()),
-            None => Ok(()),
-        };
         let field = match request.code() {
             Code::SEND_MESSAGE_V2 | Code::SEND_BATCH_MESSAGE | Code::SEND_REPLY_MESSAGE_V2 => "n",
             Code::SEND_MESSAGE | Code::SEND_REPLY_MESSAGE => "bname",
-            _ => return check("bname"),
+            _ => return check_field(core, request, "bname"),
         };
         let connection = request.origin.connection;
         if request.arrived < self.routes_current_at && !self.confirmed.borrow().contains(&connection) {
-            check(field)?;
+            check_field(core, request, field)?;
             self.confirmed.borrow_mut().insert(connection);
         }
         Ok(())
@@ -54,5 +50,13 @@ impl BrokerNames {
 
     pub(super) fn forget(&self, connection: ConnectionId) {
         self.confirmed.borrow_mut().remove(&connection);
+    }
+}
+
+#[inline(always)]
+fn check_field(core: &Core, request: &Request, field: &str) -> Result<(), Error> {
+    match request.frame.ext().get(field) {
+        Some(named) => addressee::check(core, &named.to_cow()),
+        None => Ok(()),
     }
 }

@@ -384,7 +384,7 @@ impl Connection {
     }
 
     /// Keeps a [`Connection::response_memory`] until its response is written. Queue that response next.
-    #[inline]
+    #[inline(always)]
     pub fn keep_until_written(&self, response: Reservation) {
         if !self.is_closed() {
             self.reserved_output.borrow_mut().merge(response);

@@ -222,6 +222,7 @@ impl Share {
         self.waiting.load(SeqCst) > 0 && ahead.any(|queue| queue.available_permits() == 0)
     }
 
+    #[inline]
     fn try_take(&self, bytes: usize) -> bool {
         let class = self.class(self.used(), bytes);
         !self.has_queue(class) && self.take_unless_awaited(class, bytes)

@@ -123,11 +123,16 @@ impl Gathering {
         if let Some((mut buffer, part)) = self.open.take() {
             buffer.truncate(part.end);
             bytes::Buf::advance(&mut buffer, part.start);
+            // This allocation is cheaper than the one in `push`, and most results have one part.
+            if self.result.records.is_empty() {
+                self.result.records = Vec::with_capacity(4);
+            }
             self.result.records.push(buffer);
         }
     }
 
     /// `log_end` is the committed end of the log.
+    #[inline(always)]
     pub(super) fn finish(mut self, log_end: u64) -> ReadResult {
         self.close_part();
         self.result.behind = self.end.map_or(0, |end| log_end.saturating_sub(end));
