@@ -252,7 +252,7 @@ impl ConsumeQueues {
         };
         let expired = self.bounds(slot).start..found.0;
         let gaps = match is_restore_gap(&expired) {
-            true => Some(self.gaps(slot, expired).await),
+            true => Some(self.gaps(slot, expired).await?),
             false => None,
         };
         let mut state = self.state.borrow_mut();

@@ -46,22 +46,22 @@ impl ConsumeQueues {
         }
     }
 
-    /// The intended gaps that overlap these offsets, in order. One that cannot be looked up is omitted.
-    pub(crate) async fn gaps(&self, slot: QueueSlot, offsets: Range<i64>) -> Vec<Range<i64>> {
+    /// The intended gaps that overlap these offsets, in order.
+    pub(crate) async fn gaps(&self, slot: QueueSlot, offsets: Range<i64>) -> Result<Vec<Range<i64>>, IndexError> {
         let (mut gaps, mut probe) = (Vec::new(), offsets.start);
         for _ in 0..PROBES_MAX {
             if probe >= offsets.end {
                 break;
             }
-            probe = match self.locate(slot, probe).await {
-                Ok(Place::Hole { first, end }) if is_restore_gap(&(first..end)) => {
+            probe = match self.locate(slot, probe).await? {
+                Place::Hole { first, end } if is_restore_gap(&(first..end)) => {
                     gaps.push(first..end);
                     end
                 }
                 _ => probe.saturating_add(RESTORE_OFFSET_GAP / 2),
             };
         }
-        gaps
+        Ok(gaps)
     }
 
     pub(crate) fn expired_gaps(&self, slot: QueueSlot) -> Vec<Range<i64>> {

@@ -106,7 +106,7 @@ impl Reader {
         boundary: Boundary,
     ) -> Result<i64, ReadError> {
         let bounds = self.indexes.readable_bounds(queue);
-        let gaps = OffsetGaps::new(self.indexes.queues().gaps(queue, bounds.clone()).await);
+        let gaps = OffsetGaps::new(self.indexes.queues().gaps(queue, bounds.clone()).await?);
         let offset_of = |index| gaps.after_first(index, bounds.clone());
         let (mut low, mut high) = (0, gaps.count(bounds.clone()));
         // `low` becomes the first message that is late enough: stored at `timestamp` or later, or, for `Upper`, after

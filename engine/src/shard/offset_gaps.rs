@@ -25,7 +25,7 @@ impl Shard {
         Backlog { first, count }
     }
 
-    /// The gaps that overlap these offsets.
+    /// The gaps that overlap these offsets, for counting. Those in an unreadable index are omitted.
     #[runtime::boxed(?Send)]
     pub async fn offset_gaps(&self, queue: QueueSlot, offsets: Range<i64>) -> OffsetGaps {
         if !self.offset_bases().may_span_gap(&offsets) {
@@ -46,7 +46,8 @@ impl Shard {
         gaps.extend(
             queues
                 .gaps(queue, offsets.start.max(local.start)..offsets.end.min(local.end))
-                .await,
+                .await
+                .unwrap_or_default(),
         );
         OffsetGaps::new(gaps)
     }
