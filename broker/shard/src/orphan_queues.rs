@@ -35,7 +35,7 @@ pub async fn run(shard: Rc<CoreShard>) {
 
 async fn sweep(shard: &CoreShard) -> Result<(), Error> {
     let mut unused = BTreeSet::new();
-    queue_scan::each_queue(shard, |_slot, topic, _bounds| {
+    queue_scan::each_queue(&shard.engine, |_slot, topic, _bounds| {
         if is_unused(&shard.context, topic) {
             unused.insert(topic.to_owned());
         }

@@ -2,7 +2,7 @@
 //!
 //! Queues can be created and deleted between two slices. A caller that acts on what it saw must check it again.
 
-use crate::core_shard::CoreShard;
+use crate::checked_engine::CheckedEngine;
 use engine::QueueSlot;
 use protocol::model::QueueOffset;
 use runtime::TimeSlice;
@@ -12,28 +12,26 @@ use std::sync::Arc;
 const CHUNK: usize = 64;
 
 /// Visits every queue with its topic and its min and max offsets. `visit` must not use the engine.
-pub async fn each_queue(shard: &CoreShard, mut visit: impl FnMut(QueueSlot, &str, (QueueOffset, QueueOffset))) {
+pub async fn each_queue(engine: &CheckedEngine, mut visit: impl FnMut(QueueSlot, &str, (QueueOffset, QueueOffset))) {
     let (mut next, mut slice) = (Some(0), TimeSlice::start());
     while let Some(from) = next {
-        next = shard
-            .engine
-            .for_each_queue_from(from, CHUNK, |slot, topic, _queue_id, bounds| visit(slot, topic, bounds));
+        next = engine.for_each_queue_from(from, CHUNK, |slot, topic, _queue_id, bounds| visit(slot, topic, bounds));
         slice.step().await;
     }
 }
 
 /// Visits the lite topics of a parent topic that have received a message, each with its LMQ name.
-pub async fn each_lite_topic(shard: &CoreShard, parent: &str, mut visit: impl FnMut(QueueSlot, Arc<str>)) {
+pub async fn each_lite_topic(engine: &CheckedEngine, parent: &str, mut visit: impl FnMut(QueueSlot, Arc<str>)) {
     let (mut from, mut slice) = (0, TimeSlice::start());
     loop {
-        let lmqs = shard.engine.lite_topics_of(parent, from, CHUNK);
+        let lmqs = engine.lite_topics_of(parent, from, CHUNK);
         if lmqs.is_empty() {
             return;
         }
         from += lmqs.len();
         for lmq in lmqs {
-            let slot = shard.engine.find_queue(&lmq, 0);
-            if let Some(slot) = slot.filter(|&slot| shard.engine.committed_bounds(slot).1.0 > 0) {
+            let slot = engine.find_queue(&lmq, 0);
+            if let Some(slot) = slot.filter(|&slot| engine.committed_bounds(slot).1.0 > 0) {
                 visit(slot, lmq);
             }
         }

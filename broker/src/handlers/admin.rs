@@ -506,7 +506,7 @@ pub(crate) async fn clean_unused_topics(core: Rc<Core>, _call: Call<Nothing>) ->
         .call_all(|core| async move {
             for shard in core.own_shards() {
                 let mut unused = std::collections::BTreeSet::new();
-                queue_scan::each_queue(shard, |_slot, topic, _bounds| {
+                queue_scan::each_queue(&shard.engine, |_slot, topic, _bounds| {
                     if deletion::is_unused(&core, topic) {
                         unused.insert(topic.to_owned());
                     }

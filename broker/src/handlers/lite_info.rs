@@ -336,7 +336,7 @@ async fn local_lags(
                 .find_queue(lmq, 0)
                 .into_iter()
                 .for_each(|slot| note(slot, lmq)),
-            None => queue_scan::each_lite_topic(shard, parent, |slot, lmq| note(slot, &lmq)).await,
+            None => queue_scan::each_lite_topic(&shard.engine, parent, |slot, lmq| note(slot, &lmq)).await,
         }
         let mut slice = TimeSlice::start();
         for (slot, lite_topic, consumer_offset, broker_offset) in queues {

@@ -61,7 +61,7 @@ struct Sum {
 
 async fn of_shard(shard: &PopShard, reads_times: bool) -> Vec<Lag> {
     let mut queues = Vec::new();
-    shard::queue_scan::each_queue(shard, |_slot, topic, _bounds| {
+    shard::queue_scan::each_queue(&shard.engine, |_slot, topic, _bounds| {
         queues.extend(lite_topic::of_light_queue(topic).map(|_names| topic.to_owned()));
     })
     .await;

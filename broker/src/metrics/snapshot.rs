@@ -157,7 +157,7 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &MetricFi
     if needs_consumers || filter.has("rocketmq_producer_") {
         snapshot.copy_clients(control).await;
     }
-    if !core.is_slave() {
+    if !core.is_slave() && (filter.has("ringmq_consumer_lost_") || filter.has("ringmq_consumer_loss_")) {
         snapshot.losses = crate::handlers::backlog::losses::all(core).await;
     }
     if needs_consumers && snapshot.settings.config.enable_lag_and_dlq_metrics {

@@ -144,7 +144,7 @@ fn limit(store: &MessageStore) -> usize {
 async fn scan(store: Rc<MessageStore>) -> (usize, u32) {
     let (mut lmqs, mut queues) = (0, 0_u32);
     for shard in store.own_shards() {
-        queue_scan::each_queue(shard, |_slot, topic, (_min, max)| {
+        queue_scan::each_queue(&shard.engine, |_slot, topic, (_min, max)| {
             lmqs += usize::from(topic.starts_with(names::LMQ_PREFIX) && max.0 > 0);
             queues = queues.saturating_add(1);
         })

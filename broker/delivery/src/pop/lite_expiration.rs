@@ -42,7 +42,7 @@ pub(super) async fn run(pops: Rc<Pops>) {
 async fn delete_expired(shard: &PopShard) -> Result<(), Error> {
     let min_ms = shard.context.settings().config.min_lite_ttl_ms;
     let mut candidates = Vec::new();
-    queue_scan::each_queue(shard, |queue, topic, (_min, end)| {
+    queue_scan::each_queue(&shard.engine, |queue, topic, (_min, end)| {
         let Some((parent, _lite_topic)) = lite_topic::of_light_queue(topic).filter(|_names| end.0 > 0) else {
             return;
         };

@@ -4,10 +4,10 @@
 //! that, so bases follow it, and grow faster than any queue.
 
 use crate::core_shard::CoreShard;
+use crate::queue_scan::each_queue;
 use engine::archive::RESTORE_OFFSET_GAP;
 use metadata::error::Error;
 use metadata::meta::Meta;
-use runtime::TimeSlice;
 use std::time::Duration;
 
 /// Bases grow by this step every [`STEP_MS`], and so stay exact in JavaScript and Prometheus until 2097.
@@ -17,22 +17,13 @@ const STEP_MS: i64 = 250;
 const EPOCH_MS: i64 = 1_767_225_600_000;
 /// How long a promotion waits for the disk. The base applies at once in any case.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
-const QUEUES_AT_ONCE: usize = 64;
 
 impl CoreShard {
     /// Makes every queue skip the offsets that lost messages may have had. Call this before the master appends any.
     #[runtime::boxed(?Send)]
     pub async fn skip_offsets(&self) {
         let mut highest = self.engine.offset_bases().newest();
-        let (mut next, mut slice) = (Some(0), TimeSlice::start());
-        while let Some(from) = next {
-            next = self
-                .engine
-                .for_each_queue_from(from, QUEUES_AT_ONCE, |_slot, _topic, _id, (_min, max)| {
-                    highest = highest.max(max.0)
-                });
-            slice.step().await;
-        }
+        each_queue(&self.engine, |_slot, _topic, (_min, max)| highest = highest.max(max.0)).await;
         let base = base_after(highest, runtime::wall_clock_ms());
         runtime::mark!("queue offsets skipped after a possible loss");
         tracing::warn!(

@@ -184,7 +184,7 @@ pub(super) async fn lmq_lag(core: Rc<Core>) -> BTreeMap<(String, String), i64> {
     for shard in core.delivery.shards().map(|features| &*features.pop) {
         let mut lmqs = Vec::new();
         let visit = |_slot, topic: &str, _bounds| lmqs.extend(topic.starts_with(LMQ_PREFIX).then(|| topic.to_owned()));
-        queue_scan::each_queue(shard, visit).await;
+        queue_scan::each_queue(&shard.engine, visit).await;
         for lmq in lmqs {
             let parent = lite_topic::of_light_queue(&lmq).map_or(LMQ_PREFIX, |(parent, _name)| parent);
             let groups = Vec::from_iter(shard.consumer_offsets.borrow().groups_of(&lmq).map(str::to_owned));

@@ -136,7 +136,7 @@ async fn scan_core(core: Rc<Core>) -> Result<Topics, Error> {
 
 async fn scan_shard(core: &Core, shard: &CoreShard, topics: &mut Topics) {
     let (mut queues, mut slice) = (Vec::new(), TimeSlice::start());
-    queue_scan::each_queue(shard, |slot, topic, _bounds| {
+    queue_scan::each_queue(&shard.engine, |slot, topic, _bounds| {
         if !names::is_system_topic(topic) || topic == names::TRANS_CHECK_MAX_TIME_TOPIC {
             queues.push(slot);
         }

@@ -555,7 +555,7 @@ pub async fn lmqs_of(pops: &Rc<Pops>, parent: &str) -> Vec<Arc<str>> {
         async move {
             let mut found: Vec<Arc<str>> = Vec::new();
             for shard in pops.own_shards() {
-                queue_scan::each_lite_topic(shard, &parent, |_slot, lmq| found.push(lmq)).await;
+                queue_scan::each_lite_topic(&shard.engine, &parent, |_slot, lmq| found.push(lmq)).await;
             }
             found
         }
