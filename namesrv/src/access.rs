@@ -9,7 +9,7 @@ use protocol::access::{Access, Action};
 use protocol::frame::Frame;
 use protocol::request_code::RequestCode;
 use remoting::RpcClient;
-use remoting::access::{AuditedChange, Gate, UserSource};
+use remoting::access::{AuditedChange, Gate, UserHost, UserSource};
 use remoting::config_table::Settings;
 use std::convert::Infallible;
 
@@ -37,16 +37,8 @@ impl UserSource for NameServer {
         &self.brokers
     }
 
-    async fn brokers(&self) -> Result<Vec<(String, String)>, Infallible> {
-        let groups = self.routes().borrow().cluster_info().broker_addr_table;
-        let mut brokers = Vec::new();
-        for group in groups.into_values() {
-            let members = group.broker_addrs.into_iter();
-            brokers.extend(members.map(|(id, address)| (id, (group.cluster.clone(), address))));
-        }
-        // Masters first: a slave may lag.
-        brokers.sort_by_key(|(id, _broker)| *id);
-        Ok(brokers.into_iter().map(|(_id, broker)| broker).collect())
+    async fn brokers(&self) -> Result<Vec<UserHost>, Infallible> {
+        Ok(UserHost::all_of(self.routes().borrow().cluster_info()))
     }
 }
 

@@ -1,14 +1,21 @@
-//! Access control: the permissions that each call requires, checked against the cluster's users.
+//! Access control: the permissions that each call requires, checked by the clusters that have its topics.
 //!
 //! Users are fetched from the brokers: see [`remoting::access::UserCache`].
 
 use crate::brokers::Brokers;
 use crate::caller::Caller;
 use crate::refusal::{Outcome, Refusal};
+use crate::scope::Scope;
 use crate::wire::{self, Code, PubSub, Resource};
 use auth::{AclTable, Guard, Need};
 use protocol::access::Action;
+use protocol::model::check_new_topic;
 use remoting::access::{Denied, Refusals, UserCache};
+use runtime::sync::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+const LOOKUPS_AT_ONCE: usize = 64;
 
 /// Lists the topic and group permissions required by a request.
 pub(crate) trait Needs {
@@ -20,15 +27,6 @@ pub(crate) trait Needs {
 impl Needs for Need<'_> {
     fn needs(&self) -> Vec<Need<'_>> {
         vec![*self]
-    }
-}
-
-/// Requires authentication only, and no permission.
-pub(crate) struct AuthenticationOnly;
-
-impl Needs for AuthenticationOnly {
-    fn needs(&self) -> Vec<Need<'_>> {
-        Vec::new()
     }
 }
 
@@ -48,24 +46,100 @@ impl Access {
         }
     }
 
-    /// Checks the caller's signature and permissions.
+    /// Checks the caller's signature in one of `clusters`, or in any cluster if that list is empty.
     #[runtime::boxed(?Send)]
-    pub(crate) async fn admit(&self, brokers: &Brokers, caller: &Caller, request: &dyn Needs) -> Outcome<()> {
-        let (caller, needs) = (caller.signed(), &request.needs());
-        let decide = |rights: &AclTable, _cluster: &str| self.guard.admit_call(rights, caller, needs).map(drop);
-        let decided = match caller.username() {
-            Some(username) => self.users.decide(brokers, username, decide).await,
-            None => Err(auth::Refusal::Unsigned.into()),
+    pub(crate) async fn authenticate(&self, brokers: &Brokers, caller: &Caller, clusters: &[Arc<str>]) -> Outcome<()> {
+        let mut decided = self.decide(brokers, caller, clusters.first(), &[]).await;
+        for cluster in clusters.iter().skip(1) {
+            if decided.is_err() {
+                decided = self.decide(brokers, caller, Some(cluster), &[]).await;
+            }
+        }
+        decided.map(drop).map_err(|denied| self.refusal(caller, &denied))
+    }
+
+    /// Checks the caller's signature and permissions. Each topic must be allowed by a cluster that has it. Returns the
+    /// clusters that have allowed one.
+    #[runtime::boxed(?Send)]
+    pub(crate) async fn admit(&self, brokers: &Brokers, caller: &Caller, request: &dyn Needs) -> Outcome<Scope> {
+        let mut allowed = Vec::new();
+        for (clusters, needs) in by_clusters(brokers, request.needs()).await {
+            let (before, mut refusal) = (allowed.len(), None);
+            for cluster in clusters.iter().map(Some).chain(clusters.is_empty().then_some(None)) {
+                match self.decide(brokers, caller, cluster, &needs).await {
+                    Ok(cluster) => allowed.push(cluster),
+                    Err(denied @ Denied::Refused(_)) => refusal = Some(denied),
+                    // Omitting the cluster would move message groups to other queues.
+                    Err(unknown) => return Err(self.refusal(caller, &unknown)),
+                }
+            }
+            if let Some(denied) = refusal.filter(|_denied| allowed.len() == before) {
+                return Err(self.refusal(caller, &denied));
+            }
+        }
+        Ok(Scope::Only(allowed))
+    }
+
+    /// Returns the cluster that allows `needs`: the given one, or else any.
+    async fn decide(
+        &self,
+        brokers: &Brokers,
+        caller: &Caller,
+        cluster: Option<&Arc<str>>,
+        needs: &[Need<'_>],
+    ) -> Result<Arc<str>, Denied> {
+        let caller = caller.signed();
+        let username = caller.username().ok_or(auth::Refusal::Unsigned)?;
+        let decide = |table: &AclTable, cluster: &Arc<str>| {
+            self.guard
+                .admit_call(table, caller, needs)
+                .map(|_principal| Arc::clone(cluster))
         };
-        decided.map_err(|denied| match denied {
+        match cluster {
+            Some(cluster) => {
+                self.users
+                    .decide_in(brokers, cluster, username, |table| decide(table, cluster))
+                    .await
+            }
+            None => self.users.decide_in_any(brokers, username, decide).await,
+        }
+    }
+
+    fn refusal(&self, caller: &Caller, denied: &Denied) -> Refusal {
+        match denied {
             Denied::Refused(refusal) => {
-                self.refusals.note(&refusal, "gRPC", caller.peer);
+                self.refusals.note(refusal, "gRPC", caller.peer.ip());
                 // RocketMQ's proxy has one code for failed authentication and authorization.
                 Refusal::new(Code::Unauthorized, refusal.to_string())
             }
             Denied::Unavailable(_) => Refusal::new(Code::InternalServerError, denied.to_string()),
-        })
+        }
     }
+}
+
+/// Sorts the needs for topics by the clusters that have them, and adds the other needs to each list. Without a route,
+/// there are no clusters: any may decide, and the resulting scope then excludes the brokers of the others.
+async fn by_clusters<'n>(brokers: &Brokers, needs: Vec<Need<'n>>) -> BTreeMap<BTreeSet<Arc<str>>, Vec<Need<'n>>> {
+    let (topics, others): (Vec<_>, Vec<_>) = needs.into_iter().partition(|need| matches!(need, Need::Topic(..)));
+    let route_of = async |need: &Need<'_>| match need {
+        Need::Topic(_action, topic) if check_new_topic(topic).is_ok() => brokers.cluster().route(topic).await.ok(),
+        _ => None,
+    };
+    let mut sorted: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for topics in topics.chunks(LOOKUPS_AT_ONCE) {
+        for (need, route) in topics.iter().zip(join_all(topics.iter().map(route_of)).await) {
+            let members = route.iter().flat_map(|route| &route.members);
+            let clusters = members
+                .map(|member| Arc::clone(&member.cluster))
+                .filter(|name| !name.is_empty());
+            sorted.entry(clusters.collect()).or_default().push(*need);
+        }
+    }
+    if sorted.is_empty() {
+        sorted.insert(BTreeSet::new(), Vec::new());
+    }
+    sorted.values_mut().for_each(|needs| needs.extend(&others));
+    sorted
 }
 
 fn topic(action: Action, resource: Option<&Resource>) -> Option<Need<'_>> {

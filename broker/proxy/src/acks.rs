@@ -8,6 +8,7 @@ use crate::brokers::REQUEST_TIMEOUT;
 use crate::cache::Observed;
 use crate::receipts::{Source, check_receipt_response, parsed, receipt_refusal};
 use crate::refusal::{Outcome, Refusal};
+use crate::scope::Scope;
 use crate::service::Proxy;
 use crate::wire::Code;
 use bytes::Bytes;
@@ -56,7 +57,7 @@ impl PendingAck {
     }
 }
 
-/// Starts to acknowledge a message.
+/// Starts to acknowledge a message. The caller has checked the scope of a handle from a client.
 pub(crate) fn start(proxy: &Rc<Proxy>, source: Source, handle: String) -> Outcome<PendingAck> {
     let receipt = parsed(&handle)?;
     if handle.len() > HANDLE_SIZE_MAX {
@@ -104,7 +105,7 @@ async fn send_batch(proxy: Rc<Proxy>, mut acks: Vec<Ack>) {
 /// Sends as many of `acks` as the broker should receive at once, and returns their outcomes.
 async fn send_first(proxy: &Proxy, acks: &[Ack]) -> Outcome<Vec<Outcome<()>>> {
     let (broker_name, topic, group) = acks[0].destination();
-    let address = proxy.brokers.master(topic, broker_name).await?;
+    let address = proxy.brokers.master(&Scope::All, topic, broker_name).await?;
     let connection = || {
         proxy
             .brokers

@@ -5,8 +5,9 @@ use crate::cluster::{Cluster, ClusterView};
 use crate::memory::Budget;
 use crate::options::Options;
 use crate::refusal::{Outcome, Refusal};
+use crate::scope::Scope;
 use crate::threads::Threads;
-use crate::topic_route::Member;
+use crate::topic_route::{Member, TopicRoute};
 use crate::wire::{Code, Resource};
 use bytes::Bytes;
 use client::Admin;
@@ -23,19 +24,19 @@ use protocol::model::{check_new_group, check_new_topic};
 use protocol::quota::QUOTA_USER;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use remoting::access::UserSource;
+use remoting::access::{UserHost, UserSource};
 use remoting::{Connection, Connections, Handler, Limits, NoRequests, RequestError, RpcClient};
 use runtime::Instant;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the master list is cached before it is refreshed.
-const MASTERS_AGE_MAX: Duration = Duration::from_secs(20);
+/// How long the master list is cached. Only lookups of users and requests without a route need it.
+const MASTERS_AGE_MAX: Duration = Duration::from_secs(1);
 /// Connect timeout for a suspect broker (one that recently failed to respond).
 const SUSPECT_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout of a lookup that can fall back to another broker. A request that times out with a shorter timeout than this
@@ -63,7 +64,7 @@ pub(crate) struct Caches {
     topic_age_max: Duration,
     groups: Cache<SubscriptionGroupConfig>,
     group_age_max: Duration,
-    masters: Cache<Masters>,
+    masters: Cache<Vec<UserHost>>,
 }
 
 impl Caches {
@@ -106,20 +107,30 @@ impl Brokers {
     }
 
     /// Returns the address of the master of `broker_name`, from the topic's route.
-    pub(crate) async fn master(&self, topic: &str, broker_name: &str) -> Outcome<String> {
+    pub(crate) async fn master(&self, scope: &Scope, topic: &str, broker_name: &str) -> Outcome<String> {
         let mut route = self.cluster.route(topic).await?;
         let master = route.member(broker_name).and_then(Member::master);
         if master.is_none_or(|address| self.is_suspect(address)) {
             route = self.cluster.fresh_route(topic).await?;
         }
-        let member = route.member(broker_name).ok_or_else(|| {
-            let text = format!("topic {topic} does not exist on broker {broker_name:?}");
-            Refusal::new(Code::BadRequest, text)
-        })?;
+        let member = member_in(scope, &route, topic, broker_name)?;
         member.master().map(str::to_owned).ok_or_else(|| {
             let text = format!("broker {broker_name} currently has no master for topic {topic}");
             Refusal::new(Code::InternalServerError, text)
         })
+    }
+
+    /// Checks that a replica group of the topic is in the scope, whether or not it has a master.
+    #[runtime::boxed(?Send)]
+    pub(crate) async fn check_scope(&self, scope: &Scope, topic: &str, broker_name: &str) -> Outcome<()> {
+        if *scope == Scope::All {
+            return Ok(());
+        }
+        let mut route = self.cluster.route(topic).await?;
+        if route.member(broker_name).is_none() {
+            route = self.cluster.fresh_route(topic).await?;
+        }
+        member_in(scope, &route, topic, broker_name).map(drop)
     }
 
     /// Sends a request to a broker and returns its response, whatever the response code.
@@ -170,6 +181,7 @@ impl Brokers {
             };
             look_up(
                 Rc::clone(&self.cluster),
+                Scope::All,
                 topic.to_owned(),
                 RequestCode::GET_TOPIC_CONFIG,
                 header,
@@ -181,15 +193,24 @@ impl Brokers {
             .await
     }
 
-    /// Returns the configuration of a consumer group, from the cache or from a broker that has `topic`. That broker
+    /// Returns the configuration of a consumer group, from the cache or from a broker in `route`. That broker
     /// creates the group if auto-creation is enabled.
-    pub(crate) async fn group(&self, group: &str, topic: &str) -> Outcome<Arc<SubscriptionGroupConfig>> {
+    pub(crate) async fn group(
+        &self,
+        group: &str,
+        topic: &str,
+        route: &TopicRoute,
+    ) -> Outcome<Arc<SubscriptionGroupConfig>> {
+        // Another cluster may have a different group of this name.
+        let clusters: BTreeSet<Arc<str>> = route.members.iter().map(|member| Arc::clone(&member.cluster)).collect();
+        let key = format!("{clusters:?} {group}");
         let fetch = |_previous| {
             let header = GetSubscriptionGroupConfigRequest {
                 group: group.to_owned(),
             };
             look_up(
                 Rc::clone(&self.cluster),
+                Scope::Only(clusters.into_iter().collect()),
                 topic.to_owned(),
                 RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG,
                 header,
@@ -197,25 +218,23 @@ impl Brokers {
         };
         self.caches
             .groups
-            .get(group, |_config| self.caches.group_age_max, fetch)
+            .get(&key, |_config| self.caches.group_age_max, fetch)
             .await
     }
 
-    /// The masters of the cluster, by broker name.
-    pub(crate) async fn masters(&self) -> Outcome<Masters> {
-        let fetch = |_previous| fetch_masters(Rc::clone(&self.cluster));
-        let mut masters = Masters::clone(&*self.caches.masters.get("", |_masters| MASTERS_AGE_MAX, fetch).await?);
-        for (name, address) in &mut masters {
-            if let Some(latest) = self.cluster.master_address(name) {
-                *address = latest;
-            }
-        }
-        Ok(masters)
+    /// The masters in a scope, by broker name.
+    pub(crate) async fn masters(&self, scope: &Scope) -> Outcome<Masters> {
+        let masters = self
+            .brokers()
+            .await?
+            .into_iter()
+            .filter(|master| scope.allows(&master.cluster));
+        Ok(masters.map(|master| (master.broker_name, master.address)).collect())
     }
 
     /// Returns the master address of the replica group with this name.
     pub(crate) async fn master_by_name(&self, broker_name: &str) -> Outcome<String> {
-        self.masters().await?.remove(broker_name).ok_or_else(|| {
+        self.masters(&Scope::All).await?.remove(broker_name).ok_or_else(|| {
             self.caches.masters.expire_all();
             let text = format!("broker {broker_name} is not registered or has no master");
             Refusal::new(Code::BadRequest, text)
@@ -223,12 +242,18 @@ impl Brokers {
     }
 }
 
-async fn fetch_masters(cluster: Rc<Cluster>) -> Outcome<Masters> {
+fn member_in<'r>(scope: &Scope, route: &'r TopicRoute, topic: &str, broker_name: &str) -> Outcome<&'r Member> {
+    let member = route.member(broker_name).ok_or_else(|| {
+        let text = format!("topic {topic} does not exist on broker {broker_name:?}");
+        Refusal::new(Code::BadRequest, text)
+    })?;
+    scope.check(&member.cluster).map(|()| member)
+}
+
+async fn fetch_masters(cluster: Rc<Cluster>) -> Outcome<Vec<UserHost>> {
     let info = cluster.query_name_server(|client| async move { Admin::new(&client).cluster_info().await });
-    let groups = info.await?.broker_addr_table.into_iter();
-    let masters: Masters = groups
-        .filter_map(|(name, mut group)| Some((name, group.broker_addrs.remove(&0)?)))
-        .collect();
+    let mut masters = UserHost::all_of(info.await?);
+    masters.retain(|broker| !broker.is_slave);
     if masters.is_empty() {
         // A name server that has just restarted knows no broker yet.
         return Err(Refusal::new(
@@ -342,11 +367,12 @@ pub(crate) async fn fetch_config<T: DeserializeOwned>(
 /// Fetches configuration from the first master of `topic` that has it, trying suspect brokers last.
 async fn look_up<T: DeserializeOwned>(
     cluster: Rc<Cluster>,
+    scope: Scope,
     topic: String,
     code: RequestCode,
     header: impl Header,
 ) -> Outcome<T> {
-    let masters = cluster.masters_of(&topic).await?;
+    let masters = cluster.masters_of(&scope, &topic).await?;
     let mut failures = Vec::new();
     for (tried, address) in masters.iter().enumerate() {
         let limit = if tried + 1 < masters.len() {
@@ -376,15 +402,10 @@ impl UserSource for Brokers {
         &self.own
     }
 
-    async fn brokers(&self) -> Outcome<Vec<(String, String)>> {
-        let masters = self.masters().await?;
-        let is_reachable = |address: &String| self.own.open_connection(address).is_some();
-        if !masters.values().any(is_reachable) {
-            // The masters may have changed.
-            self.caches.masters.expire_all();
-        }
-        // A proxy serves one cluster.
-        Ok(masters.into_values().map(|address| (String::new(), address)).collect())
+    async fn brokers(&self) -> Outcome<Vec<UserHost>> {
+        let fetch = |_previous| fetch_masters(Rc::clone(&self.cluster));
+        let masters = self.caches.masters.get("", |_masters| MASTERS_AGE_MAX, fetch).await?;
+        Ok(masters.to_vec())
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::client_version::{ClientVersion, release_of};
 use crate::clients::Library;
 use crate::refusal::{Outcome, Refusal};
+use crate::scope::Scope;
 use crate::wire::Code;
 use runtime::Instant;
 use std::net::SocketAddr;
@@ -21,6 +22,8 @@ pub(crate) struct Caller {
     pub(crate) deadline: Instant,
     pub(crate) version: ClientVersion,
     pub(crate) library: Library,
+    /// Empty until the call is authorized.
+    pub(crate) scope: Scope,
     authorization: Option<Arc<str>>,
     date_time: Option<Arc<str>>,
 }
@@ -60,6 +63,7 @@ impl Caller {
             deadline: Instant::now() + printable(timeout).and_then(timeout_of).unwrap_or(DEADLINE),
             version: ClientVersion::of(language, release),
             library: Library::of(language, release),
+            scope: Scope::NONE,
             authorization: printable(authorization).map(Arc::from),
             date_time: printable(authorization.and(date_time)).map(Arc::from),
         };

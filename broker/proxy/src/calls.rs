@@ -3,7 +3,7 @@
 //! Spawning a task copies its future. Each method therefore has its own, large futures are pinned before they are passed
 //! on, and rare waits are boxed.
 
-use crate::access::{AuthenticationOnly, Needs};
+use crate::access::Needs;
 use crate::caller::Caller;
 use crate::grpc::{GrpcError, GrpcStatus, Messages, OVERHEAD_MAX, Responder, framed, framed_all};
 use crate::http2::Arrival;
@@ -129,11 +129,6 @@ fn unary<Q, A>(
     Q: prost::Message + Default + Needs + 'static,
     A: prost::Message + From<Status> + 'static,
 {
-    if call.is_send
-        && let Err(refusal) = call.origin.unread.check_send()
-    {
-        return responder.send(Failure::Refused(refusal).into_response::<A>());
-    }
     runtime::spawn(async move {
         let Some(result) = responder.unless_cancelled(pin!(call.run(handler))).await else {
             return;
@@ -178,7 +173,7 @@ fn long_poll<Q, A>(
         let handled = handler(proxy, caller, &request, &poll).await;
         let response = handled.map(|(messages, reserved)| origin.unread.count(framed_all(&messages), reserved))?;
         // The user may have lost the permission while the request was held.
-        proxy.admit(caller, &request).await?;
+        proxy.admit(caller, &request).await?.check_covers(&caller.scope)?;
         if let Some(arrival) = poll.arrival.get() {
             stream.track(arrival.clone());
         }
@@ -210,9 +205,7 @@ async fn telemetry(call: Call, responder: Responder) {
         Ok(caller) => caller,
         Err(refusal) => return responder.send(Err(GrpcError::new(GrpcStatus::InvalidArgument, refusal.text))),
     };
-    let admitted = responder
-        .unless_cancelled(pin!(proxy.admit(&caller, &AuthenticationOnly)))
-        .await;
+    let admitted = responder.unless_cancelled(pin!(proxy.authenticate(&caller))).await;
     // An open stream is not a call in flight.
     drop(call.in_flight);
     match admitted {
@@ -229,15 +222,21 @@ impl Call {
         Q: prost::Message + Default + Needs,
     {
         let (proxy, messages) = (&self.proxy, &mut self.messages);
-        let caller = self
-            .caller
-            .as_ref()
-            .map_err(|refusal| Failure::Refused(refusal.clone()))?;
         // Authenticate before reading the request body.
-        proxy
-            .admit(caller, &AuthenticationOnly)
-            .await
-            .map_err(Failure::Refused)?;
+        let accepted = async {
+            if self.is_send {
+                self.origin.unread.check_send()?;
+            }
+            let caller = self.caller.as_mut().map_err(|refusal| refusal.clone())?;
+            proxy.authenticate(caller).await.map(|()| caller)
+        };
+        let caller = match accepted.await {
+            Ok(caller) => caller,
+            Err(refusal) => {
+                Box::pin(messages.skip_briefly()).await;
+                return Err(Failure::Refused(refusal));
+            }
+        };
         let request = match messages.next::<Q>().await {
             Ok(Some(request)) => request,
             Ok(None) => {
@@ -251,7 +250,7 @@ impl Call {
             }
             Err(error) => return Err(Failure::Transport(error)),
         };
-        proxy.admit(caller, &request).await.map_err(Failure::Refused)?;
+        caller.scope = proxy.admit(caller, &request).await.map_err(Failure::Refused)?;
         let outcome = handler(proxy, caller, request).await;
         outcome.map_err(|refusal| Failure::Refused(caller.version.decodable(refusal)))
     }

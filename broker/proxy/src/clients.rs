@@ -7,6 +7,7 @@
 use crate::caller::Caller;
 use crate::client_pages::Pages;
 use crate::client_version::Release;
+use crate::scope::Scope;
 use crate::wire::{PubSub, Settings, TelemetryCommand};
 use crate::work;
 use bytes::Bytes;
@@ -58,6 +59,8 @@ struct Producers {
 }
 
 pub(crate) struct Client {
+    /// The clusters that have authorized its settings or subscriptions.
+    pub(crate) scope: Scope,
     /// The effective settings, as last sent to the client.
     settings: Option<Arc<Settings>>,
     /// The client has been told that its group is not FIFO.
@@ -93,6 +96,7 @@ pub(crate) struct LiteTopics {
     /// The parent topic.
     pub(crate) topic: String,
     pub(crate) names: BTreeSet<String>,
+    pub(crate) scope: Scope,
     /// A broker may have lost the subscriptions, so they must be sent again.
     needs_resync: bool,
 }
@@ -122,6 +126,7 @@ impl Clients {
             self.add(caller);
         }
         self.renew(caller);
+        self.extend_scope(id, &caller.scope);
         let Some(client) = self.by_id.get_mut(id) else { return };
         let (before, had_stream) = (client.description.clone(), client.stream.is_some());
         if let Some(consumer) = &mut consumer {
@@ -187,7 +192,13 @@ impl Clients {
         if self.touch(id).is_none() && self.by_id.len() < CLIENTS_MAX && id.len() <= ID_LENGTH_MAX {
             self.add(caller);
         }
-        self.by_id.get_mut(id)
+        self.extend_scope(id, &caller.scope)
+    }
+
+    pub(crate) fn extend_scope(&mut self, id: &str, scope: &Scope) -> Option<&mut Client> {
+        let client = self.by_id.get_mut(id)?;
+        client.scope.extend(scope);
+        Some(client)
     }
 
     /// Records a client's subscription to a topic, which may be missing from its settings.
@@ -242,8 +253,12 @@ impl Clients {
             group: group.to_owned(),
             topic: topic.to_owned(),
             names: BTreeSet::new(),
+            scope: caller.scope.clone(),
             needs_resync: false,
         });
+        if (&*lite_topics.group, &*lite_topics.topic) == of {
+            lite_topics.scope.clone_from(&caller.scope);
+        }
         change(&mut lite_topics.names);
     }
 
@@ -408,6 +423,7 @@ impl Clients {
 impl Client {
     fn new(caller: &Caller, page: usize) -> Client {
         Client {
+            scope: Scope::NONE,
             settings: None,
             began_unordered: false,
             holds_fifo: false,

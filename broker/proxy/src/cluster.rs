@@ -12,6 +12,7 @@ use crate::limits::Limits;
 use crate::memory::Budget;
 use crate::options::Options;
 use crate::refusal::{Outcome, Refusal};
+use crate::scope::Scope;
 use crate::threads::Threads;
 use crate::topic_route::{Member, TopicRoute, are_keys_moved};
 use crate::wire::Code;
@@ -161,8 +162,8 @@ impl Cluster {
     }
 
     /// Returns the addresses of a topic's masters, with suspect ones last.
-    pub(crate) async fn masters_of(self: &Rc<Self>, topic: &str) -> Outcome<Vec<String>> {
-        let route = self.route(topic).await?;
+    pub(crate) async fn masters_of(self: &Rc<Self>, scope: &Scope, topic: &str) -> Outcome<Vec<String>> {
+        let route = scope.restrict(self.route(topic).await?)?;
         let mut masters: Vec<String> = route.masters().map(|(_member, address)| address.to_owned()).collect();
         masters.sort_by_key(|address| self.is_suspect(address));
         Ok(masters)

@@ -67,7 +67,7 @@ pub fn http2(script: &[u8]) {
 
 /// Fuzz entry point for the remoting port: routes a request and parses its body as a heartbeat.
 pub fn remoting(request: &Frame) {
-    let mut known = RouteCache::default();
-    known.learn_groups(request.body());
-    destination::of(request, &known);
+    let mut groups = destination::Groups::default();
+    groups.learn(request.body());
+    destination::of(request, &RouteCache::default(), &groups);
 }

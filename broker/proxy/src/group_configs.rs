@@ -6,6 +6,7 @@
 use crate::brokers::{Brokers, REQUEST_TIMEOUT, fetch_config};
 use crate::cache::Cache;
 use crate::refusal::{Outcome, Refusal};
+use crate::scope::Scope;
 use crate::wire::Code;
 use protocol::body::group::SubscriptionGroupConfig;
 use protocol::header::group::GetSubscriptionGroupConfigRequest;
@@ -44,14 +45,15 @@ impl GroupConfigs {
     }
 
     /// Returns a group's configuration from the first master of `topic` that has the group, or `None` if no master has
-    /// it. If there is no existing topic, all masters in the cluster are candidates.
+    /// it. If there is no existing topic, all masters in the scope are candidates.
     pub(crate) async fn find(
         &self,
         brokers: &Brokers,
+        scope: &Scope,
         topic: Option<&str>,
         group: &str,
     ) -> Outcome<Option<Arc<SubscriptionGroupConfig>>> {
-        let masters = candidates(brokers, topic).await?;
+        let masters = candidates(brokers, scope, topic).await?;
         if masters.is_empty() {
             let text = format!("no master is available to read the configuration of group {group}");
             return Err(Refusal::new(Code::InternalServerError, text));
@@ -68,15 +70,15 @@ impl GroupConfigs {
     }
 }
 
-/// Returns the masters of the topic, or else of the cluster, with suspect ones last.
-async fn candidates(brokers: &Brokers, topic: Option<&str>) -> Outcome<Vec<String>> {
+/// Returns the masters of the topic, or else of the scope, with suspect ones last.
+async fn candidates(brokers: &Brokers, scope: &Scope, topic: Option<&str>) -> Outcome<Vec<String>> {
     if let Some(topic) = topic {
-        match brokers.cluster().masters_of(topic).await {
+        match brokers.cluster().masters_of(scope, topic).await {
             Err(refusal) if refusal.code == Code::TopicNotFound => {}
             outcome => return outcome,
         }
     }
-    let mut masters: Vec<String> = brokers.masters().await?.into_values().collect();
+    let mut masters: Vec<String> = brokers.masters(scope).await?.into_values().collect();
     masters.sort_by_key(|address| brokers.is_suspect(address));
     Ok(masters)
 }

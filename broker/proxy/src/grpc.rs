@@ -15,6 +15,7 @@ use flate2::bufread::MultiGzDecoder;
 use runtime::sync::{Either, Notify, race};
 use std::future::pending;
 use std::io::Read as _;
+use std::time::Duration;
 
 /// Maximum size of a request, excluding message bodies.
 pub(crate) const OVERHEAD_MAX: usize = 1 << 20;
@@ -25,6 +26,8 @@ const GZIP_MAGIC: [u8; 2] = [0x1F, 0x8B];
 const INFLATE_STEP: u64 = 64 << 10;
 /// Number of bytes that count as progress of an upload.
 const UPLOAD_STEP: usize = 64 << 10;
+/// Shorter than the clients' default deadline.
+const SKIP_TIME: Duration = Duration::from_secs(2);
 
 /// Transport-level gRPC error status. The application-level result is in the response message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,13 +178,23 @@ impl Messages {
         // The client may stall before the end.
         self.read = BytesMut::new();
         let _shrinking_succeeds = self.memory.resize(0);
+        self.skip(size_max).await;
+        true
+    }
+
+    /// Discards a refused request, if it arrives soon. An earlier response must reset the stream, and HAProxy then
+    /// passes on only the reset.
+    pub(crate) async fn skip_briefly(&self) {
+        let _slow_client = runtime::timeout(SKIP_TIME, self.skip(self.size_max)).await;
+    }
+
+    async fn skip(&self, size_max: usize) {
         let mut skipped = 0;
         while skipped <= size_max
             && let Some(Ok(data)) = self.body.read().await.transpose()
         {
             skipped += data.len();
         }
-        true
     }
 
     fn take(&mut self) -> Result<Option<Bytes>, GrpcError> {

@@ -47,6 +47,7 @@ mod renewal;
 mod request_limits;
 mod request_memory;
 mod routes;
+mod scope;
 mod send_properties;
 mod send_target;
 mod sending;

@@ -7,6 +7,7 @@ use crate::brokers::{REQUEST_TIMEOUT, check_success, group_of, topic_of};
 use crate::caller::Caller;
 use crate::clients::LiteTopics;
 use crate::refusal::{Outcome, Refusal, ok};
+use crate::scope::Scope;
 use crate::service::Proxy;
 use crate::wire::{
     Code, Command, LiteSubscriptionAction, NotifyUnsubscribeLiteCommand, OffsetType, SyncLiteSubscriptionRequest,
@@ -72,7 +73,7 @@ async fn synchronize_on_main(
         LiteAction::CompleteAdd | LiteAction::CompleteRemove => *known = names,
     };
     let apply = async {
-        sync_to_brokers(proxy, subscription).await?;
+        sync_to_brokers(proxy, &caller.scope, subscription).await?;
         let mut clients = proxy.clients();
         clients.change_lite_topics(caller, (group, topic), change);
         Ok(SyncLiteSubscriptionResponse { status: ok() })
@@ -92,8 +93,8 @@ fn offset_option(from: OffsetType) -> OffsetOption {
 
 /// Sends the subscription to all brokers of the parent topic, because a lite topic may be on any one of them and the
 /// broker set can change.
-async fn sync_to_brokers(proxy: &Proxy, subscription: LiteSubscription) -> Outcome<()> {
-    let route = proxy.brokers.cluster().route(&subscription.topic).await?;
+async fn sync_to_brokers(proxy: &Proxy, scope: &Scope, subscription: LiteSubscription) -> Outcome<()> {
+    let route = scope.restrict(proxy.brokers.cluster().route(&subscription.topic).await?)?;
     let body = to_standard_json(&LiteSubscriptionCtlRequestBody {
         subscription_set: vec![subscription],
     });
@@ -151,6 +152,7 @@ async fn resync(proxy: &Proxy, client_id: &str) -> Outcome<()> {
     let Some(lite_topics) = marked else { return Ok(()) };
     let synced = sync_to_brokers(
         proxy,
+        &lite_topics.scope,
         LiteSubscription {
             action: LiteAction::CompleteAdd,
             client_id: client_id.to_owned(),
@@ -176,18 +178,21 @@ pub(crate) fn leave(proxy: &Rc<Proxy>, client_id: &str, lite_topics: LiteTopics)
         topic: lite_topics.topic,
         ..LiteSubscription::default()
     };
-    proxy
-        .shared
-        .threads
-        .run_on_main(|proxy| drop(runtime::spawn(leave_on_main(Rc::clone(proxy), subscription))));
+    proxy.shared.threads.run_on_main(|proxy| {
+        drop(runtime::spawn(leave_on_main(
+            Rc::clone(proxy),
+            lite_topics.scope,
+            subscription,
+        )))
+    });
 }
 
-async fn leave_on_main(proxy: Rc<Proxy>, subscription: LiteSubscription) {
+async fn leave_on_main(proxy: Rc<Proxy>, scope: Scope, subscription: LiteSubscription) {
     let client_id = subscription.client_id.clone();
     let unsubscribe = async {
         // The client may be back, and have had its subscriptions renewed while this waited for the lock.
         proxy.clients().mark_for_resync(&client_id);
-        sync_to_brokers(&proxy, subscription).await
+        sync_to_brokers(&proxy, &scope, subscription).await
     };
     if let Err(refusal) = proxy.main().lite_changes.run(&client_id, unsubscribe).await {
         tracing::debug!(

@@ -39,7 +39,7 @@ struct Queue {
     address: String,
 }
 
-async fn queue_of(proxy: &Proxy, queue: Option<&MessageQueue>) -> Outcome<Queue> {
+async fn queue_of(proxy: &Proxy, caller: &Caller, queue: Option<&MessageQueue>) -> Outcome<Queue> {
     let queue = queue.ok_or_else(|| Refusal::new(Code::BadRequest, "the request has no message queue"))?;
     let topic = topic_of(queue.topic.as_ref())?.to_owned();
     let broker_name = queue
@@ -47,7 +47,7 @@ async fn queue_of(proxy: &Proxy, queue: Option<&MessageQueue>) -> Outcome<Queue>
         .as_ref()
         .map(|broker| broker.name.as_str())
         .unwrap_or_default();
-    let address = proxy.brokers.master(&topic, broker_name).await?;
+    let address = proxy.brokers.master(&caller.scope, &topic, broker_name).await?;
     Ok(Queue {
         topic,
         queue_id: queue.id,
@@ -63,7 +63,7 @@ pub(crate) async fn pull(
     poll: &Poll,
 ) -> Outcome<(Vec<PullMessageResponse>, Reservation)> {
     let group = group_of(request.group.as_ref())?;
-    let queue = queue_of(proxy, request.message_queue.as_ref()).await?;
+    let queue = queue_of(proxy, caller, request.message_queue.as_ref()).await?;
     let requested = request.long_polling_timeout.map_or(0, |timeout| timeout.millis());
     let polling = Duration::from_millis(u64::try_from(requested).unwrap_or(0))
         .min(proxy.options.limits.polling_max)
@@ -169,10 +169,10 @@ async fn pull_within_memory(
 /// Handles `UpdateOffset`.
 pub(crate) async fn update(
     proxy: &Rc<Proxy>,
-    _caller: &Caller,
+    caller: &Caller,
     request: UpdateOffsetRequest,
 ) -> Outcome<UpdateOffsetResponse> {
-    let queue = queue_of(proxy, request.message_queue.as_ref()).await?;
+    let queue = queue_of(proxy, caller, request.message_queue.as_ref()).await?;
     let header = UpdateConsumerOffsetRequest {
         consumer_group: group_of(request.group.as_ref())?.to_owned(),
         topic: queue.topic,
@@ -185,8 +185,8 @@ pub(crate) async fn update(
 }
 
 /// Handles `GetOffset`.
-pub(crate) async fn get(proxy: &Rc<Proxy>, _caller: &Caller, request: GetOffsetRequest) -> Outcome<GetOffsetResponse> {
-    let queue = queue_of(proxy, request.message_queue.as_ref()).await?;
+pub(crate) async fn get(proxy: &Rc<Proxy>, caller: &Caller, request: GetOffsetRequest) -> Outcome<GetOffsetResponse> {
+    let queue = queue_of(proxy, caller, request.message_queue.as_ref()).await?;
     let header = QueryConsumerOffsetRequest {
         consumer_group: group_of(request.group.as_ref())?.to_owned(),
         topic: queue.topic,
@@ -204,14 +204,14 @@ pub(crate) async fn get(proxy: &Rc<Proxy>, _caller: &Caller, request: GetOffsetR
 /// Handles `QueryOffset`: returns a queue's minimum offset, maximum offset, or offset at a timestamp.
 pub(crate) async fn query(
     proxy: &Rc<Proxy>,
-    _caller: &Caller,
+    caller: &Caller,
     request: QueryOffsetRequest,
 ) -> Outcome<QueryOffsetResponse> {
     let Queue {
         topic,
         queue_id,
         address,
-    } = queue_of(proxy, request.message_queue.as_ref()).await?;
+    } = queue_of(proxy, caller, request.message_queue.as_ref()).await?;
     let offset = match request.query_offset_policy {
         0 => {
             let header = GetMinOffsetRequest { topic, queue_id };

@@ -4,6 +4,7 @@ use crate::acks;
 use crate::brokers::{REQUEST_TIMEOUT, group_of, topic_of};
 use crate::caller::Caller;
 use crate::refusal::{Outcome, Refusal, ok};
+use crate::scope::Scope;
 use crate::service::Proxy;
 use crate::wire::{
     AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry, ChangeInvisibleDurationRequest,
@@ -85,6 +86,19 @@ pub(crate) fn parsed(handle: &str) -> Outcome<ReceiptHandle> {
         .map_err(|error: BadReceiptHandle| Refusal::new(Code::InvalidReceiptHandle, error.to_string()))
 }
 
+/// Checks that a client may use the broker in its handle.
+async fn check_scope(proxy: &Proxy, caller: &Caller, source: &Source, handle: &str) -> Outcome<()> {
+    match &caller.scope {
+        Scope::All => Ok(()),
+        scope => {
+            proxy
+                .brokers
+                .check_scope(scope, &source.topic, &parsed(handle)?.broker_name)
+                .await
+        }
+    }
+}
+
 /// Handles `AckMessage`.
 pub(crate) async fn acknowledge(
     proxy: &Rc<Proxy>,
@@ -101,7 +115,11 @@ pub(crate) async fn acknowledge(
         };
         acks::start(proxy, source, newest.unwrap_or_else(|| entry.receipt_handle.clone()))
     };
-    let started: Vec<_> = request.entries.iter().map(start).collect();
+    let mut started = Vec::with_capacity(request.entries.len());
+    for entry in &request.entries {
+        let checked = check_scope(proxy, caller, &parent, &entry.receipt_handle).await;
+        started.push(checked.and_then(|()| start(entry)));
+    }
     let mut entries = Vec::with_capacity(started.len());
     let (mut first, mut mixed) = (None, false);
     for (entry, started) in request.entries.into_iter().zip(started) {
@@ -164,6 +182,7 @@ pub(crate) async fn change_invisible_duration(
     )?;
     let requested = request.invisible_duration.map_or(0, |duration| duration.millis());
     let invisible_ms = checked_time(requested, &(0..=proxy.options.limits.invisible_max_ms))?;
+    check_scope(proxy, caller, &source, &request.receipt_handle).await?;
     let newest = proxy.in_flight().take(&source, &request.receipt_handle);
     let handle = newest.as_deref().unwrap_or(&request.receipt_handle);
     let suspend = request.suspend.unwrap_or(false);
@@ -183,7 +202,10 @@ pub(crate) async fn change(
     (invisible_ms, suspend): (i64, bool),
 ) -> Outcome<String> {
     let receipt = parsed(handle)?;
-    let address = proxy.brokers.master(&source.topic, &receipt.broker_name).await?;
+    let address = proxy
+        .brokers
+        .master(&Scope::All, &source.topic, &receipt.broker_name)
+        .await?;
     let header = ChangeInvisibleTimeRequest {
         consumer_group: source.group.to_string(),
         topic: receipt.topic.name(&source.topic, &source.group),
@@ -223,10 +245,14 @@ pub(crate) async fn forward_to_dead_letters(
         request.group.as_ref(),
         request.lite_topic.as_deref(),
     )?;
+    check_scope(proxy, caller, &source, &request.receipt_handle).await?;
     let newest = proxy.in_flight().take(&source, &request.receipt_handle);
     let handle = newest.as_deref().unwrap_or(&request.receipt_handle);
     let receipt = parsed(handle)?;
-    let address = proxy.brokers.master(&source.topic, &receipt.broker_name).await?;
+    let address = proxy
+        .brokers
+        .master(&caller.scope, &source.topic, &receipt.broker_name)
+        .await?;
     check_physical_offset(proxy, &address, &source, &receipt).await?;
     to_dead_letters(proxy, &address, &source, &request.message_id, handle).await?;
     Ok(ForwardMessageToDeadLetterQueueResponse { status: ok() })

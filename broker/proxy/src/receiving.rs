@@ -14,6 +14,7 @@ use crate::long_polls::unreserved_offer;
 use crate::popping::{PopHeader, PopRequest, PopResult, Popped, pop};
 use crate::receipts::{Source, checked_time};
 use crate::refusal::{Outcome, Refusal, ok};
+use crate::scope::Scope;
 use crate::service::Proxy;
 use crate::settings::{attempts_max, is_lite, is_push};
 use crate::subscription::subscription_of;
@@ -110,7 +111,7 @@ async fn pop_across_failovers(
         polling_end: polling.map(|polling| Instant::now() + polling),
     };
     loop {
-        let broker = broker_of(proxy, topic, named, request.auto_renew).await;
+        let broker = broker_of(proxy, &caller.scope, topic, named, request.auto_renew).await;
         let tried = broker.as_ref().ok().map(|(_name, address)| address.clone());
         let attempt = async {
             let pop_request = prepare(proxy, &receive, broker?).await?;
@@ -121,7 +122,7 @@ async fn pop_across_failovers(
             Err(refusal) if refusal.code >= Code::InternalError && request.auto_renew => refusal,
             outcome => return outcome,
         };
-        let has_lost_master = match brokers.master(topic, named).await {
+        let has_lost_master = match brokers.master(&caller.scope, topic, named).await {
             Ok(master) => brokers.is_suspect(&master) || tried != Some(master),
             // Without a route, nothing shows when a master is available.
             Err(error) => error.code >= Code::InternalError && brokers.cluster().route(topic).await.is_ok(),
@@ -395,11 +396,11 @@ pub(crate) fn batch_of(size: i32) -> Outcome<i32> {
 /// Returns the name and master address of the broker to pop from: the `named` broker, or else a random broker with
 /// readable queues. A push consumer polls each broker separately. Other consumers poll the brokers in turn, so their
 /// requests are redirected when a broker is down, which keeps messages flowing.
-async fn broker_of(proxy: &Proxy, topic: &str, named: &str, is_push: bool) -> Outcome<(String, String)> {
+async fn broker_of(proxy: &Proxy, scope: &Scope, topic: &str, named: &str, is_push: bool) -> Outcome<(String, String)> {
     let brokers = &proxy.brokers;
     let mut fallback = Err(Refusal::new(Code::Forbidden, "no readable queue"));
     if !named.is_empty() {
-        let master = brokers.master(topic, named).await;
+        let master = brokers.master(scope, topic, named).await;
         let is_down = master.as_ref().map_or_else(
             |refusal| refusal.code >= Code::InternalError,
             |address| brokers.is_suspect(address),
@@ -409,7 +410,7 @@ async fn broker_of(proxy: &Proxy, topic: &str, named: &str, is_push: bool) -> Ou
             return fallback;
         }
     }
-    let route = brokers.cluster().route(topic).await?;
+    let route = scope.restrict(brokers.cluster().route(topic).await?)?;
     let readable = route.masters().filter(|(member, _address)| member.is_readable());
     let mut masters: Vec<(&str, &str)> = readable.map(|(member, address)| (member.name(), address)).collect();
     if masters.iter().any(|(_name, address)| !brokers.is_suspect(address)) {

@@ -7,6 +7,7 @@
 use crate::brokers::{REQUEST_TIMEOUT, check_success};
 use crate::refusal::Outcome;
 use crate::service::Proxy;
+use crate::topic_route::TopicRoute;
 use protocol::body::heartbeat::ProducerData;
 use protocol::body::proxied_clients::{PROXY_HEARTBEAT, ProxiedClient, ProxyHeartbeat};
 use protocol::body::to_java_json;
@@ -17,6 +18,7 @@ use runtime::sync::join_all;
 use runtime::{Instant, TimeSlice};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Interval at which every page is reported, because brokers expire registrations and lose them in a restart.
@@ -78,7 +80,7 @@ async fn report_page(
     recipients: &mut BTreeSet<String>,
     failures: &mut Failures,
 ) {
-    let mut reports = reports(proxy, page, &masters_by_topic(proxy, page).await);
+    let mut reports = reports(proxy, page, &routes_by_topic(proxy, page).await);
     // An empty report removes the last clients from a broker that is no longer used. Without a connection, the broker
     // has removed them already.
     for address in std::mem::replace(recipients, reports.keys().cloned().collect()) {
@@ -106,44 +108,48 @@ fn topics_of(client: &ProxiedClient) -> impl Iterator<Item = &String> {
     subscriptions.map(|data| &data.topic).chain(&client.producer_groups)
 }
 
-/// Returns the master addresses of a page's topics. A topic without a route is retried in the next round.
-async fn masters_by_topic(proxy: &Proxy, page: usize) -> BTreeMap<String, Vec<String>> {
+/// Returns the routes of a page's topics. A topic without a route is retried in the next round.
+async fn routes_by_topic(proxy: &Proxy, page: usize) -> BTreeMap<String, Arc<TopicRoute>> {
     let topics: Vec<String> = {
         let clients = proxy.clients();
         let topics: BTreeSet<&String> = clients.descriptions(page).flat_map(topics_of).collect();
         topics.into_iter().cloned().collect()
     };
-    let (mut masters, mut slice) = (BTreeMap::new(), TimeSlice::start());
+    let (mut routes, mut slice) = (BTreeMap::new(), TimeSlice::start());
     for topics in topics.chunks(LOOKUPS_AT_ONCE) {
-        let found = join_all(topics.iter().map(|topic| proxy.brokers.cluster().masters_of(topic))).await;
-        masters.extend(
+        let found = join_all(topics.iter().map(|topic| proxy.brokers.cluster().route(topic))).await;
+        routes.extend(
             topics
                 .iter()
-                .cloned()
-                .zip(found.into_iter().map(Result::unwrap_or_default)),
+                .zip(found)
+                .filter_map(|(topic, route)| Some((topic.clone(), route.ok()?))),
         );
         slice.step().await;
     }
-    masters
+    routes
 }
 
 /// Builds a page's report for each master address.
-fn reports(proxy: &Proxy, page: usize, masters: &BTreeMap<String, Vec<String>>) -> BTreeMap<String, Report> {
+fn reports(proxy: &Proxy, page: usize, routes: &BTreeMap<String, Arc<TopicRoute>>) -> BTreeMap<String, Report> {
     let clients = proxy.clients();
-    let masters_of = |topic: &String| masters.get(topic).into_iter().flatten();
     let mut reports: BTreeMap<String, Report> = BTreeMap::new();
     for client in clients.descriptions(page) {
+        let scope = clients.get(&client.connection.client_id).map(|client| &client.scope);
+        let masters_of = |topic: &String| {
+            let masters = routes.get(topic).into_iter().flat_map(|route| route.masters());
+            masters.filter_map(move |(member, address)| scope?.allows(&member.cluster).then_some(address))
+        };
         let takes_checks = |topic: &&String| clients.takes_checks(&client.connection.client_id, topic);
         for topic in client.producer_groups.iter().filter(takes_checks) {
             for address in masters_of(topic) {
-                let report = reports.entry(address.clone()).or_default();
+                let report = reports.entry(address.to_owned()).or_default();
                 report.producer_groups.insert(topic.clone());
             }
         }
         let size = to_java_json(client).len();
-        let addresses: BTreeSet<&String> = topics_of(client).flat_map(masters_of).collect();
+        let addresses: BTreeSet<&str> = topics_of(client).flat_map(masters_of).collect();
         for address in addresses {
-            let report = reports.entry(address.clone()).or_default();
+            let report = reports.entry(address.to_owned()).or_default();
             if report.clients_size + size <= CLIENTS_SIZE_MAX {
                 report.clients_size += size;
                 report.clients.push(client.clone());

@@ -11,6 +11,7 @@ mod key_lookups;
 
 use crate::brokers::Brokers;
 use crate::refusal::Refusal;
+use crate::scope::Scope;
 use crate::service::Proxy;
 use bytes::Bytes;
 use destination::{Destination, RouteCache, Subject};
@@ -119,7 +120,7 @@ impl Handler for RemotingPort {
             return refuse(client, &request, code, "the proxy is stopping");
         }
         let address = own_address(self.name.as_deref(), client);
-        let destination = destination::of(&request, &self.known.borrow());
+        let destination = destination::of(&request, &self.known.borrow(), &peer.groups.borrow());
         match destination {
             Destination::Route => drop(runtime::spawn(serve_route(proxy, peer, request, address))),
             Destination::Broker(name) => peer.forward(&proxy, name, request),
@@ -183,6 +184,7 @@ struct Peer {
     client: Rc<Connection>,
     brokers: RpcClient,
     known: Rc<RefCell<RouteCache>>,
+    groups: RefCell<destination::Groups>,
     /// The client's last heartbeat, replayed on each new broker connection.
     heartbeat: RefCell<Option<Frame>>,
     /// Broker connections on which the client's address announcement and heartbeat have been sent.
@@ -198,6 +200,7 @@ impl Peer {
             client: Rc::clone(client),
             brokers: RpcClient::new(to_brokers.clone(), Rc::new(FromBroker(Weak::clone(peer)))),
             known: Rc::clone(known),
+            groups: RefCell::default(),
             heartbeat: RefCell::default(),
             upstreams: RefCell::default(),
             in_flight: RefCell::new(hash_map()),
@@ -253,7 +256,7 @@ impl Peer {
                     match known {
                         Some(name) => Ok(Some(name)),
                         None => Ok(brokers
-                            .masters()
+                            .masters(&Scope::All)
                             .await
                             .ok()
                             .and_then(|masters| masters.into_keys().next())),
@@ -397,7 +400,7 @@ impl Peer {
     /// Connects to all brokers of the consumer's topics, because any of them may be queried for the group's member
     /// list. This includes brokers whose queues are assigned to other consumers.
     async fn connect_to_brokers_of(self: &Rc<Self>, proxy: &Rc<Proxy>, heartbeat: &[u8]) {
-        let topics = self.known.borrow_mut().learn_groups(heartbeat);
+        let topics = self.groups.borrow_mut().learn(heartbeat);
         let mut addresses = BTreeSet::new();
         for topic in topics {
             if self.known.borrow().route(&topic).is_none() {

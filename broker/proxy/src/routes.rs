@@ -29,7 +29,7 @@ pub(crate) async fn query_route(
     request: QueryRouteRequest,
 ) -> Outcome<QueryRouteResponse> {
     let topic = topic_of(request.topic.as_ref())?;
-    let route = proxy.brokers.cluster().route(topic).await?;
+    let route = caller.scope.restrict(proxy.brokers.cluster().route(topic).await?)?;
     let types = advertised_types(accepted_types(&*proxy.brokers.topic(topic).await?), caller.version);
     let message_queues = queues(&route)
         .map(|(broker_name, queue_id, permission)| MessageQueue {
@@ -52,12 +52,12 @@ pub(crate) async fn query_route(
 /// Handles `QueryAssignment`. A FIFO group gets one assignment per queue, any other group one per broker.
 pub(crate) async fn query_assignment(
     proxy: &Rc<Proxy>,
-    _caller: &Caller,
+    caller: &Caller,
     request: QueryAssignmentRequest,
 ) -> Outcome<QueryAssignmentResponse> {
     let (topic, group) = (topic_of(request.topic.as_ref())?, group_of(request.group.as_ref())?);
-    let route = proxy.brokers.cluster().route(topic).await?;
-    let config = proxy.brokers.group(group, topic).await?;
+    let route = caller.scope.restrict(proxy.brokers.cluster().route(topic).await?)?;
+    let config = proxy.brokers.group(group, topic, &route).await?;
     // The broker tracks lite topics and orders each one separately, so they need no per-queue assignment.
     let fifo = config.consume_message_orderly && !config.attributes.contains_key(LITE_BIND_TOPIC);
     let readable = assigned_queues(&route, fifo);

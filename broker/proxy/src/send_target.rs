@@ -5,6 +5,7 @@
 
 use crate::brokers::{Brokers, no_response, request};
 use crate::refusal::{Outcome, Refusal};
+use crate::scope::Scope;
 use crate::shutdown::Shutdown;
 use crate::topic_route::{Member, TopicRoute};
 use crate::wire::Code;
@@ -41,6 +42,7 @@ pub(crate) struct Target<'r> {
 pub(crate) struct Placement<'a> {
     pub(crate) brokers: &'a Brokers,
     pub(crate) shutdown: &'a Shutdown,
+    pub(crate) scope: &'a Scope,
     pub(crate) topic: &'a str,
     pub(crate) key: Option<&'a str>,
     /// The time remaining until the client's deadline.
@@ -66,13 +68,13 @@ impl Placement<'_> {
         let (began, cluster) = (Instant::now(), self.brokers.cluster());
         // Only the monitor probes a suspect broker, and this send may not reach any broker until then.
         cluster.note_use(Duration::ZERO);
-        let mut route = cluster.route(self.topic).await?;
+        let mut route = self.scope.restrict(cluster.route(self.topic).await?)?;
         let (mut rejecting, mut unavailable_since) = (Vec::new(), None);
         loop {
             let refusal = match self.choose(&route, &rejecting) {
                 Err(Obstacle::Temporary(refusal)) => refusal,
                 Err(Obstacle::Permanent(refusal)) => {
-                    route = cluster.fresh_route(self.topic).await?;
+                    route = self.scope.restrict(cluster.fresh_route(self.topic).await?)?;
                     if matches!(self.choose(&route, &rejecting), Err(Obstacle::Permanent(_))) {
                         return Err(refusal);
                     }
@@ -111,7 +113,7 @@ impl Placement<'_> {
                 return Err(refusal);
             }
             runtime::sleep(RETRY_PAUSE).await;
-            route = cluster.fresh_route(self.topic).await?;
+            route = self.scope.restrict(cluster.fresh_route(self.topic).await?)?;
         }
     }
 

@@ -67,6 +67,7 @@ pub(crate) async fn send(
     let placement = Placement {
         brokers: &proxy.brokers,
         shutdown: &proxy.shutdown,
+        scope: &caller.scope,
         topic,
         key: ordering_key(&request.messages)?,
         time: caller.remaining().saturating_sub(RESPONSE_MARGIN),
@@ -137,13 +138,13 @@ fn validate(proxy: &Proxy, caller: &Caller, topic: &str, message: &Message) -> O
 /// Handles `RecallMessage`: cancels a pending timer message. The recall handle names its broker.
 pub(crate) async fn recall(
     proxy: &Rc<Proxy>,
-    _caller: &Caller,
+    caller: &Caller,
     request: RecallMessageRequest,
 ) -> Outcome<RecallMessageResponse> {
     let topic = topic_of(request.topic.as_ref())?;
     let broker_name = broker_of(&request.recall_handle)
         .ok_or_else(|| Refusal::new(Code::BadRequest, "the recall handle is invalid"))?;
-    let address = proxy.brokers.master(topic, &broker_name).await?;
+    let address = proxy.brokers.master(&caller.scope, topic, &broker_name).await?;
     let header = RecallHeader {
         producer_group: Some(topic.to_owned()),
         topic: topic.to_owned(),

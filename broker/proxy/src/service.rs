@@ -13,6 +13,7 @@ use crate::memory::Budget;
 use crate::name_servers::NameServers;
 use crate::options::Options;
 use crate::refusal::Outcome;
+use crate::scope::Scope;
 use crate::server::{self, Ports};
 use crate::shutdown::{Counter, Shutdown};
 use crate::threads::{Jobs, Threads};
@@ -172,10 +173,23 @@ impl Proxy {
         self.shared.in_flight.lock()
     }
 
-    /// Checks that the caller has the permissions that the request requires.
-    pub(crate) async fn admit(&self, caller: &Caller, request: &dyn Needs) -> Outcome<()> {
+    /// Checks the caller's signature. For a known client, its clusters do that, so that a user of the same name in
+    /// another cluster cannot act as that client.
+    pub(crate) async fn authenticate(&self, caller: &Caller) -> Outcome<()> {
         if self.options.guard.is_open() {
             return Ok(());
+        }
+        let clusters = match self.clients().get(&caller.client_id).map(|client| &client.scope) {
+            Some(Scope::Only(clusters)) => clusters.clone(),
+            Some(Scope::All) | None => Vec::new(),
+        };
+        self.shared.access.authenticate(&self.brokers, caller, &clusters).await
+    }
+
+    /// Checks that the caller has the permissions that the request requires, and returns where it has them.
+    pub(crate) async fn admit(&self, caller: &Caller, request: &dyn Needs) -> Outcome<Scope> {
+        if self.options.guard.is_open() {
+            return Ok(Scope::All);
         }
         self.shared.access.admit(&self.brokers, caller, request).await
     }

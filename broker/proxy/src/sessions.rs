@@ -87,7 +87,8 @@ async fn negotiate(
     stream: &Stream,
     unread: &Arc<Unread>,
 ) -> Outcome<()> {
-    if let Err(refusal) = proxy.admit(caller, &requested).await {
+    let mut admitted = proxy.admit(caller, &requested).await;
+    if let Err(refusal) = admitted {
         // The Java client lists every topic that it has tried, so a denied one must not end the checks of the others.
         let denied = denied_topics(proxy, caller, &requested).await?;
         let Some(PubSub::Publishing(publishing)) = &mut requested.pub_sub else {
@@ -97,11 +98,14 @@ async fn negotiate(
         if publishing.topics.is_empty() {
             return Err(refusal);
         }
+        admitted = proxy.admit(caller, &requested).await;
     }
+    let mut caller = caller.clone();
+    caller.scope = admitted?;
     let consumer = settings::consumer_of(&requested)?;
-    let settings = settings::effective(proxy, requested).await?;
+    let settings = settings::effective(proxy, &caller.scope, requested).await?;
     let reserved = unread.try_reserve(prost::Message::encoded_len(&settings))?;
-    proxy.clients().set(caller, settings.clone(), consumer, stream);
+    proxy.clients().set(&caller, settings.clone(), consumer, stream);
     let command = TelemetryCommand {
         status: ok(),
         command: Some(Command::Settings(settings)),
@@ -120,7 +124,7 @@ async fn denied_topics(proxy: &Proxy, caller: &Caller, settings: &Settings) -> O
     for topic in &publishing.topics {
         match proxy.admit(caller, &Need::Topic(Action::Pub, &topic.name)).await {
             Err(refusal) if refusal.code == Code::Unauthorized => denied.extend([topic.name.clone()]),
-            outcome => outcome?,
+            outcome => drop(outcome?),
         }
         slice.step().await;
     }
@@ -164,7 +168,10 @@ pub(crate) async fn heartbeat(
     let settings = proxy.clients().renew(caller).and_then(Client::settings);
     let settings = settings.ok_or_else(unknown_client)?;
     let denied = match proxy.admit(caller, &*settings).await {
-        Ok(()) => Ok(BTreeSet::new()),
+        Ok(scope) => {
+            proxy.clients().extend_scope(&caller.client_id, &scope);
+            Ok(BTreeSet::new())
+        }
         Err(_refusal) => denied_topics(proxy, caller, &settings).await,
     };
     // A registered producer receives half messages in transaction checks, which must stop if it loses permission.

@@ -3,6 +3,7 @@
 use crate::brokers::{group_of, topic_of};
 use crate::limits::Limits;
 use crate::refusal::{Outcome, Refusal};
+use crate::scope::Scope;
 use crate::service::Proxy;
 use crate::subscription::subscription_of;
 use crate::wire::{
@@ -25,7 +26,7 @@ const REDELIVERY_S: [i64; 18] = [
 ];
 
 /// Validates the settings that a client requests, and returns the effective ones.
-pub(crate) async fn effective(proxy: &Proxy, mut settings: Settings) -> Outcome<Settings> {
+pub(crate) async fn effective(proxy: &Proxy, scope: &Scope, mut settings: Settings) -> Outcome<Settings> {
     let limits = &proxy.options.limits;
     settings.metric = Some(limits.metric());
     match &mut settings.pub_sub {
@@ -41,7 +42,11 @@ pub(crate) async fn effective(proxy: &Proxy, mut settings: Settings) -> Outcome<
             let group = group_of(subscription.group.as_ref())?;
             let topic = subscription.subscriptions.first();
             let topic = topic.and_then(|entry| topic_of(entry.topic.as_ref()).ok());
-            let config = proxy.shared.group_configs.find(&proxy.brokers, topic, group).await?;
+            let config = proxy
+                .shared
+                .group_configs
+                .find(&proxy.brokers, scope, topic, group)
+                .await?;
             // A client may start before its group is created. It receives nothing until then.
             let config = config.unwrap_or_default();
             settings.backoff_policy = Some(consume_backoff(&config));

@@ -12,6 +12,7 @@ use protocol::message::sys_flag::topic_flag;
 use protocol::model::java_hash;
 use runtime::Instant;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Whether a drain has moved the message groups off these queues.
 pub(crate) fn are_keys_moved(queues: &QueueData) -> bool {
@@ -21,6 +22,7 @@ pub(crate) fn are_keys_moved(queues: &QueueData) -> bool {
 /// A broker group that hosts a topic.
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
+    pub(crate) cluster: Arc<str>,
     pub(crate) queues: QueueData,
     /// Addresses by broker ID. For an absent group, these are the last known addresses.
     pub(crate) addresses: BTreeMap<i64, String>,
@@ -37,6 +39,7 @@ impl Member {
             let mut brokers = data.broker_datas.iter();
             let broker = brokers.find(|broker| broker.broker_name == queues.broker_name);
             Member {
+                cluster: broker.map_or("", |broker| &broker.cluster).into(),
                 queues: QueueData {
                     write_queue_nums: if are_keys_moved(queues) {
                         0
@@ -170,6 +173,7 @@ mod tests {
 
     fn member(name: &str, perm: i32) -> Member {
         Member {
+            cluster: "c".into(),
             queues: QueueData {
                 broker_name: name.to_owned(),
                 perm,

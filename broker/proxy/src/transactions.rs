@@ -84,13 +84,13 @@ impl fmt::Display for TransactionId {
 /// Handles `EndTransaction`.
 pub(crate) async fn end(
     proxy: &Rc<Proxy>,
-    _caller: &Caller,
+    caller: &Caller,
     request: EndTransactionRequest,
 ) -> Outcome<EndTransactionResponse> {
     let topic = topic_of(request.topic.as_ref())?;
     let id = TransactionId::parse(&request.transaction_id)
         .ok_or_else(|| Refusal::new(Code::InvalidTransactionId, "the transaction id is invalid"))?;
-    let address = proxy.brokers.master(topic, &id.broker_name).await?;
+    let address = proxy.brokers.master(&caller.scope, topic, &id.broker_name).await?;
     let commit_or_rollback = match request.resolution() {
         TransactionResolution::Commit => sys_flag::TRANSACTION_COMMIT,
         TransactionResolution::Rollback => sys_flag::TRANSACTION_ROLLBACK,
@@ -201,14 +201,17 @@ async fn forward_check(proxy: &Rc<Proxy>, broker: &Connection, request: &Frame) 
     let (caller, producer) =
         producer.ok_or_else(|| internal_error(format!("no producer of topic {topic} is connected to this proxy")))?;
     // The check contains the message, and the stream may have outlived its user's permission.
-    if let Err(refusal) = proxy.admit(&caller, &Need::Topic(Action::Pub, &topic)).await {
-        if refusal.code == Code::Unauthorized {
-            proxy
-                .clients()
-                .allow_checks(&caller.client_id, |own| (own == topic).then_some(false));
-        }
-        return Err(refusal);
-    }
+    let scope = proxy
+        .admit(&caller, &Need::Topic(Action::Pub, &topic))
+        .await
+        .inspect_err(|refusal| {
+            if refusal.code == Code::Unauthorized {
+                proxy
+                    .clients()
+                    .allow_checks(&caller.client_id, |own| (own == topic).then_some(false));
+            }
+        })?;
+    proxy.brokers.check_scope(&scope, &topic, &id.broker_name).await?;
     match runtime::timeout(STREAM_TIMEOUT, producer.send(framed(&command))).await {
         Ok(Ok(())) => Ok(()),
         _ => Err(internal_error(format!(

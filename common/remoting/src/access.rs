@@ -3,7 +3,11 @@
 mod audit;
 mod gate;
 mod user_cache;
+mod user_lookup;
 
 pub use audit::{AuditedChange, Refusals};
 pub use gate::Gate;
-pub use user_cache::{Denied, FetchError, LookupError, OLD_PASSWORD, SUPERSEDES_CONFIGURATION, UserCache, UserSource};
+pub use user_cache::{Denied, UserCache, UserSource};
+pub use user_lookup::{
+    FetchError, LookupError, OLD_PASSWORD, SUPERSEDES_CONFIGURATION, UserHost, UserState, fetch_user, find_user,
+};

@@ -14,7 +14,7 @@ use protocol::access::Action::{Get, Update};
 use protocol::frame::Frame;
 use protocol::request_code::RequestCode as Code;
 use protocol::response_code::ResponseCode;
-use remoting::access::{AuditedChange, Denied, Gate, UserSource};
+use remoting::access::{AuditedChange, Denied, Gate, UserHost, UserSource};
 use remoting::{Connection, RpcClient};
 use runtime::file;
 use std::convert::Infallible;
@@ -139,18 +139,18 @@ impl UserSource for Controller {
         &self.rpc
     }
 
-    async fn brokers(&self) -> Result<Vec<(String, String)>, Infallible> {
+    async fn brokers(&self) -> Result<Vec<UserHost>, Infallible> {
         let mut brokers = Vec::new();
-        for (_name, group) in self.machine().groups.iter() {
+        for (name, group) in self.machine().groups.iter() {
             for (id, member) in &group.members {
-                brokers.push((group.master != Some(*id), group.cluster.clone(), member.address.clone()));
+                brokers.push(UserHost {
+                    is_slave: group.master != Some(*id),
+                    cluster: group.cluster.clone(),
+                    broker_name: name.to_owned(),
+                    address: member.address.clone(),
+                });
             }
         }
-        // Masters first: a slave may lag.
-        brokers.sort();
-        Ok(brokers
-            .into_iter()
-            .map(|(_is_slave, cluster, address)| (cluster, address))
-            .collect())
+        Ok(brokers)
     }
 }

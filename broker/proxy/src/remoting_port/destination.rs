@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const BROKER_NAME: &str = "bname";
 const SHORT_BROKER_NAME: &str = "n";
 
-/// Maximum number of groups that are cached from one heartbeat.
+/// Maximum number of groups that are cached for one client.
 const HEARTBEAT_GROUPS_MAX: usize = 20_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +47,31 @@ pub(crate) enum Subject {
     Group(String),
 }
 
-/// Routing data learned from routes and heartbeats.
+/// Maps each consumer group of one client to one of its topics. Another client's group of the same name may belong to
+/// another cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Groups(Observed<String, HEARTBEAT_GROUPS_MAX>);
+
+impl Groups {
+    /// Records the consumer groups in a heartbeat and returns their topics. A V2 heartbeat may omit them.
+    pub(crate) fn learn(&mut self, body: &[u8]) -> BTreeSet<String> {
+        let data: HeartbeatData = from_request(body).unwrap_or_default();
+        let mut all = BTreeSet::new();
+        for consumer in data.consumer_data_set.into_iter().take(HEARTBEAT_GROUPS_MAX) {
+            let topics = consumer.subscription_data_set.into_iter().map(|data| data.topic);
+            let topics: BTreeSet<String> = topics.filter(|topic| !topic.starts_with("%RETRY%")).collect();
+            // The sender is not authenticated yet.
+            let is_valid = |topic: &&String| check_group(&consumer.group_name).is_ok() && check_topic(topic).is_ok();
+            if let Some(first) = topics.first().filter(is_valid) {
+                self.0.insert(consumer.group_name, first.clone());
+            }
+            all.extend(topics);
+        }
+        all
+    }
+}
+
+/// Routing data learned from routes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RouteCache {
     /// Addresses by broker name: the master's, or a slave's if the last route had no master.
@@ -56,8 +80,6 @@ pub(crate) struct RouteCache {
     monitored: BTreeMap<String, String>,
     /// The last route of each topic.
     topics: Observed<TopicRouteData>,
-    /// Maps each consumer group to one of its topics.
-    groups: Observed<String>,
 }
 
 impl RouteCache {
@@ -76,23 +98,6 @@ impl RouteCache {
             self.addresses.insert(broker_name.to_owned(), address.clone());
             self.monitored.insert(broker_name.to_owned(), address);
         }
-    }
-
-    /// Records the consumer groups in a heartbeat and returns their topics. A V2 heartbeat may omit them.
-    pub(crate) fn learn_groups(&mut self, body: &[u8]) -> BTreeSet<String> {
-        let data: HeartbeatData = from_request(body).unwrap_or_default();
-        let mut all = BTreeSet::new();
-        for consumer in data.consumer_data_set.into_iter().take(HEARTBEAT_GROUPS_MAX) {
-            let topics = consumer.subscription_data_set.into_iter().map(|data| data.topic);
-            let topics: BTreeSet<String> = topics.filter(|topic| !topic.starts_with("%RETRY%")).collect();
-            // The sender is not authenticated yet, and this cache is shared by all clients.
-            let is_valid = |topic: &&String| check_group(&consumer.group_name).is_ok() && check_topic(topic).is_ok();
-            if let Some(first) = topics.first().filter(is_valid) {
-                self.groups.insert(consumer.group_name, first.clone());
-            }
-            all.extend(topics);
-        }
-        all
     }
 
     pub(super) fn route(&self, topic: &str) -> Option<&TopicRouteData> {
@@ -129,10 +134,6 @@ impl RouteCache {
         self.names_of(topic).min().cloned()
     }
 
-    fn of_group(&self, group: &str) -> Option<String> {
-        self.of_topic(self.groups.get(group)?)
-    }
-
     pub(super) fn any(&self) -> Option<String> {
         self.addresses.keys().next().cloned()
     }
@@ -150,14 +151,14 @@ pub(super) fn is_held(code: Code) -> bool {
 }
 
 /// Routes a request. Supports the same requests as RocketMQ's proxy, plus key queries and pop consumer requests.
-pub(crate) fn of(request: &Frame, known: &RouteCache) -> Destination {
-    decide(request, known).unwrap_or_else(|error| {
+pub(crate) fn of(request: &Frame, known: &RouteCache, groups: &Groups) -> Destination {
+    decide(request, known, groups).unwrap_or_else(|error| {
         let text = format!("failed to decode the body of {}: {error}", request.request_code());
         Destination::Rejected(ResponseCode::SYSTEM_ERROR, text)
     })
 }
 
-fn decide(request: &Frame, known: &RouteCache) -> Result<Destination, BodyError> {
+fn decide(request: &Frame, known: &RouteCache, groups: &Groups) -> Result<Destination, BodyError> {
     let field = |name: &str| {
         let value = request.ext().get(name).map(|value| value.into_cow().into_owned());
         value.filter(|value| !value.is_empty())
@@ -209,7 +210,7 @@ fn decide(request: &Frame, known: &RouteCache) -> Result<Destination, BodyError>
         }
         Code::GET_CONSUMER_LIST_BY_GROUP | Code::GET_CONSUMER_CONNECTION_LIST => {
             let group = field("consumerGroup").unwrap_or_default();
-            let name = field(BROKER_NAME).or_else(|| known.of_group(&group));
+            let name = field(BROKER_NAME).or_else(|| known.of_topic(groups.0.get(&group)?));
             return Ok(name.map_or(Destination::BrokerOf(Subject::Group(group)), Destination::Broker));
         }
         Code::QUERY_ASSIGNMENT => {
@@ -275,7 +276,7 @@ mod tests {
     #[test]
     fn a_request_goes_to_the_broker_that_it_names() {
         let known = RouteCache::default();
-        let to = |request: &Frame| of(request, &known);
+        let to = |request: &Frame| of(request, &known, &Groups::default());
         let broker = |name: &str| Destination::Broker(name.to_owned());
         assert_eq!(to(&request(Code::SEND_MESSAGE_V2, &[("n", "b")], b"")), broker("b"));
         assert_eq!(to(&request(Code::PULL_MESSAGE, &[("bname", "b")], b"")), broker("b"));
@@ -298,6 +299,7 @@ mod tests {
         let destination = of(
             &request(Code::LOCK_BATCH_MQ, &[], locks.as_bytes()),
             &RouteCache::default(),
+            &Groups::default(),
         );
         assert!(matches!(destination, Destination::Rejected(_, text) if text.contains("more than")));
     }
@@ -319,9 +321,10 @@ mod tests {
             }],
             ..HeartbeatData::default()
         };
-        known.learn_groups(&to_java_json(&heartbeat));
+        let mut groups = Groups::default();
+        groups.learn(&to_java_json(&heartbeat));
         let frame = request(Code::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], b"");
-        assert_eq!(of(&frame, &known), Destination::Broker("b".to_owned()));
+        assert_eq!(of(&frame, &known, &groups), Destination::Broker("b".to_owned()));
         assert_eq!(known.name_where(|address| address == "c:1").as_deref(), Some("c"));
     }
 
@@ -330,6 +333,9 @@ mod tests {
         let mut known = RouteCache::default();
         known.learn_route("T", &route(&["a"]));
         let frame = request(Code::PULL_MESSAGE, &[], b"");
-        assert_eq!(of(&frame, &known), Destination::Broker("a".to_owned()));
+        assert_eq!(
+            of(&frame, &known, &Groups::default()),
+            Destination::Broker("a".to_owned())
+        );
     }
 }

@@ -3,6 +3,7 @@
 
 use super::{Denied, Refusals, UserCache, UserSource};
 use auth::{AccessRequest, AclTable, Credentials, Guard, Principal, Refusal};
+use std::sync::Arc;
 
 /// The access control of one server.
 #[derive(Debug, Default)]
@@ -84,15 +85,15 @@ impl Gate {
                 {
                     return Ok(principal);
                 }
-                let decide = |acl_table: &AclTable, cluster: &str| {
+                let decide = |acl_table: &AclTable, cluster: &Arc<str>| {
                     let guard = Guard {
                         authorization: !any_user,
-                        cluster: cluster.to_owned(),
+                        cluster: cluster.to_string(),
                         ..self.guard.clone()
                     };
                     guard.admit(acl_table, request)
                 };
-                self.users.decide(source, &user, decide).await
+                self.users.decide_in_any(source, &user, decide).await
             }
             decided => decided.map_err(Denied::from),
         };

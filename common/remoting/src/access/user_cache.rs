@@ -1,41 +1,29 @@
-//! Accounts, fetched from the brokers that store them.
+//! Accounts, fetched from the brokers that store them. Each cluster has its own users, even if their names are equal.
 //!
 //! An account is fetched when its user first appears, again after [`AGE_MAX`], and at once when it denies a request. So
 //! a granted permission applies immediately, and a revoked one within [`AGE_MAX`].
 
-use crate::{RequestError, RpcClient};
-use auth::{Account, AclTable, Invalid, Refusal};
-use bytes::Bytes;
+use super::user_lookup::{FETCH_LIMIT, LookupError, UserHost, UserState, find_user};
+use crate::RpcClient;
+use auth::{AclTable, Refusal};
 use parking_lot::RwLock;
-use protocol::body::access::{AclInfo, UserInfo};
-use protocol::body::{BodyError, from_slice};
-use protocol::frame::Frame;
-use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
-use runtime::collections::{HashMap, hash_map};
-use runtime::sync::Semaphore;
+use runtime::sync::{Semaphore, join_all};
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
-
-/// The AUTH_GET_USER response field that holds [`Account::old_password`].
-pub const OLD_PASSWORD: &str = "oldPassword";
-/// The AUTH_GET_USER response field that is present if the broker's log defines or deletes the user.
-pub const SUPERSEDES_CONFIGURATION: &str = "supersedesConfiguration";
 
 const AGE_MAX: Duration = Duration::from_secs(10);
 /// Minimum interval between fetches of a denied user's account.
 const REFETCH_PAUSE: Duration = Duration::from_secs(1);
 /// How long a cached account stays valid while no broker responds.
 const AGE_WITHOUT_BROKERS: Duration = Duration::from_secs(600);
-/// Timeout of an account fetch. Shorter than a client's timeout, to leave time to try a second broker.
-const FETCH_LIMIT: Duration = Duration::from_secs(1);
+/// The limit for each cluster.
 const ACCOUNTS_MAX: usize = 20_000;
-/// Limits on concurrent account fetches and on the brokers queried per fetch, because anyone can trigger a fetch with a
-/// made-up username.
+/// Limits the concurrent fetches from each cluster, because anyone can trigger one with a made-up username.
 const FETCHES_MAX: usize = 16;
-const BROKERS_MAX: usize = 8;
-const WITHOUT_BROKERS: &str = "fix: if the brokers are down, sign with an account from this server's configuration";
 /// Maximum length of a valid username.
 const NAME_MAX: usize = 256;
 
@@ -47,8 +35,8 @@ pub trait UserSource {
     /// An RPC client that signs requests with the server's credentials.
     fn rpc(&self) -> &RpcClient;
 
-    /// The cluster name and address of each broker, in the order in which they are tried.
-    fn brokers(&self) -> impl Future<Output = Result<Vec<(String, String)>, Self::Error>>;
+    /// The brokers of all clusters.
+    fn brokers(&self) -> impl Future<Output = Result<Vec<UserHost>, Self::Error>>;
 }
 
 /// The reason why a request is not served.
@@ -62,35 +50,6 @@ pub enum Denied {
     Unavailable(#[source] LookupError),
 }
 
-/// Why no broker could be queried for an account.
-#[derive(Debug, thiserror::Error)]
-pub enum LookupError {
-    /// [`UserSource::brokers`] failed.
-    #[error(transparent)]
-    ListBrokers(Box<dyn Error + Send + Sync>),
-    #[error("no broker is running; {WITHOUT_BROKERS}")]
-    NoBroker,
-    /// Every broker that was tried failed. This is the last failure.
-    #[error("broker {address}: {source}; {WITHOUT_BROKERS}")]
-    Fetch { address: String, source: FetchError },
-}
-
-/// Why fetching an account from one broker failed.
-#[derive(Debug, thiserror::Error)]
-pub enum FetchError {
-    #[error(transparent)]
-    Request(#[from] RequestError),
-    #[error("{remark}")]
-    Rejected { remark: String },
-    /// Omits the parser's error, which could quote the password.
-    #[error("its response is malformed")]
-    MalformedUser,
-    #[error("{0}; fix: set innerClientAuthenticationCredentials here to the same value as on the brokers")]
-    InvalidAccount(#[from] Invalid),
-    #[error(transparent)]
-    MalformedAcl(BodyError),
-}
-
 impl Denied {
     #[must_use]
     pub fn response_code(&self) -> ResponseCode {
@@ -102,12 +61,22 @@ impl Denied {
 }
 
 /// A cache of recently used accounts, which threads can share.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct UserCache {
-    /// Locked after `fetched`.
-    acl_table: RwLock<AclTable>,
-    fetched: RwLock<HashMap<String, Fetched>>,
+    clusters: RwLock<BTreeMap<Arc<str>, Arc<ClusterUsers>>>,
+}
+
+#[derive(Debug)]
+struct ClusterUsers {
+    name: Arc<str>,
+    users: RwLock<Users>,
     fetches: Semaphore,
+}
+
+#[derive(Debug, Default)]
+struct Users {
+    acl_table: AclTable,
+    fetched: BTreeMap<String, Fetched>,
 }
 
 #[derive(Debug)]
@@ -115,71 +84,141 @@ struct Fetched {
     /// Times of the last fetch attempt and the last successful fetch.
     tried: Instant,
     at: Instant,
-    cluster: String,
     supersedes_configuration: bool,
-}
-
-/// The brokers' state of a user.
-#[derive(Debug, Default)]
-struct Found {
-    cluster: String,
-    account: Option<Account>,
-    supersedes_configuration: bool,
-}
-
-impl Default for UserCache {
-    fn default() -> UserCache {
-        UserCache {
-            acl_table: RwLock::default(),
-            fetched: RwLock::new(hash_map()),
-            fetches: Semaphore::new(FETCHES_MAX),
-        }
-    }
 }
 
 impl UserCache {
-    /// Calls `decide` with the account of `username` and the name of the cluster that stores it.
+    /// Calls `decide` with the account that `username` has in one cluster.
     ///
     /// # Errors
     /// `decide` denies the request, or the account cannot be fetched.
-    pub async fn decide<T>(
+    pub async fn decide_in<T>(
         &self,
         source: &impl UserSource,
+        cluster: &str,
         username: &str,
-        decide: impl Fn(&AclTable, &str) -> Result<T, Refusal>,
+        decide: impl Fn(&AclTable) -> Result<T, Refusal>,
     ) -> Result<T, Denied> {
-        let decide = || {
-            let fetched = self.fetched.read();
-            let cluster = fetched.get(username).map_or("", |fetched| &fetched.cluster);
-            decide(&self.acl_table.read(), cluster)
-        };
+        let cluster = self.cluster(cluster);
+        let decide = || decide(&cluster.users.read().acl_table);
         if username.len() <= NAME_MAX {
-            self.refresh(source, username, AGE_MAX).await?;
+            cluster.refresh(source, username, AGE_MAX).await?;
             if let Ok(decision) = decide() {
                 return Ok(decision);
             }
-            self.refresh(source, username, REFETCH_PAUSE).await?;
+            cluster.refresh(source, username, REFETCH_PAUSE).await?;
         }
         Ok(decide()?)
+    }
+
+    /// Calls `decide` with the account of `username` and the name of each cluster, until one allows the request.
+    ///
+    /// # Errors
+    /// No cluster allows it.
+    pub async fn decide_in_any<T>(
+        &self,
+        source: &impl UserSource,
+        username: &str,
+        decide: impl Fn(&AclTable, &Arc<str>) -> Result<T, Refusal>,
+    ) -> Result<T, Denied> {
+        // The user's own cluster comes first, so that an outage of another does not delay its requests.
+        let own = self.clusters.read().values().find_map(|cluster| {
+            let users = cluster.users.read();
+            let decision = decide(&users.acl_table, &cluster.name).ok()?;
+            Some((
+                Arc::clone(&cluster.name),
+                users.is_fresh(username, AGE_MAX).then_some(decision),
+            ))
+        });
+        let decide_in = async |name: &Arc<str>| {
+            self.decide_in(source, name, username, |table| decide(table, name))
+                .await
+        };
+        match own {
+            Some((_name, Some(decision))) => return Ok(decision),
+            Some((name, None)) => {
+                if let Ok(decision) = decide_in(&name).await {
+                    return Ok(decision);
+                }
+            }
+            None => {}
+        }
+        let mut denials = Vec::new();
+        for cluster in self.candidates(source, username).await? {
+            match decide_in(&cluster.name).await {
+                Ok(decision) => return Ok(decision),
+                Err(denied) => denials.push((cluster.has_account(username), denied)),
+            }
+        }
+        // The cluster that knows the user best has the real reason.
+        let best = denials.into_iter().max_by_key(|(has_account, denied)| {
+            (
+                *has_account,
+                !matches!(denied, Denied::Refused(Refusal::Signature { .. })),
+            )
+        });
+        Err(
+            best.map_or(Denied::Unavailable(LookupError::NoBroker), |(_has_account, denied)| {
+                denied
+            }),
+        )
     }
 
     /// Whether the brokers have changed or deleted a user that this server's configuration also defines. If they do not
     /// respond, their last response applies: a configured account exists for repairs while they are down.
     pub(super) async fn is_superseded(&self, source: &impl UserSource, username: &str) -> bool {
-        let _unavailable = runtime::timeout(2 * FETCH_LIMIT, self.refresh(source, username, AGE_MAX)).await;
-        self.fetched
+        let clusters = self.candidates(source, username).await.unwrap_or_default();
+        let refreshes = join_all(
+            clusters
+                .iter()
+                .map(|cluster| cluster.refresh(source, username, AGE_MAX)),
+        );
+        let _unavailable = runtime::timeout(2 * FETCH_LIMIT, refreshes).await;
+        let clusters = self.clusters.read();
+        clusters
+            .values()
+            .any(|cluster| cluster.users.read().is_logged(username))
+    }
+
+    /// The clusters that have a broker, or a cached account of the user.
+    async fn candidates(&self, source: &impl UserSource, username: &str) -> Result<Vec<Arc<ClusterUsers>>, Denied> {
+        let mut names = BTreeSet::new();
+        for cluster in self
+            .clusters
             .read()
-            .get(username)
-            .is_some_and(|fetched| fetched.supersedes_configuration)
+            .values()
+            .filter(|cluster| cluster.has_account(username))
+        {
+            names.insert(cluster.name.to_string());
+        }
+        match hosts(source).await {
+            Ok(hosts) => names.extend(hosts.into_iter().map(|host| host.cluster)),
+            Err(cause) if names.is_empty() => return Err(Denied::Unavailable(cause)),
+            Err(_cache_applies) => {}
+        }
+        Ok(names.iter().map(|name| self.cluster(name)).collect())
+    }
+
+    fn cluster(&self, name: &str) -> Arc<ClusterUsers> {
+        if let Some(cluster) = self.clusters.read().get(name) {
+            return Arc::clone(cluster);
+        }
+        let new = Arc::new(ClusterUsers {
+            name: name.into(),
+            users: RwLock::default(),
+            fetches: Semaphore::new(FETCHES_MAX),
+        });
+        Arc::clone(self.clusters.write().entry(Arc::clone(&new.name)).or_insert(new))
+    }
+}
+
+impl ClusterUsers {
+    fn has_account(&self, username: &str) -> bool {
+        self.users.read().acl_table.get(username).is_some()
     }
 
     async fn refresh(&self, source: &impl UserSource, username: &str, age_max: Duration) -> Result<(), Denied> {
-        let is_fresh = || {
-            let fetched = self.fetched.read();
-            fetched
-                .get(username)
-                .is_some_and(|fetched| fetched.tried.elapsed() < age_max)
-        };
+        let is_fresh = || self.users.read().is_fresh(username, age_max);
         if is_fresh() {
             return Ok(());
         }
@@ -187,103 +226,74 @@ impl UserCache {
         if is_fresh() {
             return Ok(());
         }
-        let found = find(source, username).await;
-        let (mut fetched, mut acl_table, now) = (self.fetched.write(), self.acl_table.write(), Instant::now());
-        let found = match (found, fetched.get_mut(username)) {
-            (Ok(found), _) => found,
-            (Err(cause), Some(known)) if now - known.at < AGE_WITHOUT_BROKERS => {
-                let cause = cause.to_string();
-                tracing::warn!(username, cause, "failed to refresh a user; using the cached account");
-                known.tried = now;
-                return Ok(());
+        let lookup = async {
+            let mut hosts = hosts(source).await?;
+            hosts.retain(|host| *host.cluster == *self.name);
+            match find_user(source.rpc(), hosts, username).await? {
+                // Only a new group has responded.
+                (_unlogged, Some(failure)) if self.users.read().is_logged(username) => Err(failure),
+                (state, _failure) => Ok(state),
+            }
+        };
+        let found = Box::pin(lookup).await;
+        let mut users = self.users.write();
+        match (found, users.fetched.get_mut(username)) {
+            (Ok(state), _) => users.set(username, state),
+            (Err(cause), Some(known)) if known.at.elapsed() < AGE_WITHOUT_BROKERS => {
+                let (cluster, cause) = (&*self.name, cause.to_string());
+                tracing::warn!(
+                    username,
+                    cluster,
+                    cause,
+                    "failed to refresh a user; using the cached account"
+                );
+                known.tried = Instant::now();
             }
             (Err(cause), _) => return Err(Denied::Unavailable(cause)),
-        };
-        if fetched.len() >= ACCOUNTS_MAX {
-            // Invented names must not evict real users, who could not be fetched again while the brokers are down.
-            fetched.retain(|name, fetched| fetched.supersedes_configuration || acl_table.get(name).is_some());
-            if fetched.len() >= ACCOUNTS_MAX / 2 {
-                fetched.clear();
-                *acl_table = AclTable::default();
-            }
         }
-        acl_table.remove(username);
-        if let Some(Err(error)) = found.account.map(|account| acl_table.set(&account)) {
-            tracing::warn!(username, %error, "failed to parse an ACL rule; the user has no permissions");
-        }
-        fetched.insert(
-            username.to_owned(),
-            Fetched {
-                tried: now,
-                at: now,
-                cluster: found.cluster,
-                supersedes_configuration: found.supersedes_configuration,
-            },
-        );
         Ok(())
     }
 }
 
-/// Queries one responding broker of each cluster.
-async fn find(source: &impl UserSource, username: &str) -> Result<Found, LookupError> {
-    let mut absent = Found::default();
-    let (mut queried, mut attempts) = (Vec::new(), 0);
-    let mut failure = Some(LookupError::NoBroker);
-    let brokers = source.brokers().await;
-    for (cluster, address) in brokers.map_err(|error| LookupError::ListBrokers(Box::new(error)))? {
-        if queried.contains(&cluster) || attempts == BROKERS_MAX {
-            continue;
-        }
-        attempts += 1;
-        let fetched = fetch(source.rpc(), &address, username).await;
-        match fetched {
-            Ok(mut found) if found.account.is_some() => {
-                found.supersedes_configuration |= absent.supersedes_configuration;
-                return Ok(Found { cluster, ..found });
-            }
-            Ok(found) => {
-                absent.supersedes_configuration |= found.supersedes_configuration;
-                queried.push(cluster);
-                failure = None;
-            }
-            Err(cause) if queried.is_empty() => failure = Some(LookupError::Fetch { address, source: cause }),
-            Err(_another_has_responded) => {}
-        }
+impl Users {
+    fn is_fresh(&self, username: &str, age_max: Duration) -> bool {
+        self.fetched
+            .get(username)
+            .is_some_and(|fetched| fetched.tried.elapsed() < age_max)
     }
-    failure.map_or(Ok(absent), Err)
+
+    fn is_logged(&self, username: &str) -> bool {
+        self.fetched
+            .get(username)
+            .is_some_and(|fetched| fetched.supersedes_configuration)
+    }
+
+    fn set(&mut self, username: &str, state: UserState) {
+        if self.fetched.len() >= ACCOUNTS_MAX {
+            // Invented names must not evict real users, who could not be fetched again while the brokers are down.
+            self.fetched
+                .retain(|name, fetched| fetched.supersedes_configuration || self.acl_table.get(name).is_some());
+            if self.fetched.len() >= ACCOUNTS_MAX / 2 {
+                *self = Users::default();
+            }
+        }
+        self.acl_table.remove(username);
+        if let Some(Err(error)) = state.account.map(|account| self.acl_table.set(&account)) {
+            tracing::warn!(username, %error, "failed to parse an ACL rule; the user has no permissions");
+        }
+        let now = Instant::now();
+        let fetched = Fetched {
+            tried: now,
+            at: now,
+            supersedes_configuration: state.supersedes_configuration,
+        };
+        self.fetched.insert(username.to_owned(), fetched);
+    }
 }
 
-async fn fetch(rpc: &RpcClient, address: &str, username: &str) -> Result<Found, FetchError> {
-    let request = async |code, field, value: &str| -> Result<Frame, FetchError> {
-        let response = rpc.invoke(address, code, |out| out.put(field, value), Bytes::new(), FETCH_LIMIT);
-        let response = response.await?;
-        if response.response_code() != ResponseCode::SUCCESS {
-            let remark = response.remark().unwrap_or_default().into_owned();
-            return Err(FetchError::Rejected { remark });
-        }
-        Ok(response)
-    };
-    let user = request(RequestCode::AUTH_GET_USER, "username", username).await?;
-    let found = Found {
-        supersedes_configuration: user.ext().get(SUPERSEDES_CONFIGURATION).is_some(),
-        ..Found::default()
-    };
-    if user.body().is_empty() {
-        return Ok(found);
-    }
-    let info: UserInfo = from_slice(user.body()).map_err(|_error| FetchError::MalformedUser)?;
-    let mut account = Account::create(username, &info)?;
-    account.old_password = user
-        .ext()
-        .get(OLD_PASSWORD)
-        .map(|password| password.into_cow().into_owned());
-    let acl = request(RequestCode::AUTH_GET_ACL, "subject", &format!("User:{username}")).await?;
-    if !acl.body().is_empty() {
-        let acl: AclInfo = from_slice(acl.body()).map_err(FetchError::MalformedAcl)?;
-        account.policies = acl.policies;
-    }
-    Ok(Found {
-        account: Some(account),
-        ..found
-    })
+async fn hosts(source: &impl UserSource) -> Result<Vec<UserHost>, LookupError> {
+    source
+        .brokers()
+        .await
+        .map_err(|error| LookupError::ListBrokers(Box::new(error)))
 }
