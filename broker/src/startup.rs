@@ -3,6 +3,7 @@
 pub mod broker;
 mod dledger;
 mod error;
+mod initial_user;
 mod own_name;
 mod plain_acl;
 pub mod program;

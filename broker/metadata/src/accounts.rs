@@ -135,6 +135,24 @@ impl Accounts {
         self.deleted.insert(username.to_owned());
     }
 
+    /// Replaces or removes an account of the configuration, until the next start or a record for that user.
+    pub fn replace_configured(&mut self, username: &str, account: Option<Arc<Account>>) {
+        assert!(!self.is_logged(username), "the log defines {username}");
+        self.accounts.remove(username);
+        let entry = account.map(|account| Entry {
+            account,
+            is_persisted: false,
+            last_removal: None,
+        });
+        self.accounts.extend(entry.map(|entry| (username.to_owned(), entry)));
+    }
+
+    /// Whether the log defines or deletes any user.
+    #[must_use]
+    pub fn has_logged_users(&self) -> bool {
+        !self.deleted.is_empty() || self.accounts.values().any(|entry| entry.is_persisted)
+    }
+
     /// Whether the log defines or deletes this user, so that no file may define it.
     #[must_use]
     pub fn is_logged(&self, username: &str) -> bool {

@@ -45,6 +45,7 @@ pub mod slave_offsets;
 pub mod stale_logs;
 mod state_files;
 pub mod stop;
+pub mod survey;
 pub mod table_files;
 pub mod tail_recovery;
 mod transfer_schedule;

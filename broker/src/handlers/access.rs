@@ -11,7 +11,7 @@ use crate::handlers::listing;
 use auth::{Account, Invalid};
 use metadata::error::Error;
 use metadata::meta::Meta;
-use protocol::body::access::{AclInfo, UserInfo};
+use protocol::body::access::{AclInfo, PolicyInfo, UserInfo};
 use protocol::body::lenient::from_request;
 use protocol::body::to_java_json;
 use protocol::header::access::{
@@ -27,11 +27,31 @@ use shard::response::{Outcome, Response};
 use std::rc::Rc;
 use std::sync::Arc;
 
+/// The fields with which `broker copy-metadata` creates a complete account. A proxy that fetched an incomplete one
+/// would deny the user's calls.
+#[derive(Default, serde::Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct AccountRest {
+    policies: Vec<PolicyInfo>,
+    old_password: Option<String>,
+}
+
 /// AUTH_CREATE_USER.
 pub(crate) async fn create_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRequest>) -> Outcome {
     let info: UserInfo = body(&call.request)?;
     let username = call.parameters.username.or_else(|| info.username.clone());
-    let account = Account::create(&username.unwrap_or_default(), &info).map_err(invalid)?;
+    let mut account = Account::create(&username.unwrap_or_default(), &info).map_err(invalid)?;
+    let rest: AccountRest = body(&call.request)?;
+    if !rest.policies.is_empty() {
+        account.set_requested_rules(&rest.policies).map_err(invalid)?;
+    }
+    if let Some(old) = rest.old_password {
+        let previous = UserInfo {
+            password: Some(old),
+            ..info
+        };
+        account.old_password = Some(Account::create(&account.username, &previous).map_err(invalid)?.password);
+    }
     require_super_user(&core, &call.request, &account)?;
     safeguards::check_password(&account.password)?;
     let existing = control.accounts.borrow().get(&account.username).cloned();

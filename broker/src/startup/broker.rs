@@ -270,6 +270,7 @@ impl Broker {
             // Retention and delivery read the tables as soon as the cores continue, so all must have applied them.
             core.call_all(|_core| std::future::ready(())).await;
             runtime::spawn(remoting::tls::watch(self.settings.config.tls()));
+            super::initial_user::adopt(control).await;
             plain_acl::start(control).await?;
         }
         // In every mailbox, the updates of the control tables precede this point.

@@ -6,6 +6,7 @@
 mod plan;
 mod revoked;
 mod tables;
+mod users;
 
 use super::context::{Context, request_all};
 use super::error::Error;
@@ -179,10 +180,12 @@ impl Masters {
         let is_target = |master: &&Master| targets.iter().any(|target| target.broker_name == master.name);
         // Keys move only if producers already use the topic.
         let may_move = |topic: &str| options.move_ordered_keys || self.hosts(topic).next().is_none();
-        let targets = self.0.iter().filter(is_target);
-        let plans: Vec<(&Master, Plan<'_>)> = targets
-            .map(|target| (target, Plan::new(wanted, &target.tables, may_move)))
-            .collect();
+        let mut plans = Vec::new();
+        for target in self.0.iter().filter(is_target) {
+            let mut plan = Plan::new(wanted, &target.tables, may_move);
+            plan.supersede(users::superseded(context, &self.0, target).await?);
+            plans.push((target, plan));
+        }
         if !options.dry_run {
             for (target, plan) in &plans {
                 let applied = self.apply(context, &target.address, plan).await;
@@ -222,13 +225,21 @@ impl Masters {
         // Each ACL follows its user at once: after an interruption, a user without one looks like a revocation.
         let mut acls: BTreeMap<_, _> = plan.acls.iter().copied().collect();
         for (name, user) in &plan.users {
-            admin.create_user(broker, user).await?;
-            if let Some(acl) = acls.remove(format!("User:{name}").as_str()) {
+            let acl = acls.remove(format!("User:{name}").as_str());
+            users::create(context, &self.0, broker, (name, user), acl).await?;
+            if let Some(acl) = acl {
                 admin.set_acl(broker, acl).await?;
             }
         }
         for acl in acls.into_values() {
             admin.set_acl(broker, acl).await?;
+        }
+        // After the other users, because the last super user cannot be deleted.
+        for (name, user) in &plan.superseded {
+            match user {
+                Some(user) => admin.update_user(broker, user).await?,
+                None => admin.delete_user(broker, name).await?,
+            }
         }
         for chunk in plan.groups.chunks(CHUNK) {
             let mut groups: Vec<_> = chunk.iter().map(|(_name, group)| (*group).clone()).collect();

@@ -23,6 +23,8 @@ pub(super) struct Plan<'a> {
     pub(super) quotas: Missing<'a, Quota>,
     pub(super) topics: Missing<'a, TopicConfig>,
     pub(super) modes: Missing<'a, SetMessageRequestModeRequestBody>,
+    /// The users of the broker's configuration that the cluster has changed, or deleted if `None`.
+    pub(super) superseded: Vec<(String, Option<UserInfo>)>,
     /// Ordered topics whose keys must not move.
     pub(super) ordered: Vec<&'a str>,
     static_topics: Vec<&'a str>,
@@ -55,12 +57,21 @@ impl<'a> Plan<'a> {
             quotas: missing("quota", &wanted.quotas, &present.quotas, &mut different),
             topics,
             modes,
+            superseded: Vec::new(),
             ordered,
             static_topics,
             different,
             revoked: wanted.revoked.iter().map(String::as_str).collect(),
             ambiguous: wanted.ambiguous.iter().map(String::as_str).collect(),
         }
+    }
+
+    pub(super) fn supersede(&mut self, users: Vec<(String, Option<UserInfo>)>) {
+        for (name, _user) in &users {
+            self.different
+                .retain(|entry| !entry.starts_with(&format!("user {name} (")));
+        }
+        self.superseded = users;
     }
 
     pub(super) fn report(&self) -> Report<'_> {
@@ -78,6 +89,7 @@ impl<'a> Plan<'a> {
                 ("requestModes", names(&self.modes)),
             ]),
             different: self.different.iter().map(String::as_str).collect(),
+            superseded: self.superseded.iter().map(|(name, _user)| name.as_str()).collect(),
             ambiguous: &self.ambiguous,
             skipped_ordered: &self.ordered,
             skipped_static: &self.static_topics,
@@ -121,6 +133,7 @@ fn different_fields<T: Serialize>(one: &T, other: &T) -> String {
 pub(super) struct Report<'a> {
     created: BTreeMap<&'static str, Vec<&'a str>>,
     different: Vec<&'a str>,
+    superseded: Vec<&'a str>,
     ambiguous: &'a [&'a str],
     skipped_ordered: &'a [&'a str],
     skipped_static: &'a [&'a str],
@@ -134,6 +147,10 @@ impl Report<'_> {
         writeln!(out, "{broker_name}: {verb} {count} entries")?;
         let notes = [
             ("kept, although they differ from the source", &self.different[..]),
+            (
+                "initial users that are changed or deleted as in the cluster",
+                &self.superseded[..],
+            ),
             ("sources differ, and the first broker name applies", self.ambiguous),
             ("skipped ordered topics", self.skipped_ordered),
             ("skipped static topics (use remappingStaticTopic)", self.skipped_static),

@@ -4,10 +4,6 @@ use super::Master;
 use super::tables::Tables;
 use crate::context::Context;
 use crate::error::Error;
-use bytes::Bytes;
-use protocol::header::access::UserRequest;
-use protocol::request_code::RequestCode;
-use remoting::access::SUPERSEDES_CONFIGURATION;
 
 /// Removes the entries that `master` has revoked from `wanted`, and lists them in [`Tables::revoked`].
 pub(super) async fn exclude(context: &Context, master: &Master, wanted: &mut Tables) -> Result<(), Error> {
@@ -19,22 +15,14 @@ pub(super) async fn exclude(context: &Context, master: &Master, wanted: &mut Tab
             if is_revoked && wanted.acls.remove(&subject).is_some() {
                 wanted.revoked.push(format!("ACL {subject} ({})", master.name));
             }
-        } else if is_deleted(context, &master.address, &name).await? {
+        } else if super::users::state(context, master, &name)
+            .await?
+            .supersedes_configuration
+        {
             wanted.users.remove(&name);
             wanted.acls.remove(&subject);
             wanted.revoked.push(format!("user {name} ({})", master.name));
         }
     }
     Ok(())
-}
-
-async fn is_deleted(context: &Context, broker: &str, name: &str) -> Result<bool, Error> {
-    let header = UserRequest {
-        username: Some(name.to_owned()),
-    };
-    let response = context
-        .client
-        .invoke(broker, RequestCode::AUTH_GET_USER, &header, Bytes::new())
-        .await?;
-    Ok(response.body().is_empty() && response.ext().get(SUPERSEDES_CONFIGURATION).is_some())
 }

@@ -1,0 +1,53 @@
+//! Lists the registered brokers, for a broker that may not have registered yet.
+
+use bytes::Bytes;
+use config::settings::Settings;
+use protocol::body::from_slice;
+use protocol::body::route::ClusterInfo;
+use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
+use remoting::{Connections, Limits, NoRequests, RpcClient};
+use runtime::sync::join_all;
+use std::rc::Rc;
+use std::time::Duration;
+
+const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Connections for a few requests, which close when this is dropped.
+#[derive(Debug)]
+pub struct Survey {
+    pub rpc: RpcClient,
+    name_servers: Vec<String>,
+}
+
+impl Survey {
+    #[must_use]
+    pub fn new(settings: &Settings) -> Survey {
+        let connections = Connections::new(Limits::default()).signing(settings.credentials.clone());
+        Survey {
+            rpc: RpcClient::new(connections, Rc::new(NoRequests)),
+            name_servers: settings.config.name_servers(),
+        }
+    }
+
+    /// Returns the brokers of each name server that responds.
+    #[runtime::boxed(?Send)]
+    pub async fn registered(&self) -> Vec<ClusterInfo> {
+        let query = async |address: &String| {
+            let code = RequestCode::GET_BROKER_CLUSTER_INFO;
+            let response = self
+                .rpc
+                .invoke(address, code, |_no_fields| {}, Bytes::new(), NAME_SERVER_TIMEOUT)
+                .await;
+            let response = response
+                .ok()
+                .filter(|response| response.response_code() == ResponseCode::SUCCESS)?;
+            from_slice(response.body()).ok()
+        };
+        join_all(self.name_servers.iter().map(query))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+}
