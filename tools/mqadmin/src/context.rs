@@ -38,7 +38,7 @@ pub(super) enum Target {
     Broker(String),
     /// The brokers of this cluster.
     Cluster(String),
-    /// The brokers of every cluster.
+    /// The brokers of every cluster in which the user has an account.
     AllClusters,
 }
 

@@ -34,6 +34,7 @@ mod error;
 mod export;
 mod files;
 mod flagged;
+mod foreign_clusters;
 mod format;
 mod gaps;
 mod group;

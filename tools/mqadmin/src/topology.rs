@@ -168,7 +168,11 @@ impl Context {
             Target::Cluster(cluster) => Some(cluster.as_str()),
             Target::AllClusters => None,
         };
-        let targets = Topology::read(self).await?.of_cluster(self, cluster)?;
+        let mut topology = Topology::read(self).await?;
+        if cluster.is_none() {
+            crate::foreign_clusters::remove(&self.client, &mut topology.info).await;
+        }
+        let targets = topology.of_cluster(self, cluster)?;
         if targets.is_empty() {
             return Err(Error::other(
                 "no broker is registered",

@@ -151,9 +151,11 @@ pub(super) async fn servers(client: &Client) -> Snapshot {
     let responses = request_all(name_servers.to_vec(), |server| {
         let (admin, client) = (admin.clone(), client.clone());
         async move {
-            let info = admin.cluster_info_of(&server).await?;
+            let mut info = admin.cluster_info_of(&server).await?;
+            let foreign = crate::foreign_clusters::remove(&client, &mut info).await;
             let expected = async {
-                let expected = admin.expected_brokers(&server).await?;
+                let mut expected = admin.expected_brokers(&server).await?;
+                expected.groups.retain(|name, _members| !foreign.contains(name));
                 Ok::<_, client::Error>((expected, wiped_groups(&client, &server).await?))
             };
             Ok((info, expected.await.map_err(Error::from)))
