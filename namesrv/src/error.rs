@@ -9,6 +9,7 @@ use protocol::header::HeaderError;
 use protocol::response_code::ResponseCode;
 use remoting::UpdateError;
 use remoting::config_table::ConfigError;
+use runtime::mounts::Unmounted;
 use std::io;
 use std::net::SocketAddr;
 
@@ -21,6 +22,8 @@ pub enum Error {
     /// A required path is empty.
     #[error("{key} is empty; fix: set it to a path, or remove the line")]
     NoPath { key: &'static str },
+    #[error("{key} is not on its disk: {source}; fix: {}", Unmounted::FIX)]
+    Unmounted { key: &'static str, source: Unmounted },
     /// A file that cannot be read or written.
     #[error("{what} {path}: {error}")]
     File {
@@ -48,7 +51,10 @@ pub enum Error {
     )]
     NoAccount,
     /// The port is in use, or the address is not local.
-    #[error("failed to listen on {address}: {error}; is another name server running? set listenPort to a free port")]
+    #[error("failed to listen on {address}: {error}; {}", match error.kind() {
+        io::ErrorKind::AddrNotAvailable => "fix: wait for the network, or set bindAddress to a local address",
+        _ => "is another name server running? set listenPort to a free port",
+    })]
     Listen { address: SocketAddr, error: io::Error },
     /// The controller's peer list is invalid.
     #[error(transparent)]

@@ -9,6 +9,7 @@ mod access;
 pub mod config;
 mod controller_startup;
 mod deleted_topics;
+mod directories;
 mod dispatch;
 mod error;
 mod expected_brokers;

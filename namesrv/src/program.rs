@@ -12,6 +12,8 @@ use remoting::config_file::OVERRIDES_FILE;
 use remoting::config_table::{ConfigTable, Origin, Settings};
 use remoting::environment;
 use remoting::published::Published;
+use runtime::mounts::{self, Unmounted};
+use runtime::output::Priority;
 use runtime::probe::{IoPath, Refusal};
 use runtime::sync::{Either, race};
 use std::ffi::OsString;
@@ -116,6 +118,13 @@ pub fn run(program: Program, arguments: impl IntoIterator<Item = OsString>, star
             return code;
         }
     };
+    if let Some(Err(unmounted)) = arguments.config_file.as_deref().map(mounts::check) {
+        program.print_error(&format!(
+            "failed to read the configuration file: {unmounted}; fix: {}",
+            Unmounted::FIX
+        ));
+        return ExitCode::from(CANNOT_START);
+    }
     let settings = match settings(program, &arguments) {
         Ok(settings) => settings,
         Err(problems) => {
@@ -140,7 +149,7 @@ pub fn run(program: Program, arguments: impl IntoIterator<Item = OsString>, star
 fn settings(program: Program, arguments: &Arguments) -> Result<Settings, Vec<String>> {
     let mut settings = program.table().defaults();
     for word in &arguments.ignored {
-        program.print_error(&environment::ignored_argument_notice(word));
+        program.print_warning(&environment::ignored_argument_notice(word));
     }
     environment::apply_properties(&mut settings).map_err(|error| vec![error.to_string()])?;
     if let Some(file) = &arguments.config_file {
@@ -149,7 +158,7 @@ fn settings(program: Program, arguments: &Arguments) -> Result<Settings, Vec<Str
         let notices = settings
             .read_file(&shown, contents)
             .map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>())?;
-        notices.iter().for_each(|notice| program.print_error(&notice.text));
+        notices.iter().for_each(|notice| program.print_warning(&notice.text));
     }
     if program == Program::Controller || settings.bool("enableControllerInNamesrv") {
         crate::jraft::derive_peers(&mut settings).map_err(|error| vec![error.to_string()])?;
@@ -158,7 +167,7 @@ fn settings(program: Program, arguments: &Arguments) -> Result<Settings, Vec<Str
     let warnings = located
         .unwrap_or_else(|error| Err(error.into()))
         .map_err(|error| vec![error.to_string()])?;
-    warnings.iter().for_each(|warning| program.print_error(warning));
+    warnings.iter().for_each(|warning| program.print_warning(warning));
     Ok(settings)
 }
 
@@ -272,6 +281,7 @@ enum Server {
 impl Server {
     async fn start(program: Program, settings: Settings, config_file: Option<PathBuf>) -> Result<Server, Error> {
         let variable = environment::variable;
+        crate::directories::claim(&settings, program == Program::NameServer)?;
         if program == Program::NameServer {
             return NameServer::start(settings, config_file, variable)
                 .await
@@ -310,6 +320,10 @@ fn print(text: &str) {
 }
 
 impl Program {
+    fn print_warning(self, text: &str) {
+        runtime::output::log(Priority::Warning, &format!("{}: {text}\n", self.table().program));
+    }
+
     fn print_error(self, text: &str) {
         runtime::output::print_error(&format!("{}: {text}\n", self.table().program));
     }

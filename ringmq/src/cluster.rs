@@ -122,6 +122,7 @@ pub(crate) fn prepare(layout: Layout, placement: &Placement) -> Result<Vec<Plann
 }
 
 fn write_configurations(planned: &[Planned], placement: &Placement) -> Result<(), Failure> {
+    existing::check_not_moved(&placement.data, planned)?;
     existing::check_added_ports(&placement.data, planned)?;
     let is_open = |text: String| !text.contains("authenticationEnabled=true") && !text.contains("aclEnable=true");
     let mut files = planned.iter().map(Planned::configuration_file);

@@ -8,6 +8,7 @@ use crate::services::{Cluster, Service};
 use crate::up::Options;
 use broker::startup::start::print_error;
 use remoting::{properties_file, text_file};
+use runtime::machine::is_same_file;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -92,6 +93,35 @@ pub(crate) fn check_broker_store(data: &Path) -> Result<(), String> {
         return Err(problem);
     }
     print_error(&format!("ringmq: {problem}\n"));
+    Ok(())
+}
+
+/// The files have absolute paths. After a move the services would start empty, and after a copy on the original's data.
+///
+/// # Errors
+/// A file cannot be read, or names the folder of its service in another data directory.
+pub(crate) fn check_not_moved(data: &Path, planned: &[Planned]) -> Result<(), String> {
+    for service in planned {
+        let (file, folder) = (service.configuration_file(), &service.folder);
+        let values = read_values(&file)?;
+        for key in ["storePathRootDir", "controllerStorePath", "kvConfigPath"] {
+            let Some(path) = values.get(key).map(Path::new) else {
+                continue;
+            };
+            let Some((former, name)) = path.parent().zip(path.file_name()) else {
+                continue;
+            };
+            if former.ends_with(&service.name) && folder.join(name).exists() && !is_same_file(path, &folder.join(name))
+            {
+                let (old, new) = (former.parent().unwrap_or(former).display(), data.display());
+                return Err(format!(
+                    "{new} was moved or copied: {} has {key}={}; fix: replace {old} with {new} in {new}/*/*.conf, or move it back",
+                    file.display(),
+                    path.display()
+                ));
+            }
+        }
+    }
     Ok(())
 }
 

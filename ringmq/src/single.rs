@@ -47,6 +47,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let written = layout::write_once(&options.data.join(BROKER_FILE), BROKER_FILE_HEAD, true);
     let mut config = broker_config(options, accounts.as_ref())?;
     written?;
+    start::pin(&options.data).map_err(|error| error.to_string())?;
     if let Some((host, port)) = &options.advertise {
         config
             .advertise(host, port.unwrap_or(options.port), Origin::Argument("--advertise"))
@@ -145,7 +146,7 @@ fn broker_config(options: &Options, accounts: Option<&Accounts>) -> Result<Broke
         Ok((config, _findings)) => Ok(config),
         Err(findings) => Err(Failure {
             text: program::format_errors("ringmq", &findings),
-            code: BAD_CONFIGURATION,
+            code: program::exit_code(&findings),
         }),
     }
 }

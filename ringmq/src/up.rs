@@ -2,6 +2,7 @@
 
 use crate::layout::{self, Layout, Placement};
 use crate::{Failure, cluster, deploy, existing, single};
+use runtime::mounts::{self, Unmounted};
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU16;
 use std::path::PathBuf;
@@ -106,6 +107,11 @@ fn advertised(text: &str) -> Result<(String, Option<u16>), String> {
 /// # Errors
 /// The configuration is invalid, or a service failed to start.
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
+    let first_broker = options
+        .data
+        .join(if options.layout.is_some() { "broker-a" } else { "broker" });
+    mounts::check(&first_broker)
+        .map_err(|unmounted| format!("--data is not on its disk: {unmounted}; fix: {}", Unmounted::FIX))?;
     existing::check_broker_store(&options.data)?;
     let Some(layout) = options.layout else {
         return single::run(options);

@@ -32,6 +32,8 @@ pub struct Finding {
     pub text: String,
     /// Whether `--check` treats this warning as an error.
     fails_check: bool,
+    /// Whether the cause can end by itself, as an address or a mount that is late at boot.
+    pub is_temporary: bool,
 }
 
 impl Finding {
@@ -42,6 +44,7 @@ impl Finding {
             severity,
             text: one_line(&text.to_string()),
             fails_check: false,
+            is_temporary: false,
         }
     }
 
@@ -54,6 +57,14 @@ impl Finding {
     pub(crate) fn failing_check(self) -> Finding {
         Finding {
             fails_check: true,
+            ..self
+        }
+    }
+
+    #[must_use]
+    pub fn temporary(self) -> Finding {
+        Finding {
+            is_temporary: true,
             ..self
         }
     }

@@ -132,6 +132,18 @@ fn finding_of(notice: Notice) -> Finding {
 
 /// Fills in derived values and applies the rules that span several keys.
 fn finish(mut settings: Settings, findings: &mut Vec<Finding>) -> Option<BrokerConfig> {
+    // No client could connect to another address of the host.
+    let bound = settings.text("bindAddress").parse::<std::net::IpAddr>().ok();
+    if let Some(bound) =
+        bound.filter(|bound| !bound.is_unspecified() && *settings.origin("brokerIP1") == Origin::Default)
+    {
+        findings.extend(
+            settings
+                .set("brokerIP1", &bound.to_string(), Origin::Default)
+                .err()
+                .map(stop),
+        );
+    }
     if settings.text("brokerIP2").is_empty() {
         let address = settings.text("brokerIP1").to_owned();
         findings.extend(settings.set("brokerIP2", &address, Origin::Default).err().map(stop));

@@ -20,8 +20,13 @@ const FREE_SEGMENTS: u64 = 2;
 
 /// Inspects the host and returns the findings. Waits up to `port_wait` for ports in use to become free.
 pub async fn check(config: &BrokerConfig, port_wait: Duration) -> Vec<Finding> {
+    let mut found = boot::check(config);
+    // Other findings would describe the wrong disk or address.
+    if found.iter().any(|finding| finding.severity == Severity::Stop) {
+        return found;
+    }
     let facts = inspect(config, port_wait).await;
-    let mut found = evaluate(config, &facts);
+    found.extend(evaluate(config, &facts));
     found.extend(names::other_names(config).await);
     found.extend(unused_storage::check(config, &facts).await);
     found
@@ -83,7 +88,7 @@ pub async fn inspect(config: &BrokerConfig, port_wait: Duration) -> Facts {
 async fn probe_ports(config: &BrokerConfig, port_wait: Duration) -> Vec<(&'static str, u16, io::Result<()>)> {
     let bind: IpAddr = config.bind_address.parse().unwrap_or(IpAddr::from([0, 0, 0, 0]));
     let mut ports = vec![("listenPort", config.listen_port), ("listenPort", config.vip_port())];
-    if config.broker_role != BrokerRole::Slave {
+    if config.broker_role != BrokerRole::Slave || config.enable_controller_mode {
         ports.push(("haListenPort", config.ha_listen_port));
     }
     let deadline = runtime::Instant::now() + port_wait;
@@ -176,7 +181,8 @@ fn check_ports(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>) {
                 "bindAddress",
                 "is not an address of this host",
                 "use a local address, or 0.0.0.0 for all interfaces",
-            ),
+            )
+            .temporary(),
             _ => about(
                 config,
                 Severity::Stop,
@@ -202,13 +208,14 @@ fn check_directory(config: &BrokerConfig, key: &str, path: &Path, state: &Direct
         }
         DirectoryState::Refused(at, error) => {
             let what = format!("cannot be used: failed to create files in {}: {error}", at.display());
-            let fix = match error.kind() {
-                io::ErrorKind::ReadOnlyFilesystem => {
-                    "mount it writable (mount -o remount,rw), or use another directory"
-                }
-                _ => "make this user the owner of the directory (chown), or use another directory",
-            };
-            found.push(stop(what, fix));
+            let is_home = ["/home", "/root", "/run/user"].iter().any(|home| at == Path::new(home));
+            let is_missing = std::path::absolute(path).is_ok_and(|path| path != *at);
+            found.push(match error.kind() {
+                _ if is_home => stop(what, "use another directory, or set ProtectHome=no if a systemd unit hides this one"),
+                io::ErrorKind::ReadOnlyFilesystem => stop(what, "mount it writable (mount -o remount,rw), add it to ReadWritePaths in a systemd unit, or use another directory"),
+                _ if is_missing => stop(what, "mount its disk, or create the directory with this user as its owner").temporary(),
+                _ => stop(what, "mount its disk if it has one, make this user the owner of the directory (chown), or use another directory"),
+            });
         }
         // A missing mount looks like a directory that has not been created yet, and the data would go to the wrong
         // disk.
@@ -307,7 +314,9 @@ fn check_address(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>)
         Advertised::Own(address, _) if address.is_loopback() => {
             warn("is a loopback address: only clients on this host can connect".to_owned());
         }
-        Advertised::Own(_, Some(interface)) if is_bridge(interface) => {
+        Advertised::Own(_, Some(interface))
+            if machine::is_container_bridge(interface) || interface.starts_with("veth") =>
+        {
             warn(format!(
                 "is the address of {interface}, a local container bridge: other hosts cannot reach it"
             ));
@@ -319,14 +328,7 @@ fn check_address(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>)
     }
 }
 
-fn is_bridge(interface: &str) -> bool {
-    [
-        "docker", "br-", "cni", "podman", "virbr", "lxcbr", "lxdbr", "veth", "flannel",
-    ]
-    .iter()
-    .any(|kind| interface.starts_with(kind))
-}
-
+mod boot;
 mod conflicts;
 mod environment;
 mod names;

@@ -2,12 +2,14 @@
 //!
 //! The options are those of RocketMQ's mqbroker, plus `--check` and `--config-reference`. Exit codes: 0 after a
 //! shutdown and for options that only print; 2 for invalid arguments; 253 for an unusable configuration or machine; 255
-//! if startup fails later. RocketMQ uses -3 and -1, which shells show as 253 and 255. All programs use these codes.
+//! for a missing address or mount, and if startup fails later.
+//! RocketMQ uses -3 and -1, which shells show as 253 and 255. All programs use these codes.
 
 use clap::{CommandFactory as _, Parser};
 use config::resources::{Host, ResourcePlan, StoreShape};
 use config::{BrokerConfig, Finding, Machine, Severity, Sources, access, plain_acl, preflight};
 use remoting::environment;
+use runtime::mounts::{self, Unmounted};
 use runtime::probe::{IoPath, Refusal};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -180,7 +182,7 @@ pub fn task(arguments: impl IntoIterator<Item = OsString>, machine: &Machine, st
             Ok(proxy) => Task::Start(Box::new(config), findings, proxy.map(Box::new)),
             Err(problem) => proxy_failure(problem),
         },
-        Err(findings) => Ending::error(BAD_CONFIGURATION, format_errors("mqbroker", &findings)),
+        Err(findings) => Ending::error(exit_code(&findings), format_errors("mqbroker", &findings)),
     }
 }
 
@@ -292,11 +294,28 @@ pub fn configure(
 }
 
 fn unreadable(path: &Path, error: &std::io::Error) -> Finding {
+    if let Err(unmounted) = mounts::check(path) {
+        let text = format!(
+            "failed to read {}: {unmounted}; fix: {}",
+            path.display(),
+            Unmounted::FIX
+        );
+        return Finding::new(Severity::Stop, text).temporary();
+    }
     let text = format!(
         "failed to read {}: {error}; fix: pass the path of a properties file to -c",
         path.display()
     );
     Finding::new(Severity::Stop, text)
+}
+
+/// The exit code of a start that these findings prevent. Service managers retry only after [`START_FAILED`].
+#[must_use]
+pub fn exit_code(findings: &[Finding]) -> u8 {
+    match findings.iter().any(|finding| finding.is_temporary) {
+        true => START_FAILED,
+        false => BAD_CONFIGURATION,
+    }
 }
 
 /// Formats the fatal diagnostics, one per line.

@@ -68,6 +68,7 @@ fn serve(
     http: Http,
 ) -> Result<(), Box<dyn Error>> {
     program::log(findings);
+    pin(&config.store_path_root_dir)?;
     activate_overrides(&config)?;
     let boot_line = program::boot_line(&config);
     let proxy_line = if proxy.is_some() {
@@ -114,6 +115,18 @@ fn serve(
         tracing::warn!("the embedded controller did not shut down cleanly");
     }
     Ok(ended?)
+}
+
+/// [Pins](runtime::pinned) a directory now, because a broker uses its root before it locks it, and the others at their lock.
+///
+/// # Errors
+/// The directory cannot be created or opened.
+pub fn pin(directory: &Path) -> Result<(), StartError> {
+    runtime::pinned::pin_all_locked();
+    runtime::pinned::pin(directory).map_err(|source| StartError::StoreDirectory {
+        path: directory.to_owned(),
+        source,
+    })
 }
 
 fn activate_overrides(config: &BrokerConfig) -> io::Result<()> {

@@ -1,8 +1,11 @@
 //! The process-wide setup that every server shares: its log on standard error and in files, and its signal handlers.
 
+use runtime::output::Priority;
 use std::io::{self, Write};
 use std::path::PathBuf;
+use tracing::{Level, Metadata};
 use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::prelude::*;
 
 /// Installs the signal handlers: SIGTERM and SIGINT stop the process in any phase, and SIGHUP is ignored.
@@ -20,7 +23,7 @@ pub fn log_to_standard_error() {
         // why Raft stopped.
         .with_target("openraft", LevelFilter::OFF);
     let lines = tracing_subscriber::fmt::layer()
-        .with_writer(|| OneLine(runtime::output::LogWriter))
+        .with_writer(StandardError(Priority::Info))
         .with_ansi(false);
     tracing_subscriber::registry().with(lines.with_filter(wanted)).init();
     if let Err(error) = runtime::output::start() {
@@ -35,19 +38,41 @@ pub fn log_to_files(paths: impl IntoIterator<Item = PathBuf>) {
     }
 }
 
-/// Escapes the line breaks within an event, so that a name from a client cannot forge another event.
-struct OneLine<W>(W);
+/// Each write is one event.
+#[derive(Clone, Copy)]
+struct StandardError(Priority);
 
-impl<W: Write> Write for OneLine<W> {
+impl MakeWriter<'_> for StandardError {
+    type Writer = StandardError;
+
+    fn make_writer(&self) -> StandardError {
+        *self
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> StandardError {
+        StandardError(match *event.level() {
+            Level::ERROR => Priority::Error,
+            Level::WARN => Priority::Warning,
+            _ => Priority::Info,
+        })
+    }
+}
+
+impl Write for StandardError {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        let text = String::from_utf8_lossy(event);
-        let line = text.trim_end_matches('\n').replace('\n', "\\n").replace('\r', "\\r") + "\n";
-        self.0.write_all(line.as_bytes()).map(|()| event.len())
+        runtime::output::log(self.0, &one_line(event));
+        Ok(event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
+        Ok(())
     }
+}
+
+/// Escapes the line breaks within an event, so that a name from a client cannot forge another event.
+fn one_line(event: &[u8]) -> String {
+    let text = String::from_utf8_lossy(event);
+    text.trim_end_matches('\n').replace('\n', "\\n").replace('\r', "\\r") + "\n"
 }
 
 #[cfg(test)]
@@ -56,8 +81,9 @@ mod tests {
 
     #[test]
     fn an_event_is_one_line() {
-        let mut log = OneLine(Vec::new());
-        log.write_all(b"WARN client=a\r\nERROR forged\n").unwrap();
-        assert_eq!(log.0, b"WARN client=a\\r\\nERROR forged\n");
+        assert_eq!(
+            one_line(b"WARN client=a\r\nERROR forged\n"),
+            "WARN client=a\\r\\nERROR forged\n"
+        );
     }
 }

@@ -11,6 +11,7 @@ use crate::flusher::WriteMode;
 use crate::kernel::{Fallback, is_unavailable};
 use crate::log_io::LogWrites;
 use crate::open_file::OpenFile;
+use crate::pinned::resolve;
 use crate::ring::Ring;
 #[cfg(feature = "sim")]
 use crate::sim::file as sim;
@@ -67,7 +68,7 @@ pub async fn direct_refusal(directory: &Path) -> io::Result<Option<DirectRefusal
     }
     let directory = directory.to_owned();
     blocking(move || {
-        let probe_file = directory.join(format!("direct-writes.{}", std::process::id()));
+        let probe_file = resolve(&directory)?.join(format!("direct-writes.{}", std::process::id()));
         std::fs::File::create(&probe_file)?;
         let probed = try_open(&probe_file);
         std::fs::remove_file(&probe_file)?;
@@ -165,7 +166,7 @@ impl DirectFile {
             () if is_simulated() => Inner::Simulated(sim::SimFile::open(path, crate::OpenOptions::existing()).await?),
             () => {
                 let wanted = path.to_owned();
-                let opened = blocking(move || try_open(&wanted)).await?;
+                let opened = blocking(move || try_open(&resolve(&wanted)?)).await?;
                 let file = opened.map_err(|cause| {
                     let refusal = cause.refusal(crate::file::parent(path).to_owned());
                     io::Error::new(io::ErrorKind::Unsupported, refusal.to_string())

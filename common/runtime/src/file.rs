@@ -9,6 +9,7 @@
 //! Reads try the page cache inline, and use io_uring or the pool only if they would wait for the disk. Syncs always use
 //! io_uring or the pool.
 
+use crate::pinned::resolve;
 use crate::real_file::RealFile;
 use crate::replace::Access;
 #[cfg(feature = "sim")]
@@ -327,12 +328,13 @@ pub async fn lock(path: &Path) -> io::Result<DirectoryLock> {
         let held = Held::Simulated(sim::lock(path).await?);
         return Ok(DirectoryLock { _held: held });
     }
+    crate::pinned::on_lock(parent(path))?;
     let file = std::fs::OpenOptions::new()
         .read(true)
         .write(true)
         .create(true)
         .truncate(false)
-        .open(path)?;
+        .open(resolve(path)?)?;
     rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?;
     Ok(DirectoryLock {
         _held: Held::Real(file),
@@ -349,7 +351,7 @@ pub async fn read(path: &Path) -> io::Result<Vec<u8>> {
         return sim::read(path).await;
     }
     let path = path.to_owned();
-    crate::task::blocking(move || std::fs::read(path)).await
+    crate::task::blocking(move || std::fs::read(resolve(&path)?)).await
 }
 
 /// Atomically replaces a small file: after a crash at any moment it holds either the old bytes or the new ones. A
@@ -378,7 +380,7 @@ async fn replace_with_access(path: &Path, contents: Vec<u8>, access: Access) -> 
     let ticket = Ticket::take(&path);
     crate::task::blocking(move || {
         ticket.wait();
-        crate::replace::replace(&path, &contents, access)
+        crate::replace::replace(&resolve(&path)?, &contents, access)
     })
     .await
 }
@@ -399,7 +401,7 @@ pub async fn rotate(path: &Path, previous: &Path, parts: Vec<Bytes>) -> io::Resu
     let ticket = Ticket::take(&path);
     crate::task::blocking(move || {
         ticket.wait();
-        crate::replace::rotate(&path, &previous, &parts)
+        crate::replace::rotate(&resolve(&path)?, &resolve(&previous)?, &parts)
     })
     .await
 }
@@ -488,8 +490,8 @@ pub async fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
     }
     let directory = directory.to_owned();
     crate::task::blocking(move || {
-        let mut paths = std::fs::read_dir(directory)?
-            .map(|entry| Ok(entry?.path()))
+        let mut paths = std::fs::read_dir(resolve(&directory)?)?
+            .map(|entry| Ok(directory.join(entry?.file_name())))
             .collect::<io::Result<Vec<PathBuf>>>()?;
         paths.sort();
         Ok(paths)
@@ -516,6 +518,7 @@ pub async fn create_directory(path: &Path) -> io::Result<()> {
 /// # Errors
 /// As mkdir(2) and fsync(2).
 pub fn create_directory_blocking(path: &Path) -> io::Result<()> {
+    let path = resolve(path)?;
     let missing: Vec<&Path> = path
         .ancestors()
         .take_while(|directory| !directory_exists(directory))
@@ -523,7 +526,7 @@ pub fn create_directory_blocking(path: &Path) -> io::Result<()> {
     std::fs::DirBuilder::new()
         .recursive(true)
         .mode(DIRECTORY_MODE)
-        .create(path)?;
+        .create(&path)?;
     for made in missing {
         std::fs::File::open(parent(made))?.sync_all()?;
     }
@@ -543,6 +546,7 @@ pub async fn deny_others(path: &Path) {
     }
     let owned = path.to_owned();
     let changed = crate::task::blocking(move || {
+        let owned = resolve(&owned)?;
         let mode = std::fs::metadata(&owned)?.permissions().mode() & 0o7777;
         let is_exposed = mode & 0o007 != 0;
         if is_exposed {
@@ -574,7 +578,7 @@ pub async fn rename(from: &Path, to: &Path) -> io::Result<()> {
         return sim::rename(from, to).await;
     }
     let (from, to) = (from.to_owned(), to.to_owned());
-    crate::task::blocking(move || std::fs::rename(from, to)).await
+    crate::task::blocking(move || std::fs::rename(resolve(&from)?, resolve(&to)?)).await
 }
 
 /// Deletes a file. Runs outside the event loop thread, because deleting a large file is slow.
@@ -587,7 +591,7 @@ pub async fn remove(path: &Path) -> io::Result<()> {
         return sim::remove(path).await;
     }
     let path = path.to_owned();
-    crate::task::blocking(move || std::fs::remove_file(path)).await
+    crate::task::blocking(move || std::fs::remove_file(resolve(&path)?)).await
 }
 
 /// Creates the symbolic link `path`. It is durable once its directory is synced.
@@ -600,7 +604,7 @@ pub async fn symlink(target: &Path, path: &Path) -> io::Result<()> {
         return Err(io::ErrorKind::Unsupported.into());
     }
     let (target, path) = (target.to_owned(), path.to_owned());
-    crate::task::blocking(move || std::os::unix::fs::symlink(target, path)).await
+    crate::task::blocking(move || std::os::unix::fs::symlink(target, resolve(&path)?)).await
 }
 
 /// Whether `path` exists. Returns false if that cannot be determined, so use [`try_exists`] for decisions that affect
@@ -618,7 +622,7 @@ pub async fn try_exists(path: &Path) -> io::Result<bool> {
     if is_simulated() {
         return sim::exists(path).await;
     }
-    path.try_exists()
+    resolve(path)?.try_exists()
 }
 
 /// Makes the entries of a directory durable.
@@ -631,7 +635,7 @@ pub async fn sync_directory(directory: &Path) -> io::Result<()> {
         return sim::sync_directory(directory).await;
     }
     let directory = directory.to_owned();
-    crate::task::blocking(move || std::fs::File::open(directory)?.sync_all()).await
+    crate::task::blocking(move || std::fs::File::open(resolve(&directory)?)?.sync_all()).await
 }
 
 /// The capacity of a file system, in bytes.
@@ -665,7 +669,7 @@ pub async fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     if is_simulated() {
         return sim::disk_space().await;
     }
-    let stats = rustix::fs::statvfs(path)?;
+    let stats = rustix::fs::statvfs(resolve(path)?)?;
     if stats.f_blocks == 0 {
         // ramfs and some FUSE and network file systems report no size. That does not mean the disk is full.
         return Ok(DiskSpace {

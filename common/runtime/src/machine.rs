@@ -15,9 +15,12 @@ pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// The source address of the default route; `None` without a default route.
+/// The source address of the default route, or else the first address of the host that other hosts may reach.
 #[must_use]
 pub fn default_address() -> Option<IpAddr> {
+    if is_simulated() {
+        return None;
+    }
     // Connecting a datagram socket picks a route and sends nothing. The targets are reserved for documentation.
     let towards = |from: &str, to: &str| {
         let socket = UdpSocket::bind(from).ok()?;
@@ -27,6 +30,21 @@ pub fn default_address() -> Option<IpAddr> {
     towards("0.0.0.0:0", "192.0.2.1:9")
         .or_else(|| towards("[::]:0", "[2001:db8::1]:9"))
         .filter(|address| !address.is_loopback() && !address.is_unspecified())
+        .or_else(|| {
+            let all = if_addrs::get_if_addrs().ok()?.into_iter();
+            let reachable =
+                all.filter(|own| !(own.is_loopback() || own.is_link_local() || is_container_bridge(&own.name)));
+            reachable
+                .min_by_key(|own| (own.name == "lo", !own.is_oper_up(), own.ip().is_ipv6()))
+                .map(|own| own.ip())
+        })
+}
+
+/// Whether a network interface connects only to the containers or virtual machines of this host.
+#[must_use]
+pub fn is_container_bridge(interface: &str) -> bool {
+    let kinds = ["docker", "br-", "cni", "podman", "virbr", "lxcbr", "lxdbr", "flannel"];
+    kinds.iter().any(|kind| interface.starts_with(kind))
 }
 
 /// Whether an IP address belongs to this machine.
@@ -73,31 +91,11 @@ pub fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     (host, port).to_socket_addrs().map(Iterator::collect)
 }
 
-/// Returns the network interface, such as `eth0` or `docker0`, that has a direct route to an IPv4 address.
+/// Returns the network interface, such as `eth0` or `docker0`, that has an address.
 #[must_use]
 pub fn interface_of(address: IpAddr) -> Option<String> {
-    let IpAddr::V4(address) = address else { return None };
-    interface_in(&std::fs::read_to_string("/proc/net/route").ok()?, u32::from(address))
-}
-
-/// The columns of /proc/net/route are interface, destination, gateway, flags, three counters and mask. Addresses are
-/// big-endian words, printed in hexadecimal as if they were native-endian.
-fn interface_in(routes: &str, address: u32) -> Option<String> {
-    let route = |line: &str| {
-        let mut fields = line.split_whitespace();
-        let interface = fields.next()?.to_owned();
-        let word = |field: Option<&str>| u32::from_str_radix(field?, 16).ok().map(u32::from_be);
-        let destination = word(fields.next())?;
-        let gateway = word(fields.next())?;
-        let mask = word(fields.nth(4))?;
-        (gateway == 0 && mask != 0 && address & mask == destination).then_some((mask, interface))
-    };
-    routes
-        .lines()
-        .skip(1)
-        .filter_map(route)
-        .max_by_key(|(mask, _)| *mask)
-        .map(|(_mask, interface)| interface)
+    let mut all = if_addrs::get_if_addrs().ok()?.into_iter();
+    all.find(|own| own.ip() == address).map(|own| own.name)
 }
 
 /// Whether the marker file of a Docker or Podman container exists.
@@ -279,18 +277,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_interface_is_that_of_the_narrowest_route_without_gateway() {
-        let routes = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n\
-                      eth0\t00000000\t0102000A\t0003\t0\t0\t0\t00000000\t0\t0\t0\n\
-                      eth0\t0000000A\t00000000\t0001\t0\t0\t0\t000000FF\t0\t0\t0\n\
-                      docker0\t000011AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0\n\
-                      tun0\t0002000A\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0\n\
-                      rubbish\n";
-        let interface = |address: [u8; 4]| interface_in(routes, u32::from_be_bytes(address));
-        assert_eq!(interface([172, 17, 0, 1]).as_deref(), Some("docker0"));
-        assert_eq!(interface([10, 0, 2, 7]).as_deref(), Some("tun0"));
-        assert_eq!(interface([10, 9, 9, 9]).as_deref(), Some("eth0"));
-        assert_eq!(interface([8, 8, 8, 8]), None);
+    fn only_an_own_address_has_an_interface() {
+        assert_eq!(interface_of([127, 0, 0, 1].into()).as_deref(), Some("lo"));
+        assert_eq!(interface_of([192, 0, 2, 77].into()), None);
     }
 
     #[test]

@@ -8,12 +8,13 @@
 mod log_file;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Capacity of each queue: several thousand log lines.
@@ -95,35 +96,52 @@ pub fn copy_to_files(paths: Vec<PathBuf>) -> io::Result<()> {
     Ok(())
 }
 
+/// The levels of syslog(3).
+#[derive(Clone, Copy, Debug)]
+pub enum Priority {
+    Error = 3,
+    Warning = 4,
+    Info = 6,
+}
+
 /// Writes `text` to standard output.
 pub fn print(text: &str) {
+    copy_line(text.as_bytes());
     write(&STDOUT, io::stdout().as_fd(), text.as_bytes());
 }
 
 /// Writes `text` to standard error.
 pub fn print_error(text: &str) {
-    write(&STDERR, io::stderr().as_fd(), text.as_bytes());
+    log(Priority::Error, text);
+}
+
+/// Writes whole lines to standard error.
+pub fn log(priority: Priority, text: &str) {
+    copy_line(text.as_bytes());
+    write(&STDERR, io::stderr().as_fd(), with_priority(priority, text).as_bytes());
+}
+
+/// Adds the prefix of sd-daemon(3) to each line, if standard error is systemd's journal.
+fn with_priority(priority: Priority, text: &str) -> Cow<'_, str> {
+    // A script that redirects the output still passes the variable on.
+    static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
+        let stream = rustix::fs::fstat(io::stderr()).map(|stream| format!("{}:{}", stream.st_dev, stream.st_ino));
+        stream.is_ok_and(|stream| std::env::var("JOURNAL_STREAM") == Ok(stream))
+    });
+    if !*IS_JOURNAL {
+        return text.into();
+    }
+    let prefix = format!("<{}>", priority as u8);
+    text.split_inclusive('\n')
+        .flat_map(|line| [&prefix, line])
+        .collect::<String>()
+        .into()
 }
 
 /// Log lines dropped since the process started.
 #[must_use]
 pub fn dropped_log_lines() -> u64 {
     STDERR.dropped.load(Ordering::Relaxed)
-}
-
-/// Standard error for a `tracing` subscriber. Each write is one line, and never fails.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct LogWriter;
-
-impl io::Write for LogWriter {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        write(&STDERR, io::stderr().as_fd(), line);
-        Ok(line.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 fn copy_line(line: &[u8]) {
@@ -133,7 +151,6 @@ fn copy_line(line: &[u8]) {
 }
 
 fn write(queue: &Queue, stream: BorrowedFd<'_>, line: &[u8]) {
-    copy_line(line);
     if STARTED.load(Ordering::Acquire) {
         queue.push(line);
     } else if write_all(stream, line).is_err() {
@@ -181,7 +198,10 @@ fn report_panic(panic: &std::panic::PanicHookInfo<'_>) {
         report.push_str(&format!("stack backtrace:\n{backtrace}"));
     }
     copy_line(report.as_bytes());
-    STDERR.enqueue(&mut STDERR.lock(), report.into_bytes());
+    STDERR.enqueue(
+        &mut STDERR.lock(),
+        with_priority(Priority::Error, &report).into_owned().into_bytes(),
+    );
     STDERR.flush(FLUSH_LIMIT);
     FILES.flush(FLUSH_LIMIT / 4);
 }

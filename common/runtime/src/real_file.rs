@@ -54,7 +54,7 @@ impl RealFile {
                 .create_new(options.create_new)
                 .truncate(false)
                 .mode(crate::file::FILE_MODE)
-                .open(path)
+                .open(crate::pinned::resolve(&path)?)
         })
         .await?;
         Ok(RealFile {

@@ -1,15 +1,13 @@
 //! Atomic replacement of a real file, preserving symbolic links, mode and owner.
 
 use crate::file::{parent, temporary_name};
+use crate::mounts::LINKS_MAX;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-
-/// Linux follows at most this many links in one path.
-const LINKS_MAX: usize = 40;
 
 /// The permissions of the new file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,14 +9,15 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
 use runtime::file::create_directory_blocking;
+use runtime::mounts::{self, Unmounted};
 use runtime::objects::{Error, Listed};
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 use std::ops::Range;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
 
 /// No upload stalls for this long, so an older temporary file was left by a process that died.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
@@ -28,7 +29,12 @@ const READ_SIZE: u64 = 128 << 10;
 pub(crate) struct Directory {
     root: PathBuf,
     store: LocalFileSystem,
+    /// The root at the last write, and the file of that write.
+    written: Mutex<Option<(Identity, PathBuf)>>,
 }
+
+/// The inode and the creation time of a directory. Unlike its device number, they survive a remount.
+type Identity = (u64, Option<SystemTime>);
 
 impl Directory {
     pub(crate) fn open(root: &Path, creates: bool) -> Result<Directory, Error> {
@@ -38,6 +44,10 @@ impl Directory {
                 "failed to open the directory {root}: {cause}; fix: create or mount it"
             ))
         };
+        let is_used = std::fs::read_dir(root).is_ok_and(|mut entries| entries.next().is_some());
+        if let Some(unmounted) = mounts::unmounted_above(root).filter(|_unmounted| !is_used) {
+            return Err(Error::Unavailable(format!("{unmounted}; fix: {}", Unmounted::FIX)));
+        }
         if creates {
             create_directory_blocking(root).map_err(|error| refused(&error))?;
         }
@@ -46,23 +56,50 @@ impl Directory {
         Ok(Directory {
             root: root.to_owned(),
             store: store.with_fsync(true),
+            written: Mutex::default(),
         })
     }
 
     /// A write would create a missing directory again, and a read would report its objects as deleted.
     pub(crate) async fn check_mounted(self: Arc<Self>) -> Result<(), Error> {
-        let checked = tokio::task::spawn_blocking(move || match std::fs::metadata(&self.root) {
-            Ok(metadata) if metadata.is_dir() && metadata.nlink() > 0 => Ok(()),
-            Ok(_) => Err("it is not a directory".to_owned()),
-            Err(error) => Err(error.to_string()),
-        });
-        let checked = checked.await.unwrap_or_else(|error| Err(error.to_string()));
+        let checked = blocking(move || self.check_root().map(drop)).await;
         checked.map_err(|cause| Error::Unavailable(format!("the directory is unavailable: {cause}")))
     }
 
-    pub(crate) async fn create(&self, object: &ObjectPath, bytes: Bytes, progress: Progress) -> Result<(), Error> {
+    /// Another directory at the root's path is the same bucket only if it has the last written file.
+    fn check_root(&self) -> io::Result<Identity> {
+        let metadata = std::fs::metadata(&self.root)?;
+        if !metadata.is_dir() || metadata.nlink() == 0 {
+            return Err(io::Error::other("it is not a directory"));
+        }
+        let (identity, written) = ((metadata.ino(), metadata.created().ok()), self.written().clone());
+        match written {
+            Some((before, file)) if before != identity && !file.try_exists()? => Err(io::Error::other(
+                "it was unmounted or replaced; fix: mount it again, or restart the broker to use the new one",
+            )),
+            _ => Ok(identity),
+        }
+    }
+
+    fn written(&self) -> MutexGuard<'_, Option<(Identity, PathBuf)>> {
+        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) async fn create(
+        self: Arc<Self>,
+        object: &ObjectPath,
+        bytes: Bytes,
+        progress: Progress,
+    ) -> Result<(), Error> {
         let path = self.root.join(object.as_ref());
-        match blocking(move || create(&path, &bytes, &progress)).await {
+        let created = blocking(move || {
+            let is_new = create(&path, &bytes, &progress)?;
+            // An unmount since the check before this request must fail the write.
+            let root = self.check_root()?;
+            *self.written() = Some((root, path));
+            Ok(is_new)
+        });
+        match created.await {
             Ok(true) => Ok(()),
             Ok(false) => Err(Error::AlreadyExists),
             Err(error) => Err(classify(&error)),
@@ -84,6 +121,8 @@ impl Directory {
     }
 
     pub(crate) async fn delete(&self, object: &ObjectPath) -> Result<(), Error> {
+        self.written()
+            .take_if(|(_root, file)| *file == self.root.join(object.as_ref()));
         match self.store.delete(object).await {
             Err(object_store::Error::NotFound { .. }) => Err(Error::NotFound),
             deleted => deleted.map_err(|error| classify(&error)),

@@ -1,0 +1,48 @@
+//! Conditions that are normal early in a boot, and under which a broker would run with the wrong store or address.
+
+use super::about;
+use crate::{BrokerConfig, Finding, Severity};
+use remoting::config_table::Origin;
+use runtime::machine;
+use runtime::mounts::{self, Unmounted};
+
+pub(super) fn check(config: &BrokerConfig) -> Vec<Finding> {
+    let root = ("storePathRootDir", config.store_path_root_dir.join("store.json"));
+    let logs = config
+        .commitlog_directories()
+        .into_iter()
+        .map(|path| ("storePathCommitLog", path.join("lock")));
+    let unmounted = std::iter::once(root).chain(logs).filter_map(|(key, file)| {
+        let what = format!("is not on its disk: {}", mounts::unmounted_above(&file)?);
+        Some(match mounts::check(&file) {
+            Ok(()) => about(config, Severity::Warning, key, what, Unmounted::FIX),
+            Err(_new) => about(config, Severity::Stop, key, what, Unmounted::FIX).temporary(),
+        })
+    });
+    unmounted.chain(missing_address(config)).collect()
+}
+
+/// Once the network is up, the broker would register 127.0.0.1 with name servers on other hosts.
+fn missing_address(config: &BrokerConfig) -> Option<Finding> {
+    let is_local = |server: &String| {
+        let host = server
+            .rsplit_once(':')
+            .map_or("", |(host, _port)| host.trim_matches(['[', ']']));
+        machine::resolve(host, 0).is_ok_and(|all| all.iter().any(|one| machine::is_own_address(one.ip())))
+    };
+    let is_fallback = *config.settings.origin("brokerIP1") == Origin::Default
+        && config.broker_ip1 == "127.0.0.1"
+        && config.bind_address != config.broker_ip1;
+    let servers = config.name_servers();
+    (is_fallback && !servers.iter().all(is_local)).then(|| {
+        let what = "cannot be advertised to remote name servers: this host has no network address yet";
+        about(
+            config,
+            Severity::Stop,
+            "brokerIP1",
+            what,
+            "wait for the network, or set brokerIP1",
+        )
+        .temporary()
+    })
+}
