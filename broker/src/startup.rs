@@ -6,6 +6,7 @@ mod error;
 mod initial_user;
 mod own_name;
 mod plain_acl;
+mod ports;
 pub mod program;
 pub mod start;
 

@@ -14,6 +14,7 @@ use crate::metrics::Monitor;
 use crate::serving::broker_names::BrokerNames;
 use crate::serving::dispatch::{self, Service};
 use crate::serving::send_quotas;
+use crate::startup::ports::SharedPorts;
 use crate::startup::{StartError, plain_acl};
 use config::memory::MemoryPlan;
 use config::plan;
@@ -27,7 +28,6 @@ use replication::stop::StopSignal;
 use replication::table_files::{self, TableFiles, import};
 use replication::tail_recovery::fixed_roles;
 use replication::{apache, controller_session, in_flight, master, registration, slave, slave_offsets};
-use runtime::TcpListener;
 use runtime::mailbox::Mailboxes;
 use runtime::sync::Notify;
 use shard::context::{Context, CoreMessage, PerCore};
@@ -38,7 +38,6 @@ use shard::map::ShardMap;
 use shard::memory::Budget;
 use shard::{orphan_queues, retention};
 use std::cell::OnceCell;
-use std::net::{IpAddr, SocketAddr};
 use std::rc::{Rc, Weak};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -85,6 +84,7 @@ pub struct Broker {
     /// Whether a shard may have lost messages that consumers have read.
     lost_reads: AtomicBool,
     origin: Origin,
+    ports: SharedPorts,
     /// The source of metrics requests, if any.
     metrics_requests: OnceLock<Monitor>,
 }
@@ -168,6 +168,7 @@ impl Broker {
             is_unclean: AtomicBool::new(false),
             lost_reads: AtomicBool::new(false),
             origin,
+            ports: SharedPorts::default(),
             metrics_requests: OnceLock::new(),
         })
     }
@@ -345,6 +346,10 @@ impl Broker {
                 }
                 // The master fetches the log from here if it loses its own tail.
                 if let Err(error) = self.serve_log(core) {
+                    // The controllers could elect a broker that no slave can reach.
+                    if self.settings.assigned_identity.is_some() {
+                        return Err(error);
+                    }
                     tracing::warn!(%error, "failed to listen on the HA port; the master cannot recover its log from this broker");
                 }
                 return Ok(());
@@ -371,7 +376,10 @@ impl Broker {
     /// Serves the log on the HA port.
     fn serve_log(&self, core: &Rc<Core>) -> Result<(), StartError> {
         let config = &self.settings.config;
-        let listener = bind(&config.bind_address, config.ha_listen_port)?.for_cluster();
+        let listener = self
+            .ports
+            .bind(&config.bind_address, config.ha_listen_port)?
+            .for_cluster();
         runtime::spawn(master::serve(
             Rc::clone(&core.replica),
             listener,
@@ -613,7 +621,7 @@ impl Broker {
     fn listen(&self, core: &Rc<Core>, state: &ReplicaState) -> Result<(), StartError> {
         let config = &self.settings.config;
         for (port, fast) in [(config.listen_port, false), (config.vip_port(), true)] {
-            let listener = bind(&config.bind_address, port)?;
+            let listener = self.ports.bind(&config.bind_address, port)?;
             let service = Service::new(Rc::clone(core), fast, BrokerNames::new(state.has_new_address));
             runtime::spawn(remoting::serve(listener, core.connections.clone(), service));
         }
@@ -636,16 +644,6 @@ impl Broker {
             ..full
         }
     }
-}
-
-/// Binds a port that all cores share.
-fn bind(host: &str, port: u16) -> Result<TcpListener, StartError> {
-    let ip: IpAddr = host.parse().map_err(|source| StartError::BindAddress {
-        host: host.to_owned(),
-        source,
-    })?;
-    let address = SocketAddr::new(ip, port);
-    TcpListener::bind(address, true).map_err(|source| StartError::Listen { address, source })
 }
 
 /// A single-use barrier for the cores.

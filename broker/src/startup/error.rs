@@ -58,9 +58,8 @@ pub enum StartError {
     #[error(transparent)]
     MigrateAccount(metadata::error::Error),
     #[error(
-        "failed to listen on {address}: {source}; is another broker running? listenPort={} and the port two below are \
-         needed",
-        address.port()
+        "failed to listen on {address}: {source}; is another broker running? Each needs listenPort, the port two below \
+         and haListenPort; fix: set a listenPort that differs from the others by at least 4"
     )]
     Listen { address: SocketAddr, source: io::Error },
 }
