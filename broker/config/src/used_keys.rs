@@ -93,7 +93,7 @@ used_keys! {
     /// Address advertised in routes and message IDs. Clients must be able to reach the broker at this address.
     /// A runtime update changes only the routes, until the next start.
     broker_ip1: String = "brokerIP1", Kind::Text, "", important, updatable;
-    /// Address advertised to slaves.
+    /// Address advertised to slaves. If it is not set and they cannot connect, they use the host's own address.
     broker_ip2: String = "brokerIP2", Kind::Text, "", important, updatable;
     /// Upper limit on the permissions of all queues on this broker: 2 for write, 4 for read, 6 for both.
     broker_permission: u32 = "brokerPermission", Kind::Int { min: 0, max: 7 }, "6", important, updatable;

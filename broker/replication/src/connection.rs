@@ -1,17 +1,36 @@
 //! Opens a connection to the HA port of another broker.
 
+use crate::fallback_address;
 use crate::wire::{HaConnection, Handshake, HandshakeResponse};
-use auth::Credentials;
+use config::settings::Settings;
 use runtime::TcpStream;
+use runtime::sync::{Either, race};
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 
 /// Timeout for connecting, and for the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The advertised address has this head start, because a firewall may drop its packets.
+const FALLBACK_DELAY: Duration = Duration::from_millis(100);
 
-/// Connects to a master's HA port. The credentials are used if the master requires authentication.
-pub(crate) async fn connect(address: &str, credentials: Option<&Credentials>) -> io::Result<HaConnection> {
-    Ok(HaConnection::new(open(address).await?).with_credentials(credentials))
+/// Connects to the HA port of a replica, at its advertised address or its fallback.
+pub(crate) async fn connect(address: &str, settings: &Settings) -> io::Result<HaConnection> {
+    let mut direct = pin!(open(address));
+    let mut fallback = pin!(async {
+        let found = fallback_address::find(settings, address).await?;
+        open(&found.to_string()).await.ok()
+    });
+    let first = match runtime::timeout(FALLBACK_DELAY, &mut direct).await {
+        Ok(opened) => Either::First(opened),
+        Err(_slow) => race(&mut direct, &mut fallback).await,
+    };
+    let stream = match first {
+        Either::First(Ok(stream)) | Either::Second(Some(stream)) => stream,
+        Either::First(Err(error)) => fallback.await.ok_or(error)?,
+        Either::Second(None) => direct.await?,
+    };
+    Ok(HaConnection::new(stream).with_credentials(settings.credentials.as_ref()))
 }
 
 /// Opens the TCP connection.

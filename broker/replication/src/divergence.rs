@@ -44,7 +44,7 @@ pub enum NotTruncated {
 impl Comparison<'_> {
     /// Whether the master's log matches the local log up to `point`.
     async fn matches_at(&self, shard: &Shard, point: LogPosition) -> io::Result<bool> {
-        let mut conn = connection::connect(self.master, self.settings.credentials.as_ref()).await?;
+        let mut conn = connection::connect(self.master, self.settings).await?;
         let handshake = Handshake {
             store_format: StoreIdentity::FORMAT,
             purpose: Purpose::Compare,

@@ -4,7 +4,6 @@ use crate::connection::{connect, exchange_handshake};
 use crate::controller_client::{ControllerClient, GroupState};
 use crate::wire::{Handshake, HandshakeStatus, Purpose};
 use crate::{Error, apache, heartbeat, registration};
-use auth::Credentials;
 use config::settings::Settings;
 use engine::{LogPosition, StoreIdentity};
 use remoting::{Connections, Limits, NoRequests, RpcClient};
@@ -70,7 +69,7 @@ async fn find_source(settings: &Settings, rpc: &RpcClient) -> Result<Replication
         apache::ha_mode(rpc, &broker).await?;
         return Ok(ReplicationSource::Apache);
     }
-    let described = describe(&found.ha, settings.credentials.as_ref()).await;
+    let described = describe(&found.ha, settings).await;
     described.map(ReplicationSource::Store).map_err(Error::Handshake)
 }
 
@@ -81,7 +80,7 @@ async fn elected_source(settings: &Settings, rpc: &RpcClient) -> Result<Replicat
     match group.master {
         Some(id) if id == settings.broker_id() => Ok(ReplicationSource::Elected),
         Some(_other) => {
-            let described = describe(&group.master_ha_address, settings.credentials.as_ref()).await;
+            let described = describe(&group.master_ha_address, settings).await;
             described.map(ReplicationSource::Store).map_err(Error::Handshake)
         }
         None => Err(Error::NoMasterElected),
@@ -158,8 +157,8 @@ pub async fn find_master(settings: &Settings, rpc: &RpcClient) -> Result<MasterL
     }
 }
 
-pub(crate) async fn describe(address: &str, credentials: Option<&Credentials>) -> io::Result<StoreIdentity> {
-    let mut conn = connect(address, credentials).await?;
+pub(crate) async fn describe(address: &str, settings: &Settings) -> io::Result<StoreIdentity> {
+    let mut conn = connect(address, settings).await?;
     let handshake = Handshake {
         store_format: StoreIdentity::FORMAT,
         purpose: Purpose::Describe,

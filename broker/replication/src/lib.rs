@@ -18,6 +18,7 @@ pub mod controller_session;
 pub mod divergence;
 mod dns_lookup;
 mod error;
+pub mod fallback_address;
 mod flow_control;
 mod gaps;
 pub mod gate;

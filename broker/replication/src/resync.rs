@@ -143,7 +143,7 @@ pub(crate) async fn has_master(settings: &Settings) -> bool {
     let rpc = RpcClient::new(connections, Rc::new(NoRequests));
     let described = async {
         let master = join::find_master(settings, &rpc).await.ok()?;
-        join::describe(&master.ha, settings.credentials.as_ref()).await.ok()
+        join::describe(&master.ha, settings).await.ok()
     };
     matches!(runtime::timeout(MASTER_TIMEOUT, described).await, Ok(Some(_store)))
 }

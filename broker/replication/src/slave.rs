@@ -78,7 +78,7 @@ pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64
 
 #[runtime::boxed(?Send)]
 async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: u64, address: &str) -> io::Result<()> {
-    let mut conn = connection::connect(address, replica.settings().credentials.as_ref()).await?;
+    let mut conn = connection::connect(address, &replica.settings()).await?;
     let end = shard.engine.log_end();
     let broker_id = u32::try_from(replica.settings().broker_id()).unwrap_or(u32::MAX);
     let metadata_wanted = shard.engine.lacks_metadata();

@@ -150,7 +150,7 @@ async fn fetch_tail(shard: &CoreShard, source: &str) -> io::Result<()> {
         accepts_unverified: false,
     };
     let exchange_handshake = async {
-        let mut conn = connection::connect(source, shard.context.settings().credentials.as_ref()).await?;
+        let mut conn = connection::connect(source, &shard.context.settings()).await?;
         let response = connection::exchange_handshake(&mut conn, &handshake).await?;
         Ok::<_, io::Error>((conn, response))
     };

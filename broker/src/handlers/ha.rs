@@ -133,7 +133,12 @@ fn to_i64(bytes: u64) -> i64 {
 
 /// GET_BROKER_HA_STATUS.
 pub(crate) async fn status(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
-    let (settings, stats) = (core.settings(), gather(&core).await);
+    let (settings, body) = (core.settings(), to_java_json(&runtime_info(&core).await));
+    Ok(Response::body(body).with_fields(move |out| replication::fallback_address::put(&settings, out)))
+}
+
+async fn runtime_info(core: &Core) -> HaRuntimeInfo {
+    let (settings, stats) = (core.settings(), gather(core).await);
     if core.is_slave() {
         let client = HaClientRuntimeInfo {
             master_addr: core.replica.master_ha_address(),
@@ -144,10 +149,10 @@ pub(crate) async fn status(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
             master_flush_offset: to_i64(stats.master_end),
             activated: stats.connected,
         };
-        return Ok(Response::body(to_java_json(&HaRuntimeInfo {
+        return HaRuntimeInfo {
             ha_client_runtime_info: client,
             ..HaRuntimeInfo::default()
-        })));
+        };
     }
     let connections: Vec<HaConnectionRuntimeInfo> = stats
         .slaves
@@ -165,13 +170,13 @@ pub(crate) async fn status(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
         })
         .collect();
     let in_sync = connections.iter().filter(|slave| slave.in_sync).count();
-    Ok(Response::body(to_java_json(&HaRuntimeInfo {
+    HaRuntimeInfo {
         ha_client_runtime_info: HaClientRuntimeInfo::default(),
         in_sync_slave_nums: i32::try_from(in_sync).unwrap_or(i32::MAX),
         ha_connection_info: connections,
         master: true,
         master_commit_log_max_offset: to_i64(stats.end),
-    })))
+    }
 }
 
 /// NOTIFY_MIN_BROKER_ID_CHANGE: a name server reports that a broker joined or left this replica group. Triggers a
