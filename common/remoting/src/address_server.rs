@@ -56,15 +56,16 @@ pub enum FetchError {
 }
 
 impl AddressServer {
-    /// The server at `http://DOMAIN/rocketmq/SUBGROUP`.
+    /// The server at `http://DOMAIN/rocketmq/SUBGROUP`. The domain may end with a path.
     #[must_use]
     pub fn new(domain: &str, subgroup: &str) -> AddressServer {
+        let (domain, prefix) = domain.split_at(domain.find('/').unwrap_or(domain.len()));
         AddressServer {
             address: match domain.contains(':') {
                 true => domain.to_owned(),
                 false => format!("{domain}:{DEFAULT_PORT}"),
             },
-            path: format!("/rocketmq/{subgroup}"),
+            path: format!("{}/rocketmq/{subgroup}", prefix.trim_end_matches('/')),
             interval: FETCH_INTERVAL,
             is_failing: Arc::default(),
         }
@@ -152,6 +153,18 @@ fn list_in(body: &[u8]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_domain_may_have_a_path() {
+        for (domain, address, path) in [
+            ("h", "h:8080", "/rocketmq/n"),
+            ("h:80/a/b", "h:80", "/a/b/rocketmq/n"),
+            ("h/a/", "h:8080", "/a/rocketmq/n"),
+        ] {
+            let server = AddressServer::new(domain, "n");
+            assert_eq!((&*server.address, &*server.path), (address, path));
+        }
+    }
 
     #[test]
     fn only_an_address_list_is_accepted() {

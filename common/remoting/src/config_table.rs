@@ -375,7 +375,9 @@ impl ConfigError {
     fn tolerated(&self) -> Option<Notice> {
         let kind = match self {
             ConfigError::ObsoleteKey { .. } => NoticeKind::Warning,
-            ConfigError::UnknownKey { key, nearest: None, .. } if !is_critical(key) && is_name(key) => {
+            ConfigError::UnknownKey { key, nearest, .. }
+                if !is_critical(key) && is_name(key) && !nearest.is_some_and(|known| is_misspelling(key, known)) =>
+            {
                 NoticeKind::UnknownKey
             }
             _ => return None,
@@ -391,6 +393,12 @@ impl ConfigError {
         matches!(self, ConfigError::UnknownKey { key, value, nearest: Some(nearest), .. }
             if !is_critical(key) && is_name(key) && !value.is_empty() && settings.text(nearest) == value)
     }
+}
+
+/// Keys such as `enableLiteTopic` and `enableRetryTopic` are similar enough for a hint, but differ by a whole word.
+fn is_misspelling(key: &str, known: &str) -> bool {
+    let (key, known) = (key.to_ascii_lowercase(), known.to_ascii_lowercase());
+    key.starts_with(&known) || known.starts_with(&key) || strsim::osa_distance(&key, &known) <= 2
 }
 
 fn is_critical(key: &str) -> bool {

@@ -97,6 +97,15 @@ fn an_unknown_key_names_the_nearest_known_one() {
 }
 
 #[test]
+fn a_key_that_differs_by_a_word_is_no_misspelling() {
+    let found = TABLE.defaults().read_file("b.conf", "brokerZone=1").unwrap();
+    assert!(found[0].text.contains("did you mean brokerName?"), "{found:?}");
+    for line in ["borkerNmae=1", "namesrvAddress=a:1"] {
+        assert_eq!(errors(line).len(), 1, "{line}");
+    }
+}
+
+#[test]
 fn an_unknown_key_is_a_warning_unless_it_is_probably_a_mistake() {
     let found = TABLE
         .defaults()
