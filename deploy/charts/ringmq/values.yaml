@@ -85,7 +85,8 @@ proxy:
   replicas: 2
   # Further keys of rmq-proxy.json.
   config: {}
-  service: {type: ClusterIP, annotations: {}}
+  # With NodePort or LoadBalancer, externalTrafficPolicy Local keeps the clients' addresses for ACLs and logs.
+  service: {type: ClusterIP, externalTrafficPolicy: "", annotations: {}}
   resources:
     requests: {cpu: 500m, memory: 512Mi}
   nodeSelector: {}

@@ -27,6 +27,9 @@ metadata:
   annotations: {{ toJson .Values.proxy.service.annotations }}
 spec:
   type: {{ .Values.proxy.service.type }}
+  {{- if and .Values.proxy.service.externalTrafficPolicy (ne .Values.proxy.service.type "ClusterIP") }}
+  externalTrafficPolicy: {{ .Values.proxy.service.externalTrafficPolicy }}
+  {{- end }}
   selector:
     {{- include "ringmq.selector" $part | nindent 4 }}
   ports:
