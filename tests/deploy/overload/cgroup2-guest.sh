@@ -20,5 +20,5 @@ mkdir $cgroups/test
 # On a machine this small, the default limit for all sockets is below the broker's memory limit, and would protect the broker.
 echo 393216 458752 524288 >/proc/sys/net/ipv4/tcp_mem
 ulimit -n 20000
-export PATH=/usr/sbin:/usr/bin:/sbin:/bin TMPDIR=/run
+export PATH=/usr/sbin:/usr/bin:/sbin:/bin TMPDIR=/run SLOWDOWN=20
 chroot /host /bin/bash -c "echo 0 >/sys/fs/cgroup/test/cgroup.procs && exec $(cat /command)"

@@ -1,6 +1,7 @@
 """The part that the remoting and gRPC clients share: concurrent requests on one connection to this host."""
 
 import asyncio
+import os
 import socket
 import ssl
 from abc import ABC, abstractmethod
@@ -13,7 +14,9 @@ HOST = "127.0.0.1"
 INVISIBLE_SECONDS = 3600
 # The kernel limits the socket memory of the whole host, which thousands of clients must not use up.
 SEND_BUFFER_BYTES = 64 << 10
-TRICKLE_INTERVAL_SECONDS = 0.5
+# Stretches the pauses under emulation. Otherwise this process falls so far behind that servers close its connections.
+SLOWDOWN = int(os.environ.get("SLOWDOWN", "1"))
+TRICKLE_INTERVAL_SECONDS = 0.5 * SLOWDOWN
 DISCONNECTED = (ConnectionError, TimeoutError, EOFError, ssl.SSLError)
 
 

@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack, contextmanager
 from functools import partial
 
 from cluster import Cluster
-from connection import DISCONNECTED, Connection, Refused
+from connection import DISCONNECTED, SLOWDOWN, Connection, Refused
 from remoting import Remoting
 from topic import QUEUES, Topic
 
@@ -19,7 +19,8 @@ WAVES, GROUPS_PER_WAVE, LARGE_BYTES = 2, 256, 2 << 20
 SMALL_MESSAGES, IN_FLIGHT_BYTES, POP_CONNECTIONS, POPS_PER_CONNECTION = 200_000, 150, 16, 32
 # File descriptors limit the producers. Each sends one message after another, until the demand is reached.
 UPLOAD_BYTES, PRODUCERS_MAX = 4_000_000, 2048
-RETRY_SECONDS = 0.5
+RETRY_SECONDS = 0.5 * SLOWDOWN
+RAMP_SECONDS = 3 * (SLOWDOWN - 1)
 
 Client = Callable[[Connection], Awaitable[None]]
 
@@ -59,10 +60,11 @@ class Loads:
         }
         async with asyncio.TaskGroup() as tasks:
             for name in self.names:
-                for client in clients[name]:
-                    tasks.create_task(self._reconnect(name, client))
+                for number, client in enumerate(clients[name]):
+                    tasks.create_task(self._reconnect(name, client, RAMP_SECONDS * number / len(clients[name])))
 
-    async def _reconnect(self, name: str, client: Client) -> None:
+    async def _reconnect(self, name: str, client: Client, delay_seconds: float) -> None:
+        await asyncio.sleep(delay_seconds)
         while True:
             try:
                 with self._counting_refusals(name):

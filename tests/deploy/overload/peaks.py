@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing, suppress
 from http.client import HTTPConnection, HTTPException
 
 from cluster import Broker
-from connection import HOST
+from connection import HOST, SLOWDOWN
 
 GAUGE = re.compile(r'^ringmq_memory_(used|limit)_bytes\{.*\bshare="([^"]+)".*\} (\S+)', re.MULTILINE)
 
@@ -32,7 +32,7 @@ class Peaks:
                 for name, peak, limit in rows]
 
     def _repeat(self, sample: Callable[[], None], interval_seconds: float) -> None:
-        while not self.stopped.wait(interval_seconds):
+        while not self.stopped.wait(interval_seconds * SLOWDOWN):
             sample()
 
     def _sample_cgroup(self) -> None:
