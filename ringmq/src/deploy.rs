@@ -112,6 +112,8 @@ fn unit(service: &Planned, services: &[Planned], program: &Path) -> String {
          Description={}\n\
          Wants=network-online.target\n\
          After={after}\n\
+         RequiresMountsFor={}\n\
+         StartLimitIntervalSec=0\n\
          \n\
          [Service]\n\
          Type=notify\n\
@@ -136,6 +138,7 @@ fn unit(service: &Planned, services: &[Planned], program: &Path) -> String {
          [Install]\n\
          WantedBy=multi-user.target\n",
         description(service),
+        quoted(&service.folder),
         quoted(program),
         subcommand(service.kind),
         quoted(&service.configuration_file()),

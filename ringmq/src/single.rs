@@ -12,7 +12,7 @@ use crate::up::Options;
 use crate::{Failure, first_message};
 use broker::config::{BrokerConfig, Machine, access};
 use broker::metrics::Monitor;
-use broker::startup::program::{self, BAD_ARGUMENTS, BAD_CONFIGURATION, Preflight, START_FAILED};
+use broker::startup::program::{self, BAD_ARGUMENTS, Preflight, START_FAILED};
 use broker::startup::start::{self, print_error, print_output};
 use proxy::config::DEFAULT_MESSAGE_SIZE;
 use remoting::config_table::{ConfigError, Origin, Settings};

@@ -86,7 +86,7 @@ impl Machine {
     }
 }
 
-fn build_package(target: &Path) -> PathBuf {
+pub(crate) fn build_package(target: &Path) -> PathBuf {
     let mut command = Command::new(binary("xtask"));
     command.args([
         "dist",
@@ -159,4 +159,13 @@ fn the_package_serves_as_its_user_with_a_read_only_etc_and_1024_descriptors() {
     machine.assert_prints("mqadmin getControllerMetaData -a 127.0.0.1:9878", "group1");
     machine.assert_prints("mqadmin topicRoute -t orders -n 127.0.0.1:8080", ":8080");
     assert!(fs::read("/etc/passwd").unwrap() == users, "the machine's users changed");
+}
+
+#[test]
+fn the_template_differs_from_the_brokers_unit_only_in_its_file() {
+    let template = include_str!("../../deploy/systemd/ringmq-broker@.service");
+    assert_eq!(
+        template.replace(" %i", "").replace("%i", "broker"),
+        include_str!("../../deploy/systemd/ringmq-broker.service")
+    );
 }

@@ -1,4 +1,4 @@
-//! Runs the scripts in `tests/deploy` that test other host sizes, another kernel, overload and delivery.
+//! Runs the scripts in `tests/deploy` that test other host sizes, another kernel, systemd, overload and delivery.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -31,7 +31,17 @@ fn a_default_broker_keeps_its_messages_on_hosts_of_several_sizes() {
 #[test]
 #[ignore = "long: emulates a machine"]
 fn a_master_and_its_slave_agree_after_a_kill_on_debians_kernel() {
-    run_on_debians_kernel("hosts/kernel.sh");
+    run_on_debians_kernel("hosts/kernel.sh", &[]);
+}
+
+#[test]
+#[ignore = "long: emulates a machine"]
+fn the_package_survives_an_upgrade_a_late_boot_and_a_power_cut_under_systemd() {
+    super::require_root();
+    skip::unless_installed("mmdebstrap");
+    let (target, released) = (tempfile::tempdir().unwrap(), Release::FOURTH.program("mqbroker"));
+    let package = crate::package::build_package(target.path());
+    run_on_debians_kernel("hosts/systemd.sh", &[&package, released.parent().unwrap()]);
 }
 
 #[test]
@@ -58,7 +68,7 @@ fn brokers_survive_overload_within_their_memory_limit() {
 #[ignore = "long: emulates a machine"]
 fn brokers_survive_overload_under_cgroup_v2() {
     skip::unless_installed("python3");
-    run_on_debians_kernel("overload/cgroup2.sh");
+    run_on_debians_kernel("overload/cgroup2.sh", &[]);
 }
 
 #[test]
@@ -79,7 +89,7 @@ fn running_consumers_receive_every_stored_message() {
     assert_succeeds(command.arg("--clients").arg(clients_dir()));
 }
 
-fn run_on_debians_kernel(name: &str) {
+fn run_on_debians_kernel(name: &str, arguments: &[&Path]) {
     for program in ["qemu-system-x86_64", "cpio", "apt-cache"] {
         skip::unless_installed(program);
     }
@@ -97,5 +107,9 @@ fn run_on_debians_kernel(name: &str) {
         assert_succeeds(Command::new("apt-get").args(["download", package]).current_dir(&into));
         into.read_dir().unwrap().next().unwrap().unwrap().path()
     };
-    assert_succeeds(script(name).args([kernel, "busybox-static"].map(download)));
+    assert_succeeds(
+        script(name)
+            .args([kernel, "busybox-static"].map(download))
+            .args(arguments),
+    );
 }

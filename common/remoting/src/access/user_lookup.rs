@@ -128,7 +128,7 @@ pub async fn find_user(
         .collect();
     failures.retain(|(group, _error)| !groups.contains(group));
     let mut failure = failures.pop().map(|(_group, error)| error);
-    for fetched in join_all(others.into_iter().map(|host| fetch(host))).await {
+    for fetched in join_all(others.into_iter().map(fetch)).await {
         match fetched {
             Ok(state) if state.supersedes_configuration => return Ok((state, None)),
             Ok(state) => best.account = best.account.or(state.account),
