@@ -27,7 +27,7 @@ severity: `stop` (an error, with exit code 253), `warning` or `notice`. A key is
 | [Ignored](#ignored-keys) | A notice describes the actual behaviour | Saved, with an explanation |
 | Unknown | A warning, but an error for `--check` | Rejected |
 
-An unknown key also prevents startup if it resembles a key with another value, has no value, or contains `acl`, `auth`, `tls`,
+An unknown key also prevents startup if it misspells a key with another value, has no value, or contains `acl`, `auth`, `tls`,
 `flush`, `sync`, `replica` or `path` in any case. RocketMQ's own `mqadmin` does not print the explanation in a response,
 so the broker logs it too.
 
@@ -121,7 +121,7 @@ fn grouped(page: &mut String, keys: &[Key]) {
 fn default_text(key: &Key) -> String {
     let computed = match key.name {
         "brokerName" => "the host name",
-        "brokerIP1" => "the address of the default route",
+        "brokerIP1" => "a specific bindAddress, or the address of the default route or of the first interface",
         "brokerIP2" => "brokerIP1",
         "haListenPort" => "listenPort + 1",
         "storePathRootDir" => "`~/store`",

@@ -462,7 +462,7 @@ impl ConfigTable {
         let _written = writeln!(
             text,
             "A file has lines of the form `key=value`. An invalid value prevents startup. So does an unknown key that \
-             resembles\na key with another value, or contains one of these words: {}. Other unknown keys get a warning.",
+             misspells\na key with another value, or contains one of these words: {}. Other unknown keys get a warning.",
             CRITICAL_WORDS.join(", ")
         );
         for key in self.keys {
