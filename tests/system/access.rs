@@ -2,6 +2,7 @@
 
 mod balancers;
 mod clients;
+mod clusters;
 mod limits;
 mod proxy_only;
 mod revocations;

@@ -1,9 +1,11 @@
 //! The servers on ordinary hosts: stalled or closed output, signals, few descriptors, IPv6, read-only configuration.
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
+mod addresses;
 mod container;
 mod kubernetes;
 mod mapped_ports;
+mod mounts;
 mod scripts;
 
 use client::{Admin, Client};

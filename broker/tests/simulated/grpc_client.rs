@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-const NAME_SERVER: &str = "10.0.1.1:9876";
+pub(crate) const NAME_SERVER: &str = "10.0.1.1:9876";
 pub(crate) const OK: u64 = 20_000;
 pub(crate) const MESSAGE_NOT_FOUND: u64 = 40_401;
 

@@ -40,6 +40,7 @@ mod replication;
 mod reshard;
 mod resync;
 mod settings;
+mod shared_name_servers;
 mod slave_retention;
 mod static_topics;
 mod store_editor;

@@ -338,6 +338,24 @@ impl World {
         world
     }
 
+    /// Starts a further master at `10.0.0.HOST`.
+    pub(crate) fn add_master(&self, host: u8, lines: &str) -> NodeId {
+        let node = self
+            .simulation
+            .node(&format!("master {host}"), IpAddr::from([10, 0, 0, host]));
+        let conf = Rc::new(CONF.replace("10.0.0.1", &format!("10.0.0.{host}")) + lines);
+        self.simulation.start(node, move || {
+            let conf = Rc::clone(&conf);
+            async move { run_broker(&conf, &[]).await.unwrap() }
+        });
+        node
+    }
+
+    /// Directs the client's further requests to a broker.
+    pub(crate) fn use_broker(&self, address: &'static str) {
+        self.address.set(address);
+    }
+
     /// Directs the client's further requests to the slave.
     pub(crate) fn use_slave(&self) {
         self.address.set(SLAVE_ADDRESS);

@@ -243,6 +243,27 @@ mod tests {
     }
 
     #[test]
+    fn another_directory_at_the_root_is_used_only_if_it_has_the_last_write() {
+        let parent = tempfile::tempdir().unwrap();
+        let (root, hidden) = (parent.path().join("bucket"), parent.path().join("hidden"));
+        let directory = Arc::new(Directory::open(&root, true).unwrap());
+        let event_loop = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let write = |name: &str| {
+            event_loop.block_on(Arc::clone(&directory).create(
+                &name.into(),
+                Bytes::new(),
+                Progress::new(ABANDONED_AFTER),
+            ))
+        };
+        write("1").unwrap();
+        std::fs::rename(&root, &hidden).unwrap();
+        std::fs::create_dir(&root).unwrap();
+        assert!(matches!(write("2"), Err(Error::Unavailable(_))));
+        std::fs::copy(hidden.join("1"), root.join("1")).unwrap();
+        write("3").unwrap();
+    }
+
+    #[test]
     fn read_only_and_full_directories_are_recognized() {
         assert!(matches!(
             classify(&io::Error::from(ErrorKind::StorageFull)),
