@@ -77,7 +77,7 @@ impl Access {
                 return Err(self.refusal(caller, &denied));
             }
         }
-        Ok(Scope::Only(allowed))
+        Ok(Scope::Only(allowed.into()))
     }
 
     /// Returns the cluster that allows `needs`: the given one, or else any.

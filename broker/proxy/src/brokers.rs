@@ -12,7 +12,6 @@ use crate::wire::{Code, Resource};
 use bytes::Bytes;
 use client::Admin;
 use protocol::body::group::SubscriptionGroupConfig;
-use protocol::body::proxied_clients::{NEEDED_BYTES, OFFERED_BYTES};
 use protocol::body::topic::TopicConfig;
 use protocol::frame::{Frame, Serialize};
 use protocol::header::Header;
@@ -173,7 +172,12 @@ impl Brokers {
     }
 
     /// Returns the configuration of a topic, from the cache or from one of its brokers.
-    pub(crate) async fn topic(&self, topic: &str) -> Outcome<Arc<TopicConfig>> {
+    pub(crate) async fn topic(&self, topic: &str, scope: &Scope) -> Outcome<Arc<TopicConfig>> {
+        // Another cluster may have a different topic of this name.
+        let scoped = match scope {
+            Scope::All => None,
+            Scope::Only(clusters) => Some(format!("{} {topic}", clusters.join(" "))),
+        };
         let fetch = |_previous| {
             let header = GetTopicConfigRequest {
                 topic: topic.to_owned(),
@@ -181,7 +185,7 @@ impl Brokers {
             };
             look_up(
                 Rc::clone(&self.cluster),
-                Scope::All,
+                scope.clone(),
                 topic.to_owned(),
                 RequestCode::GET_TOPIC_CONFIG,
                 header,
@@ -189,7 +193,11 @@ impl Brokers {
         };
         self.caches
             .topics
-            .get(topic, |_config| self.caches.topic_age_max, fetch)
+            .get(
+                scoped.as_deref().unwrap_or(topic),
+                |_config| self.caches.topic_age_max,
+                fetch,
+            )
             .await
     }
 
@@ -330,16 +338,6 @@ pub(crate) fn put_quota_user(out: &mut HeaderWriter<'_>, user: Option<&str>) {
     if let Some(user) = user {
         out.put(QUOTA_USER, user);
     }
-}
-
-pub(crate) fn put_offer(out: &mut HeaderWriter<'_>, bytes: usize) {
-    out.put_i64(OFFERED_BYTES, i64::try_from(bytes).unwrap_or(i64::MAX));
-}
-
-/// The size of the message that a broker has kept because it exceeds the offer.
-pub(crate) fn needed_above(response: &Frame, offered: usize) -> Option<usize> {
-    let needed = response.body().is_empty().then(|| response.ext().number(NEEDED_BYTES));
-    needed.flatten().filter(|size| *size > offered)
 }
 
 pub(crate) fn no_response(address: &str, error: &RequestError) -> Refusal {

@@ -63,7 +63,7 @@ impl Caller {
             deadline: Instant::now() + printable(timeout).and_then(timeout_of).unwrap_or(DEADLINE),
             version: ClientVersion::of(language, release),
             library: Library::of(language, release),
-            scope: Scope::NONE,
+            scope: Scope::none(),
             authorization: printable(authorization).map(Arc::from),
             date_time: printable(authorization.and(date_time)).map(Arc::from),
         };

@@ -423,7 +423,7 @@ impl Clients {
 impl Client {
     fn new(caller: &Caller, page: usize) -> Client {
         Client {
-            scope: Scope::NONE,
+            scope: Scope::none(),
             settings: None,
             began_unordered: false,
             holds_fifo: false,

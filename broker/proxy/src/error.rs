@@ -88,7 +88,7 @@ pub enum Error {
     },
     #[error("tlsTestModeEnable=false needs {key}")]
     NoTlsPath { key: &'static str },
-    #[error("cannot listen on {address}: {source}; fix: set {key} to another port")]
+    #[error("cannot listen on {address}: {source}; fix: use an address of this host, or set {key} to another port")]
     Listen {
         key: &'static str,
         address: SocketAddr,

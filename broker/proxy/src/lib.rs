@@ -31,6 +31,7 @@ mod long_polls;
 mod memory;
 mod messages;
 mod name_servers;
+mod offer;
 mod offsets;
 mod options;
 mod plan;

@@ -7,7 +7,6 @@ use crate::http2::Stream;
 use crate::limits::Limits;
 use crate::refusal::{Outcome, Refusal};
 use crate::wire::Code;
-use remoting::Memory;
 use runtime::memory::{Reservation, Share};
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -22,15 +21,6 @@ const POLLS_MAX: usize = 32_768;
 const POLLS_PER_STREAM: usize = 4;
 /// The memory of a waiting call and its pop, without its request.
 const POLL_BYTES: usize = 6 << 10;
-/// Enough for a full batch of typical messages.
-const OFFER_MIN: usize = 64 << 10;
-
-/// The response size that a long poll may request without a reservation: its part of the free memory. Without this
-/// limit, thousands of calls would each fetch a large message, only to discard it.
-pub(crate) fn unreserved_offer(memory: &Memory) -> usize {
-    let polls = (memory.long_polls.used() / POLL_BYTES).max(1);
-    (memory.responses.limit().saturating_sub(memory.responses.used()) / polls).max(OFFER_MIN)
-}
 
 pub(crate) struct LongPolls {
     account: Arc<Share>,

@@ -1,10 +1,10 @@
 //! Calls of pull consumers: pulling from a queue, and reading and updating offsets.
 
-use crate::brokers::{REQUEST_TIMEOUT, group_of, needed_above, put_offer, put_quota_user, topic_of};
+use crate::brokers::{REQUEST_TIMEOUT, group_of, put_quota_user, topic_of};
 use crate::caller::Caller;
 use crate::calls::Poll;
-use crate::long_polls::unreserved_offer;
 use crate::messages::{Delivery, of_record};
+use crate::offer::Offer;
 use crate::receiving::batch_of;
 use crate::refusal::{Outcome, Refusal, ok};
 use crate::service::Proxy;
@@ -142,10 +142,10 @@ async fn pull_within_memory(
 ) -> Outcome<(Box<Frame>, Reservation)> {
     let (polling_end, mut reserved) = (Instant::now() + polling, poll.unread.reservation());
     loop {
-        let offered = unreserved_offer(&proxy.shared.memory.clients).max(reserved.bytes());
+        let offer = Offer::of(&reserved, 0);
         let write = |out: &mut HeaderWriter<'_>| {
             header.encode(out);
-            put_offer(out, offered);
+            offer.put(out);
             put_quota_user(out, proxy.quota_user(caller));
         };
         let (code, limit) = (
@@ -156,7 +156,7 @@ async fn pull_within_memory(
             .brokers
             .invoke_with(address, code, write, Bytes::new(), limit)
             .await?;
-        let needed = match needed_above(&response, offered) {
+        let needed = match offer.needed(&response) {
             None if reserved.try_grow_to(response.body().len()) => return Ok((response, reserved)),
             needed => needed.unwrap_or(response.body().len()),
         };

@@ -1,7 +1,8 @@
 //! Sends a pop to a broker, and converts the response into gRPC messages with receipt handles.
 
-use crate::brokers::{REQUEST_TIMEOUT, needed_above, put_offer, put_quota_user};
+use crate::brokers::{REQUEST_TIMEOUT, put_quota_user};
 use crate::messages::{Delivery, of_record};
+use crate::offer::Offer;
 use crate::receipts::{Source, acknowledge_one, to_dead_letters};
 use crate::refusal::{Outcome, Refusal};
 use crate::service::Proxy;
@@ -75,9 +76,9 @@ pub(crate) enum PopResult {
     Needs(usize),
 }
 
-/// Pops messages of up to `offered` bytes; Apache's brokers and earlier releases ignore that limit. Omits messages that
-/// have exhausted their delivery attempts or that match the filter only through a tag hash collision.
-pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest, offered: usize) -> Outcome<PopResult> {
+/// Pops messages. Omits those that have exhausted their delivery attempts or that match the filter only through a tag
+/// hash collision.
+pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest, offer: Offer) -> Outcome<PopResult> {
     let (brokers, address, limit) = (&proxy.brokers, &pop_request.address, pop_request.limit);
     let (code, header): (RequestCode, &dyn Header) = match &pop_request.header {
         PopHeader::Topic(header) => (RequestCode::POP_MESSAGE, header),
@@ -88,11 +89,11 @@ pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest, offered: us
         if code == RequestCode::POP_MESSAGE {
             out.put(POP_CLIENT_ID, &pop_request.client_id);
         }
-        put_offer(out, offered);
+        offer.put(out);
         put_quota_user(out, pop_request.user.as_deref());
     };
     let response = brokers.invoke_with(address, code, write, Bytes::new(), limit).await?;
-    if let Some(size) = needed_above(&response, offered) {
+    if let Some(size) = offer.needed(&response) {
         return Ok(PopResult::Needs(size));
     }
     match response.response_code() {

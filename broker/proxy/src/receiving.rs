@@ -10,7 +10,7 @@ use crate::clients::Client;
 use crate::http2::Arrival;
 use crate::in_flight::InFlightMessage;
 use crate::limits::Limits;
-use crate::long_polls::unreserved_offer;
+use crate::offer::Offer;
 use crate::popping::{PopHeader, PopRequest, PopResult, Popped, pop};
 use crate::receipts::{Source, checked_time};
 use crate::refusal::{Outcome, Refusal, ok};
@@ -314,9 +314,7 @@ async fn pop_within_memory(
     let polling_end = Instant::now() + request.limit.saturating_sub(REQUEST_TIMEOUT);
     let mut reserved = unread.reservation();
     loop {
-        let offered =
-            unreserved_offer(&proxy.shared.memory.clients).max(reserved.bytes().saturating_sub(REDELIVERY_BYTES));
-        let popped = pop(proxy, request, offered).await;
+        let popped = pop(proxy, request, Offer::of(&reserved, REDELIVERY_BYTES)).await;
         if let (Err(_gone), PopHeader::Lite(header)) = (&popped, &request.header) {
             // A broker that was down or unreachable has lost its clients' subscriptions.
             proxy.clients().mark_for_resync(&header.client_id);

@@ -30,7 +30,10 @@ pub(crate) async fn query_route(
 ) -> Outcome<QueryRouteResponse> {
     let topic = topic_of(request.topic.as_ref())?;
     let route = caller.scope.restrict(proxy.brokers.cluster().route(topic).await?)?;
-    let types = advertised_types(accepted_types(&*proxy.brokers.topic(topic).await?), caller.version);
+    let types = advertised_types(
+        accepted_types(&*proxy.brokers.topic(topic, &caller.scope).await?),
+        caller.version,
+    );
     let message_queues = queues(&route)
         .map(|(broker_name, queue_id, permission)| MessageQueue {
             accept_message_types: types.clone(),

@@ -12,11 +12,13 @@ use std::sync::Arc;
 pub(crate) enum Scope {
     /// The proxy does not authenticate.
     All,
-    Only(Vec<Arc<str>>),
+    Only(Box<[Arc<str>]>),
 }
 
 impl Scope {
-    pub(crate) const NONE: Scope = Scope::Only(Vec::new());
+    pub(crate) fn none() -> Scope {
+        Scope::Only(Box::default())
+    }
 
     pub(crate) fn allows(&self, cluster: &str) -> bool {
         match self {
@@ -48,7 +50,7 @@ impl Scope {
         };
         for other in others {
             if !clusters.contains(other) {
-                clusters.push(Arc::clone(other));
+                *clusters = clusters.iter().chain([other]).cloned().collect();
             }
         }
     }

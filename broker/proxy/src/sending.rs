@@ -54,7 +54,7 @@ pub(crate) async fn send(
         }
     };
     if proxy.options.limits.checks_message_type {
-        let accepted = accepted_types(&*proxy.brokers.topic(topic).await?);
+        let accepted = accepted_types(&*proxy.brokers.topic(topic, &caller.scope).await?);
         request
             .messages
             .iter()

@@ -181,7 +181,7 @@ impl Proxy {
         }
         let clusters = match self.clients().get(&caller.client_id).map(|client| &client.scope) {
             Some(Scope::Only(clusters)) => clusters.clone(),
-            Some(Scope::All) | None => Vec::new(),
+            Some(Scope::All) | None => Box::default(),
         };
         self.shared.access.authenticate(&self.brokers, caller, &clusters).await
     }

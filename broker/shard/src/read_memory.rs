@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use engine::{ReadError, ReadRequest, ReadResult};
-use protocol::body::proxied_clients::OFFERED_BYTES;
+use protocol::body::proxied_clients::{OFFERED_BYTES, STRICT_OFFER};
 use protocol::frame::Frame;
 use runtime::Instant;
 use runtime::memory::{Reservation, Share};
@@ -34,8 +34,11 @@ pub struct ReadMemory {
 /// The memory that a proxy has for the response.
 #[derive(Clone, Copy, Debug)]
 enum Offer {
-    UpTo(usize),
-    /// The first message has this size. No other is read, or small messages would always overtake it.
+    UpTo {
+        bytes: usize,
+        is_strict: bool,
+    },
+    /// The response would have this size with the next message. No other is read, or it would overtake that one.
     Exceeded(usize),
 }
 
@@ -47,33 +50,37 @@ impl ReadMemory {
             reserved: RefCell::new(reserved),
             used: Cell::new(0),
             lacking: Cell::new(0),
-            offer: Cell::new(Offer::UpTo(usize::MAX)),
+            offer: Cell::new(Offer::UpTo {
+                bytes: usize::MAX,
+                is_strict: true,
+            }),
         }
     }
 
     /// Applies the request's [`OFFERED_BYTES`], if it has that field.
     pub fn accept_offer(&self, request: &Frame) {
         if let Some(bytes) = request.ext().number(OFFERED_BYTES) {
-            self.offer.set(Offer::UpTo(bytes));
+            let is_strict = request.ext().get(STRICT_OFFER).is_some();
+            self.offer.set(Offer::UpTo { bytes, is_strict });
         }
     }
 
-    /// The size of the first message, if it exceeds the offer. The proxy then waits for memory, and not the broker.
+    /// For an empty response: the size that exceeds the offer. The proxy then waits for memory, and not the broker.
     #[must_use]
     #[inline]
     pub fn needed_by_proxy(&self) -> Option<usize> {
         match self.offer.get() {
-            Offer::UpTo(_bytes) => None,
+            Offer::UpTo { .. } => None,
             Offer::Exceeded(size) => Some(size),
         }
     }
 
-    fn note_read(&self, bytes: usize) {
-        self.used.update(|used| used + bytes);
-        let lacking = self.lacking.get();
-        if self.used.get() == 0 && matches!(self.offer.get(), Offer::UpTo(offered) if lacking > offered) {
-            self.offer.set(Offer::Exceeded(lacking));
+    fn note_read(&self, size: usize) {
+        let needed = self.used.get() + self.lacking.get();
+        if self.is_lacking() && matches!(self.offer.get(), Offer::UpTo { bytes, .. } if needed > bytes) {
+            self.offer.set(Offer::Exceeded(needed));
         }
+        self.used.update(|used| used + size);
     }
 
     /// Whether a message was left unread for lack of memory.
@@ -85,7 +92,9 @@ impl ReadMemory {
     #[inline]
     fn fits(&self, bytes: usize) -> bool {
         let (mut reserved, total) = (self.reserved.borrow_mut(), self.used.get() + bytes);
-        let is_offered = matches!(self.offer.get(), Offer::UpTo(offered) if total <= offered);
+        let keeps_up = || reserved.share().used() - reserved.bytes() < reserved.share().limit() / 4;
+        let is_offered =
+            matches!(self.offer.get(), Offer::UpTo { bytes, is_strict } if total <= bytes || !is_strict && keeps_up());
         // An empty share admits any amount. Only a single message may rely on that, after its wait.
         is_offered && total <= reserved.bytes().max(reserved.share().limit()) && reserved.try_grow_to(total)
     }

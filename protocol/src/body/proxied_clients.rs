@@ -15,8 +15,12 @@ pub const PROXY_HEARTBEAT: &str = "proxyHeartbeat";
 pub const POP_CLIENT_ID: &str = "clientId";
 
 /// Header field in which a proxy limits the bytes of messages in the response to a pop, or to a pull that carries its
-/// subscription. Unlike `maxMsgBytes`, it also applies to the first message.
+/// subscription. Unlike `maxMsgBytes`, it also applies to the first message. A broker may exceed it while the proxy
+/// keeps up with its responses, which saves a request and keeps small messages from overtaking large ones.
 pub const OFFERED_BYTES: &str = "offeredBytes";
+
+/// Header field that forbids exceeding [`OFFERED_BYTES`], because the proxy is short of memory.
+pub const STRICT_OFFER: &str = "strictOffer";
 
 /// Header field of an empty response: the size of the next message, which exceeds [`OFFERED_BYTES`].
 pub const NEEDED_BYTES: &str = "neededBytes";

@@ -16,7 +16,8 @@ const IDLE_MAX: Duration = Duration::from_secs(120);
 
 fn add_producer(clients: &mut Clients, number: usize, topic: &str) -> (Caller, Stream) {
     let id = format!("{number:04}");
-    let caller = Caller::of([(&b"x-mq-client-id"[..], id.as_bytes())], ([10, 0, 3, 1], 1).into()).unwrap();
+    let mut caller = Caller::of([(&b"x-mq-client-id"[..], id.as_bytes())], ([10, 0, 3, 1], 1).into()).unwrap();
+    caller.scope = crate::scope::Scope::All;
     let topics = vec![Resource {
         name: topic.to_owned(),
         ..Resource::default()
