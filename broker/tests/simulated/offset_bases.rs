@@ -72,6 +72,17 @@ fn a_running_consumer_gets_every_new_message_also_in_a_queue_that_the_log_has_lo
 }
 
 #[test]
+fn a_consumer_that_followed_a_lost_base_gets_the_messages_of_all_later_ones() {
+    let world = after_power_failure();
+    send(&world, "T", &["a"]);
+    world.restart_with(RARE_SYNCS);
+    send(&world, "T", &["lost"]);
+    lose_unsynced_writes(&world);
+    let mut offset = send(&world, "T", &["b"]) + 700_000_000;
+    assert_eq!(consume(&world, "T", &mut offset), ["a", "b"]);
+}
+
+#[test]
 fn lag_and_the_search_by_time_count_only_messages() {
     let world = after_power_failure();
     ok(world.commit("g", "T", 0, 2));

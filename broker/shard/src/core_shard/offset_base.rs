@@ -15,6 +15,8 @@ const STEP: i64 = 1_000_000;
 const STEP_MS: i64 = 250;
 /// The start of 2026, in Unix milliseconds.
 const EPOCH_MS: i64 = 1_767_225_600_000;
+/// The distance of bases that run ahead of the clock, with room for a lost one in between.
+const SERIES_STEP_MAX: i64 = 4 * RESTORE_OFFSET_GAP;
 /// How long a promotion waits for the disk. The base applies at once in any case.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -56,13 +58,17 @@ impl CoreShard {
     }
 
     /// Where a consumer continues whose offset is beyond `max`. One that is far beyond it followed a higher base that
-    /// was lost, and has read nothing since the current one.
+    /// was lost, and has read nothing since that loss. Any of the latest bases that are minutes apart may mark it.
     #[must_use]
     pub fn corrected_offset(&self, queue_offset: i64, (min, max): (i64, i64)) -> i64 {
-        match self.engine.offset_bases().newest() {
-            base @ 1.. if queue_offset.saturating_sub(max) > STEP / 2 => base.clamp(min, max),
-            _ => max,
+        let bases = self.engine.offset_bases();
+        if bases.newest() == 0 || queue_offset.saturating_sub(max) <= STEP / 2 {
+            return max;
         }
+        let previous =
+            |base: &i64| Some(bases.base_of(base - 1)).filter(|&before| before > 0 && base - before <= SERIES_STEP_MAX);
+        let first = std::iter::successors(Some(bases.newest()), previous).last();
+        first.map_or(max, |base| base.clamp(min, max))
     }
 }
 
