@@ -85,6 +85,12 @@ impl Shard {
         self.0.log.layout().identity()
     }
 
+    /// When this replica of the store was created, in Unix milliseconds.
+    #[must_use]
+    pub fn store_created_ms(&self) -> i64 {
+        self.0.log.layout().created_at()
+    }
+
     /// Returns the handle of a queue, creating the queue if necessary. Costs one hash lookup.
     ///
     /// # Errors

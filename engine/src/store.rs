@@ -79,6 +79,7 @@ struct Layout {
     paths: Vec<CommitlogPath>,
     shards: ShardCount,
     identity: StoreIdentity,
+    created_at: i64,
     direct: bool,
     allocation_step: Option<u64>,
     shared_disk: SharedDisk,
@@ -91,6 +92,10 @@ impl StoreLayout {
     #[must_use]
     pub fn shards(&self) -> ShardCount {
         self.0.shards
+    }
+
+    pub(crate) fn created_at(&self) -> i64 {
+        self.0.created_at
     }
 
     /// The size of a segment in bytes.
@@ -316,6 +321,7 @@ pub async fn prepare_store_on_paths(
             shards: description.shards,
             segment_size: description.segment_size,
         },
+        created_at: description.created_at,
         direct,
         allocation_step,
         shared_disk: SharedDisk::new(description.shards),

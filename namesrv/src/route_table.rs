@@ -331,6 +331,10 @@ impl RouteTable {
             .retain(|id, address| *address != new.broker.address || *id == new.broker_id);
         let replaced = group.addresses.insert(new.broker_id, new.broker.address.clone());
         let cluster = group.cluster.clone();
+        if new.broker_id == MASTER_ID {
+            // Proxies authorize a call for the cluster that the route names.
+            group.cluster.clone_from(&new.broker.cluster);
+        }
         if let Some(address) = replaced.filter(|address| *address != new.broker.address) {
             // The replaced broker is no longer reachable through the group, so remove its registration now.
             self.live.remove(&BrokerAddress { cluster, address });

@@ -396,6 +396,17 @@ fn one_topic_is_set_on_registered_brokers_only() {
 }
 
 #[test]
+fn a_broker_name_in_two_clusters_belongs_to_that_of_its_master() {
+    let mut table = RouteTable::default();
+    for (source, cluster) in [(1, "shop"), (2, "reports"), (1, "shop")] {
+        let mut new = registration("a", 0, &format!("{cluster}:1"), source, &["T", "U"]);
+        new.broker.cluster = cluster.into();
+        table.register_at_once(new, RULES, at(0)).unwrap();
+        assert_eq!(table.cluster_of("a"), Some(cluster));
+    }
+}
+
+#[test]
 fn a_topic_is_deleted_in_one_cluster_or_everywhere() {
     let mut table = RouteTable::default();
     accept(&mut table, registration("b", 0, "m:1", 1, &["T", "U"]));

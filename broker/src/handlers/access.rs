@@ -18,7 +18,7 @@ use protocol::header::access::{
     AclRequest, DeleteAclRequest, ListAclsRequest, ListUsersRequest, RotatePasswordRequest, UserRequest,
 };
 use protocol::response_code::ResponseCode;
-use remoting::access::{OLD_PASSWORD, SUPERSEDES_CONFIGURATION};
+use remoting::access::{OLD_PASSWORD, STORE_CREATED_MS, SUPERSEDES_CONFIGURATION};
 use serde::de::DeserializeOwned;
 use shard::admission::is_operator;
 use shard::control::Control;
@@ -119,6 +119,9 @@ pub(crate) async fn get_user(core: Rc<Core>, control: Rc<Control>, call: Call<Us
     let accounts = control.accounts.borrow();
     let account = accounts.effective(&username);
     let is_logged = accounts.is_logged(&username);
+    let created_ms = account
+        .and(control.store.own_shards().next())
+        .map(|shard| shard.engine.store_created_ms());
     let with_passwords = is_operator(&core, &call.request);
     let old_password = account
         .and_then(|account| account.old_password.clone())
@@ -132,6 +135,8 @@ pub(crate) async fn get_user(core: Rc<Core>, control: Rc<Control>, call: Call<Us
         }
         if is_logged {
             header.put(SUPERSEDES_CONFIGURATION, "true");
+        } else if let Some(created_ms) = created_ms {
+            header.put(STORE_CREATED_MS, &created_ms.to_string());
         }
     }))
 }

@@ -1,7 +1,7 @@
 //! Keeps a store without users from reviving `initAuthenticationUser` after the cluster has changed or deleted that user.
 
 use metadata::meta::Meta;
-use remoting::access::{LookupError, UserHost, UserState, find_user};
+use remoting::access::{UserHost, UserState, find_user};
 use replication::survey::Survey;
 use runtime::sync::oneshot;
 use shard::control::Control;
@@ -41,7 +41,7 @@ pub(super) async fn adopt(control: &Rc<Control>) {
 /// Returns whether nothing remains to be done.
 async fn attempt(control: &Control, username: &str) -> bool {
     let found = look_up(control, username).await;
-    if control.accounts.borrow().is_logged(username) {
+    if control.accounts.borrow().has_logged_users() {
         return true;
     }
     let Some(state) = found else { return false };
@@ -72,11 +72,11 @@ async fn attempt(control: &Control, username: &str) -> bool {
     true
 }
 
-/// `None` if the state is unknown.
+/// `None` if the state is unknown. Without another group it is, because the others may be down.
 async fn look_up(control: &Control, username: &str) -> Option<UserState> {
     let settings = control.store.settings();
     let survey = Survey::new(&settings);
-    let registered = Some(survey.registered().await).filter(|responses| !responses.is_empty())?;
+    let registered = survey.registered().await;
     let is_peer = |host: &UserHost| {
         host.cluster == settings.config.broker_cluster_name && host.address != settings.broker_address
     };
@@ -85,12 +85,7 @@ async fn look_up(control: &Control, username: &str) -> Option<UserState> {
         .flat_map(UserHost::all_of)
         .filter(is_peer)
         .collect();
-    match find_user(&survey.rpc, Vec::from_iter(peers), username).await {
-        Ok((state, failure)) => failure.is_none().then_some(state),
-        Err(LookupError::NoBroker) => Some(UserState {
-            account: None,
-            supersedes_configuration: false,
-        }),
-        Err(_unavailable) => None,
-    }
+    let has_other_group = peers.iter().any(|peer| peer.broker_name != settings.config.broker_name);
+    let (state, failure) = find_user(&survey.rpc, Vec::from_iter(peers), username).await.ok()?;
+    (state.supersedes_configuration || (has_other_group && failure.is_none())).then_some(state)
 }

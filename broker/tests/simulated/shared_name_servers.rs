@@ -145,3 +145,38 @@ fn a_new_group_fails_no_call_and_revives_no_password() {
         assert_adopted();
     }
 }
+
+#[test]
+fn a_group_that_is_added_during_an_outage_revives_no_password() {
+    let cluster = cluster();
+    let world = &cluster.world;
+    ok(world.request(
+        Code::AUTH_UPDATE_USER,
+        &[("username", "admin")],
+        br#"{"password":"second"}"#,
+    ));
+    let codes = || ["first", "second"].map(|password| send(&signed(&cluster, "c", "admin", password), "T", "x"));
+    assert_eq!(codes(), [UNAUTHORIZED, OK]);
+    world.stop();
+    add_broker(world, "DefaultCluster");
+    create_topic(world, "T", 1, "");
+    world.run_for(60);
+    assert_eq!(codes(), [UNAUTHORIZED, OK]);
+    world.simulation.restart(world.broker);
+    world.run_for(15);
+    let user = ok(world.request(Code::AUTH_GET_USER, &[("username", "admin")], b""));
+    assert!(String::from_utf8_lossy(user.0.body()).contains("second"));
+}
+
+#[test]
+fn the_initial_password_of_a_new_group_does_not_open_the_others() {
+    let cluster = cluster();
+    cluster.world.use_broker(ADDED);
+    let user = FIRST_USER.replace("first", "template");
+    cluster
+        .world
+        .add_master(5, &format!("{user}namesrvAddr={NAME_SERVER}\nbrokerName=added\n"));
+    cluster.world.run_for(30);
+    let codes = ["first", "template"].map(|password| send(&signed(&cluster, "c", "admin", password), "T", "x"));
+    assert_eq!(codes, [OK, UNAUTHORIZED]);
+}

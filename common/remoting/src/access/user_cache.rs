@@ -85,6 +85,7 @@ struct Fetched {
     tried: Instant,
     at: Instant,
     supersedes_configuration: bool,
+    broker_address: String,
 }
 
 impl UserCache {
@@ -229,9 +230,15 @@ impl ClusterUsers {
         let lookup = async {
             let mut hosts = hosts(source).await?;
             hosts.retain(|host| *host.cluster == *self.name);
+            let source_is_absent = self.users.read().fetched.get(username).is_some_and(|known| {
+                known.supersedes_configuration
+                    && known.at.elapsed() < AGE_WITHOUT_BROKERS
+                    && !hosts.iter().any(|host| host.address == known.broker_address)
+            });
             match find_user(source.rpc(), hosts, username).await? {
                 // Only a new group has responded.
                 (_unlogged, Some(failure)) if self.users.read().is_logged(username) => Err(failure),
+                (state, _failure) if source_is_absent && !state.supersedes_configuration => Err(LookupError::NoBroker),
                 (state, _failure) => Ok(state),
             }
         };
@@ -286,6 +293,7 @@ impl Users {
             tried: now,
             at: now,
             supersedes_configuration: state.supersedes_configuration,
+            broker_address: state.broker_address,
         };
         self.fetched.insert(username.to_owned(), fetched);
     }

@@ -13,6 +13,7 @@ use protocol::frame::Frame;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::sync::join_all;
+use std::cmp::min_by_key;
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::time::Duration;
@@ -21,6 +22,8 @@ use std::time::Duration;
 pub const OLD_PASSWORD: &str = "oldPassword";
 /// The AUTH_GET_USER response field that is present if the broker's log defines or deletes the user.
 pub const SUPERSEDES_CONFIGURATION: &str = "supersedesConfiguration";
+/// The AUTH_GET_USER response field that holds [`UserState::store_created_ms`].
+pub const STORE_CREATED_MS: &str = "storeCreatedMs";
 
 /// Timeout of an account fetch. Shorter than a client's timeout, to leave time to try a second broker.
 pub(super) const FETCH_LIMIT: Duration = Duration::from_secs(1);
@@ -60,6 +63,9 @@ pub struct UserState {
     pub account: Option<Account>,
     /// Whether the broker's log defines or deletes the user.
     pub supersedes_configuration: bool,
+    /// When the broker's store was created; 0 for earlier releases. Among configured users, the oldest store's applies.
+    pub store_created_ms: i64,
+    pub broker_address: String,
 }
 
 /// Why no broker could be queried for an account.
@@ -131,7 +137,7 @@ pub async fn find_user(
     for fetched in join_all(others.into_iter().map(fetch)).await {
         match fetched {
             Ok(state) if state.supersedes_configuration => return Ok((state, None)),
-            Ok(state) => best.account = best.account.or(state.account),
+            Ok(state) => best = min_by_key(best, state, |state| (state.account.is_none(), state.store_created_ms)),
             Err(error) => failure = Some(error),
         }
     }
@@ -157,6 +163,12 @@ pub async fn fetch_user(rpc: &RpcClient, address: &str, username: &str) -> Resul
     let found = UserState {
         supersedes_configuration: user.ext().get(SUPERSEDES_CONFIGURATION).is_some(),
         account: None,
+        store_created_ms: user
+            .ext()
+            .get(STORE_CREATED_MS)
+            .and_then(|time| time.into_cow().parse().ok())
+            .unwrap_or(0),
+        broker_address: address.to_owned(),
     };
     if user.body().is_empty() {
         return Ok(found);
