@@ -69,8 +69,10 @@ fn an_administrator_manages_its_own_cluster_and_not_the_other() {
         );
     }
     for (own, other) in [("shop", "reports"), ("reports", "shop")] {
-        let topics = site.run(("admin", own), "topic summary");
-        assert!(topics.contains(own) && !topics.contains(other), "{topics}");
+        for command in ["topic summary", "statsAll", "topicList -c"] {
+            let topics = site.run(("admin", own), command);
+            assert!(topics.contains(own) && !topics.contains(other), "{command}: {topics}");
+        }
         site.assert_denied(("admin", own), &format!("deleteTopic -c {other} -t {other}-events"));
         site.assert_denied(("admin", own), &format!("sendMessage -t {other}-events -p x"));
     }
@@ -88,9 +90,14 @@ fn copied_metadata_replaces_a_first_password_and_keeps_a_rotation() {
     ] {
         site.run(SERVER, &format!("{command} -c shop"));
     }
-    // The new group finds no other, so it takes itself for the first.
+    // The new group finds no other, and stops looking once it has a user of its own.
     first.stop_cleanly(12 * LIMIT);
-    let _brokers = [site.broker("shop", "b", added), site.broker("shop", "a", site.ports)];
+    let _added = site.broker("shop", "b", added);
+    site.run(
+        SERVER,
+        &format!("createUser -u early -p secret -b {}", added.broker_address()),
+    );
+    let _first = site.broker("shop", "a", site.ports);
     let status = format!("brokerStatus -b {}", added.broker_address());
     site.run(("admin", "shop"), &status);
     site.run(SERVER, "broker copy-metadata -b b");

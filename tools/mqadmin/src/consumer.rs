@@ -307,11 +307,11 @@ fn merged(parts: impl Iterator<Item = ConsumeStats>) -> ConsumeStats {
 
 /// Prints one line for each group that has a retry topic.
 async fn list(context: &Context, selection: &Selection, out: &mut dyn Write) -> Result<(), Error> {
-    let topics = super::permitted::topics(context).await?;
+    let topology = Rc::new(Topology::read_own(context).await?);
+    let topics = topology.topics(context).await?;
     let groups = topics
         .iter()
         .filter_map(|topic| topic.strip_prefix(RETRY_PREFIX).map(str::to_owned));
-    let topology = Rc::new(Topology::read(context).await?);
     topology.of_cluster(context, None)?.warn_of_down_groups();
     let rows = request_all(selection.apply(groups)?, |group| {
         let (context, topology) = (context.clone(), Rc::clone(&topology));

@@ -18,6 +18,10 @@ pub(super) async fn topics(context: &Context) -> Result<BTreeSet<String>, Error>
     if let Some(all) = unless_denied(context.admin.topics().await)? {
         return Ok(all);
     }
+    topics_of_brokers(context).await
+}
+
+pub(super) async fn topics_of_brokers(context: &Context) -> Result<BTreeSet<String>, Error> {
     let targets = context.targets(&Target::AllClusters).await?;
     let own = targets
         .read(async |broker| context.admin.permitted_topics(&broker.address).await)

@@ -48,10 +48,10 @@ struct Row {
 }
 
 impl StatsAll {
-    async fn topics(&self, context: &Context) -> Result<Vec<String>, Error> {
+    async fn topics(&self, context: &Context, topology: &Topology) -> Result<Vec<String>, Error> {
         let is_listed = |topic: &str| !topic.starts_with(RETRY_PREFIX) && !topic.starts_with(DLQ_PREFIX);
         let Some(wanted) = self.topic.as_deref().map(str::trim) else {
-            let topics = super::permitted::topics(context).await?.into_iter();
+            let topics = topology.topics(context).await?.into_iter();
             return Ok(self.selection.apply(topics.filter(|topic| is_listed(topic)))?);
         };
         if is_listed(wanted) && has_route(context, wanted).await? {
@@ -64,9 +64,9 @@ impl StatsAll {
 
 impl Run for StatsAll {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        let topology = Rc::new(Topology::read(context).await?);
+        let topology = Rc::new(Topology::read_own(context).await?);
         topology.of_cluster(context, None)?.warn_of_down_groups();
-        let topics = self.topics(context).await?;
+        let topics = self.topics(context, &topology).await?;
         let found = request_all(topics, |topic| {
             let (context, topology) = (context.clone(), Rc::clone(&topology));
             async move { rows_of(&context, &topology, &topic).await }

@@ -198,9 +198,9 @@ async fn list(context: &Context, selection: &Selection, out: &mut dyn Write) -> 
 
 /// Lists topics with their clusters and consumer groups, excluding retry and dead letter topics.
 async fn list_with_groups(context: &Context, selection: &Selection, out: &mut dyn Write) -> Result<(), Error> {
-    let topology = Rc::new(Topology::read(context).await?);
+    let topology = Rc::new(Topology::read_own(context).await?);
     topology.of_cluster(context, None)?.warn_of_down_groups();
-    let topics = super::permitted::topics(context).await?.into_iter();
+    let topics = topology.topics(context).await?.into_iter();
     let topics = topics.filter(|topic| !topic.starts_with(RETRY_PREFIX) && !topic.starts_with(DLQ_PREFIX));
     let rows = request_all(selection.apply(topics)?, |topic| {
         let (context, topology) = (context.clone(), Rc::clone(&topology));

@@ -5,6 +5,7 @@ use super::error::Error;
 use super::flagged::Flagged;
 use super::gaps::{Gap, Warning};
 use super::targets::{Group, Targets};
+use crate::permitted;
 use bytes::Bytes;
 use client::NoFields;
 use protocol::body::route::{BrokerData, ClusterInfo};
@@ -19,6 +20,8 @@ pub(crate) struct Topology {
     pub(crate) info: ClusterInfo,
     /// The addresses of the expected brokers that are not registered, by broker name.
     absent: BTreeMap<String, Vec<String>>,
+    /// The replica groups that [`Topology::read_own`] has omitted.
+    foreign: BTreeSet<String>,
 }
 
 /// The fields that `withExpected` adds to the cluster info.
@@ -52,6 +55,22 @@ impl Topology {
         Ok(Topology::new(info, expected))
     }
 
+    /// Omits the clusters in which the user has no account.
+    pub(crate) async fn read_own(context: &Context) -> Result<Topology, Error> {
+        let mut topology = Topology::read(context).await?;
+        topology.foreign = crate::foreign_clusters::remove(&context.client, &mut topology.info).await;
+        Ok(topology)
+    }
+
+    /// The topics of these clusters that the user may list.
+    pub(crate) async fn topics(&self, context: &Context) -> Result<BTreeSet<String>, Error> {
+        if self.foreign.is_empty() {
+            permitted::topics(context).await
+        } else {
+            permitted::topics_of_brokers(context).await
+        }
+    }
+
     /// Like [`Topology::read`], for commands that also work with a server that provides only routes.
     pub(crate) async fn read_if_provided(context: &Context) -> Result<Topology, Error> {
         or_unchecked(context, Topology::read(context).await)
@@ -69,7 +88,11 @@ impl Topology {
             }
             absent.insert(name, members.into_keys().collect());
         }
-        Topology { info, absent }
+        Topology {
+            info,
+            absent,
+            foreign: BTreeSet::new(),
+        }
     }
 
     fn group(&self, data: &BrokerData) -> Group {
@@ -97,6 +120,11 @@ impl Topology {
             Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => (Vec::new(), Some(error)),
             route => (route?.broker_datas, None),
         };
+        // A topic without a broker of the user's own keeps the others, so that their denial is reported.
+        let is_own = |host: &BrokerData| !self.foreign.contains(&host.broker_name);
+        if hosts.iter().any(is_own) {
+            hosts.retain(is_own);
+        }
         let mut down = Vec::new();
         for (name, group) in &self.info.broker_addr_table {
             match group.broker_addrs.first_key_value() {
@@ -168,10 +196,10 @@ impl Context {
             Target::Cluster(cluster) => Some(cluster.as_str()),
             Target::AllClusters => None,
         };
-        let mut topology = Topology::read(self).await?;
-        if cluster.is_none() {
-            crate::foreign_clusters::remove(&self.client, &mut topology.info).await;
-        }
+        let topology = match cluster {
+            Some(_named) => Topology::read(self).await?,
+            None => Topology::read_own(self).await?,
+        };
         let targets = topology.of_cluster(self, cluster)?;
         if targets.is_empty() {
             return Err(Error::other(
