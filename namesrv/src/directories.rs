@@ -14,6 +14,7 @@ pub(crate) fn claim(settings: &Settings, is_name_server: bool) -> Result<(), Err
         let key = "controllerStorePath";
         let store = path(settings, key, variable)?.join(settings.text("controllerDLegerSelfId"));
         mounts::check(&store.join("lock")).map_err(|source| Error::Unmounted { key, source })?;
+        let _its_start_reports_it = pinned::pin(&store);
     }
     if is_name_server {
         let key = "kvConfigPath";

@@ -214,7 +214,8 @@ fn check_directory(config: &BrokerConfig, key: &str, path: &Path, state: &Direct
                 _ if is_home => stop(what, "use another directory, or set ProtectHome=no if a systemd unit hides this one"),
                 io::ErrorKind::ReadOnlyFilesystem => stop(what, "mount it writable (mount -o remount,rw), add it to ReadWritePaths in a systemd unit, or use another directory"),
                 _ if is_missing => stop(what, "mount its disk, or create the directory with this user as its owner").temporary(),
-                _ => stop(what, "mount its disk if it has one, make this user the owner of the directory (chown), or use another directory"),
+                _ if machine::is_empty_directory(at) => stop(what, "mount its disk, or make this user the owner of the directory (chown)").temporary(),
+                _ => stop(what, "make this user the owner of the directory (chown), or use another directory"),
             });
         }
         // A missing mount looks like a directory that has not been created yet, and the data would go to the wrong

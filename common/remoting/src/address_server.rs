@@ -71,6 +71,12 @@ impl AddressServer {
         }
     }
 
+    /// `HOST:PORT`
+    #[must_use]
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
     /// Like [`AddressServer::new`], but takes missing values from RocketMQ's JVM options. `None` without a domain.
     #[must_use]
     pub fn configured(domain: Option<String>, subgroup: Option<String>) -> Option<AddressServer> {

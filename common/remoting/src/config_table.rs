@@ -398,7 +398,8 @@ impl ConfigError {
 /// Keys such as `enableLiteTopic` and `enableRetryTopic` are similar enough for a hint, but differ by a whole word.
 fn is_misspelling(key: &str, known: &str) -> bool {
     let (key, known) = (key.to_ascii_lowercase(), known.to_ascii_lowercase());
-    key.starts_with(&known) || known.starts_with(&key) || strsim::osa_distance(&key, &known) <= 2
+    // At the difference of their lengths, one key is the other with letters left out.
+    strsim::osa_distance(&key, &known) <= key.len().abs_diff(known.len()).max(2)
 }
 
 fn is_critical(key: &str) -> bool {

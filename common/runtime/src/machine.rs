@@ -21,23 +21,33 @@ pub fn default_address() -> Option<IpAddr> {
     if is_simulated() {
         return None;
     }
-    // Connecting a datagram socket picks a route and sends nothing. The targets are reserved for documentation.
-    let towards = |from: &str, to: &str| {
-        let socket = UdpSocket::bind(from).ok()?;
-        socket.connect(to).ok()?;
-        socket.local_addr().ok().map(|address| address.ip())
-    };
-    towards("0.0.0.0:0", "192.0.2.1:9")
-        .or_else(|| towards("[::]:0", "[2001:db8::1]:9"))
+    // These targets are reserved for documentation.
+    source_towards([192, 0, 2, 1].into())
+        .or_else(|| source_towards([0x2001, 0xdb8, 0, 0, 0, 0, 0, 1].into()))
         .filter(|address| !address.is_loopback() && !address.is_unspecified())
         .or_else(|| {
             let all = if_addrs::get_if_addrs().ok()?.into_iter();
-            let reachable =
-                all.filter(|own| !(own.is_loopback() || own.is_link_local() || is_container_bridge(&own.name)));
+            let reachable = all.filter(|own| !(own.is_loopback() || own.is_link_local()));
             reachable
-                .min_by_key(|own| (own.name == "lo", !own.is_oper_up(), own.ip().is_ipv6()))
+                .min_by_key(|own| {
+                    (
+                        is_container_bridge(&own.name),
+                        own.name == "lo",
+                        !own.is_oper_up(),
+                        own.ip().is_ipv6(),
+                    )
+                })
                 .map(|own| own.ip())
         })
+}
+
+/// The source address of the route to `target`, if there is a route.
+#[must_use]
+pub fn source_towards(target: IpAddr) -> Option<IpAddr> {
+    // Connecting a datagram socket picks a route and sends nothing.
+    let socket = UdpSocket::bind(if target.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
+    socket.connect((target, 9)).ok()?;
+    socket.local_addr().ok().map(|address| address.ip())
 }
 
 /// Whether a network interface connects only to the containers or virtual machines of this host.
@@ -96,6 +106,12 @@ pub fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 pub fn interface_of(address: IpAddr) -> Option<String> {
     let mut all = if_addrs::get_if_addrs().ok()?.into_iter();
     all.find(|own| own.ip() == address).map(|own| own.name)
+}
+
+/// Whether a path is a readable directory without entries, as an unused mount point is.
+#[must_use]
+pub fn is_empty_directory(path: &Path) -> bool {
+    path.read_dir().is_ok_and(|mut entries| entries.next().is_none())
 }
 
 /// Whether the marker file of a Docker or Podman container exists.

@@ -1,12 +1,17 @@
-//! Detects a path on a file system that is not mounted yet. It looks like an unused directory.
+//! Detects file systems that are mounted late. Until then, their mount points look like unused directories.
 
 use crate::world::is_simulated;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use std::collections::BTreeSet;
 use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 
 /// Linux follows at most this many links in one path.
 pub(crate) const LINKS_MAX: usize = 40;
+const MOUNTED: &str = "/proc/self/mounts";
 
 /// A mount point in `/etc/fstab` without a file system.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,18 +36,85 @@ pub fn check(path: &Path) -> Result<(), Unmounted> {
 /// The file system that would hide `path` if it were mounted.
 #[must_use]
 pub fn unmounted_above(path: &Path) -> Option<Unmounted> {
+    let places = places_of(path);
+    unmounted(|point| places.iter().any(|place| place.starts_with(point)))
+}
+
+/// The missing file system of an empty directory beneath `path`, whose relative path starts with `prefix`.
+#[must_use]
+pub fn unmounted_beneath(path: &Path, prefix: &str) -> Option<Unmounted> {
+    let place = places_of(path).pop()?;
+    unmounted(|point| {
+        point
+            .strip_prefix(&place)
+            .is_ok_and(|rest| rest.to_string_lossy().starts_with(prefix))
+            && !point.read_dir().is_ok_and(|mut entries| entries.next().is_some())
+    })
+}
+
+fn unmounted(is_wanted: impl Fn(&Path) -> bool) -> Option<Unmounted> {
     // Containers often lack these files.
     let fstab = std::fs::read("/etc/fstab").ok()?;
-    let mounted: Vec<PathBuf> = mount_points(&std::fs::read("/proc/self/mounts").ok()?).collect();
-    let places = places_of(path);
+    let mounted: Vec<PathBuf> = mount_points(&std::fs::read(MOUNTED).ok()?).collect();
     // Mounted file systems are not accessed, because an unrelated one could hang.
     let mut absent = mount_points(&fstab).filter(|point| point.parent().is_some() && !mounted.contains(point));
-    let hides = |point: &PathBuf| {
+    let is_match = |point: &PathBuf| {
         places_of(point)
             .pop()
-            .is_some_and(|point| !mounted.contains(&point) && places.iter().any(|place| place.starts_with(&point)))
+            .is_some_and(|point| !mounted.contains(&point) && is_wanted(&point))
     };
-    absent.find(hides).map(Unmounted)
+    absent.find(is_match).map(Unmounted)
+}
+
+/// Notices mounts that appear or disappear beneath a directory. All points are relative to it.
+pub(crate) struct Submounts {
+    table: File,
+    directory: PathBuf,
+    initial: BTreeSet<PathBuf>,
+    /// `None` while the table has changes that are not read yet.
+    current: Option<BTreeSet<PathBuf>>,
+}
+
+impl Submounts {
+    pub(crate) fn watch(directory: &Path) -> io::Result<Submounts> {
+        let mut submounts = Submounts {
+            table: File::open(MOUNTED)?,
+            directory: directory.canonicalize()?,
+            initial: BTreeSet::new(),
+            current: None,
+        };
+        submounts.initial = submounts.read()?;
+        Ok(submounts)
+    }
+
+    /// Whether a relative path leads to another file system than it did at first.
+    pub(crate) fn have_replaced(&mut self, path: &Path) -> io::Result<bool> {
+        let has_changed = || {
+            poll(
+                &mut [PollFd::new(&self.table, PollFlags::PRI)],
+                Some(&Timespec::default()),
+            )
+        };
+        if rustix::io::retry_on_intr(has_changed)? > 0 {
+            self.current = None;
+        }
+        let current = self.current.take().map_or_else(|| self.read(), Ok)?;
+        Ok(self
+            .current
+            .insert(current)
+            .symmetric_difference(&self.initial)
+            .any(|point| path.starts_with(point)))
+    }
+
+    fn read(&mut self) -> io::Result<BTreeSet<PathBuf>> {
+        let mut table = Vec::new();
+        self.table.rewind()?;
+        self.table.read_to_end(&mut table)?;
+        let others = mount_points(&table).filter(|point| *point != self.directory);
+        Ok(others
+            .filter_map(|point| Some(point.strip_prefix(&self.directory).ok()?.to_owned()))
+            .collect())
+    }
 }
 
 /// Returns the absolute path, and its form after each symbolic link. A link's target need not exist.

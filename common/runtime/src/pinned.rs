@@ -3,12 +3,13 @@
 //! A mount or a rename can give a path another meaning at any time. A server that continued by path would overwrite the
 //! files of a store that it has never opened. So every file operation reaches a pinned directory through its descriptor.
 
+use crate::mounts::Submounts;
 use rustix::fs::{Mode, OFlags};
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{PoisonError, RwLock};
+use std::sync::{Mutex, PoisonError, RwLock};
 
 /// The exit code after which a service manager restarts a server.
 const RESTART: i32 = 255;
@@ -21,14 +22,22 @@ struct Pinned {
     directory: OwnedFd,
     /// The descriptor's link in `/proc`, or `path` if that is not mounted.
     link: PathBuf,
+    /// `None` without `/proc`.
+    submounts: Option<Mutex<Submounts>>,
+    /// Whether the server can do nothing useful without this directory.
+    is_essential: bool,
 }
 
-/// Pins a directory for the life of the process, and creates it if it is missing. The process exits when it finds
-/// another directory at this path, so that its next start opens that one.
+/// Pins a directory for the life of the process, and creates it if it is missing. The process exits when the
+/// directory has left this path, so that a slave takes over and the next start opens what is there.
 ///
 /// # Errors
 /// As mkdir(2) and open(2).
 pub fn pin(path: &Path) -> io::Result<()> {
+    add(path, true)
+}
+
+fn add(path: &Path, is_essential: bool) -> io::Result<()> {
     if containing(path).is_some_and(|pinned| pinned.path == path) {
         return Ok(());
     }
@@ -42,6 +51,12 @@ pub fn pin(path: &Path) -> io::Result<()> {
     let pinned = Pinned {
         path: path.to_owned(),
         directory,
+        is_essential,
+        submounts: link
+            .exists()
+            .then(|| Submounts::watch(path))
+            .transpose()?
+            .map(Mutex::new),
         link: if link.exists() { link } else { path.to_owned() },
     };
     PINNED
@@ -58,7 +73,7 @@ pub fn pin_all_locked() {
 
 pub(crate) fn on_lock(directory: &Path) -> io::Result<()> {
     if PINS_LOCKED.load(Ordering::Relaxed) {
-        pin(directory)
+        add(directory, false)
     } else {
         Ok(())
     }
@@ -69,8 +84,16 @@ pub(crate) fn resolve(path: &Path) -> io::Result<PathBuf> {
     let Some(pinned) = containing(path) else {
         return Ok(path.to_owned());
     };
-    pinned.verify()?;
-    Ok(pinned.link.join(path.strip_prefix(&pinned.path).unwrap_or(path)))
+    let relative = path.strip_prefix(&pinned.path).unwrap_or(path);
+    if pinned.is_replaced(relative)? {
+        tracing::error!(
+            path = %path.display(),
+            "a mount or a rename has replaced a data directory; exiting without writing to the new one. Data since \
+             the start remains in the previous directory; fix: list the disk in /etc/fstab, and leave its mount point empty"
+        );
+        std::process::exit(RESTART);
+    }
+    Ok(pinned.link.join(relative))
 }
 
 fn containing(path: &Path) -> Option<&'static Pinned> {
@@ -80,25 +103,28 @@ fn containing(path: &Path) -> Option<&'static Pinned> {
 }
 
 impl Pinned {
-    fn verify(&self) -> io::Result<()> {
-        let path = self.path.display();
+    fn is_replaced(&self, relative: &Path) -> io::Result<bool> {
+        let opened = rustix::fs::fstat(&self.directory)?;
         let found = match rustix::fs::stat(&self.path) {
+            // After a deletion, the open files are all that remains.
+            Err(rustix::io::Errno::NOENT) if self.is_essential && opened.st_nlink > 0 => return Ok(true),
             // With `NotFound`, callers would conclude that their file does not exist.
             Err(rustix::io::Errno::NOENT) => {
+                let path = self.path.display();
                 let text = format!("the directory {path} was moved, deleted or unmounted; fix: put it back");
                 return Err(io::Error::other(text));
             }
             found => found?,
         };
-        let opened = rustix::fs::fstat(&self.directory)?;
         if (found.st_dev, found.st_ino) != (opened.st_dev, opened.st_ino) {
-            tracing::error!(
-                %path,
-                "a mount or a rename has replaced a data directory; exiting without writing to the new one. Data since \
-                 the start remains in the previous directory; fix: list the disk in /etc/fstab"
-            );
-            std::process::exit(RESTART);
+            return Ok(true);
         }
-        Ok(())
+        let Some(submounts) = &self.submounts else {
+            return Ok(false);
+        };
+        submounts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .have_replaced(relative)
     }
 }

@@ -68,7 +68,7 @@ pub struct Options {
 pub enum StartError {
     #[error("the controller cannot listen on {address}, which controllerDLegerPeers names: {source}")]
     Listen { address: SocketAddr, source: io::Error },
-    #[error("the controller cannot use {}: {source}; fix: set controllerStorePath to a writable directory", path.display())]
+    #[error("the controller cannot use {}: {source}; fix: set controllerStorePath to a writable directory, or mount its disk", path.display())]
     Store { path: PathBuf, source: io::Error },
     #[error("the controller cannot start: {0}")]
     Raft(#[source] Box<dyn std::error::Error + Send + Sync>),

@@ -56,6 +56,20 @@ fn a_broker_is_retried_until_its_address_exists_and_needs_no_default_route() {
 }
 
 #[test]
+fn the_address_of_a_bridge_is_advertised_only_if_the_name_servers_are_behind_it() {
+    let network = Network::new(1);
+    network.run(
+        1,
+        "ip link set eth0 down; ip link set eth0 name br-ex; ip link set br-ex up",
+    );
+    let (status, log) = network.broker(1, "broker", "namesrvAddr=10.9.0.9:9876").finish(LIMIT);
+    assert_eq!(status.code(), Some(255), "{log:#?}");
+    let mut broker = network.broker(1, "broker", "namesrvAddr=10.0.0.9:9876");
+    let line = broker.await_line("the boot line", LIMIT, |line| line.contains("boot success"));
+    assert!(line.contains("10.0.0.1:10911"), "{line}");
+}
+
+#[test]
 fn a_slave_uses_the_own_address_of_a_master_whose_public_one_lacks_the_ha_port() {
     let network = Network::new(2);
     network.run(1, "ip address add 10.0.0.100/32 dev eth0");

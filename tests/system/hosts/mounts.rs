@@ -17,10 +17,19 @@ fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     paths.flat_map(read).collect()
 }
 
+fn assert_waits_for_mount(host: &Host, server: &str, point: &Path) {
+    let script = r#"mount -t overlay overlay -o "lowerdir=$HOME/etc:/etc" /etc && exec "$@""#;
+    let command = |script: &str| host.command(&["unshare", "--mount", "sh", "-c", script, "sh"], server);
+    let (status, log) = Process::start(server, &mut command(script)).finish(LIMIT);
+    assert_eq!(status.code(), Some(255), "{log:#?}");
+    assert!(log.concat().contains("but is not mounted"), "{log:#?}");
+    assert_eq!(fs::read_dir(point).unwrap().count(), 0);
+    boot(server, &mut command(&script.replace("exec", "mount -a && exec"))).stop_cleanly(LIMIT);
+}
+
 #[test]
 fn no_server_creates_its_data_beneath_an_unmounted_entry_of_fstab() {
     require_root();
-    let script = r#"mount -t overlay overlay -o "lowerdir=$HOME/etc:/etc" /etc && exec "$@""#;
     for (server, point) in [
         ("mqbroker", "store"),
         ("mqbroker", "logs"),
@@ -37,26 +46,41 @@ fn no_server_creates_its_data_beneath_an_unmounted_entry_of_fstab() {
             "fstab",
             &format!("tmpfs {} tmpfs nofail\n", point.display()),
         );
-        let command = |script: &str| host.command(&["unshare", "--mount", "sh", "-c", script, "sh"], server);
-        let (status, log) = Process::start(server, &mut command(script)).finish(LIMIT);
-        assert_eq!(status.code(), Some(255), "{log:#?}");
-        assert!(log.concat().contains("but is not mounted"), "{log:#?}");
-        assert_eq!(fs::read_dir(&point).unwrap().count(), 0);
-        boot(server, &mut command(&script.replace("exec", "mount -a && exec"))).stop_cleanly(LIMIT);
+        assert_waits_for_mount(&host, server, &point);
     }
+}
+
+#[test]
+fn a_broker_waits_for_the_disk_of_a_shard() {
+    require_root();
+    let host = Host::new("cores=1");
+    let [etc, point, disk] = ["etc", "store/shard-00/commitlog", "disk"].map(|name| host.directory.path().join(name));
+    boot("mqbroker", &mut host.command(&[], "mqbroker")).stop_cleanly(LIMIT);
+    fs::rename(&point, &disk).unwrap();
+    fs::create_dir(&point).unwrap();
+    write(
+        &etc,
+        "fstab",
+        &format!("{} {} none bind\n", disk.display(), point.display()),
+    );
+    assert_waits_for_mount(&host, "mqbroker", &point);
 }
 
 #[test]
 fn a_broker_exits_without_writing_to_a_disk_that_is_mounted_over_its_directory() {
     require_root();
-    for late in ["store", "logs"] {
+    for (late, disk) in [
+        ("store", "store.disk"),
+        ("logs", "logs.disk"),
+        ("store/shard-00", "store.disk/shard-00"),
+    ] {
         let host = Host::new("storePathCommitLog=${HOME}/logs\ncores=1");
         let path = |name: &str| host.directory.path().join(name);
         boot("mqbroker", &mut host.command(&[], "mqbroker")).stop_cleanly(LIMIT);
         for name in ["store", "logs"] {
             fs::rename(path(name), path(name).with_extension("disk")).unwrap();
         }
-        let disk = path(late).with_extension("disk");
+        let disk = path(disk);
         let before = contents(&disk);
         let broker = boot("mqbroker", &mut host.command(&["unshare", "--mount"], "mqbroker"));
         let mut mount = Command::new("nsenter");

@@ -100,7 +100,7 @@ fn an_unknown_key_names_the_nearest_known_one() {
 fn a_key_that_differs_by_a_word_is_no_misspelling() {
     let found = TABLE.defaults().read_file("b.conf", "brokerZone=1").unwrap();
     assert!(found[0].text.contains("did you mean brokerName?"), "{found:?}");
-    for line in ["borkerNmae=1", "namesrvAddress=a:1"] {
+    for line in ["borkerName=1", "namesrvAddress=a:1", "nameServerAddr=a:1"] {
         assert_eq!(errors(line).len(), 1, "{line}");
     }
 }
