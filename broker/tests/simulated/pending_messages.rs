@@ -50,7 +50,9 @@ fn all(world: &World, topic: &str, queue_id: i32) -> Vec<Received> {
         if got.len() == before && response.code() != ResponseCode::PULL_RETRY_IMMEDIATELY {
             return got;
         }
-        offset = response.number("nextBeginOffset");
+        let next = response.number("nextBeginOffset");
+        assert_ne!(next, offset, "a pull of {topic} makes no progress");
+        offset = next;
     }
 }
 
