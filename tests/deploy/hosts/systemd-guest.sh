@@ -34,7 +34,7 @@ upgrade() {
     echo '== 0.3.0, with two brokers on another mount'
     ip address add 10.0.0.2/32 dev lo
     mount --mkdir /dev/vdb /data
-    dpkg --install /root/old.deb
+    dpkg --install /root/old.deb >/dev/null
     install -d -o ringmq -g ringmq -m 750 /data/ringmq
     configure broker a 10911
     configure broker2 b 10931
@@ -47,7 +47,7 @@ upgrade() {
     send_to_both old
 
     echo '== upgrade'
-    dpkg --install /root/new.deb
+    dpkg --install /root/new.deb >/dev/null
     for unit in "${servers[@]}" ringmq-broker2; do
         # The link of a replaced program ends with "(deleted)".
         test -x "$(readlink "/proc/$(systemctl show -P MainPID "$unit")/exe")"
@@ -109,12 +109,14 @@ purge() {
     await prints :8080 mqadmin topicRoute -t orders -n 10.0.0.2:8080
 
     echo '== purge'
-    dpkg --purge ringmq
+    dpkg --purge ringmq >/dev/null
     [ -z "$(find /proc -maxdepth 1 -user ringmq)$(find /etc/systemd/system -type l -name 'ringmq*')" ]
     ls /data/ringmq/{a,b}/store.json
 
     echo '== new installation'
-    dpkg --install /root/new.deb
+    # A purge keeps all data, including the name server's list of brokers.
+    rm -r /var/lib/ringmq
+    dpkg --install /root/new.deb >/dev/null
     mv /etc/systemd/system/ringmq-{broker,}.service.d
     systemctl enable --now ringmq-namesrv ringmq-broker
     for unit in ringmq-namesrv $second; do prints /data systemctl show -P RequiresMountsFor "$unit"; done

@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
 # Runs the Debian package under systemd, through the three boots of systemd-guest.sh. The guest's files come from the
-# packages of this host's Debian release. Needs root, mmdebstrap, and the same tools and packages as kernel.sh.
+# packages of Debian 12. Needs root, debootstrap, and the same tools and packages as kernel.sh.
 #
 #   tests/deploy/hosts/systemd.sh linux-image-*.deb busybox-static_*.deb target/dist/ringmq_*.deb PROGRAMS_OF_0.3.0
 set -euo pipefail
-shopt -s nullglob
 [ $# = 4 ] || { echo "usage: $0 KERNEL.deb BUSYBOX-STATIC.deb RINGMQ.deb RELEASED_PROGRAMS" >&2; exit 2; }
 here=$(dirname "$(realpath "$0")")
 . "$here/qemu.sh"
@@ -23,8 +22,9 @@ mount -t ext4 /dev/vda /system
 exec switch_root /system /sbin/init
 END
 
-mmdebstrap --quiet --variant=essential --include=systemd-sysv,udev,passwd,iproute2 \
-    "$(. /etc/os-release && echo "$VERSION_CODENAME")" "$system" /etc/apt/sources.lis[t] /etc/apt/sources.list.d/debian*
+# shellcheck disable=SC2016 # apt expands it.
+mapfile -t mirrors < <(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian')
+debootstrap --variant=minbase --include=systemd-sysv,udev,iproute2 bookworm "$system" "${mirrors[@]:0:1}" | tail -n 3
 cp "$3" "$system/root/new.deb"
 
 # The package of 0.3.0, from its programs, units and maintainer scripts.

@@ -38,7 +38,7 @@ fn a_master_and_its_slave_agree_after_a_kill_on_debians_kernel() {
 #[ignore = "long: emulates a machine"]
 fn the_package_survives_an_upgrade_a_late_boot_and_a_power_cut_under_systemd() {
     super::require_root();
-    skip::unless_installed("mmdebstrap");
+    skip::unless_installed("debootstrap");
     let (target, released) = (tempfile::tempdir().unwrap(), Release::FOURTH.program("mqbroker"));
     let package = crate::package::build_package(target.path());
     run_on_debians_kernel("hosts/systemd.sh", &[&package, released.parent().unwrap()]);

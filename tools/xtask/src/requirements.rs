@@ -118,12 +118,6 @@ const CLIENTS: &[Requirement] = &[
 
 const EMULATOR: &[Requirement] = &[
     Requirement {
-        program: "mmdebstrap",
-        arguments: &["--version"],
-        package: "mmdebstrap",
-        needed_for: "a guest with systemd",
-    },
-    Requirement {
         program: "qemu-system-x86_64",
         arguments: &["--version"],
         package: "qemu-system-x86",
