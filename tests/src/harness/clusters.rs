@@ -160,11 +160,12 @@ impl Setup {
 #[derive(Debug)]
 pub struct Separate {
     pub ports: PortBlock,
-    _dir: TempDir,
     broker_server: Server,
     broker: Option<Process>,
     /// Dropped after the broker.
     namesrv: Process,
+    /// Dropped last, because a running server creates files while the directory is being removed.
+    _dir: TempDir,
 }
 
 impl Separate {

@@ -53,7 +53,8 @@ fn the_access_control_of_a_proxy_applies_to_its_remoting_clients() {
         }
         let _proxy = Proxy::start_with(ports, SECURED_PROXY);
         let (port, seller) = (ports.remoting_proxy, Some(("seller", "seller-secret")));
-        assert_eq!(send(port, seller, "shop", &[]).0, ResponseCode::SUCCESS);
+        let (code, remark) = send(port, seller, "shop", &[]);
+        assert_eq!(code, ResponseCode::SUCCESS, "{remark}");
         for (user, topic, more) in [
             (None, "shop", &[][..]),
             (Some(("seller", "wrong-secret")), "shop", &[]),

@@ -14,10 +14,10 @@ const NAME_SERVERS: usize = 3;
 
 /// Three name servers with controllers, then a master and a slave.
 struct Cluster {
-    directory: tempfile::TempDir,
     ports: [PortBlock; NAME_SERVERS],
     processes: [Option<Process>; NAME_SERVERS + 2],
     sent: usize,
+    directory: tempfile::TempDir,
 }
 
 impl Cluster {

@@ -14,11 +14,11 @@ const ACKS: u64 = 1000;
 
 /// An Apache name server and master, and ports for a RingMQ broker with the same name.
 struct Machines {
-    dir: tempfile::TempDir,
     ports: PortBlock,
     own: PortBlock,
     /// Stopped on drop.
     _namesrv: Process,
+    dir: tempfile::TempDir,
 }
 
 impl Machines {

@@ -153,16 +153,27 @@ const fn container_tool(program: &'static str, package: &'static str) -> Require
 /// Brokers delete segments above 85% disk usage, and refuse sends above 90%. Tests then fail in many unrelated ways.
 pub(crate) fn disk_space() -> Result<(), String> {
     let directory = std::env::temp_dir().display().to_string();
-    let printed = run::output("df", &["-P", &directory])?;
-    let used = printed
-        .split_whitespace()
-        .find_map(|word| word.strip_suffix('%')?.parse::<u8>().ok());
-    match used {
-        Some(used @ 86..) => Err(format!(
-            "the file system of {directory} is {used}% full, and the tests need less than 85%; fix: free space, or set TMPDIR"
+    let printed = run::output("df", &["-Pk", &directory])?;
+    match missing_kib(&printed) {
+        Some(missing_kib @ 1..) => Err(format!(
+            "the tests would fill the file system of {directory} above 85%; fix: free {} GiB, or set TMPDIR",
+            missing_kib.div_ceil(1 << 20)
         )),
         _ => Ok(()),
     }
+}
+
+/// Each broker preallocates up to 5% of the disk, which the brokers of concurrent tests count as used.
+fn missing_kib(df_output: &str) -> Option<u64> {
+    let mut numbers = df_output
+        .lines()
+        .nth(1)?
+        .split_whitespace()
+        .filter_map(|word| word.parse::<u64>().ok());
+    let (used, available) = (numbers.nth(1)?, numbers.next()?);
+    let total = used + available;
+    let preallocated = (total / 5).min(10 << 20);
+    Some((used + preallocated).saturating_sub(total / 100 * 85))
 }
 
 /// Installs the missing tools when running as root. For other users the tests that need them are skipped.
@@ -263,4 +274,24 @@ fn cargo_tool(name: &str, version: Option<&str>) -> Result<String, String> {
         run::check_with("cargo", &arguments, &variables)?;
     }
     Ok(format!("{prefix}/bin/{name}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_preallocation_of_the_tests_counts_as_used() {
+        let df = |used_gib: u64| {
+            format!(
+                "Filesystem\n/dev/vda 999 {} {} 1% /",
+                used_gib << 20,
+                (100 - used_gib) << 20
+            )
+        };
+        assert_eq!(
+            [75, 84].map(|used_gib| missing_kib(&df(used_gib))),
+            [Some(0), Some(9 << 20)]
+        );
+    }
 }
