@@ -9,18 +9,18 @@
 )]
 
 mod connection;
+mod consumer;
 mod meter;
 mod options;
 mod producers;
 mod protocol;
 
-use meter::{Progress, Worker};
 use options::{Command, Options, USAGE};
 use protocol::Protocol;
 use serde_json::{Value, json};
 use std::io;
-use std::ops::ControlFlow;
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
 fn main() -> ExitCode {
     let options = match Options::parse(pico_args::Arguments::from_env()) {
@@ -50,31 +50,25 @@ fn run(options: &'static Options) -> io::Result<Value> {
         Command::Send => (producers::closed_loop(options, protocol)?, Some(options.duration)),
         Command::Fill => (producers::closed_loop(options, protocol)?, None),
         Command::Pace => (producers::fixed_rate(options, protocol)?, None),
-        Command::Read => (vec![consumer(options, protocol)?], Some(options.duration)),
+        Command::Read => (vec![consumer::repeat(options, protocol)?], Some(options.duration)),
+        Command::Backlog => return consumer::backlog(options, protocol),
+        Command::Deliver => return consumer::deliver(options, protocol),
     };
     meter::measure(workers, options.warmup, time_limit, &options.pids)
 }
 
-/// Succeeds once every queue accepts a message, which Kafka does only some time after it has created the topic.
+/// Stores exactly one message in each queue. Kafka accepts it only some time after it has created the topic.
 fn create_topic(options: &Options, protocol: &dyn Protocol) -> io::Result<()> {
     let mut connection = protocol.connect(options.port)?;
     protocol.create_topic(&mut connection)?;
-    (0..options.queues).try_for_each(|queue| {
-        let response = producers::send_and_wait(protocol, &mut connection, queue)?;
-        response.map_err(|cause| io::Error::other(format!("queue {queue} rejected a message: {cause}")))
-    })
-}
-
-/// One pass over a backlog can take a few milliseconds, so the consumer repeats it.
-fn consumer(options: &Options, protocol: &'static dyn Protocol) -> io::Result<Worker> {
-    let mut connection = protocol.connect(options.port)?;
-    let quantity = options.quantity.unwrap_or(u64::MAX);
-    Ok(Box::new(move |progress: &Progress| {
-        let mut count = |messages| match progress.add_messages(messages) {
-            total if total < quantity => ControlFlow::Continue(()),
-            _ => ControlFlow::Break(()),
-        };
-        while protocol.read_backlog(&mut connection, &mut count)?.is_continue() {}
-        Ok(())
-    }))
+    let start = Instant::now();
+    for queue in 0..options.queues {
+        while let Err(cause) = producers::send_and_wait(protocol, &mut connection, queue)? {
+            if start.elapsed() > connection::RESPONSE_LIMIT {
+                return Err(io::Error::other(format!("queue {queue} rejected a message: {cause}")));
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+    Ok(())
 }

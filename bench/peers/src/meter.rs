@@ -1,9 +1,10 @@
-//! Runs the workers of a load, and reports their rate, errors and latency, and the broker's CPU time.
+//! Runs the workers of a load, and reports their rate, errors and latency, and the broker's CPU time and disk reads.
 //!
 //! The report uses the field names of `mqbench`.
 
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,6 +13,9 @@ use std::{fs, io, thread};
 
 /// `/proc` reports CPU time in hundredths of a second on every architecture that RingMQ supports.
 const TICK_US: u64 = 10_000;
+/// A broker is idle if it uses less than a tenth of a CPU for this long.
+const IDLE_TIME: Duration = Duration::from_millis(100);
+const IDLE_CHECKS_MAX: u32 = 20;
 
 /// The work of one thread.
 pub(crate) type Worker = Box<dyn FnOnce(&Progress) -> io::Result<()> + Send>;
@@ -24,6 +28,10 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
+    pub(crate) fn messages(&self) -> u64 {
+        self.messages.load(Ordering::Relaxed)
+    }
+
     /// Returns the new total.
     pub(crate) fn add_messages(&self, messages: u64) -> u64 {
         self.messages.fetch_add(messages, Ordering::Relaxed) + messages
@@ -46,7 +54,7 @@ pub(crate) fn measure(
     pids: &[String],
 ) -> io::Result<Value> {
     let progress = Arc::new(Progress::default());
-    let mut first = Sample::take(&progress, pids)?;
+    let mut first = (Sample::take(pids)?, Instant::now(), 0);
     let (sender, outcomes) = mpsc::channel();
     for worker in workers {
         let (progress, sender) = (Arc::clone(&progress), sender.clone());
@@ -56,10 +64,29 @@ pub(crate) fn measure(
     if !warmup.is_zero() {
         await_workers(&outcomes, warmup)?;
         lock(&progress.errors_by_cause).clear();
-        first = Sample::take(&progress, pids)?;
+        first = (Sample::take(pids)?, Instant::now(), progress.messages());
     }
     await_workers(&outcomes, time_limit.unwrap_or(Duration::MAX))?;
-    Ok(report(&progress, &first, &Sample::take(&progress, pids)?))
+    let ((sample, start, earlier_messages), mut usage) = (first, Usage::default());
+    usage.add(
+        progress.messages() - earlier_messages,
+        start.elapsed(),
+        &sample,
+        &Sample::take(pids)?,
+    );
+    Ok(usage.report(&progress))
+}
+
+/// Returns after a few seconds even if the broker stays busy.
+pub(crate) fn await_idle(pids: &[String]) -> io::Result<()> {
+    for _check in 0..IDLE_CHECKS_MAX {
+        let first = Sample::take(pids)?;
+        thread::sleep(IDLE_TIME);
+        if Duration::from_micros(Sample::take(pids)?.cpu_us_since(&first)) < IDLE_TIME / 10 {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Returns early if one worker fails, or if all have ended.
@@ -71,24 +98,95 @@ fn await_workers(outcomes: &Receiver<io::Result<()>>, limit: Duration) -> io::Re
     Ok(())
 }
 
-struct Sample {
-    time: Instant,
+/// The sums over the measured periods.
+#[derive(Debug, Default)]
+pub(crate) struct Usage {
     messages: u64,
-    server_cpu_us: u64,
+    time: Duration,
+    cpu_us: u64,
+    disk_read_bytes: u64,
+}
+
+impl Usage {
+    /// Adds one period. `work` returns its number of messages.
+    pub(crate) fn measure(&mut self, pids: &[String], work: impl FnOnce() -> io::Result<u64>) -> io::Result<()> {
+        let (first, start) = (Sample::take(pids)?, Instant::now());
+        let messages = work()?;
+        self.add(messages, start.elapsed(), &first, &Sample::take(pids)?);
+        Ok(())
+    }
+
+    pub(crate) fn report(&self, progress: &Progress) -> Value {
+        let (messages, seconds) = (self.messages as f64, self.time.as_secs_f64());
+        let errors_by_cause = lock(&progress.errors_by_cause);
+        let mut latencies = lock(&progress.latencies);
+        latencies.sort_unstable();
+        let at = |per_mille| percentile_ms(&latencies, per_mille);
+        json!({
+            "messages": self.messages,
+            "seconds": seconds,
+            "messages_per_second": messages / seconds,
+            "server": {
+                "cpu_us_per_message": self.cpu_us as f64 / messages,
+                "disk_read_bytes_per_message": self.disk_read_bytes as f64 / messages,
+            },
+            "latency_ms": { "p50": at(500), "p90": at(900), "p99": at(990), "p99.9": at(999) },
+            "errors": errors_by_cause.values().sum::<u64>(),
+            "errors_by_cause": *errors_by_cause,
+        })
+    }
+
+    fn add(&mut self, messages: u64, time: Duration, first: &Sample, last: &Sample) {
+        self.messages += messages;
+        self.time += time;
+        self.cpu_us += last.cpu_us_since(first);
+        self.disk_read_bytes += last.disk_read_bytes.saturating_sub(first.disk_read_bytes);
+    }
+}
+
+/// The counters of the broker's processes.
+#[derive(Default)]
+struct Sample {
+    cpu_us: u64,
+    cpu_ns_by_thread: BTreeMap<PathBuf, u64>,
+    disk_read_bytes: u64,
 }
 
 impl Sample {
-    fn take(progress: &Progress, pids: &[String]) -> io::Result<Sample> {
-        let cpu_us = |pid| {
-            let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-            parse_cpu_us(&stat).ok_or_else(|| io::Error::other(format!("process {pid} is not running; check --pid")))
-        };
-        Ok(Sample {
-            server_cpu_us: pids.iter().map(cpu_us).sum::<io::Result<u64>>()?,
-            time: Instant::now(),
-            messages: progress.messages.load(Ordering::Relaxed),
-        })
+    fn take(pids: &[String]) -> io::Result<Sample> {
+        let mut sample = Sample::default();
+        for pid in pids {
+            let process = PathBuf::from(format!("/proc/{pid}"));
+            let stat = fs::read_to_string(process.join("stat")).unwrap_or_default();
+            let missing = || io::Error::other(format!("process {pid} is not running; check --pid"));
+            sample.cpu_us += parse_cpu_us(&stat).ok_or_else(missing)?;
+            sample.disk_read_bytes += number_after(process.join("io"), "read_bytes:").unwrap_or(0);
+            for thread in fs::read_dir(process.join("task"))?.flatten() {
+                let cpu_ns = number_after(thread.path().join("schedstat"), "").unwrap_or(0);
+                sample.cpu_ns_by_thread.insert(thread.path(), cpu_ns);
+            }
+        }
+        Ok(sample)
     }
+
+    /// Reading a backlog can take only a few ticks. The counters of threads are more precise, but they miss threads
+    /// that have exited, so they count only where they are within the rounding error of the ticks.
+    fn cpu_us_since(&self, first: &Sample) -> u64 {
+        let earlier_ns = |thread| first.cpu_ns_by_thread.get(thread).copied().unwrap_or(0);
+        let threads = self.cpu_ns_by_thread.iter();
+        let threads_ns: u64 = threads.map(|(thread, ns)| ns.saturating_sub(earlier_ns(thread))).sum();
+        let (precise_us, rounded_us) = (threads_ns / 1000, self.cpu_us - first.cpu_us);
+        if precise_us + 2 * TICK_US < rounded_us {
+            rounded_us
+        } else {
+            precise_us
+        }
+    }
+}
+
+fn number_after(file: PathBuf, key: &str) -> Option<u64> {
+    let text = fs::read_to_string(file).ok()?;
+    text.split_once(key)?.1.split_whitespace().next()?.parse().ok()
 }
 
 /// Adds the user and system time. Fields are counted from the end of the name, which may contain spaces.
@@ -96,23 +194,6 @@ fn parse_cpu_us(stat: &str) -> Option<u64> {
     let mut times = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
     let mut ticks = || times.next()?.parse::<u64>().ok();
     Some((ticks()? + ticks()?) * TICK_US)
-}
-
-fn report(progress: &Progress, first: &Sample, last: &Sample) -> Value {
-    let (messages, seconds) = (last.messages - first.messages, (last.time - first.time).as_secs_f64());
-    let errors_by_cause = lock(&progress.errors_by_cause);
-    let mut latencies = lock(&progress.latencies);
-    latencies.sort_unstable();
-    let at = |per_mille| percentile_ms(&latencies, per_mille);
-    json!({
-        "messages": messages,
-        "seconds": seconds,
-        "messages_per_second": messages as f64 / seconds,
-        "server": { "cpu_us_per_message": (last.server_cpu_us - first.server_cpu_us) as f64 / messages as f64 },
-        "latency_ms": { "p50": at(500), "p90": at(900), "p99": at(990), "p99.9": at(999) },
-        "errors": errors_by_cause.values().sum::<u64>(),
-        "errors_by_cause": *errors_by_cause,
-    })
 }
 
 fn percentile_ms(sorted: &[Duration], per_mille: usize) -> Option<f64> {
@@ -140,6 +221,18 @@ mod tests {
     fn cpu_time_is_found_after_a_name_with_spaces() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194560 90 0 0 0 30 12 5 5 20 0";
         assert_eq!(parse_cpu_us(stat), Some(420_000));
+    }
+
+    #[test]
+    fn cpu_time_is_precise_unless_a_busy_thread_has_exited() {
+        let sample = |cpu_us, thread_ns| Sample {
+            cpu_us,
+            cpu_ns_by_thread: [("7".into(), thread_ns)].into(),
+            disk_read_bytes: 0,
+        };
+        let first = sample(0, 1_000_000);
+        assert_eq!(sample(20_000, 15_000_000).cpu_us_since(&first), 14_000);
+        assert_eq!(sample(90_000, 15_000_000).cpu_us_since(&first), 90_000);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 pub(crate) const USAGE: &str = "\
 Usage: minimal-client rocketmq|kafka|nats COMMAND --port PORT [OPTIONS]
 
-Sends and reads messages of 1 KiB in the topic `bench` of a broker on loopback, and prints a JSON report.
+Sends and reads messages of 1 KiB in one topic of a broker on loopback, and prints a JSON report.
 
 Commands:
   create   Create the topic, and send one message to each queue
@@ -16,18 +16,25 @@ Commands:
   fill     Send in a closed loop until --quantity messages are stored
   pace     Send at --rate for --seconds, and report the latency from the scheduled time
   read     Read the queues repeatedly from the start, for --seconds or until --quantity
+  backlog  In a topic that was just created, send --quantity messages and read them once; measure only the reading
+  deliver  In a topic that was just created, send for --seconds while reading; measure until all messages have arrived
 
 Options:
-  --queues N        Queues, partitions or streams [default: 8]
+  --topic NAME      The topic, and its consumer group [default: bench]
+  --queues N        Queues, partitions or streams; a consumer reads 8 at a time [default: 8]
   --connections N   Producers [default: 64]
   --depth N         Requests in flight on each connection of a closed loop [default: 1]
   --batch N         Messages per request; NATS allows only 1 [default: 1]
-  --pull-max N      Messages per pull [default: 32, or 500 for NATS]; Kafka always fetches 1 MiB per partition
+  --pull-max N      Messages per pull and queue; Kafka fetches their size, up to 1 MiB [default: 32]
+  --cycles N        How often `backlog` sends and reads [default: 1]
+  --new-group       The consumer of `backlog` does not read before the first sends
+  --feature NAME    RocketMQ only: pop, delay (level 1), timer (1 s) or transaction
+  --sync DIR        Sync this file system before each measurement of `backlog` and `deliver`
   --quantity N      Number of messages
   --rate N          Messages per second [default: 1000]
   --warmup N        Seconds before the measurement [default: 0]
   --seconds N       Length of the measurement [default: 5]
-  --pid PID,...     Report the CPU time of these processes";
+  --pid PID,...     Report the CPU time and disk reads of these processes";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Broker {
@@ -43,6 +50,30 @@ pub(crate) enum Command {
     Fill,
     Pace,
     Read,
+    Backlog,
+    Deliver,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Feature {
+    Pop,
+    Delay,
+    Timer,
+    Transaction,
+}
+
+impl FromStr for Feature {
+    type Err = &'static str;
+
+    fn from_str(name: &str) -> Result<Feature, Self::Err> {
+        match name {
+            "pop" => Ok(Feature::Pop),
+            "delay" => Ok(Feature::Delay),
+            "timer" => Ok(Feature::Timer),
+            "transaction" => Ok(Feature::Transaction),
+            _ => Err("expected pop, delay, timer or transaction"),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -54,7 +85,12 @@ pub(crate) struct Options {
     pub(crate) connections: u16,
     pub(crate) depth: u16,
     pub(crate) batch: u16,
-    pub(crate) pull_max: Option<u16>,
+    pub(crate) pull_max: u16,
+    pub(crate) cycles: u16,
+    pub(crate) topic: String,
+    pub(crate) is_new_group: bool,
+    pub(crate) feature: Option<Feature>,
+    pub(crate) sync_directory: Option<String>,
     pub(crate) quantity: Option<u64>,
     pub(crate) rate: u32,
     pub(crate) warmup: Duration,
@@ -74,7 +110,12 @@ impl Options {
             connections: count("--connections")?.unwrap_or(64),
             depth: count("--depth")?.unwrap_or(1),
             batch: count("--batch")?.unwrap_or(1),
-            pull_max: count("--pull-max")?,
+            pull_max: count("--pull-max")?.unwrap_or(32),
+            cycles: count("--cycles")?.unwrap_or(1),
+            topic: value(&mut arguments, "--topic")?.unwrap_or_else(|| "bench".to_owned()),
+            is_new_group: arguments.contains("--new-group"),
+            feature: value(&mut arguments, "--feature")?,
+            sync_directory: value(&mut arguments, "--sync")?,
             quantity: value(&mut arguments, "--quantity")?,
             rate: value(&mut arguments, "--rate")?.map_or(1000, NonZeroU32::get),
             warmup: Duration::from_secs(value::<u32>(&mut arguments, "--warmup")?.unwrap_or(0).into()),
@@ -85,8 +126,11 @@ impl Options {
         if let Some(argument) = arguments.finish().first() {
             return Err(format!("unknown argument {}", argument.display()));
         }
-        if command == Command::Fill && options.quantity.is_none() {
-            return Err("fill needs --quantity".to_owned());
+        if matches!(command, Command::Fill | Command::Backlog) && options.quantity.is_none() {
+            return Err("fill and backlog need --quantity".to_owned());
+        }
+        if broker != Broker::RocketMq && options.feature.is_some() {
+            return Err("--feature needs the protocol rocketmq".to_owned());
         }
         if broker == Broker::Nats && options.batch > 1 {
             return Err("NATS publishes one message per request; use --depth instead of --batch".to_owned());
@@ -109,6 +153,8 @@ fn parse_words(arguments: &mut Arguments) -> Result<(Broker, Command), String> {
         "fill" => Command::Fill,
         "pace" => Command::Pace,
         "read" => Command::Read,
+        "backlog" => Command::Backlog,
+        "deliver" => Command::Deliver,
         other => return Err(format!("unknown command {other:?}")),
     };
     Ok((broker, command))

@@ -3,7 +3,7 @@
 
 use crate::connection::{Connection, READ_BYTES, RESPONSE_LIMIT, timed_out};
 use crate::meter::{Progress, Worker};
-use crate::options::Options;
+use crate::options::{Command, Options};
 use crate::protocol::{Protocol, Response};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
@@ -22,7 +22,8 @@ pub(crate) fn closed_loop(options: &'static Options, protocol: &'static dyn Prot
     for number in 0..options.connections {
         shares[usize::from(number) % threads].push(Producer::connect(options, protocol, number)?);
     }
-    let worker = |producers| -> Worker { Box::new(move |progress| poll_producers(producers, progress)) };
+    let end = (options.command == Command::Deliver).then(|| Instant::now() + options.duration);
+    let worker = |producers| -> Worker { Box::new(move |progress| poll_producers(producers, end, progress)) };
     Ok(shares.into_iter().map(worker).collect())
 }
 
@@ -53,7 +54,8 @@ pub(crate) fn send_and_wait(protocol: &dyn Protocol, connection: &mut Connection
     }
 }
 
-fn poll_producers(mut producers: Vec<Producer>, progress: &Progress) -> io::Result<()> {
+/// After `end`, the producers only wait for their responses.
+fn poll_producers(mut producers: Vec<Producer>, end: Option<Instant>, progress: &Progress) -> io::Result<()> {
     let mut poll = Poll::new()?;
     for (index, producer) in producers.iter().enumerate() {
         let stream = &producer.connection.stream;
@@ -73,10 +75,14 @@ fn poll_producers(mut producers: Vec<Producer>, progress: &Progress) -> io::Resu
             return Err(timed_out());
         }
         let mut messages = 0;
+        let has_ended = end.is_some_and(|end| Instant::now() >= end);
         for event in &events {
             let producer = &mut producers[event.token().0];
             if event.is_readable() {
                 messages += producer.read_responses(progress)?;
+            }
+            if has_ended {
+                producer.unacknowledged = producer.in_flight;
             }
             producer.refill_window()?;
         }

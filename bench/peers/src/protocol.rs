@@ -9,7 +9,6 @@ use crate::options::{Broker, Options};
 use std::io;
 use std::ops::ControlFlow;
 
-const TOPIC: &str = "bench";
 const BODY_BYTES: usize = 1024;
 
 /// The response to a send. An error is the cause of a rejection.
@@ -31,8 +30,14 @@ pub(crate) trait Protocol: Sync {
     /// Returns the next response to a send, if it has arrived.
     fn take_response(&self, connection: &mut Connection) -> io::Result<Option<Response>>;
 
-    /// Reads all queues side by side, from their first message to their last.
-    fn read_backlog(&self, connection: &mut Connection, count: Counter) -> io::Result<ControlFlow<()>>;
+    /// Reads consecutive queues side by side to their ends, and advances their offsets.
+    fn read(
+        &self,
+        connection: &mut Connection,
+        first_queue: usize,
+        queue_offsets: &mut [u64],
+        count: Counter,
+    ) -> io::Result<ControlFlow<()>>;
 }
 
 pub(crate) fn prepare(options: &Options) -> Box<dyn Protocol> {

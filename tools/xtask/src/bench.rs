@@ -1,8 +1,8 @@
 //! `cargo xtask bench`: measures RingMQ, Apache RocketMQ, Kafka and NATS in alternating rounds, and writes the tables
 //! and charts of docs/benchmarks.md.
 //!
-//! Every measurement gets new servers and an empty store, so a row has the same result alone as among the others. Only
-//! the tables go to standard output.
+//! Every row gets new servers and an empty store, except that related rows share a JVM, which is slow to start and to
+//! warm. Only the tables go to standard output.
 
 mod charts;
 mod cloud_disk;
@@ -26,7 +26,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// Rows to measure [default: all].
+    /// Rows to measure [default: all except `quota`].
     #[arg(long, value_enum, value_delimiter = ',')]
     rows: Vec<Row>,
     /// Brokers to measure. Each is measured in the rows that apply to it.
@@ -48,9 +48,12 @@ pub(crate) struct Options {
     /// Heap of Apache's broker and of Kafka. A master and a slave get half each.
     #[arg(long, default_value_t = 4096, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1024..))]
     jvm_heap: u32,
-    /// Messages of 1 KiB in each backlog.
+    /// Messages of 1 KiB in each backlog row and in `pop`, over all cycles.
     #[arg(long, default_value_t = 400_000, value_name = "MESSAGES", value_parser = clap::value_parser!(u64).range(1000..=1_000_000_000))]
     backlog: u64,
+    /// Cycles of filling and reading into which --backlog is divided. `backlog-large` repeats them three times.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    cycles: u16,
     /// Messages per second for the fixed-rate run of the mix. The search starts at four times this rate.
     #[arg(long, default_value_t = 1000, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     mix_rate: u32,
@@ -60,7 +63,7 @@ pub(crate) struct Options {
     /// Messages per second in the rows `latency` and `quota`.
     #[arg(long, default_value_t = 2000, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     latency_rate: u32,
-    /// Values of `cores` in the row `cores` [default: the powers of two below the number of CPUs, and that number].
+    /// Values of `cores` in the rows `cores` and `cores-batch` [default: the powers of two below the number of CPUs, and that number].
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=1024))]
     cores: Vec<u16>,
     /// Write results.md and the charts to this directory, which must have no results yet [default: a new one in target/bench].
@@ -141,11 +144,13 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
     for round in 1..=options.rounds {
         for case in Case::selected(options, round).into_iter().filter(can_run) {
             eprintln!("round {round} of {}: {case}", options.rounds);
-            let name = format!("{case}-{round}");
             // One failure must not cost the other results of an hour.
-            if let Err(error) = measure(options, &programs, case, &name, &mut report) {
+            if let Err(error) = measure(options, &programs, case, round, &mut report) {
                 eprintln!("  failed: {error}");
-                report.add_note(format!("`{name}` failed: {}", error.lines().next().unwrap_or_default()));
+                report.add_note(format!(
+                    "`{case}-{round}` failed: {}",
+                    error.lines().next().unwrap_or_default()
+                ));
                 failures += 1;
             }
             report.save()?;
@@ -169,14 +174,16 @@ fn check_cloud_disk(options: &Options, report: &mut Report) -> bool {
     outcome.is_ok()
 }
 
-fn measure(options: &Options, programs: &Programs, case: Case, name: &str, report: &mut Report) -> Result<(), String> {
-    let mut load = Load::new(options, Cluster::start(options, programs, case)?, name);
-    for (metric, value) in load.measure()? {
-        eprintln!("  {}: {} {}", metric.label, table::format_value(value), metric.unit);
-        report.add_value(metric, case.broker, value);
-    }
-    for warning in load.warnings {
-        report.add_note(format!("`{name}`: {warning}"));
+fn measure(options: &Options, programs: &Programs, case: Case, round: u32, report: &mut Report) -> Result<(), String> {
+    let mut load = Load::new(options, Cluster::start(options, programs, case)?, round);
+    for row in case.rows(options) {
+        for (metric, value) in load.measure(row)? {
+            eprintln!("  {}: {} {}", metric.label, table::format_value(value), metric.unit);
+            report.add_value(metric, case.broker, value);
+        }
+        for warning in load.warnings.drain(..) {
+            report.add_note(format!("`{}-{round}`: {warning}", Case { row, ..case }));
+        }
     }
     Ok(())
 }

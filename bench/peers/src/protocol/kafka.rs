@@ -1,6 +1,6 @@
 //! Kafka's protocol, in request versions that have fixed-width fields and that Kafka 4 still accepts.
 
-use super::{Counter, Protocol, Response, TOPIC, length_field, now_ms};
+use super::{Counter, Protocol, Response, length_field, now_ms};
 use crate::connection::Connection;
 use crate::options::Options;
 use std::io;
@@ -12,16 +12,19 @@ const FETCH: [u16; 2] = [1, 4];
 const CREATE_TOPICS: [u16; 2] = [19, 2];
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 const TIMEOUT_MS: i32 = 30_000;
-/// The Java consumer's `fetch.max.wait.ms`, `fetch.min.bytes` and `fetch.max.bytes`.
-const FETCH_LIMITS: [i32; 3] = [500, 1, 50 << 20];
+/// No wait at the end of a partition, and the Java consumer's `fetch.min.bytes` and `fetch.max.bytes`.
+const FETCH_LIMITS: [i32; 3] = [0, 1, 50 << 20];
 /// The Java consumer's `max.partition.fetch.bytes`.
-const PARTITION_MAX_BYTES: i32 = 1 << 20;
+const PARTITION_MAX_BYTES: usize = 1 << 20;
 const CRC_32C: crc::Crc<u32> = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI);
 
 pub(super) struct Kafka {
     /// For each partition, a produce request up to its records.
     heads: Vec<Vec<u8>>,
     records: Vec<u8>,
+    topic: String,
+    /// A fetch has no limit in messages, so this is the size of `--pull-max` single sends.
+    partition_bytes: usize,
 }
 
 impl Kafka {
@@ -29,20 +32,40 @@ impl Kafka {
         let records = record_batch(body, options.batch, now_ms());
         let head = |partition: u16| {
             // There is no transactional id, and `acks` is `all`.
-            let request = Writer::request(PRODUCE).i16(-1).i16(-1).i32(TIMEOUT_MS).topic();
+            let request = Writer::request(PRODUCE)
+                .i16(-1)
+                .i16(-1)
+                .i32(TIMEOUT_MS)
+                .topic(&options.topic);
             let request = request.i32(1).i32(partition.into());
             request.bytes(&length_field(records.len())).frame(records.len())
         };
         Kafka {
             heads: (0..options.queues).map(head).collect(),
             records,
+            topic: options.topic.clone(),
+            partition_bytes: PARTITION_MAX_BYTES.min(usize::from(options.pull_max) * record_batch(body, 1, 0).len()),
         }
+    }
+
+    fn fetch_request(&self, first_partition: usize, queue_offsets: &[u64]) -> Vec<u8> {
+        // The replica id of a consumer is -1, and isolation level 0 also reads uncommitted records.
+        let request = FETCH_LIMITS
+            .into_iter()
+            .fold(Writer::request(FETCH).i32(-1), Writer::i32);
+        let request = request.bytes(&[0]).topic(&self.topic);
+        let mut request = request.bytes(&length_field(queue_offsets.len()));
+        let max_bytes = length_field(self.partition_bytes);
+        for (partition, next) in (first_partition..).zip(queue_offsets) {
+            request = request.bytes(&length_field(partition)).u64(*next).bytes(&max_bytes);
+        }
+        request.frame(0)
     }
 }
 
 impl Protocol for Kafka {
     fn create_topic(&self, connection: &mut Connection) -> io::Result<()> {
-        let request = Writer::request(CREATE_TOPICS).topic();
+        let request = Writer::request(CREATE_TOPICS).topic(&self.topic);
         // One replica, no assignments, no settings, and not a dry run.
         let request = request.bytes(&length_field(self.heads.len())).i16(1).i32(0).i32(0);
         connection.output.extend(request.i32(TIMEOUT_MS).bytes(&[0]).frame(0));
@@ -73,60 +96,53 @@ impl Protocol for Kafka {
     }
 
     /// Like the Java consumer, it has one fetch in flight for all partitions.
-    fn read_backlog(&self, connection: &mut Connection, count: Counter) -> io::Result<ControlFlow<()>> {
-        let mut positions = vec![Position::default(); self.heads.len()];
+    fn read(
+        &self,
+        connection: &mut Connection,
+        first_queue: usize,
+        queue_offsets: &mut [u64],
+        count: Counter,
+    ) -> io::Result<ControlFlow<()>> {
         loop {
-            connection.output.extend(fetch_request(&positions));
-            let messages = read_fetch_response(Reader(connection.await_frame()?), &mut positions)?;
+            connection.output.extend(self.fetch_request(first_queue, queue_offsets));
+            let response = Reader(connection.await_frame()?);
+            let (messages, is_last) = read_fetch_response(response, first_queue, queue_offsets)?;
             let decision = count(messages);
-            if decision.is_break() || positions.iter().all(|position| position.next >= position.end) {
+            if decision.is_break() || is_last {
                 return Ok(decision);
             }
         }
     }
 }
 
-/// The offsets of a consumer in one partition.
-#[derive(Clone, Copy, Debug, Default)]
-struct Position {
-    next: u64,
-    end: u64,
-}
-
-fn fetch_request(positions: &[Position]) -> Vec<u8> {
-    // The replica id of a consumer is -1, and isolation level 0 also reads uncommitted records.
-    let request = FETCH_LIMITS
-        .into_iter()
-        .fold(Writer::request(FETCH).i32(-1), Writer::i32);
-    let mut request = request.bytes(&[0]).topic().bytes(&length_field(positions.len()));
-    for (partition, position) in (0..).zip(positions) {
-        request = request.i32(partition).u64(position.next).i32(PARTITION_MAX_BYTES);
-    }
-    request.frame(0)
-}
-
-/// Advances the positions, and returns the number of messages.
-fn read_fetch_response(mut response: Reader, positions: &mut [Position]) -> io::Result<u64> {
-    let mut messages = 0;
+/// Advances the offsets. Returns the number of messages, and whether all partitions are at their end.
+fn read_fetch_response(
+    mut response: Reader,
+    first_partition: usize,
+    queue_offsets: &mut [u64],
+) -> io::Result<(u64, bool)> {
+    let (mut messages, mut is_last) = (0, true);
     // The correlation id and the throttle time come before the topic.
     for _partition in 0..response.skip(8)?.skip_topic()?.length()? {
         let (partition, code) = (response.length()?, i16::from_be_bytes(response.field()?));
-        let Some(position) = positions.get_mut(partition).filter(|_position| code == 0) else {
+        let next = queue_offsets.get_mut(partition.wrapping_sub(first_partition));
+        let Some(next) = next.filter(|_next| code == 0) else {
             let problem = format!("cannot fetch partition {partition}: error code {code}");
             return Err(io::Error::other(problem));
         };
-        position.end = u64::from_be_bytes(response.field()?);
+        let end = u64::from_be_bytes(response.field()?);
         // The last stable offset, and the aborted transactions.
         let aborted = response.skip(8)?.length()?;
         let record_bytes = response.skip(aborted.saturating_mul(16))?.length()?;
         let mut batches = Reader(response.take(record_bytes)?);
         // Kafka cuts the last batch off at the size limit.
         while let Ok((base_offset, records)) = batches.record_batch() {
-            position.next = base_offset.saturating_add(records);
+            *next = base_offset.saturating_add(records);
             messages += records;
         }
+        is_last &= *next >= end;
     }
-    Ok(messages)
+    Ok((messages, is_last))
 }
 
 /// An uncompressed batch in format 2, from a producer that is not idempotent.
@@ -178,8 +194,8 @@ impl Writer {
     }
 
     /// Starts an array of one topic.
-    fn topic(self) -> Writer {
-        self.i32(1).string(TOPIC)
+    fn topic(self, name: &str) -> Writer {
+        self.i32(1).string(name)
     }
 
     /// Zigzag encoding doubles a number that is not negative.
@@ -212,7 +228,8 @@ impl<'a> Reader<'a> {
 
     /// Skips the start of an array of one topic.
     fn skip_topic(&mut self) -> io::Result<&mut Reader<'a>> {
-        self.skip(4 + 2 + TOPIC.len())
+        let name_bytes = u16::from_be_bytes(self.skip(4)?.field()?);
+        self.skip(name_bytes.into())
     }
 
     fn field<const BYTES: usize>(&mut self) -> io::Result<[u8; BYTES]> {
@@ -247,11 +264,11 @@ mod tests {
     fn a_batch_that_was_cut_off_is_not_counted() {
         let batch = record_batch(b"body", 3, 0);
         let records = [&batch, &batch[..batch.len() - 1]].concat();
-        let response = Writer::default().u64(0).topic().i32(1);
+        let response = Writer::default().u64(0).topic("bench").i32(1);
         let response = response.i32(0).i16(0).u64(6).u64(6).i32(-1);
         let response = response.bytes(&Writer(records).frame(0));
-        let mut positions = [Position::default()];
-        assert_eq!(read_fetch_response(Reader(&response.0), &mut positions).unwrap(), 3);
-        assert_eq!((positions[0].next, positions[0].end), (3, 6));
+        let mut queue_offsets = [0];
+        let fetched = read_fetch_response(Reader(&response.0), 0, &mut queue_offsets).unwrap();
+        assert_eq!((fetched, queue_offsets), ((3, false), [3]));
     }
 }

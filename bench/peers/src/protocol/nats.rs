@@ -1,16 +1,14 @@
 //! The text protocol of NATS, with JetStream. Each queue is a stream, because NATS is faster with several than with
 //! one.
 
-use super::{Counter, Protocol, Response, TOPIC, leading_number};
+use super::{Counter, Protocol, Response, leading_number};
 use crate::connection::{Connection, READ_BYTES};
 use crate::options::Options;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::ops::ControlFlow;
 
-/// The default number of messages that the official clients request ahead.
-const PULL_MAX: u16 = 500;
-/// The subscription for responses. That of a queue's messages has the queue's number, which is always lower.
+/// The subscription for responses. That of a queue's messages has its consumer's index, which is always lower.
 const RESPONSES: u64 = 1 << 16;
 
 pub(super) struct Nats {
@@ -18,15 +16,17 @@ pub(super) struct Nats {
     heads: Vec<Vec<u8>>,
     tail: Vec<u8>,
     pull_max: u64,
+    topic: String,
 }
 
 impl Nats {
     pub(super) fn new(options: &Options, body: &[u8]) -> Nats {
-        let head = |queue| format!("PUB {TOPIC}{queue} _INBOX.").into_bytes();
+        let head = |queue| format!("PUB {}-{queue} _INBOX.", options.topic).into_bytes();
         Nats {
             heads: (0..options.queues).map(head).collect(),
             tail: [format!(" {}\r\n", body.len()).as_bytes(), body, b"\r\n"].concat(),
-            pull_max: options.pull_max.unwrap_or(PULL_MAX).into(),
+            pull_max: options.pull_max.into(),
+            topic: options.topic.clone(),
         }
     }
 }
@@ -44,7 +44,7 @@ impl Protocol for Nats {
 
     fn create_topic(&self, connection: &mut Connection) -> io::Result<()> {
         for queue in 0..self.heads.len() {
-            let stream = format!("{TOPIC}{queue}");
+            let stream = format!("{}-{queue}", self.topic);
             let settings = json!({ "name": stream, "subjects": [stream], "storage": "file", "num_replicas": 1 });
             call(connection, &format!("STREAM.CREATE.{stream}"), &settings.to_string())?;
         }
@@ -69,9 +69,20 @@ impl Protocol for Nats {
     }
 
     /// Like the ordered consumer of the official clients, it keeps its state in memory and acknowledges nothing.
-    fn read_backlog(&self, connection: &mut Connection, count: Counter) -> io::Result<ControlFlow<()>> {
-        let consumers = (0..self.heads.len()).map(|queue| Consumer::create(connection, queue));
-        let mut consumers = consumers.collect::<io::Result<Vec<Consumer>>>()?;
+    fn read(
+        &self,
+        connection: &mut Connection,
+        first_queue: usize,
+        queue_offsets: &mut [u64],
+        count: Counter,
+    ) -> io::Result<ControlFlow<()>> {
+        let mut consumers = Vec::new();
+        for (index, queue_offset) in queue_offsets.iter_mut().enumerate() {
+            let stream = format!("{}-{}", self.topic, first_queue + index);
+            let consumer = Consumer::open(connection, &stream, index, *queue_offset == 0)?;
+            *queue_offset += consumer.unrequested;
+            consumers.push(consumer);
+        }
         let mut unread: u64 = consumers.iter().map(|consumer| consumer.unrequested).sum();
         while unread > 0 {
             for consumer in &mut consumers {
@@ -85,15 +96,14 @@ impl Protocol for Nats {
             }
         }
         for consumer in consumers {
-            write!(connection.output, "UNSUB {}\r\n", consumer.queue)?;
-            call(connection, &format!("CONSUMER.DELETE.{}", consumer.path), "")?;
+            write!(connection.output, "UNSUB {}\r\n", consumer.index)?;
         }
         Ok(ControlFlow::Continue(()))
     }
 }
 
 struct Consumer {
-    queue: usize,
+    index: usize,
     /// The names of the stream and the consumer, as they appear in subjects.
     path: String,
     unrequested: u64,
@@ -101,31 +111,38 @@ struct Consumer {
 }
 
 impl Consumer {
-    fn create(connection: &mut Connection, queue: usize) -> io::Result<Consumer> {
-        let (stream, inbox) = (format!("{TOPIC}{queue}"), inbox(connection));
-        write!(connection.output, "SUB {inbox}.{queue} {queue}\r\n")?;
-        let config = json!({ "deliver_policy": "all", "ack_policy": "none", "mem_storage": true, "num_replicas": 1 });
-        let request = json!({ "stream_name": stream, "config": config }).to_string();
-        let response = call(connection, &format!("CONSUMER.CREATE.{stream}"), &request)?;
-        let fields = response["name"].as_str().zip(response["num_pending"].as_u64());
-        let (name, unrequested) = fields.ok_or_else(|| io::Error::other(format!("unexpected response {response}")))?;
+    /// The server keeps the position, so reading from the start needs a new consumer.
+    fn open(connection: &mut Connection, stream: &str, index: usize, is_at_start: bool) -> io::Result<Consumer> {
+        let (path, inbox) = (format!("{stream}.bench"), inbox(connection));
+        write!(connection.output, "SUB {inbox}.{index} {index}\r\n")?;
+        let response = if is_at_start {
+            // This fails if there is no earlier consumer.
+            drop(call(connection, &format!("CONSUMER.DELETE.{path}"), ""));
+            let config = json!({ "durable_name": "bench", "ack_policy": "none", "mem_storage": true });
+            let request = json!({ "stream_name": stream, "config": config }).to_string();
+            call(connection, &format!("CONSUMER.CREATE.{path}"), &request)?
+        } else {
+            call(connection, &format!("CONSUMER.INFO.{path}"), "")?
+        };
+        let unexpected = || io::Error::other(format!("unexpected response {response}"));
+        let unrequested = response["num_pending"].as_u64().ok_or_else(unexpected)?;
         Ok(Consumer {
-            queue,
-            path: format!("{stream}.{name}"),
+            index,
+            path,
             unrequested,
             in_flight: 0,
         })
     }
 
-    /// The official clients also refill their window when it is half empty.
+    /// As with the other brokers, a queue has one pull in flight.
     fn request_more(&mut self, connection: &mut Connection, pull_max: u64) -> io::Result<()> {
-        if self.unrequested == 0 || self.in_flight > pull_max / 2 {
+        if self.unrequested == 0 || self.in_flight > 0 {
             return Ok(());
         }
-        let batch = self.unrequested.min(pull_max - self.in_flight);
+        let batch = self.unrequested.min(pull_max);
         self.unrequested -= batch;
         self.in_flight += batch;
-        let reply = format!("{}.{}", inbox(connection), self.queue);
+        let reply = format!("{}.{}", inbox(connection), self.index);
         let operation = format!("CONSUMER.MSG.NEXT.{}", self.path);
         append_request(connection, &operation, &reply, &json!({ "batch": batch }).to_string())
     }

@@ -2,23 +2,26 @@
 //!
 //! A frame has its length, the length of the header, the header and the body.
 
-use super::{BODY_BYTES, Counter, Protocol, Response, TOPIC, leading_number, length_field, now_ms};
+mod pop;
+
+use super::{BODY_BYTES, Counter, Protocol, Response, leading_number, length_field, now_ms};
 use crate::connection::{Connection, hexadecimal};
-use crate::options::Options;
+use crate::options::{Feature, Options};
 use memchr::memmem::{self, Finder};
 use serde_json::{Value, json};
+use std::fmt;
 use std::io::{self, Write};
 use std::ops::ControlFlow;
 use std::sync::LazyLock;
 
-const PULL_MESSAGE: u16 = 11;
-const UPDATE_AND_CREATE_TOPIC: u16 = 17;
-const SEND_MESSAGE_V2: u16 = 310;
-const SEND_BATCH_MESSAGE: u16 = 320;
+const PULL_MESSAGE: u32 = 11;
+const UPDATE_AND_CREATE_TOPIC: u32 = 17;
+const END_TRANSACTION: u32 = 37;
+const SEND_MESSAGE_V2: u32 = 310;
+const SEND_BATCH_MESSAGE: u32 = 320;
 const SUCCESS: u64 = 0;
 const PULL_NOT_FOUND: u64 = 19;
-/// The Java consumer's `pullBatchSize`.
-const PULL_MAX: u16 = 32;
+const ONE_WAY: u8 = 2;
 /// Brokers index a message by its id, so every send replaces this text. Equal ids would make the index cheaper.
 const ID_PLACEHOLDER: &str = "################################";
 
@@ -32,11 +35,19 @@ pub(super) struct RocketMq {
     heads: Vec<Template>,
     body: Template,
     pull_max: u16,
+    topic: String,
+    feature: Option<Feature>,
 }
 
 impl RocketMq {
     pub(super) fn new(options: &Options, message: &[u8]) -> RocketMq {
-        let properties = format!("UNIQ_KEY\u{1}{ID_PLACEHOLDER}\u{2}WAIT\u{1}true\u{2}");
+        let (property, system_flag) = match options.feature {
+            Some(Feature::Delay) => ("DELAY\u{1}1\u{2}", "0"),
+            Some(Feature::Timer) => ("TIMER_DELAY_MS\u{1}1000\u{2}", "0"),
+            Some(Feature::Transaction) => ("TRAN_MSG\u{1}true\u{2}PGROUP\u{1}bench\u{2}", "4"),
+            Some(Feature::Pop) | None => ("", "0"),
+        };
+        let properties = format!("{property}UNIQ_KEY\u{1}{ID_PLACEHOLDER}\u{2}WAIT\u{1}true\u{2}");
         let (code, body) = match options.batch {
             1 => (SEND_MESSAGE_V2, message.to_vec()),
             batch => (
@@ -47,7 +58,7 @@ impl RocketMq {
         let head = |queue: u16| {
             // The short names are those of Apache's SendMessageRequestHeaderV2.
             let fields = json!({
-                "a": "bench", "b": TOPIC, "c": "TBW102", "d": "4", "e": queue.to_string(), "f": "0",
+                "a": "bench", "b": options.topic, "c": "TBW102", "d": "4", "e": queue.to_string(), "f": system_flag,
                 "g": now_ms().to_string(), "h": "0", "i": properties, "j": "0", "k": "false",
                 "m": (options.batch > 1).to_string(),
             });
@@ -56,27 +67,35 @@ impl RocketMq {
         RocketMq {
             heads: (0..options.queues).map(head).collect(),
             body: Template::new(body),
-            pull_max: options.pull_max.unwrap_or(PULL_MAX),
+            pull_max: options.pull_max,
+            topic: options.topic.clone(),
+            feature: options.feature,
         }
     }
 
-    /// The opaque of a pull is its queue. `sysFlag` 4 means that the request includes the subscription.
-    fn append_pull(&self, output: &mut Vec<u8>, queue: usize, queue_offset: u64) -> io::Result<()> {
-        let start = output.len();
-        output.extend([0; 8]);
-        write!(
-            output,
-            "{{\"code\":{PULL_MESSAGE},\"extFields\":{{\"consumerGroup\":\"bench\",\"topic\":\"{TOPIC}\",\
-             \"queueId\":\"{queue}\",\"queueOffset\":\"{queue_offset}\",\"maxMsgNums\":\"{}\",\"sysFlag\":\"4\",\
-             \"commitOffset\":\"0\",\"suspendTimeoutMillis\":\"0\",\"subscription\":\"*\",\"subVersion\":\"0\",\
-             \"expressionType\":\"TAG\"}},\"flag\":0,\"language\":\"JAVA\",\"opaque\":{queue},\
-             \"serializeTypeCurrentRPC\":\"JSON\",\"version\":513}}",
-            self.pull_max
-        )?;
-        let header_bytes = output.len() - start - 8;
-        output[start..start + 4].copy_from_slice(&length_field(4 + header_bytes));
-        output[start + 4..start + 8].copy_from_slice(&length_field(header_bytes));
-        Ok(())
+    /// `sysFlag` 5 means that the request commits an offset and includes the subscription.
+    fn append_pull(&self, output: &mut Vec<u8>, opaque: usize, queue: usize, queue_offset: u64) -> io::Result<()> {
+        let (topic, pull_max) = (&self.topic, self.pull_max);
+        let fields = format_args!(
+            "\"consumerGroup\":\"{topic}\",\"topic\":\"{topic}\",\"queueId\":\"{queue}\",\
+             \"queueOffset\":\"{queue_offset}\",\"maxMsgNums\":\"{pull_max}\",\"sysFlag\":\"5\",\
+             \"commitOffset\":\"{queue_offset}\",\"suspendTimeoutMillis\":\"0\",\"subscription\":\"*\",\
+             \"subVersion\":\"0\",\"expressionType\":\"TAG\""
+        );
+        append_request(output, PULL_MESSAGE, opaque, fields)
+    }
+
+    /// The fields that commit a half message. The `msgId` of its response ends with its physical offset.
+    fn commit_fields(&self, sent: &Frame) -> io::Result<String> {
+        let digits = sent.text(r#""msgId":""#)?.get(16..).unwrap_or_default();
+        let physical_offset = u64::from_str_radix(digits, 16).map_err(|_error| sent.unexpected())?;
+        let (queue_offset, id) = (sent.text(r#""queueOffset":""#)?, sent.text(r#""transactionId":""#)?);
+        Ok(format!(
+            "\"producerGroup\":\"bench\",\"topic\":\"{}\",\"tranStateTableOffset\":\"{queue_offset}\",\
+             \"commitLogOffset\":\"{physical_offset}\",\"commitOrRollback\":\"8\",\
+             \"fromTransactionCheck\":\"false\",\"msgId\":\"{id}\",\"transactionId\":\"{id}\"",
+            self.topic
+        ))
     }
 }
 
@@ -84,7 +103,7 @@ impl Protocol for RocketMq {
     fn create_topic(&self, connection: &mut Connection) -> io::Result<()> {
         let queues = self.heads.len().to_string();
         let fields = json!({
-            "topic": TOPIC, "defaultTopic": "TBW102", "readQueueNums": queues, "writeQueueNums": queues,
+            "topic": self.topic, "defaultTopic": "TBW102", "readQueueNums": queues, "writeQueueNums": queues,
             "perm": "6", "topicFilterType": "SINGLE_TAG", "topicSysFlag": "0", "order": "false",
         });
         connection
@@ -106,23 +125,40 @@ impl Protocol for RocketMq {
         let Some(frame) = connection.take_frame()? else {
             return Ok(None);
         };
-        Ok(Some(match Frame::parse(frame)?.number(&CODE)? {
+        let frame = Frame::parse(frame)?;
+        Ok(Some(match frame.number(&CODE)? {
+            SUCCESS if self.feature == Some(Feature::Transaction) => {
+                let fields = self.commit_fields(&frame)?;
+                append_request(&mut connection.output, END_TRANSACTION, 0, fields)?;
+                Ok(())
+            }
             SUCCESS => Ok(()),
             code => Err(format!("response code {code}")),
         }))
     }
 
-    /// Like the Java consumer, it has one pull in flight per queue.
-    fn read_backlog(&self, connection: &mut Connection, count: Counter) -> io::Result<ControlFlow<()>> {
-        let mut queue_offsets = vec![0; self.heads.len()];
+    /// Like the Java consumer, it has one pull in flight per queue. Its opaque is the index of its offset.
+    fn read(
+        &self,
+        connection: &mut Connection,
+        first_queue: usize,
+        queue_offsets: &mut [u64],
+        count: Counter,
+    ) -> io::Result<ControlFlow<()>> {
+        if self.feature == Some(Feature::Pop) {
+            return self.pop(connection, count);
+        }
+        let pull = |output: &mut Vec<u8>, index, queue_offset| {
+            self.append_pull(output, index, first_queue + index, queue_offset)
+        };
         let mut unfinished = queue_offsets.len();
-        (0..unfinished).try_for_each(|queue| self.append_pull(&mut connection.output, queue, 0))?;
+        (0..unfinished).try_for_each(|index| pull(&mut connection.output, index, queue_offsets[index]))?;
         while unfinished > 0 {
-            let pulled = Frame::parse(connection.await_frame()?)?.pulled(&mut queue_offsets)?;
+            let pulled = Frame::parse(connection.await_frame()?)?.pulled(queue_offsets)?;
             if pulled.is_last {
                 unfinished -= 1;
             } else {
-                self.append_pull(&mut connection.output, pulled.queue, queue_offsets[pulled.queue])?;
+                pull(&mut connection.output, pulled.queue, queue_offsets[pulled.queue])?;
             }
             if count(pulled.messages).is_break() {
                 return Ok(ControlFlow::Break(()));
@@ -155,7 +191,23 @@ impl Template {
     }
 }
 
-fn frame_head(code: u16, fields: &Value, body_bytes: usize) -> Vec<u8> {
+/// Adds a request without a body. As in the Java client, the end of a transaction gets no response.
+fn append_request(output: &mut Vec<u8>, code: u32, opaque: usize, fields: impl fmt::Display) -> io::Result<()> {
+    let flag = if code == END_TRANSACTION { ONE_WAY } else { 0 };
+    let start = output.len();
+    output.extend([0; 8]);
+    write!(
+        output,
+        "{{\"code\":{code},\"extFields\":{{{fields}}},\"flag\":{flag},\"language\":\"JAVA\",\"opaque\":{opaque},\
+         \"serializeTypeCurrentRPC\":\"JSON\",\"version\":513}}"
+    )?;
+    let header_bytes = output.len() - start - 8;
+    output[start..start + 4].copy_from_slice(&length_field(4 + header_bytes));
+    output[start + 4..start + 8].copy_from_slice(&length_field(header_bytes));
+    Ok(())
+}
+
+fn frame_head(code: u32, fields: &Value, body_bytes: usize) -> Vec<u8> {
     let header = json!({
         "code": code, "extFields": fields, "flag": 0, "language": "JAVA", "opaque": 1,
         "serializeTypeCurrentRPC": "JSON", "version": 513,
@@ -197,6 +249,13 @@ impl<'a> Frame<'a> {
     fn number(&self, key: &Finder) -> io::Result<u64> {
         let value = key.find(self.header).map(|at| &self.header[at + key.needle().len()..]);
         value.and_then(leading_number).ok_or_else(|| self.unexpected())
+    }
+
+    /// The key includes the quote that starts the value.
+    fn text(&self, key: &str) -> io::Result<&'a str> {
+        let rest = memmem::find(self.header, key.as_bytes()).map(|at| &self.header[at + key.len()..]);
+        let value = rest.and_then(|rest| str::from_utf8(&rest[..memchr::memchr(b'"', rest)?]).ok());
+        value.ok_or_else(|| self.unexpected())
     }
 
     /// Advances the offset of the queue that this response belongs to.

@@ -72,9 +72,10 @@ impl<'a> Cluster<'a> {
         self.sandbox.pids().try_for_each(jit::reset_priority)
     }
 
-    /// Creates the topic of the minimal client, and waits until all its queues accept messages.
-    pub(super) fn create_topic(&self, queues: u16) -> Result<(), String> {
-        retry(|| self.minimal_client(&format!("create --queues {queues}")).map(drop))
+    /// Creates a topic for the minimal client, and waits until all its queues accept messages.
+    pub(super) fn create_topic(&self, topic: &str, queues: u16) -> Result<(), String> {
+        let command = format!("create --topic {topic} --queues {queues}");
+        retry(|| self.minimal_client(&command).map(drop))
     }
 
     /// Creates a topic with `mqbench`, and waits until it has a route and accepts a message.
@@ -95,6 +96,7 @@ impl<'a> Cluster<'a> {
             Broker::Nats => "nats",
         });
         command.args(arguments.split_whitespace()).args(["--pid", &self.pids()]);
+        command.arg("--sync").arg(&self.servers.data);
         command.args(["--port", &self.servers.broker_port(0).to_string()]);
         self.report_of(&format!("minimal-client {arguments}"), &mut command)
     }

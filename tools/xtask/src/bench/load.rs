@@ -1,5 +1,6 @@
 //! The load of each row, and the values that it yields. All clients report JSON with the field names of `mqbench`.
 
+mod consuming;
 mod minimal;
 mod mix;
 mod mqbench;
@@ -21,57 +22,66 @@ pub(super) struct Load<'a> {
     options: &'a Options,
     cluster: Cluster<'a>,
     case: Case,
-    /// The prefix of the reports' file names.
-    name: &'a str,
+    round: u32,
+    /// The number of topics that the rows with a consumer have created.
+    topics: u32,
     /// Anything that a reader of the values must know.
     pub(super) warnings: Vec<String>,
 }
 
 impl<'a> Load<'a> {
-    pub(super) fn new(options: &'a Options, cluster: Cluster<'a>, name: &'a str) -> Load<'a> {
+    pub(super) fn new(options: &'a Options, cluster: Cluster<'a>, round: u32) -> Load<'a> {
         Load {
             options,
             case: cluster.servers.case,
             cluster,
-            name,
+            round,
+            topics: 0,
             warnings: Vec::new(),
         }
     }
 
-    pub(super) fn measure(&mut self) -> Result<Values, String> {
-        let (table, report) = match self.case.row {
+    pub(super) fn measure(&mut self, row: Row) -> Result<Values, String> {
+        self.case.row = row;
+        let (table, report) = match row {
             Row::Single | Row::Fsync => (Table::Throughput, self.send(8, "")?),
             Row::InFlight => (Table::Throughput, self.send(8, "--depth 16")?),
             Row::Batch => (Table::Throughput, self.send(8, self.batch_arguments())?),
-            Row::BacklogLarge => (
-                Table::Throughput,
-                self.read(8, self.batch_arguments(), "--pull-max 1000")?,
-            ),
-            Row::BacklogSmall => (Table::Throughput, self.read(8, "--depth 4", "")?),
-            // With more than one in flight, a producer would write the records of neighboring queues side by side.
-            Row::BacklogSparse => (Table::Throughput, self.read(256, "--depth 1", "")?),
+            Row::BacklogSmall
+            | Row::BacklogSparse
+            | Row::BacklogNew
+            | Row::BacklogUncached
+            | Row::BacklogSingleLarge
+            | Row::BacklogLarge => (Table::Throughput, self.backlog()?),
+            Row::Pop => (Table::Delivery, self.pop()?),
+            Row::Delay | Row::Timer | Row::Transaction => (Table::Delivery, self.deliver()?),
             Row::Grpc => (Table::Grpc, self.grpc()?),
             Row::CloudFsync => (Table::CloudDisk, self.send(8, "")?),
             Row::CloudBacklog => (Table::CloudDisk, self.read_from_disk()?),
             Row::JavaSend => (Table::JavaClient, self.java_client("send")?),
             Row::JavaE2e => (Table::JavaClient, self.java_client("e2e")?),
-            Row::Cores => (Table::Cores, self.send_to_cores()?),
+            Row::Cores | Row::CoresBatch => (Table::Cores, self.send_to_cores()?),
             Row::Latency => return self.latency(),
             Row::Mix => return self.mix(),
             Row::Quota => return self.quota(),
         };
         self.record("measured", &report)?;
         let label = match self.case.cores {
-            Some(cores) => format!("`cores={cores}`"),
-            None => self.case.row.label().to_owned(),
+            Some(cores) => format!("{}, `cores={cores}`", row.label()),
+            None => row.label().to_owned(),
         };
         let cpu_table = if table == Table::Throughput { Table::Cpu } else { table };
         let rate = number(&report, "/messages_per_second")? / 1000.0;
         let cpu_us = number(&report, "/server/cpu_us_per_message")?;
-        Ok(vec![
+        let mut values = vec![
             (Metric::new(table, &label, RATE_UNIT), Some(rate)),
             (Metric::new(cpu_table, &label, CPU_UNIT), Some(cpu_us)),
-        ])
+        ];
+        if row.is_backlog() {
+            let bytes = number(&report, "/server/disk_read_bytes_per_message")?;
+            values.push((Metric::new(Table::DiskReads, &label, "bytes per message"), Some(bytes)));
+        }
+        Ok(values)
     }
 
     fn java_client(&self, mode: &str) -> Result<Value, String> {
@@ -104,7 +114,7 @@ impl<'a> Load<'a> {
         let Some(directory) = &self.options.reports else {
             return Ok(());
         };
-        let path = directory.join(format!("{}-{kind}.json", self.name));
+        let path = directory.join(format!("{}-{}-{kind}.json", self.case, self.round));
         let written = std::fs::create_dir_all(directory).and_then(|()| std::fs::write(&path, format!("{report:#}\n")));
         written.map_err(failed_to("write", &path))
     }

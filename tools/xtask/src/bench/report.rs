@@ -78,7 +78,7 @@ impl<'a> Report<'a> {
         let options = self.options;
         let mut text = format!(
             "# Benchmark results\n\n- Machine: {}\n- Versions: {}\n\
-             - Settings: `--rounds {} --seconds {} --warmup {} --jvm-warmup {} --jvm-heap {} --backlog {}`\n\
+             - Settings: `--rounds {} --seconds {} --warmup {} --jvm-warmup {} --jvm-heap {} --backlog {} --cycles {}`\n\
              - Messages: 1 KiB, except in the production mix\n\
              - Cells: the median of the rounds, and their range in parentheses\n",
             machine(),
@@ -89,6 +89,7 @@ impl<'a> Report<'a> {
             options.jvm_warmup,
             options.jvm_heap,
             options.backlog,
+            options.cycles,
         );
         if !self.is_finished {
             text += "- **Incomplete:** the run was interrupted or is still in progress\n";
@@ -107,6 +108,8 @@ impl<'a> Report<'a> {
         match table {
             Table::Throughput => "Throughput".to_owned(),
             Table::Cpu => "CPU per message".to_owned(),
+            Table::DiskReads => "Disk reads".to_owned(),
+            Table::Delivery => "Pops, delayed messages and transactions".to_owned(),
             Table::Latency => format!("Send latency at {rate} messages/s"),
             Table::Mix => "Production mix on a master and its slave".to_owned(),
             Table::Grpc => "gRPC".to_owned(),

@@ -14,12 +14,26 @@ pub(super) enum Row {
     Batch,
     /// 64 producers, with an fsync before each response.
     Fsync,
+    /// A backlog of single sends, 32 per pull.
+    BacklogSmall,
+    /// The same, read from 8 of 256 busy queues at a time.
+    BacklogSparse,
+    /// A backlog of single sends, 32 per pull, for a group that has not read before.
+    BacklogNew,
+    /// A backlog of single sends, 32 per pull, with RingMQ's tail cache limited to 8 MiB.
+    BacklogUncached,
+    /// A backlog of single sends, 1 MB per pull.
+    BacklogSingleLarge,
     /// A backlog of batches, 1 MB per pull.
     BacklogLarge,
-    /// A backlog of single sends, with the default pull size of each broker's client.
-    BacklogSmall,
-    /// A backlog in 8 of 256 busy queues.
-    BacklogSparse,
+    /// Pop a backlog and acknowledge each message (RingMQ and Apache).
+    Pop,
+    /// Send and receive messages with a delay level (RingMQ and Apache).
+    Delay,
+    /// Send and receive timer messages (RingMQ and Apache).
+    Timer,
+    /// Send, commit and receive transactional messages (RingMQ and Apache).
+    Transaction,
     /// Percentiles of the send latency at a fixed rate.
     Latency,
     /// The production mix on a master and its slave (RingMQ and Apache).
@@ -36,7 +50,9 @@ pub(super) enum Row {
     JavaE2e,
     /// Pipelined sends for each value of --cores (RingMQ).
     Cores,
-    /// A tenant's latency beside another that sends 10 times its quota (RingMQ).
+    /// Batch sends for each value of --cores (RingMQ).
+    CoresBatch,
+    /// A tenant's latency beside another that sends 10 times its quota (RingMQ; needs a quiet machine).
     Quota,
 }
 
@@ -44,21 +60,49 @@ impl Row {
     pub(super) fn label(self) -> &'static str {
         match self {
             Row::Single => "64 producers, 1 message in flight each",
-            Row::InFlight => "64 producers, 16 messages in flight each",
-            Row::Batch => "Batch sends",
+            Row::InFlight | Row::Cores => "64 producers, 16 messages in flight each",
+            Row::Batch | Row::CoresBatch => "Batch sends",
             Row::Fsync | Row::CloudFsync => "64 producers, fsync before each response",
-            Row::BacklogLarge => "Backlog, 1 MB per pull",
-            Row::BacklogSmall => "Backlog, default pull size",
-            Row::BacklogSparse => "Backlog in 8 of 256 busy queues",
+            Row::BacklogSmall => "Backlog, 32 per pull",
+            Row::BacklogSparse => "Backlog in 8 of 256 busy queues, 32 per pull",
+            Row::BacklogNew => "Backlog of a new group, 32 per pull",
+            Row::BacklogUncached => "Backlog beyond an 8 MiB tail cache, 32 per pull",
+            Row::BacklogSingleLarge => "Backlog, 1 MB per pull",
+            Row::BacklogLarge => "Backlog of batches, 1 MB per pull",
+            Row::Pop => "Pop and acknowledge",
+            Row::Delay => "Delay level: send and receive",
+            Row::Timer => "Timer: send and receive",
+            Row::Transaction => "Transaction: send, commit and receive",
             Row::Latency => "Send latency",
             Row::Mix => "Production mix",
             Row::Grpc => "Send, receive and acknowledge",
             Row::CloudBacklog => "Backlog in 8 of 80 queues, from disk",
             Row::JavaSend => "64 threads, synchronous sends",
             Row::JavaE2e => "64 threads and a push consumer",
-            Row::Cores => "Cores",
             Row::Quota => "Quota",
         }
+    }
+
+    pub(super) fn is_backlog(self) -> bool {
+        matches!(
+            self,
+            Row::BacklogSmall
+                | Row::BacklogSparse
+                | Row::BacklogNew
+                | Row::BacklogUncached
+                | Row::BacklogSingleLarge
+                | Row::BacklogLarge
+        )
+    }
+
+    fn is_deferred(self) -> bool {
+        matches!(self, Row::Delay | Row::Timer | Row::Transaction)
+    }
+
+    /// On a shared machine, `quota` shows only noise.
+    fn selected(options: &Options) -> impl Iterator<Item = Row> {
+        let rows = Row::value_variants().iter().copied();
+        rows.filter(|row| options.rows.contains(row) || (options.rows.is_empty() && *row != Row::Quota))
     }
 
     pub(super) fn needs_cloud_disk(self) -> bool {
@@ -79,8 +123,8 @@ impl Row {
 
     fn applies_to(self, broker: Broker) -> bool {
         match self {
-            Row::Cores | Row::Quota => broker == Broker::Ringmq,
-            _ if self.needs_cloud_disk() || !self.needs_minimal_client() => {
+            Row::Cores | Row::CoresBatch | Row::Quota => broker == Broker::Ringmq,
+            _ if self == Row::Pop || self.is_deferred() || self.needs_cloud_disk() || !self.needs_minimal_client() => {
                 matches!(broker, Broker::Ringmq | Broker::Apache)
             }
             _ => true,
@@ -88,9 +132,10 @@ impl Row {
     }
 }
 
-/// One measurement of a round.
+/// One start of a broker in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Case {
+    /// The first of its [rows](Case::rows).
     pub(super) row: Row,
     pub(super) broker: Broker,
     /// RingMQ's `cores`, where it differs from the default.
@@ -100,11 +145,9 @@ pub(super) struct Case {
 impl Case {
     /// A broker inherits the disk activity of the one before it, so their order rotates from round to round.
     pub(super) fn selected(options: &Options, round: u32) -> Vec<Case> {
-        let rows = Row::value_variants().iter().copied();
-        let rows = rows.filter(|row| options.rows.is_empty() || options.rows.contains(row));
         let cases_of = |row: Row| {
             let cores = match row {
-                Row::Cores => core_counts(options).into_iter().map(Some).collect(),
+                Row::Cores | Row::CoresBatch => core_counts(options).into_iter().map(Some).collect(),
                 _ => vec![None],
             };
             let brokers = options.brokers.iter().filter(|broker| row.applies_to(**broker));
@@ -114,7 +157,19 @@ impl Case {
             cases.rotate_left(shift);
             cases
         };
-        rows.flat_map(cases_of).collect()
+        let cases = Row::selected(options).flat_map(cases_of);
+        cases
+            .filter(|case| case.rows(options).next() == Some(case.row))
+            .collect()
+    }
+
+    /// The rows that share the servers. Apache scans pops and transactions again long after their load, so no row
+    /// follows these.
+    pub(super) fn rows(self, options: &Options) -> impl Iterator<Item = Row> {
+        Row::selected(options).filter(move |&row| {
+            let both = |is_kind: fn(Row) -> bool| is_kind(row) && is_kind(self.row);
+            row == self.row || (self.broker.is_jvm() && (both(Row::is_backlog) || both(Row::is_deferred)))
+        })
     }
 
     /// The seconds of load that the JVMs get before the usual warm-up.
@@ -131,21 +186,24 @@ impl Case {
     /// The start-up times and fill rates are those of a machine with two CPUs.
     pub(super) fn estimate_s(self, options: &Options) -> u64 {
         let (start_s, fill_rate) = if self.broker.is_jvm() {
-            (15, 12_000)
+            (15, 16_000)
         } else {
             (2, 50_000)
         };
         let (warmup_s, seconds) = (u64::from(options.warmup), u64::from(options.seconds));
         let long_s = u64::from(latency_seconds(options));
-        let further_s = match self.row {
-            Row::BacklogSmall | Row::BacklogSparse => options.backlog / fill_rate,
+        let further_s = |row| match row {
             Row::CloudBacklog => options.backlog / fill_rate + 2 * start_s,
             Row::Latency => long_s - seconds,
             Row::Mix => u64::from(options.search_seconds) + start_s,
             Row::Grpc => 20,
             Row::Quota => 3 * (warmup_s + long_s) - seconds,
+            Row::Pop => 2 * options.backlog / fill_rate,
+            _ if row.is_backlog() => options.backlog / fill_rate,
+            _ if row.is_deferred() && row != self.row => u64::from(options.jvm_warmup) / 2 + 3 * seconds,
             _ => 3,
         };
+        let further_s: u64 = self.rows(options).map(further_s).sum();
         start_s + u64::from(self.jvm_warmup_s(options)) + warmup_s + seconds + further_s
     }
 }
@@ -198,6 +256,24 @@ mod tests {
         };
         assert_eq!(warmups_s(Broker::Apache), [10, 20, 20, 20]);
         assert_eq!(warmups_s(Broker::Ringmq), [0, 0, 0, 10]);
+    }
+
+    #[test]
+    fn related_rows_share_only_a_jvm() {
+        assert_eq!(
+            round(
+                "--rows backlog-new,backlog-large,pop,timer,delay --brokers ringmq,apache",
+                1
+            ),
+            "backlog-new-ringmq backlog-new-apache backlog-large-ringmq pop-ringmq pop-apache \
+             delay-ringmq delay-apache timer-ringmq"
+        );
+    }
+
+    #[test]
+    fn the_quota_row_runs_only_on_request() {
+        assert!(!round("--brokers ringmq", 1).contains("quota"));
+        assert_eq!(round("--rows quota", 1), "quota-ringmq");
     }
 
     #[test]

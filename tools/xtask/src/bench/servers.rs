@@ -139,6 +139,7 @@ impl Servers<'_> {
             (Row::Mix, _) => "brokerRole=SLAVE",
             // A start reads the last segments into the page cache, so they must be a small part of the backlog.
             (Row::CloudBacklog, _) => "mappedFileSizeCommitLog=16777216",
+            (Row::BacklogUncached, _) if self.case.broker == Broker::Ringmq => "tailCacheBytes=8388608",
             (row, _) if row.needs_fsync() => "flushDiskType=SYNC_FLUSH",
             _ => "",
         };

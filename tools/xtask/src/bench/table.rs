@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 pub(super) enum Table {
     Throughput,
     Cpu,
+    DiskReads,
+    Delivery,
     Latency,
     Mix,
     Grpc,

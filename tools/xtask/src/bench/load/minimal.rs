@@ -2,7 +2,7 @@
 
 use super::{Load, Values, number};
 use crate::bench::Broker;
-use crate::bench::rows::{core_counts, latency_seconds};
+use crate::bench::rows::{Row, core_counts, latency_seconds};
 use crate::bench::table::{Metric, Table};
 use serde_json::Value;
 
@@ -18,7 +18,7 @@ impl Load<'_> {
     }
 
     pub(super) fn send(&self, queues: u16, arguments: &str) -> Result<Value, String> {
-        self.cluster.create_topic(queues)?;
+        self.cluster.create_topic("bench", queues)?;
         let command = format!("send --queues {queues} {arguments}");
         self.warm_jvm(&command)?;
         self.run_timed(&command, self.options.seconds)
@@ -28,15 +28,10 @@ impl Load<'_> {
     pub(super) fn send_to_cores(&self) -> Result<Value, String> {
         let most = core_counts(self.options).into_iter().max().unwrap_or(1);
         let (queues, connections) = ((2 * most).clamp(8, 1024), (4 * most).max(64));
+        if self.case.row == Row::CoresBatch {
+            return self.send(queues, &format!("--connections {queues} --batch 1000"));
+        }
         self.send(queues, &format!("--connections {connections} --depth 16"))
-    }
-
-    /// Writes a backlog, and reads its first 8 queues repeatedly from the page cache.
-    pub(super) fn read(&self, queues: u16, fill_arguments: &str, read_arguments: &str) -> Result<Value, String> {
-        self.fill(queues, fill_arguments)?;
-        let command = format!("read {read_arguments}");
-        self.warm_jvm(&command)?;
-        self.run_timed(&command, self.options.seconds)
     }
 
     /// Reads a tenth of the queues once. It stops at 60% of them, before the segments that a start has read.
@@ -59,7 +54,7 @@ impl Load<'_> {
     }
 
     pub(super) fn latency(&mut self) -> Result<Values, String> {
-        self.cluster.create_topic(8)?;
+        self.cluster.create_topic("bench", 8)?;
         // The JVM compiles code after a number of calls, which a closed loop reaches sooner.
         self.warm_jvm("send")?;
         self.cluster.reset_jit_priority()?;
@@ -74,7 +69,7 @@ impl Load<'_> {
     }
 
     fn fill(&self, queues: u16, arguments: &str) -> Result<(), String> {
-        self.cluster.create_topic(queues)?;
+        self.cluster.create_topic("bench", queues)?;
         let command = format!("fill --queues {queues} {arguments} --quantity {}", self.options.backlog);
         eprintln!("  minimal-client {command}");
         self.cluster.minimal_client(&command).map(drop)
