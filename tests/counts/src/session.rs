@@ -5,6 +5,7 @@ use serde_json::json;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The number of queues of the topic. Requests rotate over them.
 pub const QUEUES: usize = 8;
@@ -16,6 +17,9 @@ const ADMIN: &str = "admin";
 const PASSWORD: &str = "counted-password";
 /// The born time of all messages, and the version of the subscription.
 const TIMESTAMP: &str = "1790000000000";
+const PRODUCER_GROUP: &str = "order-service";
+/// Longer than the sends of one step take under Valgrind.
+const TIMER_DELAY: Duration = Duration::from_millis(200);
 
 /// The properties file of the broker to count.
 #[must_use]
@@ -74,8 +78,53 @@ impl Session {
     }
 
     pub(crate) fn send(&mut self, queue: usize) -> Request {
-        let properties = self.next_properties();
+        self.send_with(queue, "")
+    }
+
+    fn send_with(&mut self, queue: usize, more_properties: &str) -> Request {
+        let properties = self.next_properties() + more_properties;
         self.send_request(310, queue, &properties, vec![b'x'; BODY_SIZE])
+    }
+
+    /// Sends timers to one queue, and pulls until all are delivered.
+    pub(crate) fn deliver_timers(&mut self, queue: usize, count: usize) -> io::Result<()> {
+        let due = SystemTime::now().duration_since(UNIX_EPOCH).map_err(io::Error::other)? + TIMER_DELAY;
+        let timer = format!("TIMER_DELIVER_MS\u{1}{}\u{2}", due.as_millis());
+        let sends: Vec<Request> = (0..count).map(|_timer| self.send_with(queue, &timer)).collect();
+        self.client.call(sends)?;
+        let end = self.pulled[queue % QUEUES] + count;
+        while self.pulled[queue % QUEUES] < end {
+            let pull = self.pull(queue, count);
+            for response in self.client.call([pull])? {
+                self.pulled[queue % QUEUES] = response.field("nextBeginOffset")?.parse().map_err(io::Error::other)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends half messages, and returns the requests that commit them.
+    pub(crate) fn begin_transactions(&mut self, count: usize) -> io::Result<Vec<Request>> {
+        let half = format!("TRAN_MSG\u{1}true\u{2}PGROUP\u{1}{PRODUCER_GROUP}\u{2}");
+        let sends: Vec<Request> = (0..count).map(|queue| self.send_with(queue, &half)).collect();
+        self.client.call(sends)?.iter().map(|sent| self.commit(sent)).collect()
+    }
+
+    fn commit(&self, sent: &Response) -> io::Result<Request> {
+        // The ID has the broker's address, and then the physical offset.
+        let physical_offset = sent.field("msgId")?.get(16..).unwrap_or_default();
+        let physical_offset = u64::from_str_radix(physical_offset, 16).map_err(io::Error::other)?;
+        let fields = [
+            ("bname", BROKER),
+            ("commitLogOffset", &physical_offset.to_string()),
+            ("commitOrRollback", "8"),
+            ("fromTransactionCheck", "false"),
+            ("msgId", sent.field("transactionId")?),
+            ("producerGroup", PRODUCER_GROUP),
+            ("topic", &self.topic),
+            ("tranStateTableOffset", sent.field("queueOffset")?),
+            ("transactionId", sent.field("transactionId")?),
+        ];
+        Ok(Request::new(37, &fields, Vec::new()))
     }
 
     pub(crate) fn send_batch(&mut self, queue: usize, messages: usize) -> Request {
@@ -103,12 +152,12 @@ impl Session {
 
     fn send_request(&self, code: i32, queue: usize, properties: &str, body: Vec<u8>) -> Request {
         let fields = [
-            ("a", "order-service"),
+            ("a", PRODUCER_GROUP),
             ("b", &self.topic),
             ("c", "TBW102"),
             ("d", "4"),
             ("e", &(queue % QUEUES).to_string()),
-            ("f", "0"),
+            ("f", if properties.contains("TRAN_MSG") { "4" } else { "0" }),
             ("g", TIMESTAMP),
             ("h", "0"),
             ("i", properties),
@@ -142,7 +191,15 @@ impl Session {
     }
 
     /// Pops one message, and keeps its receipt.
-    pub(crate) fn pop(&mut self, queue: usize) -> io::Result<()> {
+    pub(crate) fn pop(&mut self, queue: usize, is_orderly: bool) -> io::Result<()> {
+        let request = self.pop_request(&(queue % QUEUES).to_string(), 1, is_orderly);
+        for response in self.client.call([request])? {
+            self.receipts.push(self.acknowledgement(&response)?);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn pop_request(&self, queue_id: &str, messages: usize, is_orderly: bool) -> Request {
         let fields = [
             ("bname", BROKER),
             ("bornTime", "9000000000000"),
@@ -151,16 +208,13 @@ impl Session {
             ("expType", "TAG"),
             ("initMode", "0"),
             ("invisibleTime", "600000"),
-            ("maxMsgNums", "1"),
-            ("order", "false"),
+            ("maxMsgNums", &messages.to_string()),
+            ("order", &is_orderly.to_string()),
             ("pollTime", "15000"),
-            ("queueId", &(queue % QUEUES).to_string()),
+            ("queueId", queue_id),
             ("topic", &self.topic),
         ];
-        for response in self.client.call([Request::new(200_050, &fields, Vec::new())])? {
-            self.receipts.push(self.acknowledgement(&response)?);
-        }
-        Ok(())
+        Request::new(200_050, &fields, Vec::new())
     }
 
     fn acknowledgement(&self, popped: &Response) -> io::Result<Request> {

@@ -30,6 +30,14 @@ pub enum Workload {
     Pop,
     /// One acknowledgement at a time.
     Ack,
+    /// Pops of 32 messages from any queue.
+    BatchPop,
+    /// One orderly pop of one message at a time, and its acknowledgement.
+    FifoPop,
+    /// 32 sends of timers with one due time, and a pull that waits for their delivery.
+    Timer,
+    /// 32 half messages in flight, and then their commits.
+    Transaction,
 }
 
 impl Workload {
@@ -38,6 +46,7 @@ impl Workload {
     pub fn messages_per_step(self) -> usize {
         match self {
             Workload::PipelinedSend | Workload::PipelinedPull | Workload::BacklogPull => WINDOW,
+            Workload::BatchPop | Workload::Timer | Workload::Transaction => WINDOW,
             Workload::Batch => BATCH,
             _ => 1,
         }
@@ -51,7 +60,10 @@ impl Workload {
         let messages = messages.next_multiple_of(WINDOW);
         match self {
             Workload::Send | Workload::PipelinedSend | Workload::Batch | Workload::WokenPull => Ok(()),
-            Workload::Pull | Workload::PipelinedPull | Workload::Pop => Workload::PipelinedSend.run(session, messages),
+            Workload::Timer | Workload::Transaction => Ok(()),
+            Workload::Pull | Workload::PipelinedPull | Workload::Pop | Workload::BatchPop | Workload::FifoPop => {
+                Workload::PipelinedSend.run(session, messages)
+            }
             Workload::BacklogPull => {
                 Workload::PipelinedSend.run(session, messages)?;
                 // Later messages evict these from the tail caches of two shards.
@@ -92,7 +104,14 @@ impl Workload {
             Workload::PipelinedPull => (0..WINDOW).map(|queue| session.pull(queue, 1)).collect(),
             Workload::BacklogPull => vec![session.pull(queue, WINDOW)],
             Workload::WokenPull => vec![session.pull(queue, 1), session.send(queue)],
-            Workload::Pop => return session.pop(queue),
+            Workload::Pop => return session.pop(queue, false),
+            Workload::BatchPop => vec![session.pop_request("-1", WINDOW, false)],
+            Workload::FifoPop => {
+                session.pop(queue, true)?;
+                std::mem::take(&mut session.receipts)
+            }
+            Workload::Timer => return session.deliver_timers(queue, WINDOW),
+            Workload::Transaction => session.begin_transactions(WINDOW)?,
             Workload::Ack => vec![session.receipts.pop().expect("a receipt was prepared for each message")],
         };
         session.client.call(requests).map(drop)
