@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use thiserror::Error;
 
 use crate::ext::{ExtFields, RawText};
-use crate::header_writer::HeaderWriter;
+use crate::header_writer::{FieldName, HeaderWriter};
 
 pub mod access;
 pub mod admin;
@@ -64,7 +64,7 @@ pub trait Header {
 pub(crate) trait Field: Sized {
     fn parse(field: &'static str, value: RawText<'_>) -> Result<Self, HeaderError>;
     fn absent(field: &'static str) -> Result<Self, HeaderError>;
-    fn put(&self, field: &'static str, writer: &mut HeaderWriter<'_>);
+    fn put(&self, field: FieldName, writer: &mut HeaderWriter<'_>);
     fn text(&self) -> Option<&str> {
         None
     }
@@ -83,8 +83,8 @@ impl Field for String {
     fn absent(field: &'static str) -> Result<Self, HeaderError> {
         Err(HeaderError::Missing { field })
     }
-    fn put(&self, field: &'static str, writer: &mut HeaderWriter<'_>) {
-        writer.put(field, self);
+    fn put(&self, field: FieldName, writer: &mut HeaderWriter<'_>) {
+        writer.put_named(field, self);
     }
     fn text(&self) -> Option<&str> {
         Some(self)
@@ -98,8 +98,8 @@ impl Field for i32 {
     fn absent(field: &'static str) -> Result<Self, HeaderError> {
         Err(HeaderError::Missing { field })
     }
-    fn put(&self, field: &'static str, writer: &mut HeaderWriter<'_>) {
-        writer.put_i64(field, (*self).into());
+    fn put(&self, field: FieldName, writer: &mut HeaderWriter<'_>) {
+        i64::from(*self).put(field, writer);
     }
 }
 
@@ -110,8 +110,8 @@ impl Field for i64 {
     fn absent(field: &'static str) -> Result<Self, HeaderError> {
         Err(HeaderError::Missing { field })
     }
-    fn put(&self, field: &'static str, writer: &mut HeaderWriter<'_>) {
-        writer.put_i64(field, *self);
+    fn put(&self, field: FieldName, writer: &mut HeaderWriter<'_>) {
+        writer.put_named_i64(field, *self);
     }
 }
 
@@ -122,8 +122,8 @@ impl Field for bool {
     fn absent(field: &'static str) -> Result<Self, HeaderError> {
         Err(HeaderError::Missing { field })
     }
-    fn put(&self, field: &'static str, writer: &mut HeaderWriter<'_>) {
-        writer.put_bool(field, *self);
+    fn put(&self, field: FieldName, writer: &mut HeaderWriter<'_>) {
+        writer.put_named_bool(field, *self);
     }
 }
 
@@ -134,7 +134,7 @@ impl<T: Field> Field for Option<T> {
     fn absent(_: &'static str) -> Result<Self, HeaderError> {
         Ok(None)
     }
-    fn put(&self, field: &'static str, writer: &mut HeaderWriter<'_>) {
+    fn put(&self, field: FieldName, writer: &mut HeaderWriter<'_>) {
         if let Some(value) = self {
             value.put(field, writer);
         }
@@ -227,8 +227,8 @@ macro_rules! headers {
             fn decode(ext: $crate::ext::ExtFields<'_>) -> Result<Self, $crate::header::HeaderError> {
                 $(let mut $field: Option<$ty> = None;)*
                 for (key, value) in ext.raw() {
-                    match &*key.text().into_cow() {
-                        $($wire => $field = Some(<$ty as $crate::header::Field>::parse($wire, value)?),)*
+                    match &*key.bytes() {
+                        $(key if key == $wire.as_bytes() => $field = Some(<$ty as $crate::header::Field>::parse($wire, value)?),)*
                         _ => {}
                     }
                 }
@@ -241,7 +241,7 @@ macro_rules! headers {
             }
 
             fn encode(&self, writer: &mut $crate::header_writer::HeaderWriter<'_>) {
-                $($crate::header::Field::put(&self.$field, $wire, writer);)*
+                $($crate::header::Field::put(&self.$field, $crate::field_name!($wire), writer);)*
             }
         }
     )* };

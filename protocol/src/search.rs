@@ -32,6 +32,28 @@ pub(crate) fn needing_escape(bytes: &[u8], from: usize) -> Option<usize> {
     find(bytes, from, |lane| quotes_and_backslashes(lane) | controls(lane))
 }
 
+/// The last position of `first` that has `second` at `distance` after it.
+#[inline(always)]
+pub(crate) fn last_pair(bytes: &[u8], [first, second]: [u8; 2], distance: usize) -> Option<usize> {
+    let seconds = bytes.get(distance..)?;
+    let firsts = bytes.get(..seconds.len())?;
+    let Some(first_lanes) = firsts.first_chunk().zip(seconds.first_chunk()) else {
+        return firsts.iter().zip(seconds).rposition(|pair| pair == (&first, &second));
+    };
+    let last_in = |(one, other): (&[u8; LANE], &[u8; LANE])| {
+        let both = u8x16::new(*one).simd_eq(u8x16::splat(first)) & u8x16::new(*other).simd_eq(u8x16::splat(second));
+        both.to_bitmask().checked_ilog2().map(|highest| highest as usize)
+    };
+    let mut start = firsts.len();
+    for lanes in firsts.as_rchunks().1.iter().zip(seconds.as_rchunks().1).rev() {
+        start = start.wrapping_sub(LANE);
+        if let Some(found) = last_in(lanes) {
+            return Some(start.wrapping_add(found));
+        }
+    }
+    last_in(first_lanes)
+}
+
 /// A bit for each quote and backslash, from the lowest bit on.
 #[inline(always)]
 pub(crate) fn all_quotes_and_backslashes(bytes: &[u8; 64]) -> u64 {

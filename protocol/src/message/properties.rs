@@ -13,6 +13,7 @@ pub const NAME_VALUE_SEPARATOR: char = '\u{1}';
 pub const PROPERTY_SEPARATOR: char = '\u{2}';
 /// Separates the keys in [`names::KEYS`].
 pub const KEY_SEPARATOR: char = ' ';
+const SEPARATORS: [u8; 2] = [NAME_VALUE_SEPARATOR as u8, PROPERTY_SEPARATOR as u8];
 
 macro_rules! names {
     ($($(#[$meta:meta])* $name:ident $text:literal;)*) => {
@@ -174,7 +175,6 @@ pub fn iter(properties: &str) -> impl Iterator<Item = (&str, &str)> {
 /// Like [`iter`], with the position of each name.
 #[inline]
 pub fn iter_with_starts(properties: &str) -> impl Iterator<Item = (usize, (&str, &str))> {
-    const SEPARATORS: [u8; 2] = [NAME_VALUE_SEPARATOR as u8, PROPERTY_SEPARATOR as u8];
     let (bytes, mut next) = (properties.as_bytes(), 0);
     std::iter::from_fn(
         #[inline(always)]
@@ -256,24 +256,40 @@ fn split(bytes: &[u8], separator: char) -> impl Iterator<Item = Range<usize>> {
 /// Like [`get`], for stored bytes. Skips entries that are invalid UTF-8. Filters call this for every message, so only
 /// matching entries are validated.
 pub(crate) fn find<'a>(properties: &'a [u8], name: &str) -> Option<&'a str> {
-    let values = split(properties, PROPERTY_SEPARATOR).filter_map(|entry| {
-        let entry = properties.get(entry)?;
-        if entry.get(name.len()) != Some(&(NAME_VALUE_SEPARATOR as u8)) || !entry.starts_with(name.as_bytes()) {
-            return None;
-        }
-        core::str::from_utf8(entry.get(name.len() + 1..)?)
-            .ok()
-            .filter(|value| !value.is_empty())
-    });
-    values
-        .last()
-        .filter(|_value| !name.is_empty() && !name.contains(NAME_VALUE_SEPARATOR))
+    values_of(properties, name).find_map(|value| core::str::from_utf8(properties.get(value)?).ok())
+}
+
+/// The ranges of the values of the entries with this name, the last first. A search for the name's first byte and
+/// its separator is several times faster than a visit to each entry.
+#[inline(always)]
+fn values_of(properties: &[u8], name: &str) -> impl Iterator<Item = Range<usize>> {
+    let (name, mut rest) = (name.as_bytes(), properties);
+    std::iter::from_fn(
+        #[inline(always)]
+        move || {
+            loop {
+                let start = search::last_pair(rest, [*name.first()?, NAME_VALUE_SEPARATOR as u8], name.len())?;
+                rest = rest.get(..start + name.len())?;
+                let (before, found) = rest.split_at(start);
+                let is_name = before.last().is_none_or(|&byte| byte == PROPERTY_SEPARATOR as u8)
+                    && found == name
+                    && search::either(properties, start, SEPARATORS) == Some(rest.len());
+                if is_name {
+                    let end = search::byte(properties, rest.len(), PROPERTY_SEPARATOR as u8);
+                    let value = rest.len() + 1..end.unwrap_or(properties.len());
+                    if !value.is_empty() {
+                        return Some(value);
+                    }
+                }
+            }
+        },
+    )
 }
 
 /// Returns the value of the last entry with this name.
 #[must_use]
 pub fn get<'a>(properties: &'a str, name: &str) -> Option<&'a str> {
-    find(properties.as_bytes(), name)
+    properties.get(values_of(properties.as_bytes(), name).next()?)
 }
 
 /// Appends an entry. An empty value is skipped, because readers would ignore it.
@@ -288,6 +304,18 @@ pub fn push(properties: &mut String, name: &str, value: &str) {
     properties.push(NAME_VALUE_SEPARATOR);
     properties.push_str(value);
     properties.push(PROPERTY_SEPARATOR);
+}
+
+/// Removes the entries with this name in place.
+pub fn remove(properties: &mut String, name: &str) {
+    let mut end = properties.len();
+    loop {
+        let Some(value) = values_of(&properties.as_bytes()[..end], name).next() else {
+            return;
+        };
+        end = value.start - 1 - name.len();
+        properties.drain(end..properties.len().min(value.end + 1));
+    }
 }
 
 /// Returns the properties without the given names.
@@ -358,6 +386,14 @@ mod tests {
             let split: Vec<_> = split.filter(|(name, value)| !name.is_empty() && !value.is_empty()).collect();
             assert_eq!(iter(&text).collect::<Vec<_>>(), split);
             assert_eq!(get(&text, &name), split.iter().rfind(|entry| entry.0 == name).map(|entry| entry.1));
+        }
+
+        #[test]
+        fn one_name_is_found_and_removed_in_a_long_text(text in "([abä]{0,2}\x01?[abä\x01]{0,9}\x02?){0,16}", name in "[abä]{1,2}") {
+            assert_eq!(get(&text, &name), iter(&text).filter(|entry| entry.0 == name).last().map(|entry| entry.1));
+            let mut rest = text.clone();
+            remove(&mut rest, &name);
+            assert!(iter(&rest).eq(iter(&text).filter(|entry| entry.0 != name)));
         }
     }
 

@@ -8,11 +8,15 @@
 //! orderCountInfo   flag queue count;…, and for redelivered messages: flag qo<queue>%<offset> count;…
 //! ```
 
-use core::fmt::{self, Write as _};
+use crate::search;
+use core::fmt;
 use core::str::FromStr;
+use std::borrow::Cow;
 
 /// The `reviveQid` of messages delivered by an ordered pop.
 pub const ORDER_REVIVE_QUEUE: i32 = 999;
+/// The usual length of an entry with one offset.
+const ENTRY_SIZE: usize = 24;
 
 /// The kind of topic that stores a popped message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -50,10 +54,16 @@ impl PopTopic {
     /// Returns the name of the topic of this kind for the given `topic` and consumer group.
     #[must_use]
     pub fn name(self, topic: &str, group: &str) -> String {
+        self.name_of(topic, group).into_owned()
+    }
+
+    /// Like [`PopTopic::name`], but borrows the name of the topic itself.
+    #[must_use]
+    pub fn name_of<'a>(self, topic: &'a str, group: &str) -> Cow<'a, str> {
         match self {
-            PopTopic::Normal => topic.to_owned(),
-            PopTopic::RetryV1 => format!("%RETRY%{group}_{topic}"),
-            PopTopic::RetryV2 => format!("%RETRY%{group}+{topic}"),
+            PopTopic::Normal => topic.into(),
+            PopTopic::RetryV1 => ["%RETRY%", group, "_", topic].concat().into(),
+            PopTopic::RetryV2 => ["%RETRY%", group, "+", topic].concat().into(),
         }
     }
 }
@@ -89,8 +99,11 @@ impl FromStr for ReceiptHandle {
 
     fn from_str(text: &str) -> Result<ReceiptHandle, BadReceiptHandle> {
         let read = || {
-            // The fields are too short to gain from the vectorized search for a single character.
-            let mut parts = text.split([' ']);
+            let mut next = 0;
+            let mut parts = std::iter::from_fn(|| {
+                let end = search::byte(text.as_bytes(), next, b' ').unwrap_or(text.len());
+                text.get(std::mem::replace(&mut next, end + 1)..end)
+            });
             let handle = ReceiptHandle {
                 start_offset: parts.next()?.parse().ok()?,
                 pop_time: parts.next()?.parse().ok()?,
@@ -141,6 +154,23 @@ pub struct PoppedQueue {
     pub messages: Vec<(i64, i32)>,
 }
 
+impl PoppedQueue {
+    /// Appends the flag, `infix` and the queue ID.
+    fn begin_entry(&self, text: &mut String, infix: &str) {
+        if !text.is_empty() {
+            text.push(';');
+        }
+        text.push(self.topic.flag());
+        text.push_str(infix);
+        text.push_str(itoa::Buffer::new().format(self.queue_id));
+    }
+}
+
+fn push_number(text: &mut String, separator: char, number: i64) {
+    text.push(separator);
+    text.push_str(itoa::Buffer::new().format(number));
+}
+
 /// The three offset fields of a pop response.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PopTexts {
@@ -156,33 +186,40 @@ impl PopTexts {
     /// Formats the fields for the given queues.
     #[must_use]
     pub fn of(queues: &[PoppedQueue]) -> PopTexts {
-        let mut texts = PopTexts::default();
+        let mut texts = PopTexts::unordered(queues);
         for queue in queues {
-            // Writing to a string cannot fail.
-            let _written = texts.add(queue);
+            let counts = &mut texts.order_counts;
+            for &(offset, count) in queue.messages.iter().filter(|&&(_, count)| count > 0) {
+                queue.begin_entry(counts, " qo");
+                push_number(counts, '%', offset);
+                push_number(counts, ' ', count.into());
+            }
+            // Old clients read only the per-queue count.
+            let least = queue.messages.iter().map(|&(_, count)| count).min().unwrap_or(0);
+            queue.begin_entry(counts, " ");
+            push_number(counts, ' ', least.into());
         }
         texts
     }
 
-    fn add(&mut self, queue: &PoppedQueue) -> fmt::Result {
-        for text in [&mut self.start_offsets, &mut self.offsets, &mut self.order_counts] {
-            if !text.is_empty() {
-                text.push(';');
+    /// Like [`PopTexts::of`], but leaves `order_counts` empty.
+    #[must_use]
+    pub fn unordered(queues: &[PoppedQueue]) -> PopTexts {
+        let messages: usize = queues.iter().map(|queue| queue.messages.len()).sum();
+        let mut texts = PopTexts {
+            start_offsets: String::with_capacity(ENTRY_SIZE * queues.len()),
+            offsets: String::with_capacity(ENTRY_SIZE * messages),
+            order_counts: String::new(),
+        };
+        for queue in queues {
+            queue.begin_entry(&mut texts.start_offsets, " ");
+            push_number(&mut texts.start_offsets, ' ', queue.start_offset);
+            queue.begin_entry(&mut texts.offsets, " ");
+            for (number, &(offset, _)) in queue.messages.iter().enumerate() {
+                push_number(&mut texts.offsets, if number == 0 { ' ' } else { ',' }, offset);
             }
         }
-        let (flag, id) = (queue.topic.flag(), queue.queue_id);
-        write!(self.start_offsets, "{flag} {id} {}", queue.start_offset)?;
-        write!(self.offsets, "{flag} {id} ")?;
-        for (number, (offset, _)) in queue.messages.iter().enumerate() {
-            let comma = if number == 0 { "" } else { "," };
-            write!(self.offsets, "{comma}{offset}")?;
-        }
-        for &(offset, count) in queue.messages.iter().filter(|&&(_, count)| count > 0) {
-            write!(self.order_counts, "{flag} qo{id}%{offset} {count};")?;
-        }
-        // Old clients read only the per-queue count.
-        let least = queue.messages.iter().map(|&(_, count)| count).min().unwrap_or(0);
-        write!(self.order_counts, "{flag} {id} {least}")
+        texts
     }
 
     /// Parses the fields of a pop response.

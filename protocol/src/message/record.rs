@@ -529,8 +529,24 @@ impl<'a> RecordView<'a> {
     /// Returns all properties as text. Invalid UTF-8 becomes replacement characters, as in Java.
     #[must_use]
     pub fn properties_text(&self) -> Cow<'a, str> {
-        String::from_utf8_lossy(self.properties)
+        // The lossy conversion is ten times slower for valid text.
+        core::str::from_utf8(self.properties)
+            .map_or_else(|_error| String::from_utf8_lossy(self.properties), Cow::Borrowed)
     }
+}
+
+/// The queue offset and the physical offset of each of the concatenated records, which must be valid. Faster than
+/// [`Records`], because it reads no other field.
+#[inline]
+pub fn offsets_of(mut records: &[u8]) -> impl Iterator<Item = (QueueOffset, PhysicalOffset)> {
+    std::iter::from_fn(move || {
+        let record = records.split_off(..u32::from_be_bytes(*records.first_chunk()?) as usize)?;
+        let field = |at: usize| Some(i64::from_be_bytes(*record.get(at..)?.first_chunk()?));
+        Some((
+            QueueOffset(field(QUEUE_OFFSET_AT)?),
+            PhysicalOffset::from_wire(field(PHYSICAL_OFFSET_AT)?)?,
+        ))
+    })
 }
 
 /// Iterates over concatenated records, as in a pull response. Stops after the first invalid record.
