@@ -6,13 +6,14 @@ use crate::brokers::Brokers;
 use crate::caller::Caller;
 use crate::refusal::{Outcome, Refusal};
 use crate::scope::Scope;
+use crate::topic_route::Clusters;
 use crate::wire::{self, Code, PubSub, Resource};
 use auth::{AclTable, Guard, Need};
 use protocol::access::Action;
 use protocol::model::check_new_topic;
 use remoting::access::{Denied, Refusals, UserCache};
 use runtime::sync::join_all;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const LOOKUPS_AT_ONCE: usize = 64;
@@ -119,7 +120,7 @@ impl Access {
 
 /// Sorts the needs for topics by the clusters that have them, and adds the other needs to each list. Without a route,
 /// there are no clusters: any may decide, and the resulting scope then excludes the brokers of the others.
-async fn by_clusters<'n>(brokers: &Brokers, needs: Vec<Need<'n>>) -> BTreeMap<BTreeSet<Arc<str>>, Vec<Need<'n>>> {
+async fn by_clusters<'n>(brokers: &Brokers, needs: Vec<Need<'n>>) -> BTreeMap<Clusters, Vec<Need<'n>>> {
     let (topics, others): (Vec<_>, Vec<_>) = needs.into_iter().partition(|need| matches!(need, Need::Topic(..)));
     let route_of = async |need: &Need<'_>| match need {
         Need::Topic(_action, topic) if check_new_topic(topic).is_ok() => brokers.cluster().route(topic).await.ok(),
@@ -128,15 +129,12 @@ async fn by_clusters<'n>(brokers: &Brokers, needs: Vec<Need<'n>>) -> BTreeMap<BT
     let mut sorted: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for topics in topics.chunks(LOOKUPS_AT_ONCE) {
         for (need, route) in topics.iter().zip(join_all(topics.iter().map(route_of)).await) {
-            let members = route.iter().flat_map(|route| &route.members);
-            let clusters = members
-                .map(|member| Arc::clone(&member.cluster))
-                .filter(|name| !name.is_empty());
-            sorted.entry(clusters.collect()).or_default().push(*need);
+            let clusters = route.map(|route| Arc::clone(&route.clusters));
+            sorted.entry(clusters.unwrap_or_default()).or_default().push(*need);
         }
     }
     if sorted.is_empty() {
-        sorted.insert(BTreeSet::new(), Vec::new());
+        sorted.insert(Clusters::default(), Vec::new());
     }
     sorted.values_mut().for_each(|needs| needs.extend(&others));
     sorted

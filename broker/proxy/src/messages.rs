@@ -41,9 +41,7 @@ struct Properties<'a> {
 
 /// Converts a stored record to a gRPC message for a consumer of `topic`. The record must lie within `buffer`.
 pub(crate) fn of_record(record: &RecordView<'_>, buffer: &Bytes, topic: &str, delivery: Delivery) -> Message {
-    // Protobuf strings must be UTF-8. The strict check is the faster one.
-    let text = str::from_utf8(record.properties)
-        .map_or_else(|_invalid| String::from_utf8_lossy(record.properties), Into::into);
+    let text = record.properties_text();
     let found = Properties::read(&text);
     let keys = found
         .keys

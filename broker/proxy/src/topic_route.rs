@@ -11,7 +11,7 @@ use protocol::message::sys_flag::perm;
 use protocol::message::sys_flag::topic_flag;
 use protocol::model::java_hash;
 use runtime::Instant;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Whether a drain has moved the message groups off these queues.
@@ -75,10 +75,14 @@ impl Member {
     }
 }
 
+/// The distinct names of clusters, sorted.
+pub(crate) type Clusters = Arc<[Arc<str>]>;
+
 #[derive(Debug)]
 pub(crate) struct TopicRoute {
     /// Sorted by name.
     pub(crate) members: Vec<Member>,
+    pub(crate) clusters: Clusters,
     /// The queue count of each broker group, sorted by broker name. Message groups are hashed across these queues.
     layout: Vec<(String, u32)>,
     /// The layout that an operator stored on the name server, such as `broker-a:8;broker-b:8`.
@@ -95,7 +99,9 @@ impl TopicRoute {
                 .map(|member| (member.name().to_owned(), count(member)))
                 .collect()
         });
+        let clusters: BTreeSet<_> = members.iter().map(|member| Arc::clone(&member.cluster)).collect();
         TopicRoute {
+            clusters: clusters.into_iter().filter(|name| !name.is_empty()).collect(),
             members,
             layout,
             order_conf,
@@ -197,7 +203,7 @@ mod tests {
     #[test]
     fn placement_depends_only_on_the_configured_queues() {
         let healthy = placement(vec![member("a", 6), member("b", 6)], None);
-        assert_eq!(healthy.iter().collect::<std::collections::BTreeSet<_>>().len(), 8);
+        assert_eq!(healthy.iter().collect::<BTreeSet<_>>().len(), 8);
         assert_eq!(placement(vec![member("b", 6), member("a", 4)], None), healthy);
         assert_eq!(placement(vec![member("b", 6)], Some("b:4;a:4;")), healthy);
         assert_eq!(placement(vec![member("a", 6), member("b", 6)], Some("a:many")), healthy);

@@ -22,19 +22,28 @@ struct Code {
     symbols: [u8; 256],
     /// By length: the number of codes.
     counts: [usize; BITS_MAX + 1],
+    /// By the next 8 bits: the symbol and the length of its code, unless that is longer. A search by length mispredicts
+    /// a branch for most characters of a request ID.
+    short: [Option<(u8, usize)>; 256],
 }
 
 static CODE: Code = {
     let mut code = Code {
         symbols: [0; 256],
         counts: [0; BITS_MAX + 1],
+        short: [None; 256],
     };
-    let (mut bits, mut byte, mut sorted) = (BITS_MIN, 0_u8, 0);
+    let (mut bits, mut byte, mut sorted, mut prefix) = (BITS_MIN, 0_u8, 0, 0);
     while sorted < BITS.len() {
         if BITS[byte as usize] as usize == bits {
             code.symbols[sorted] = byte;
             code.counts[bits] += 1;
             sorted += 1;
+            let end = prefix + (code.short.len() >> bits);
+            while prefix < end {
+                code.short[prefix] = Some((byte, bits));
+                prefix += 1;
+            }
         }
         byte = byte.wrapping_add(1);
         if byte == 0 {
@@ -66,6 +75,11 @@ pub(super) fn decode(encoded: &[u8], out: &mut Vec<u8>) -> Option<()> {
 
 /// Returns the symbol at the start of `count` bits, and the length of its code.
 fn first_symbol(pending: u64, count: usize) -> Option<(u8, usize)> {
+    if let Some(rest) = count.checked_sub(8)
+        && let Some(short) = CODE.short[usize::from((pending >> rest).to_le_bytes()[0])]
+    {
+        return Some(short);
+    }
     let (mut first_code, mut shorter_codes) = (0, 0);
     for bits in BITS_MIN..count.min(BITS_MAX) + 1 {
         let place = usize::try_from(pending >> (count - bits)).ok()? - first_code;
