@@ -11,6 +11,8 @@ use std::time::Duration;
 /// The polling interval. It is longer for direct I/O, where evicted data must be read from the disk again.
 const PERIOD: Duration = Duration::from_secs(30);
 const PERIOD_DIRECT: Duration = Duration::from_secs(300);
+/// The bytes that are released at a time, because that blocks the core.
+const STEP: usize = 32 << 20;
 
 /// Empties the caches after a whole period in which they were hardly used.
 pub(crate) async fn run_idle_release(log: Rc<CommitLog>, reader: Rc<Reader>, writer: Rc<Writer>) {
@@ -31,6 +33,12 @@ pub(crate) async fn release_when_idle(log: Rc<CommitLog>, reader: Rc<Reader>, wr
         let (end, read) = (writer.end(), reader.messages_read());
         race(runtime::sleep(period), log.stopped()).await;
         if !log.stopping() && writer.end().saturating_sub(end) <= TRICKLE as u64 && reader.messages_read() == read {
+            while log.tail().older_bytes() > STEP {
+                let rest = log.tail().bytes() - STEP;
+                log.tail_mut().evict_to(rest);
+                allocator::release_memory();
+                runtime::yield_now().await;
+            }
             log.tail_mut().keep_newest();
             reader.evict_below(u64::MAX);
             allocator::release_memory();

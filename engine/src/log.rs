@@ -56,8 +56,10 @@ pub(crate) struct CommitLog {
     /// The CRC of the seal that ends at the committed position.
     confirmed_crc: Cell<u32>,
     tail: RefCell<TailCache>,
-    /// Notified when the tail cache is nearly full.
-    tail_full: Notify,
+    /// Notified when the tail cache may need another size.
+    tail_resize: Notify,
+    /// See [`crate::Shard::cache_backlog_from`].
+    backlog_start: Cell<Option<u64>>,
     /// Notified when a cache holds memory that is worth releasing.
     cached: Notify,
     /// Positions where a log scan can start: each is the start of a batch, with the CRC of the previous seal.
@@ -107,7 +109,8 @@ impl CommitLog {
             positions,
             confirmed_crc: Cell::new(end.chain),
             tail: RefCell::new(TailCache::new(layout.options().tail_cache_bytes, BLOCK_SIZE)),
-            tail_full: Notify::new(),
+            tail_resize: Notify::new(),
+            backlog_start: Cell::new(None),
             cached: Notify::new(),
             boundaries: RefCell::new(boundaries),
             damage: RefCell::new(damage),
@@ -196,10 +199,16 @@ impl CommitLog {
         self.tail.borrow_mut()
     }
 
+    pub(crate) fn set_backlog_start(&self, start: Option<u64>) {
+        if self.backlog_start.replace(start).or(start).is_some() {
+            self.tail_resize.notify_one();
+        }
+    }
+
     /// Adds a batch to the tail cache.
     pub(crate) fn cache_batch(&self, start: u64, bytes: Bytes) {
-        if self.tail.borrow_mut().push(start, bytes) {
-            self.tail_full.notify_one();
+        if self.tail.borrow_mut().push(start, bytes) && self.layout.is_direct() {
+            self.tail_resize.notify_one();
         }
         if self.tail.borrow().older_bytes() > TRICKLE {
             self.note_cached();

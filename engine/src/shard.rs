@@ -273,6 +273,25 @@ impl Shard {
         self.0.reader.record_of(arrival)
     }
 
+    /// The position from which the committed log is in the tail cache.
+    #[must_use]
+    pub fn cached_from(&self) -> u64 {
+        self.0.log.tail().start().unwrap_or_else(|| self.0.log.confirmed())
+    }
+
+    /// The size of the tail cache without a backlog. `None` if [`Shard::cache_backlog_from`] has no effect.
+    #[must_use]
+    pub fn cache_bytes_without_backlog(&self) -> Option<usize> {
+        let options = self.0.log.options();
+        (options.tail_cache_grows && !self.0.log.layout().is_direct()).then_some(options.tail_cache_bytes)
+    }
+
+    /// Lets the tail cache grow to hold the log from `position` on, as far as free memory allows. Repeat the call as
+    /// the log grows, and pass `None` when no consumer lags.
+    pub fn cache_backlog_from(&self, position: Option<u64>) {
+        self.0.log.set_backlog_start(position);
+    }
+
     /// Reads messages of a queue, from disk if necessary.
     ///
     /// # Errors
@@ -601,11 +620,9 @@ fn spawn_tasks(components: &Components) -> Vec<JoinHandle<()>> {
     tasks.push(spawn(preallocation::run_preparer(writer.clone())));
     if is_direct {
         tasks.push(spawn(run_zeros_ahead(writer.clone())));
-        if options.tail_cache_grows {
-            tasks.push(spawn(run_tail_sizer(log.clone())));
-        }
     }
     if options.tail_cache_grows {
+        tasks.push(spawn(run_tail_sizer(log.clone())));
         tasks.push(spawn(run_idle_release(log.clone(), reader.clone(), writer.clone())));
     }
     if options.cold_cache_grows {

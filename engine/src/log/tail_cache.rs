@@ -1,12 +1,15 @@
 //! Caches the newest batches of a log for readers. It shares the buffers that were written, without copying.
 
 use bytes::{Bytes, BytesMut};
+use std::cell::Cell;
 use std::collections::VecDeque;
 
 /// Batches by position, oldest first. There may be a gap between two batches at the end of a segment.
 #[derive(Debug)]
 pub(crate) struct TailCache {
     batches: VecDeque<(u64, Bytes)>,
+    /// The index of the batch that the last search found.
+    found: Cell<usize>,
     bytes: usize,
     bytes_max: usize,
     block_size: usize,
@@ -24,6 +27,7 @@ impl TailCache {
     pub(crate) fn new(bytes_max: usize, block_size: usize) -> TailCache {
         TailCache {
             batches: VecDeque::new(),
+            found: Cell::new(0),
             bytes: 0,
             bytes_max,
             block_size,
@@ -43,7 +47,7 @@ impl TailCache {
         );
         self.bytes += batch.len();
         self.batches.push_back((start, batch));
-        self.drop_oldest();
+        self.evict_to(self.bytes_max);
         self.is_full()
     }
 
@@ -52,8 +56,9 @@ impl TailCache {
         self.bytes > self.bytes_max / 4 * 3
     }
 
-    fn drop_oldest(&mut self) {
-        while self.bytes > self.bytes_max && self.batches.len() > 1 {
+    /// Evicts the oldest batches until at most `bytes` remain, or only the newest.
+    pub(crate) fn evict_to(&mut self, bytes: usize) {
+        while self.bytes > bytes && self.batches.len() > 1 {
             if let Some((_, oldest)) = self.batches.pop_front() {
                 self.bytes -= oldest.len();
                 self.reclaim(oldest);
@@ -64,7 +69,10 @@ impl TailCache {
     /// Sets the size limit to `bytes_max` bytes.
     pub(crate) fn resize(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
-        self.drop_oldest();
+        self.evict_to(bytes_max);
+        if self.batches.capacity() > 8 * self.batches.len() {
+            self.batches.shrink_to_fit();
+        }
     }
 
     /// Frees all but the newest batch.
@@ -112,13 +120,7 @@ impl TailCache {
 
     /// Like [`TailCache::get`], but returns the batch and the range within it.
     pub(crate) fn find(&self, position: u64, size: usize) -> Option<(&Bytes, std::ops::Range<usize>)> {
-        // Fast path for lagging consumers, which mostly request older data.
-        if self.batches.front().is_none_or(|(first, _)| position < *first) {
-            return None;
-        }
-        let after = self.batches.partition_point(|(start, _)| *start <= position);
-        let (start, batch) = self.batches.get(after.checked_sub(1)?)?;
-        let from = usize::try_from(position - start).ok()?;
+        let (batch, from) = self.locate(position)?;
         let to = from.checked_add(size)?;
         (to <= batch.len()).then_some((batch, from..to))
     }
@@ -131,10 +133,25 @@ impl TailCache {
 
     /// Everything from `position` to the end of its batch.
     pub(crate) fn rest_of_batch(&self, position: u64) -> Option<Bytes> {
-        let after = self.batches.partition_point(|(start, _)| *start <= position);
-        let (start, batch) = self.batches.get(after.checked_sub(1)?)?;
-        let from = usize::try_from(position - start).ok()?;
-        (from < batch.len()).then(|| batch.slice(from..))
+        self.locate(position).map(|(batch, from)| batch.slice(from..))
+    }
+
+    /// The batch that contains `position`, and the offset in it.
+    #[inline]
+    fn locate(&self, position: u64) -> Option<(&Bytes, usize)> {
+        let in_batch = |index: usize| {
+            let (start, batch) = self.batches.get(index)?;
+            let from = usize::try_from(position.checked_sub(*start)?).ok();
+            let from = from.filter(|from| *from < batch.len())?;
+            self.found.set(index);
+            Some((batch, from))
+        };
+        // A read moves forward, and a search of a large cache misses the CPU's caches at most of its steps.
+        let last = self.found.get();
+        in_batch(last).or_else(|| in_batch(last + 1)).or_else(|| {
+            self.start().filter(|start| *start <= position)?;
+            in_batch(self.batches.partition_point(|(start, _)| *start <= position) - 1)
+        })
     }
 
     pub(crate) fn bytes(&self) -> usize {

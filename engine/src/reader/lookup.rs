@@ -30,7 +30,6 @@ impl Reader {
     }
 
     /// The message that starts at `position`, if any.
-    #[runtime::boxed(?Send)]
     pub(crate) async fn record_at(&self, position: u64) -> Result<Option<Bytes>, ReadError> {
         if position < self.log.min() || position >= self.log.confirmed() {
             return Ok(None);
@@ -43,6 +42,11 @@ impl Reader {
             let is_here = whole.filter(|(_, own)| *own == self.log.physical(position));
             return Ok(is_here.map(|(size, _)| rest.slice(..size)));
         }
+        self.uncached_record_at(position).await
+    }
+
+    #[runtime::boxed(?Send)]
+    async fn uncached_record_at(&self, position: u64) -> Result<Option<Bytes>, ReadError> {
         let is_scan = self.coverage.borrow_mut().continues_scan(position);
         let route = if is_scan { Route::Cheapest } else { Route::Scattered };
         if let Some(record) = self.exact_record_at(position, route).await {

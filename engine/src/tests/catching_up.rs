@@ -120,3 +120,26 @@ fn idle_caches_are_released_and_messages_stay_readable() {
         }
     });
 }
+
+#[test]
+fn the_tail_cache_of_a_buffered_log_grows_only_for_a_backlog() {
+    for has_backlog in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let options = StoreOptions {
+            flush: FlushMode::Async,
+            tail_cache_bytes: 50_000,
+            tail_cache_grows: true,
+            ..options(directory.path())
+        };
+        run(async {
+            let (shard, _) = open(&options).await;
+            assert_eq!(shard.cache_bytes_without_backlog(), Some(50_000));
+            shard.cache_backlog_from(has_backlog.then_some(0));
+            for _ in 0..60 {
+                send(&shard, "t", 0, &[7; 10_000]).await;
+            }
+            assert_eq!(read_all(&shard, "t", 0).await.len(), 60);
+            assert_eq!(shard.stats().read_cold, if has_backlog { 0 } else { 56 });
+        });
+    }
+}
