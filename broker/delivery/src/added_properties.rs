@@ -9,10 +9,10 @@ use shard::message::OwnedMessage;
 /// Property space reserved for properties that are added later, for example on a retry or for a dead letter.
 const RESERVED_BYTES: usize = 1024;
 
-/// Sets a property of a message that is about to be stored.
-pub(crate) fn set(message: &mut OwnedMessage, name: &str, value: &str) {
-    if message.properties.len() + name.len() + value.len() + RESERVED_BYTES < PROPERTIES_LENGTH_MAX {
-        message.set_property(name, value);
+/// Sets a time or a count in a message that is about to be stored.
+pub(crate) fn set(message: &mut OwnedMessage, name: &str, value: i64) {
+    if message.properties.len() + name.len() + RESERVED_BYTES < PROPERTIES_LENGTH_MAX {
+        message.set_number(name, value);
     }
 }
 

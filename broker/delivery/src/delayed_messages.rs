@@ -5,16 +5,16 @@
 //! reads the next entry, sleeps until it is due, and stores the message in its real topic.
 //!
 //! Delivered records keep `DELAY`, `REAL_TOPIC` and `REAL_QID`, as in RocketMQ. A level's progress is a metadata record
-//! in the shard of its queue, written after the delivery is committed. A crash in between causes a duplicate, never a
-//! loss.
+//! in the shard of its queue, and shares a group commit with the messages for that shard. Other messages are committed and
+//! replicated first. A crash in between duplicates them, but never loses one.
 //!
 //! When retention needs the segment of a pending message, the message becomes a timer with the same due time. Appended
 //! to its level again, it would wait for newer messages.
 
+mod delivery;
 mod due;
 
-use crate::lmq;
-use crate::read_limit::{DELIVERED_BYTES, up_to_bytes};
+use crate::read_limit::DELIVERED_BYTES;
 use crate::timers::Timers;
 use config::settings::Settings;
 use due::{DueTimes, millis};
@@ -36,8 +36,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub(crate) const HOLDER: &str = "delayed messages";
-/// Maximum messages of a level delivered in one batch.
-const DELIVERED_AT_ONCE: usize = 64;
+/// Maximum messages of a level that share one wait for the slaves.
+const DELIVERED_AT_ONCE: usize = 4096;
+const RELOCATED_AT_ONCE: usize = 64;
 
 /// The delay levels whose queues are in one shard.
 #[derive(Debug)]
@@ -191,6 +192,7 @@ impl DelayedMessages {
             queue,
             arrived: Notify::new(),
             lock: Semaphore::new(1),
+            stored_ahead: RefCell::default(),
         });
         let levels = &self.levels;
         levels.borrow_mut().insert(queue.index(), Rc::clone(&level));
@@ -227,61 +229,30 @@ impl DelayedMessages {
         if self.unsaved.borrow().contains(&level.number) {
             self.save(level.number, next)?;
         }
-        let (first, mut entries) = self.shard.entries_from(level.queue, next, DELIVERED_AT_ONCE).await?;
-        let Some(head_due_ms) = entries.first().map(|entry| entry.tag_hash) else {
-            return Ok(None);
+        let (now_ms, mut next_due_ms) = (runtime::wall_clock_ms(), None);
+        // All levels may deliver at once.
+        let mut room = DELIVERED_BYTES.min(self.store.memory.plan.timers / 16).max(1);
+        let mut is_taken = |queue_offset, entry: Entry| {
+            next_due_ms = Some(entry.tag_hash);
+            let has_room = room > 0;
+            room = room.saturating_sub(entry.record_size as usize);
+            has_room && due_times.is_due(queue_offset, entry.tag_hash, delay, now_ms)
         };
-        let now_ms = runtime::wall_clock_ms();
-        let is_due =
-            |&(queue_offset, entry): &(i64, &Entry)| due_times.is_due(queue_offset, entry.tag_hash, delay, now_ms);
-        let due = (first..).zip(&entries).take_while(is_due).count();
-        if due == 0 {
-            let wait = Duration::from_millis(head_due_ms.saturating_sub(now_ms).unsigned_abs());
-            return Ok(Some(wait.min(DueTimes::interval(delay))));
+        let (first, due) = self
+            .shard
+            .entries_while((level.queue, next, DELIVERED_AT_ONCE), &mut is_taken)
+            .await?;
+        if due.is_empty() {
+            let wait = |due_ms: i64| Duration::from_millis(due_ms.saturating_sub(now_ms).unsigned_abs());
+            return Ok(next_due_ms.map(|due_ms| wait(due_ms).min(DueTimes::interval(delay))));
         }
-        entries.truncate(up_to_bytes(DELIVERED_BYTES, &entries[..due], |entry| entry.record_size).count());
-        let (delivered, outcome) = self.deliver(&entries).await;
-        if delivered > 0 {
-            if self.store.settings().config.enable_schedule_message_stats {
-                let bytes = entries[..delivered]
-                    .iter()
-                    .map(|entry| u64::from(entry.record_size))
-                    .sum();
-                self.store.stats.record_delayed(delivered, bytes);
-            }
-            self.save(level.number, first.saturating_add_unsigned(delivered as u64))?;
+        let outcome = self.deliver(level, first, &due).await;
+        let delivered = || (first..self.next_offset(level.number)).zip(&due);
+        if self.store.settings().config.enable_schedule_message_stats {
+            let bytes = delivered().map(|(_offset, entry)| u64::from(entry.record_size)).sum();
+            self.store.stats.record_delayed(delivered().count(), bytes);
         }
         outcome.map(|()| Some(Duration::ZERO))
-    }
-
-    /// Stores due messages in their real topics, in order. Returns the number of completed entries, and the error that
-    /// stopped delivery, if any.
-    async fn deliver(&self, entries: &[Entry]) -> (usize, Result<(), Error>) {
-        let spawn_read = |entry: &Entry| {
-            let (reader, position) = (Rc::clone(&self.shard), entry.position);
-            runtime::spawn(async move { read(&reader, position).await })
-        };
-        let reads: Vec<_> = entries.iter().map(spawn_read).collect();
-        let mut finished = (entries.len(), Ok(()));
-        // An entry yields several messages if it names LMQs.
-        let (mut numbers, mut messages) = (Vec::new(), Vec::new());
-        for (number, reading) in reads.into_iter().enumerate() {
-            match reading.await.unwrap_or_else(|| Err(Error::stopping())) {
-                Ok(Some(message)) => {
-                    messages.extend(lmq::copies_of(&self.store.settings(), &message));
-                    messages.push(message);
-                    numbers.resize(messages.len(), number);
-                }
-                Ok(None) => {}
-                Err(error) => {
-                    finished = (number, Err(error));
-                    break;
-                }
-            }
-        }
-        // Messages stored after one that failed are delivered again, so that none is skipped.
-        let mut outcomes = numbers.into_iter().zip(self.store.store_each_at_home(messages).await);
-        outcomes.find(|(_number, outcome)| outcome.is_err()).unwrap_or(finished)
     }
 
     /// Sets a level's progress. If the log rejects the progress record, the level's task retries it. A crash before the
@@ -339,10 +310,13 @@ impl DelayedMessages {
     async fn relocate_batch(&self, level: &Level, below: u64) -> Result<bool, Error> {
         let _lock = level.lock.acquire().await;
         let before = self.next_offset(level.number);
-        let (mut next, entries) = self.shard.entries_from(level.queue, before, DELIVERED_AT_ONCE).await?;
+        let (mut next, entries) = self.shard.entries_from(level.queue, before, RELOCATED_AT_ONCE).await?;
         let (mut pending, mut room) = (Vec::new(), self.shard.batch_room());
         for entry in entries.iter().take_while(|entry| entry.position < below) {
-            if let Some(message) = read(&self.shard, entry.position).await? {
+            let read = self.shard.read_pending_message(entry.position).await?;
+            if let Some(message) = with_real_topic(&self.shard, entry.position, read)
+                && !self.is_stored_ahead(level, next, &message)
+            {
                 if !room.take(message.size()) {
                     break;
                 }
@@ -446,19 +420,18 @@ struct Level {
     arrived: Notify,
     /// Held by delivery or relocation while it takes messages from the queue.
     lock: Semaphore,
+    /// The messages that a failed delivery has stored beyond the progress. Each retry would otherwise store them
+    /// again, for as long as one shard refuses its messages.
+    stored_ahead: RefCell<BTreeSet<delivery::Source>>,
 }
 
 /// Converts a message into a delayed message for its current topic and queue.
 pub fn delay(settings: &Settings, message: &mut OwnedMessage, level: i32) {
     let (requested, level) = (level, settings.delay_levels.clamp(level));
     if level != requested {
-        message.set_property(names::DELAY, &level.to_string());
+        message.set_number(names::DELAY, level.into());
     }
-    let (topic, queue_id) = (std::mem::take(&mut message.topic), message.queue_id);
-    message.set_property(names::REAL_TOPIC, &topic);
-    message.set_property(names::REAL_QID, &queue_id.get().to_string());
-    topics::SCHEDULE_TOPIC.clone_into(&mut message.topic);
-    message.queue_id = queue_of(level);
+    message.redirect(topics::SCHEDULE_TOPIC, queue_of(level));
     let delay_ms = millis(settings.delay_levels.delay(level));
     message.tag_hash = runtime::wall_clock_ms().saturating_add(delay_ms);
 }
@@ -468,15 +441,13 @@ fn queue_of(level: i32) -> QueueId {
     QueueId::from_wire(level.saturating_sub(1)).unwrap_or(QueueId::ZERO)
 }
 
-/// Reads a delayed message and restores its real topic and queue. `None` if the message can never be delivered.
-async fn read(shard: &CoreShard, position: u64) -> Result<Option<OwnedMessage>, Error> {
-    let Some(mut message) = shard.read_pending_message(position).await? else {
-        return Ok(None);
-    };
+/// Restores the real topic and queue of the delayed message at `position`. `None` if it can never be delivered.
+fn with_real_topic(shard: &CoreShard, position: u64, read: Option<OwnedMessage>) -> Option<OwnedMessage> {
+    let mut message = read?;
     if !message.restore_real_topic() {
         let physical_offset = shard.engine.physical_offset(position);
         tracing::error!(%physical_offset, "delayed message has no real topic or queue; skipping it");
-        return Ok(None);
+        return None;
     }
-    Ok(Some(message))
+    Some(message)
 }

@@ -5,7 +5,7 @@ use crate::incoming::Incoming;
 use crate::locks::Locks;
 use config::settings::Settings;
 use metadata::error::Error;
-use protocol::message::properties::{self, names};
+use protocol::message::properties::names;
 use protocol::model::{QueueId, names as topics};
 use shard::context::PerCore;
 use shard::map::CONTROL_CORE;
@@ -130,7 +130,7 @@ pub async fn dead_letter(
     if let Some(id) = message.property(names::ORIGIN_MESSAGE_ID).map(str::to_owned) {
         message.set_property(names::DLQ_ORIGIN_MESSAGE_ID, &id);
     }
-    message.properties = properties::without(&message.properties, &[names::DELAY]);
+    message.remove_property(names::DELAY);
     message.topic = topics::dlq_topic(group);
     message.queue_id = QueueId::ZERO;
     store.ensure_topic(&message.topic, 1).await?;

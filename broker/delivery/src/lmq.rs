@@ -21,6 +21,7 @@ use protocol::message::light_copies::{self, LMQ_LIST};
 use protocol::message::properties::names;
 use protocol::message::record::{RecordView, Records};
 use protocol::model::{QueueId, check_topic, names as topics};
+use shard::core_shard::CoreShard;
 use shard::message::OwnedMessage;
 use shard::store::{MessageStore, Purpose, Sender};
 use std::rc::Rc;
@@ -142,6 +143,23 @@ pub(crate) fn copies_of(settings: &Settings, message: &OwnedMessage) -> Vec<Owne
         ..copy.clone()
     })
     .collect()
+}
+
+/// Adds the LMQ copies of due messages, and stores those messages that cannot share a group commit of `shard`. The
+/// caller appends the rest together with its progress, so a crash can duplicate a message but not lose it.
+pub(crate) async fn store_separate(
+    store: &Rc<MessageStore>,
+    shard: &CoreShard,
+    messages: &mut Vec<OwnedMessage>,
+) -> Result<(), Error> {
+    let settings = store.settings();
+    for index in 0..messages.len() {
+        messages.extend(copies_of(&settings, &messages[index]));
+    }
+    match shard.take_separate(messages) {
+        separate if separate.is_empty() => Ok(()),
+        separate => store.store_at_home(separate).await,
+    }
 }
 
 /// Whether the LMQ is the message's lite topic. Lite topics need no configuration key, because their parent topic

@@ -24,7 +24,7 @@ use metadata::error::Error;
 use metadata::meta::{DelayProgress, Meta};
 use protocol::message::properties::names;
 use protocol::message::waiting::{self, Done, Turn, is_key, key, key_of};
-use protocol::model::{QueueOffset, names as topics};
+use protocol::model::names as topics;
 use runtime::sync::{Notify, Semaphore, race};
 use shard::core_shard::CoreShard;
 use shard::feature::{BoxFuture, Deleted, Feature, LiveRecords, Source, Watermark};
@@ -74,8 +74,6 @@ pub struct Timers {
     changed: Notify,
     /// The group commit batch that contains the most recently appended timer.
     newest: Cell<BatchId>,
-    /// The batch of the most recent delivery.
-    delivered: Cell<BatchId>,
     /// When the task wakes up, in milliseconds since 1970.
     wakes_at: Cell<i64>,
     /// The pause setting currently in effect for delivery.
@@ -100,7 +98,6 @@ impl Timers {
             ahead_advanced: Notify::new(),
             changed: Notify::new(),
             newest: Cell::default(),
-            delivered: Cell::default(),
             wakes_at: Cell::default(),
             pause: Cell::default(),
             is_within_ms: Cell::default(),
@@ -119,7 +116,7 @@ impl Timers {
             self.lane_for(due_ms, now_ms)
         };
         self.address(message, number, due_ms);
-        added_properties::set(message, names::TIMER_ENQUEUE_MS, &now_ms.to_string());
+        added_properties::set(message, names::TIMER_ENQUEUE_MS, now_ms);
         due_ms
     }
 
@@ -162,11 +159,9 @@ impl Timers {
 
     /// Redirects a message to a lane.
     fn address(&self, message: &mut OwnedMessage, number: usize, due_ms: i64) {
-        message.set_property(names::REAL_TOPIC, &message.topic.clone());
-        message.set_property(names::REAL_QID, &message.queue_id.get().to_string());
-        message.set_property(names::TIMER_OUT_MS, &due_ms.to_string());
-        topics::TIMER_TOPIC.clone_into(&mut message.topic);
-        message.queue_id = self.store.map.queue_at_home(topics::TIMER_TOPIC, self.shard.id, number);
+        let lane = self.store.map.queue_at_home(topics::TIMER_TOPIC, self.shard.id, number);
+        message.redirect(topics::TIMER_TOPIC, lane);
+        message.set_number(names::TIMER_OUT_MS, due_ms);
         message.tag_hash = key(due_ms, message.property(names::TIMER_DEL_UNIQKEY).is_some());
     }
 
@@ -415,10 +410,8 @@ impl Timers {
             }
             self.ahead_advanced.notify_waiters();
             runtime::yield_now().await;
-            let reads = together
-                .iter()
-                .map(|entry| self.shard.read_pending_message(entry.1.position));
-            for (&entry, read) in together.iter().zip(runtime::sync::join_all(reads).await) {
+            let positions: Vec<u64> = together.iter().map(|entry| entry.1.position).collect();
+            for (&entry, read) in together.iter().zip(self.shard.read_pending_messages(&positions).await) {
                 // Delivery reads the message again and reports the error.
                 let Ok(message) = read else { continue };
                 self.ahead.borrow_mut().keep(entry, message);
@@ -456,24 +449,20 @@ impl Timers {
         if due.iter().any(|&(_number, _turn, record)| record.position >= committed) {
             self.shard.await_commit(self.newest.get()).await?;
         }
-        let reads: Vec<_> = due
-            .iter()
-            .map(|&(_number, turn, record)| {
-                let known = self.ahead.borrow_mut().take((turn.due_ms(), record));
-                known.ok_or_else(|| {
-                    runtime::mark!("timer read at its delivery");
-                    let reader = Rc::clone(&self.shard);
-                    runtime::spawn(async move { reader.read_pending_message(record.position).await })
-                })
-            })
-            .collect();
-        let mut batch: Vec<Due> = Vec::new();
+        let (mut known, mut unread) = (Vec::with_capacity(due.len()), Vec::new());
+        for &(_number, turn, record) in &due {
+            let message = self.ahead.borrow_mut().take((turn.due_ms(), record));
+            if message.is_none() {
+                runtime::mark!("timer read at its delivery");
+                unread.push(record.position);
+            }
+            known.push(message);
+        }
+        let mut reads = self.shard.read_pending_messages(&unread).await.into_iter();
+        let mut batch: Vec<Due> = Vec::with_capacity(due.len());
         let mut room = self.shard.batch_room();
-        for ((number, turn, _record), reading) in due.into_iter().zip(reads) {
-            let message = match reading {
-                Ok(known) => known,
-                Err(reading) => reading.await.ok_or_else(Error::stopping)??,
-            };
+        for ((number, turn, _record), known) in due.into_iter().zip(known) {
+            let message = known.map_or_else(|| reads.next().expect("each other timer was read"), Ok)?;
             let message = message.and_then(|message| recalled.pass(turn, message));
             let size = message.as_ref().map_or(0, OwnedMessage::size);
             while !room.take(size) {
@@ -488,8 +477,7 @@ impl Timers {
 
     /// Appends due messages together with their progress record.
     async fn store_due(&self, batch: Vec<Due>) -> Result<(), Error> {
-        // A burst would otherwise fill the write buffer, and sends would be refused.
-        self.shard.await_commit(self.delivered.get()).await?;
+        self.shard.pace_delivery().await?;
         let mut messages = Vec::with_capacity(batch.len());
         let mut turns: [Vec<Turn>; LANES] = Default::default();
         for (number, turn, message) in batch {
@@ -498,17 +486,11 @@ impl Timers {
                 turns.push(turn);
             }
         }
-        let now_ms = runtime::wall_clock_ms().to_string();
+        let now_ms = runtime::wall_clock_ms();
         for message in &mut messages {
-            added_properties::set(message, names::TIMER_DEQUEUE_MS, &now_ms);
+            added_properties::set(message, names::TIMER_DEQUEUE_MS, now_ms);
         }
-        let settings = self.store.settings();
-        let copies = messages.iter().flat_map(|message| lmq::copies_of(&settings, message));
-        let copies: Vec<OwnedMessage> = copies.collect();
-        messages.extend(copies);
-        self.store
-            .store_at_home(self.shard.take_separate(&mut messages))
-            .await?;
+        lmq::store_separate(&self.store, &self.shard, &mut messages).await?;
         let last_ms = turns
             .iter()
             .filter_map(|turns| turns.last())
@@ -542,7 +524,7 @@ impl Timers {
             .enumerate()
             .filter_map(|(number, done)| Some(progress_of(number, (*done)?)));
         let progress = Meta::DelayProgress(progress.flatten().collect());
-        self.delivered.set(self.shard.append_together(&messages, &[progress])?);
+        self.shard.append_together(&messages, &[progress])?;
         for ((lane, turns), done) in self.lanes.iter().zip(turns).zip(done) {
             if let Some(done) = done {
                 lane.borrow_mut().remove(turns, done);
@@ -558,21 +540,22 @@ impl Timers {
         let Some(queue) = self.queue_of(number) else {
             return done.base;
         };
-        let entries = self
-            .shard
-            .engine
-            .entries(queue, QueueOffset(done.base), ENTRIES_AT_ONCE)
-            .await;
-        let over = |(queue_offset, entry): (i64, &Entry)| {
+        let mut is_over = |queue_offset, entry: Entry| {
             let turn = Turn {
                 key: entry.tag_hash,
                 queue_offset,
             };
             is_key(turn.key) && !done.leaves(turn)
         };
-        let entries = entries.unwrap_or_default();
-        let passed = (done.base..).zip(&entries).take_while(|&entry| over(entry)).count();
-        done.base.saturating_add(i64::try_from(passed).unwrap_or(0))
+        match self
+            .shard
+            .entries_while((queue, done.base, ENTRIES_AT_ONCE), &mut is_over)
+            .await
+        {
+            Ok((first, passed)) if first == done.base => first.saturating_add_unsigned(passed.len() as u64),
+            // A lower base only makes a later scan longer.
+            _ => done.base,
+        }
     }
 
     fn queue_of(&self, number: usize) -> Option<QueueSlot> {

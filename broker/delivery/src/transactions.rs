@@ -206,7 +206,7 @@ impl Transactions {
 
     /// The op record that ends the transaction of a half message.
     fn end_of(&self, queue_offset: i64) -> OwnedMessage {
-        let body = Bytes::from(format!("{queue_offset},"));
+        let body = Bytes::from([itoa::Buffer::new().format(queue_offset), ","].concat());
         OwnedMessage {
             properties: "TAGS\u{1}d\u{2}".to_owned(),
             tag_hash: NUMBER.saturating_add(queue_offset),
@@ -400,16 +400,12 @@ impl Transactions {
             if let Some(due_ms) = due_ms {
                 self.timers.schedule(&mut message, due_ms);
             }
-            messages = lmq::copies_of(&self.store.settings(), &message);
             messages.push(message);
             // LMQs may have other home shards, and so may the queue itself if the half message was imported.
-            let separate = self.shard.take_separate(&mut messages);
-            if !separate.is_empty() {
-                self.ending.borrow_mut().insert(queue_offset);
-                let stored = self.store.store_at_home(separate).await;
-                self.ending.borrow_mut().remove(&queue_offset);
-                stored?;
-            }
+            self.ending.borrow_mut().insert(queue_offset);
+            let stored = lmq::store_separate(&self.store, &self.shard, &mut messages).await;
+            self.ending.borrow_mut().remove(&queue_offset);
+            stored?;
         }
         messages.push(self.end_of(queue_offset));
         let batch = self.shard.append_together(&messages, &[])?;
@@ -500,18 +496,16 @@ impl LiveRecords for Transactions {
 /// Converts a message into a half message in the home shard of its real queue.
 pub fn prepare(map: &ShardMap, message: &mut OwnedMessage) {
     let home = map.home(&message.topic, message.queue_id);
-    if message.property(ORIGIN).is_some() {
-        message.properties = properties::without(&message.properties, &[ORIGIN]);
-    }
-    message.set_property(names::REAL_TOPIC, &message.topic.clone());
-    message.set_property(names::REAL_QID, &message.queue_id.get().to_string());
+    message.remove_property(ORIGIN);
+    message.redirect(
+        topics::TRANS_HALF_TOPIC,
+        map.queue_at_home(topics::TRANS_HALF_TOPIC, home, 0),
+    );
     if let Some(id) = message.property(names::UNIQ_KEY).map(str::to_owned) {
         message.set_property(names::TRANSACTION_ID, &id);
     }
     message.tag_hash = number_of_half(message.property(names::CHECK_IMMUNITY_TIME_IN_SECONDS));
     message.sys_flag = sys_flag::with_transaction(message.sys_flag, sys_flag::TRANSACTION_NONE);
-    topics::TRANS_HALF_TOPIC.clone_into(&mut message.topic);
-    message.queue_id = map.queue_at_home(topics::TRANS_HALF_TOPIC, home, 0);
 }
 
 fn millis(time_ms: i64) -> Duration {
@@ -519,11 +513,11 @@ fn millis(time_ms: i64) -> Duration {
 }
 
 /// Sets the `TRANSACTION_CHECK_TIMES` property. Omits it if there was no check or if it would not fit in the record.
-fn with_check_times(text: &str, checks: u32) -> String {
+fn with_check_times(mut text: String, checks: u32) -> String {
     let name = names::TRANSACTION_CHECK_TIMES;
-    let with = (checks > 0).then(|| properties::with(text, name, &checks.to_string()));
-    with.filter(|with| with.len() <= PROPERTIES_MAX)
-        .unwrap_or_else(|| properties::without(text, &[name]))
+    properties::remove(&mut text, name);
+    let with = (checks > 0).then(|| properties::with(&text, name, &checks.to_string()));
+    with.filter(|with| with.len() <= PROPERTIES_MAX).unwrap_or(text)
 }
 
 /// The message to store when a half message is committed. It keeps `TRAN_MSG`, from which clients derive the message
@@ -533,8 +527,10 @@ fn committed_message(half: &RecordView<'_>, checks: u32) -> Result<OwnedMessage,
     if !message.restore_real_topic() {
         return Err(Error::System("the half message has no real topic or queue".to_owned()));
     }
-    let internal = [names::REAL_TOPIC, names::REAL_QID, ORIGIN];
-    message.properties = with_check_times(&properties::without(&message.properties, &internal), checks);
+    for name in [names::REAL_TOPIC, names::REAL_QID, ORIGIN] {
+        message.remove_property(name);
+    }
+    message.properties = with_check_times(message.properties, checks);
     message.sys_flag = sys_flag::with_transaction(message.sys_flag, sys_flag::TRANSACTION_COMMIT);
     message.prepared_transaction_offset = half.physical_offset.to_wire();
     Ok(message)

@@ -273,10 +273,12 @@ impl LockedRecord {
 
     /// Returns the record if it is a half message. The permissions of its real topic then apply.
     #[must_use]
-    pub fn into_half(self) -> Option<LockedRecord> {
-        let view = decode(&self.record).ok()?;
-        let topic = view.property(names::REAL_TOPIC)?.to_owned();
-        (self.topic == topics::TRANS_HALF_TOPIC).then_some(LockedRecord { topic, ..self })
+    pub fn into_half(mut self) -> Option<LockedRecord> {
+        let view = decode(&self.record)
+            .ok()
+            .filter(|_view| self.topic == topics::TRANS_HALF_TOPIC)?;
+        view.property(names::REAL_TOPIC)?.clone_into(&mut self.topic);
+        Some(self)
     }
 
     /// Applies the permissions of the real topic if the record is a timer, delayed or half message of `topic`.

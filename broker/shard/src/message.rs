@@ -12,6 +12,9 @@ use protocol::model::{QueueId, tag_hash};
 use smallvec::SmallVec;
 use std::net::SocketAddr;
 
+/// The usual size of the properties that a delivery adds.
+const ADDED_AT_DELIVERY: usize = 32;
+
 /// A message that can be sent to another core.
 #[derive(Clone, Debug)]
 pub struct OwnedMessage {
@@ -50,7 +53,7 @@ impl OwnedMessage {
             reconsume_times: record.reconsume_times,
             prepared_transaction_offset: record.prepared_transaction_offset,
             body: Bytes::copy_from_slice(record.body),
-            properties: record.properties_text().into_owned(),
+            properties: with_room(&record.properties_text(), ADDED_AT_DELIVERY),
             tag_hash: tag_hash(record.property(names::TAGS)),
         }
     }
@@ -74,7 +77,25 @@ impl OwnedMessage {
     }
 
     pub fn set_property(&mut self, name: &str, value: &str) {
-        self.properties = properties::with(&self.properties, name, value);
+        self.remove_property(name);
+        properties::push(&mut self.properties, name, value);
+    }
+
+    pub fn set_number(&mut self, name: &str, value: i64) {
+        self.set_property(name, itoa::Buffer::new().format(value));
+    }
+
+    pub fn remove_property(&mut self, name: &str) {
+        properties::remove(&mut self.properties, name);
+    }
+
+    /// Addresses the message to a system queue, until [`OwnedMessage::restore_real_topic`].
+    pub fn redirect(&mut self, topic: &str, queue_id: QueueId) {
+        self.remove_property(names::REAL_TOPIC);
+        properties::push(&mut self.properties, names::REAL_TOPIC, &self.topic);
+        self.set_number(names::REAL_QID, self.queue_id.get().into());
+        topic.clone_into(&mut self.topic);
+        self.queue_id = queue_id;
     }
 
     #[must_use]
@@ -95,17 +116,21 @@ impl OwnedMessage {
             .property(names::REAL_QID)
             .and_then(|queue_id| queue_id.parse().ok());
         let queue_id = queue_id.and_then(QueueId::new);
-        let topic = properties::get(&self.properties, names::REAL_TOPIC).map(str::to_owned);
+        let topic = properties::get(&self.properties, names::REAL_TOPIC);
         let (Some(topic), Some(queue_id)) = (topic, queue_id) else {
             return false;
         };
-        (self.topic, self.queue_id) = (topic, queue_id);
+        topic.clone_into(&mut self.topic);
+        self.queue_id = queue_id;
         true
     }
 
-    /// The unique ID and the individual keys, for the key index.
-    pub(crate) fn keys(&self) -> SmallVec<[&str; 8]> {
-        let unique_id = self.property(names::UNIQ_KEY).filter(|id| !id.is_empty());
+    pub(crate) fn unique_id(&self) -> Option<&str> {
+        self.property(names::UNIQ_KEY)
+    }
+
+    /// The [unique ID](OwnedMessage::unique_id) and the individual keys, for the key index.
+    pub(crate) fn keys<'a>(&'a self, unique_id: Option<&'a str>) -> SmallVec<[&'a str; 8]> {
         unique_id
             .into_iter()
             .chain(properties::keys(&self.properties))
@@ -136,6 +161,14 @@ impl OwnedMessage {
             in_consume_queue: true,
         }
     }
+}
+
+/// Copies properties, with capacity for `added_bytes` more.
+#[must_use]
+pub fn with_room(properties: &str, added_bytes: usize) -> String {
+    let mut copy = String::with_capacity(properties.len() + added_bytes);
+    copy.push_str(properties);
+    copy
 }
 
 /// Decodes a record that the engine has verified.

@@ -8,7 +8,6 @@ use crate::requests::{ReplyTo, Request};
 use auth::Permit;
 use engine::BatchId;
 use metadata::error::Error;
-use protocol::message::properties::names;
 use protocol::model::{PhysicalOffset, QueueId, ShardId};
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
@@ -149,73 +148,68 @@ impl MessageStore {
         stored.await.unwrap_or_else(|| Err(Error::stopping()))
     }
 
-    /// Stores messages in order on core `home`, batched into a few group commits, and waits until they are committed.
-    /// To preserve the order, once a message is rejected all later ones are rejected too.
-    async fn store_in_order(&self, home: usize, messages: Vec<OwnedMessage>) -> Vec<Result<(), Error>> {
-        let count = messages.len();
-        let stored = self.call(home, move |store| async move {
-            let mut refused: Option<String> = None;
-            let mut receipts = Vec::with_capacity(messages.len());
-            for message in &messages {
-                let receipt = match &refused {
-                    None => store.append_for_task(message, Purpose::Delivery),
-                    Some(cause) => Err(Error::System(format!("an earlier message was rejected: {cause}"))),
-                };
-                if let (None, Err(error)) = (&refused, &receipt) {
-                    refused = Some(error.to_string());
-                }
-                receipts.push(receipt);
+    /// Stores messages in order in one of this core's shards, and waits once for their commit and replication. Returns
+    /// how many were stored, and the error that prevented the rest.
+    async fn store_in_order(&self, home: ShardId, messages: &[OwnedMessage]) -> (usize, Result<(), Error>) {
+        let Some(shard) = self.shard(home) else {
+            return (0, Err(Error::stopping()));
+        };
+        let (mut stored, mut last_batch) = (0, None);
+        let appended = async {
+            while stored < messages.len() {
+                shard.pace_delivery().await?;
+                shard.check_slaves(true)?;
+                let count = shard.batch_room().count(&messages[stored..]);
+                last_batch = Some(shard.append_together(&messages[stored..stored + count], &[])?);
+                stored += count;
             }
-            let mut outcomes = Vec::with_capacity(receipts.len());
-            let shards = receipts.iter().flatten().map(|receipt| &receipt.shard);
-            let shards: BTreeMap<_, _> = shards.map(|shard| (shard.id.get(), Rc::clone(shard))).collect();
-            for receipt in receipts {
-                outcomes.push(match receipt {
-                    Ok(receipt) => receipt.committed().await,
-                    Err(error) => Err(error),
-                });
-            }
-            // The caller logs its progress in another shard, which a new master must not have without these messages.
-            for shard in shards.values() {
-                let end = shard.engine.committed_position();
-                let replicated = || shard.slaves.acknowledged_by(&store.in_sync().unwrap_or_default()) >= end;
-                shard.slaves.await_progress(replicated).await;
-            }
-            outcomes
-        });
-        let outcomes = stored.await;
-        outcomes.unwrap_or_else(|| (0..count).map(|_message| Err(Error::stopping())).collect())
+            Ok(())
+        };
+        let outcome = appended.await;
+        let Some(batch) = last_batch else { return (0, outcome) };
+        if let Err(error) = shard.await_commit(batch).await {
+            return (0, Err(error));
+        }
+        // The caller logs its progress in another shard, which a new master must not have without these messages.
+        let end = shard.engine.committed_position();
+        let _continues_without_them = shard.await_slaves(end).await;
+        let replicated = || shard.slaves.acknowledged_by(&self.in_sync().unwrap_or_default()) >= end;
+        shard.slaves.await_progress(replicated).await;
+        (stored, outcome)
     }
 
-    /// Stores messages in their home shards, preserving their order on each core, and waits until they are committed.
+    /// Stores messages in their home shards, preserving their order in each, and waits until they are committed.
     /// Call this before recording them as delivered.
     ///
     /// # Errors
     /// Returns the first failure. Other messages may have been stored.
-    pub async fn store_at_home(self: &Rc<Self>, messages: Vec<OwnedMessage>) -> Result<(), Error> {
-        self.store_each_at_home(messages).await.into_iter().collect()
+    pub async fn store_at_home(&self, messages: Vec<OwnedMessage>) -> Result<(), Error> {
+        self.store_each_at_home(messages).await.1
     }
 
-    /// Like [`MessageStore::store_at_home`], but returns one result per message.
-    pub async fn store_each_at_home(self: &Rc<Self>, messages: Vec<OwnedMessage>) -> Vec<Result<(), Error>> {
-        let mut outcomes: Vec<_> = messages.iter().map(|_message| Err(Error::stopping())).collect();
-        let mut by_home: BTreeMap<usize, (Vec<usize>, Vec<OwnedMessage>)> = BTreeMap::new();
-        for (number, message) in messages.into_iter().enumerate() {
-            let (numbers, messages) = by_home.entry(self.home_of(&message)).or_default();
-            numbers.push(number);
+    /// Like [`MessageStore::store_at_home`], but also returns the indexes of the messages that were not stored.
+    #[runtime::boxed(?Send)]
+    pub async fn store_each_at_home(&self, messages: Vec<OwnedMessage>) -> (Vec<usize>, Result<(), Error>) {
+        let mut by_home: BTreeMap<ShardId, (Vec<usize>, Vec<OwnedMessage>)> = BTreeMap::new();
+        for (index, message) in messages.into_iter().enumerate() {
+            let (indexes, messages) = by_home
+                .entry(self.map.home(&message.topic, message.queue_id))
+                .or_default();
+            indexes.push(index);
             messages.push(message);
         }
-        let spawn = |(home, (numbers, messages))| {
-            let store = Rc::clone(self);
-            runtime::spawn(async move { (numbers, store.store_in_order(home, messages).await) })
+        let store_in = async |(home, (indexes, messages)): (ShardId, (Vec<usize>, Vec<OwnedMessage>))| {
+            let stored = self.call(self.map.core_of(home), move |store| async move {
+                store.store_in_order(home, &messages).await
+            });
+            (indexes, stored.await.unwrap_or_else(|| (0, Err(Error::stopping()))))
         };
-        for stored in by_home.into_iter().map(spawn).collect::<Vec<_>>() {
-            let (numbers, stored): (Vec<usize>, _) = stored.await.unwrap_or_default();
-            for (number, outcome) in numbers.into_iter().zip(stored) {
-                outcomes[number] = outcome;
-            }
+        let (mut failed, mut outcome) = (Vec::new(), Ok(()));
+        for (indexes, (stored, result)) in runtime::sync::join_all(by_home.into_iter().map(store_in)).await {
+            failed.extend(&indexes[stored..]);
+            outcome = outcome.and(result);
         }
-        outcomes
+        (failed, outcome)
     }
 
     fn home_of(&self, message: &OwnedMessage) -> usize {
@@ -235,7 +229,8 @@ impl MessageStore {
         (recipient, accepted, queue_id): (Recipient, Instant, QueueId),
     ) -> Result<(Rc<CoreShard>, BatchId), Error> {
         let shard = self.home_shard(&message.topic, message.queue_id)?;
-        let keys = message.keys();
+        let unique_id = message.unique_id();
+        let keys = message.keys(unique_id);
         let queue = shard.queue(&message.topic, message.queue_id)?;
         let new = message.as_new(queue, self.settings().store_host, &keys);
         shard.check_slaves(true)?;
@@ -254,8 +249,8 @@ impl MessageStore {
             offset_delta: 0,
             accepted,
             wait: true,
-            unique_id: message.property(names::UNIQ_KEY).unwrap_or_default(),
-            recall_handle: message.recall_handle(&self.settings().config.broker_name),
+            unique_id: unique_id.unwrap_or_default(),
+            recall_handle: unique_id.and_then(|id| message.recall_handle(&self.settings().config.broker_name, id)),
         };
         shard.respond_when_stored(&[appended], info);
         Ok((Rc::clone(shard), appended.batch))

@@ -25,7 +25,7 @@ use protocol::model::{QueueId, names as topics};
 use protocol::request_code::RequestCode;
 use protocol::version::Version;
 use shard::admission;
-use shard::message::OwnedMessage;
+use shard::message::{OwnedMessage, with_room};
 use shard::replies::{Recipient, ResponseInfo};
 use shard::requests::Request;
 use shard::store::{Purpose, Sender};
@@ -35,6 +35,8 @@ use std::rc::Rc;
 /// The maximum number of messages per batch. Each uses about 500 bytes of memory while it is being stored, and 33 bytes
 /// in the response.
 const BATCH_MESSAGES_MAX: usize = 50_000;
+/// The usual size of the properties that are added to a timer, delayed or half message.
+const PENDING_PROPERTIES_SIZE: usize = 160;
 
 /// A decoded and authorized send request, with its target queue.
 struct SendRequest<'a> {
@@ -413,7 +415,7 @@ impl SendRequest<'_> {
             reconsume_times: self.header.reconsume_times,
             prepared_transaction_offset: 0,
             body: self.request.reserved_body(),
-            properties: incoming.stored().to_owned(),
+            properties: with_room(incoming.stored(), PENDING_PROPERTIES_SIZE),
             tag_hash: incoming.tag_hash(),
         }
     }

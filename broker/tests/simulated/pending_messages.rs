@@ -1,5 +1,6 @@
 //! Pending messages: timers are delivered once and on time, and transactions end once, despite broker failures.
 
+mod delay_levels;
 mod lookups;
 mod overdue;
 mod pauses;

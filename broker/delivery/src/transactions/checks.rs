@@ -183,7 +183,7 @@ impl Transactions {
     /// restores it.
     async fn abandon(&self, half: &RecordView<'_>, checks: u32) -> Result<(), Error> {
         let mut message = OwnedMessage::of_record(half);
-        message.properties = with_check_times(&message.properties, checks);
+        message.properties = with_check_times(message.properties, checks);
         topics::TRANS_CHECK_MAX_TIME_TOPIC.clone_into(&mut message.topic);
         message.queue_id = QueueId::ZERO;
         self.store.ensure_topic(&message.topic, 1).await?;
@@ -207,7 +207,7 @@ impl Check {
     fn of(half: &RecordView<'_>, number: u32) -> Option<Check> {
         let topic = half.property(names::REAL_TOPIC)?;
         let queue_id = half.property(names::REAL_QID)?.parse().ok().and_then(QueueId::new)?;
-        let properties = with_check_times(&half.properties_text(), number);
+        let properties = with_check_times(half.properties_text().into_owned(), number);
         let fields = RecordFields {
             queue_id,
             topic,

@@ -7,6 +7,7 @@ use engine::{AppendError, Appended, BatchId, MetaRecord, NewMessage, NewMetadata
 use metadata::error::Error;
 use metadata::meta::Meta;
 use protocol::model::{QueueId, names as topics};
+use smallvec::SmallVec;
 
 pub(crate) type EngineAppend =
     fn(&engine::Shard, &[NewMessage<'_>], &[NewMetadata<'_>]) -> Result<(BatchId, Vec<Appended>), AppendError>;
@@ -100,8 +101,11 @@ impl CoreShard {
         append: EngineAppend,
     ) -> Result<(BatchId, Vec<Appended>), Error> {
         let store_host = self.context.settings().store_host;
-        let keys: Vec<_> = messages.iter().map(OwnedMessage::keys).collect();
-        let mut new = Vec::with_capacity(messages.len());
+        let keys: SmallVec<[_; 2]> = messages
+            .iter()
+            .map(|message| message.keys(message.unique_id()))
+            .collect();
+        let mut new = SmallVec::<[_; 2]>::with_capacity(messages.len());
         for (message, keys) in messages.iter().zip(&keys) {
             let (topic, queue_id) = (&message.topic, message.queue_id);
             let home = self.context.map.home(topic, queue_id);

@@ -3,6 +3,7 @@
 
 use crate::core_shard::CoreShard;
 use crate::message::OwnedMessage;
+use metadata::error::Error;
 use protocol::model::names::LMQ_PREFIX;
 
 /// Maximum bytes that a background task adds to one group commit before starting another, so that it does not delay
@@ -28,6 +29,12 @@ impl BatchRoom {
         self.left = if fits { self.left.saturating_sub(size) } else { 0 };
         fits
     }
+
+    /// How many of the leading messages fit.
+    #[must_use]
+    pub fn count(mut self, messages: &[OwnedMessage]) -> usize {
+        messages.iter().take_while(|message| self.take(message.size())).count()
+    }
 }
 
 impl CoreShard {
@@ -38,6 +45,24 @@ impl CoreShard {
             left: BATCH_BYTES.min(self.engine.together_size_max() / 2),
             is_empty: true,
         }
+    }
+
+    /// Call this between the group commits of a delivery. A burst would otherwise stall the core and fill the write
+    /// buffer, and sends would be refused.
+    ///
+    /// # Errors
+    /// The previous delivery failed to commit.
+    pub async fn pace_delivery(&self) -> Result<(), Error> {
+        runtime::yield_now().await;
+        let uncommitted = self
+            .engine
+            .log_end()
+            .position
+            .saturating_sub(self.engine.committed_position());
+        if uncommitted > 2 * BATCH_BYTES as u64 {
+            self.await_commit(self.delivery_batch.get()).await?;
+        }
+        Ok(())
     }
 
     /// Removes and returns the messages that must be appended separately: messages for other shards, and the LMQ copies

@@ -1,7 +1,7 @@
 //! Responds to sends once their group commit has completed locally and, with synchronous replication, on the slaves.
 
 use crate::context::{Context, HEADER_SIZE};
-use crate::core_shard::{CoreShard, append_error};
+use crate::core_shard::CoreShard;
 use crate::feature::Visible;
 use crate::replies::{Recipient, ResponseInfo, StoreError, StoreResult, WaitingBatch, WaitingSends};
 use crate::requests::Origin;
@@ -54,25 +54,14 @@ impl AppendReceipt {
         let outcome = self.outcome.await.map_err(|_gone| Error::stopping())?;
         outcome.map_err(|error| Error::NotAvailable(error.to_string()))
     }
-
-    /// Waits without a timeout until the message is committed.
-    ///
-    /// # Errors
-    /// The message was not stored.
-    pub async fn committed(self) -> Result<(), Error> {
-        let (shard, batch) = (Rc::clone(&self.shard), self.batch);
-        self.outcome().await?;
-        shard
-            .engine
-            .committed(batch)
-            .await
-            .map_err(|error| append_error(&error))
-    }
 }
 
 impl CoreShard {
     /// Rejects a message if too few replicas are in sync. Applies in controller mode or with `enableSlaveActingMaster`.
-    pub(crate) fn check_slaves(&self, wait: bool) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// Too few replicas are in sync, and `wait` is set.
+    pub fn check_slaves(&self, wait: bool) -> Result<(), Error> {
         let Some(rule) = self.context.settings().slave_rule.filter(|_rule| wait) else {
             return Ok(());
         };

@@ -9,6 +9,13 @@ use bytes::Bytes;
 use engine::{Entry, QueueSlot, ReadError, ReadFailure};
 use metadata::error::Error;
 use protocol::model::{QueueId, QueueOffset};
+use runtime::TimeSlice;
+use std::rc::Rc;
+
+/// The most pending messages that one task reads from the disk concurrently.
+const READS_AT_ONCE: usize = 512;
+/// The number of entries in the first read of a scan that may end at once.
+const FIRST_ENTRIES: usize = 16;
 
 impl CoreShard {
     /// The record at a position taken from a consume queue; `None` if it is permanently lost.
@@ -48,6 +55,60 @@ impl CoreShard {
             return Ok(None);
         };
         Ok(Some(OwnedMessage::of_record(&decode(&record)?)))
+    }
+
+    /// Like [`CoreShard::read_pending_message`] for each position. Reads from the disk run concurrently.
+    pub async fn read_pending_messages(self: &Rc<Self>, positions: &[u64]) -> Vec<Result<Option<OwnedMessage>, Error>> {
+        let (mut messages, mut slice) = (Vec::with_capacity(positions.len()), TimeSlice::start());
+        for together in positions.chunks(READS_AT_ONCE) {
+            let cached_from = self.engine.cached_from();
+            let start_read = |&position: &u64| {
+                let shard = (position < cached_from).then(|| Rc::clone(self))?;
+                Some(runtime::spawn(
+                    async move { shard.read_pending_message(position).await },
+                ))
+            };
+            let started: Vec<_> = together.iter().map(start_read).collect();
+            for (&position, started) in together.iter().zip(started) {
+                messages.push(match started {
+                    Some(read) => read.await.unwrap_or_else(|| Err(Error::stopping())),
+                    None => self.read_pending_message(position).await,
+                });
+            }
+            slice.step().await;
+        }
+        messages
+    }
+
+    /// Like [`CoreShard::entries_from`], but ends before the first entry that `is_wanted` rejects, given its queue
+    /// offset. Reads at most about twice as many entries as it returns.
+    ///
+    /// # Errors
+    /// The consume queue is unavailable.
+    #[runtime::boxed(?Send)]
+    pub async fn entries_while(
+        &self,
+        (queue, from, count): (QueueSlot, i64, usize),
+        is_wanted: &mut dyn FnMut(i64, Entry) -> bool,
+    ) -> Result<(i64, Vec<Entry>), Error> {
+        let (first, mut read) = self.entries_from(queue, from, FIRST_ENTRIES.min(count)).await?;
+        let (mut next, mut wanted) = (first, Vec::new());
+        while !read.is_empty() {
+            for entry in read {
+                if wanted.len() == count || !is_wanted(next, entry) {
+                    return Ok((first, wanted));
+                }
+                wanted.push(entry);
+                next += 1;
+            }
+            let more = wanted.len().min(count - wanted.len()).max(1);
+            read = match self.entries_from(queue, next, more).await {
+                Ok((from, read)) if from == next => read,
+                // The next call starts at the gap or the failure.
+                _ => break,
+            };
+        }
+        Ok((first, wanted))
     }
 
     /// Returns up to `count` committed entries, starting with the first readable entry at or after `from`, and that

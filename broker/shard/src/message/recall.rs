@@ -30,11 +30,16 @@ pub struct Handle {
 impl Handle {
     #[must_use]
     pub fn encode(&self) -> String {
-        let (topic, broker_name, due_ms, unique_id) = (&self.topic, &self.broker_name, self.due_ms, &self.unique_id);
-        BASE64.encode(match self.queue_id {
-            Some(queue_id) => format!("v1 {topic} {broker_name} {due_ms} {unique_id} {}", queue_id.get()),
-            None => format!("v1 {topic} {broker_name} {due_ms} {unique_id}"),
-        })
+        let queue_id = self.queue_id.map(|queue_id| queue_id.to_string());
+        encode(
+            [
+                &self.topic,
+                &self.broker_name,
+                &self.due_ms.to_string(),
+                &self.unique_id,
+            ],
+            queue_id.as_deref(),
+        )
     }
 
     /// Returns `None` if the text is not a recall handle.
@@ -62,19 +67,27 @@ impl Handle {
 impl OwnedMessage {
     /// The encoded recall handle; `None` unless this is a timer message.
     #[must_use]
-    pub fn recall_handle(&self, broker_name: &str) -> Option<String> {
+    pub(crate) fn recall_handle(&self, broker_name: &str, unique_id: &str) -> Option<String> {
         if self.topic != topics::TIMER_TOPIC {
             return None;
         }
-        let handle = Handle {
-            topic: self.property(names::REAL_TOPIC)?.to_owned(),
-            broker_name: broker_name.to_owned(),
-            due_ms: self.property(names::TIMER_OUT_MS)?.parse().ok()?,
-            unique_id: self.property(names::UNIQ_KEY)?.to_owned(),
-            queue_id: Some(QueueId::new(self.property(names::REAL_QID)?.parse().ok()?)?),
-        };
-        Some(handle.encode())
+        let (topic, queue_id) = (self.property(names::REAL_TOPIC)?, self.property(names::REAL_QID)?);
+        let due_ms = self.property(names::TIMER_OUT_MS)?;
+        Some(encode([topic, broker_name, due_ms, unique_id], Some(queue_id)))
     }
+}
+
+fn encode([topic, broker_name, due_ms, unique_id]: [&str; 4], queue_id: Option<&str>) -> String {
+    let text = [
+        "v1",
+        topic,
+        broker_name,
+        due_ms,
+        unique_id,
+        queue_id.unwrap_or_default(),
+    ]
+    .join(" ");
+    BASE64.encode(text.trim_ascii_end())
 }
 
 #[cfg(test)]
