@@ -103,8 +103,11 @@ fn requests_on_one_core_allocate_few_times() {
         (Workload::PipelinedPull, 2.5),
         (Workload::BacklogPull, 3.0),
         (Workload::WokenPull, 8.2),
-        (Workload::Pop, 43.9),
-        (Workload::Ack, 17.9),
+        (Workload::Pop, 18.9),
+        (Workload::Ack, 10.9),
+        (Workload::BatchPop, 1.4),
+        (Workload::FifoPop, 36.0),
+        (Workload::Transaction, 22.5),
     ];
     assert_allocations_per_message(1, false, &bounds);
 }
@@ -115,8 +118,8 @@ fn signed_requests_across_cores_allocate_few_times() {
         (Workload::Send, 7.0),
         (Workload::Pull, 4.4),
         (Workload::WokenPull, 13.0),
-        (Workload::Pop, 46.0),
-        (Workload::Ack, 19.9),
+        (Workload::Pop, 21.0),
+        (Workload::Ack, 12.9),
     ];
     assert_allocations_per_message(2, true, &bounds);
 }

@@ -617,9 +617,9 @@ used_keys! {
     /// and the thread for direct writes. Without io_uring the thread is always used.
     commit_log_writer: LogWriterChoice = "commitLogWriter", Kind::Choice(LogWriterChoice::WORDS), "auto";
     /// RingMQ only. Size of each shard's cache of recent records for pulls, in bytes. 0 means automatic: 32 MiB (less
-    /// on a host with little memory) in addition to the page cache. With direct writes, automatic caches grow into up
-    /// to half of the free memory of the host or container, shrink under memory pressure, and release the extra memory
-    /// when idle.
+    /// on a host with little memory) in addition to the page cache. Automatic caches grow into free memory: into up to
+    /// a quarter of it to hold the backlog of an active group, or into half with direct writes. They shrink under memory
+    /// pressure and when idle.
     tail_cache_bytes: usize = "tailCacheBytes", Kind::Int { min: 0, max: 1_099_511_627_776 }, "0";
     /// RingMQ only. Size of each shard's cache of older records that were read from disk, in bytes. 0 means automatic:
     /// 32 MiB (less on a host with little memory), growing by up to 512 MiB while consumers reread the same records and

@@ -4,6 +4,8 @@
 //! shard.
 
 mod activity;
+mod cached_backlog;
+mod changes;
 #[cfg(test)]
 mod counted_map;
 mod drained;
@@ -21,6 +23,7 @@ pub mod requests;
 mod retry_share;
 
 use crate::lmq::LmqCount;
+use cached_backlog::CachedBacklog;
 use drained::{DrainedQueues, QueueVersions};
 use engine::BatchId;
 use held_pops::{HeldPops, Interests};
@@ -28,10 +31,10 @@ use lite_topics::LiteTopics;
 use metadata::copies::TableUpdate;
 use metadata::error::Error;
 use metadata::meta::Meta;
-use metadata::meta::pop::PopChange;
+use metadata::meta::pop::PopChangeView;
 use metadata::walk::walk;
-use pop_ledger::PopLedger;
-use protocol::model::ShardId;
+use pop_ledger::{PopLedger, QueueLedger};
+use protocol::model::{QueueId, ShardId};
 use requests::Pop;
 use retry_share::RetryingGroups;
 use runtime::collections::{HashMap, hash_map};
@@ -101,6 +104,8 @@ impl Pops {
                 pops: Rc::downgrade(self),
                 pop_ledger: RefCell::new(ledger),
                 pop_batch: Cell::default(),
+                payload: RefCell::default(),
+                cached_backlog: CachedBacklog::default(),
                 versions: Arc::new(QueueVersions::new(shard.consumer_offsets.borrow().rewinds())),
                 watermark: Watermark::new(HOLDER),
             })
@@ -114,6 +119,9 @@ impl Pops {
         runtime::spawn(lite_expiration::run(Rc::clone(self)));
         runtime::spawn(activity::run_sampler(Rc::clone(self)));
         runtime::spawn(expired_backlogs::run(Rc::clone(self)));
+        for shard in self.pop_shards() {
+            runtime::spawn(cached_backlog::run(Rc::clone(shard)));
+        }
         if self.index == CONTROL_CORE {
             runtime::spawn(Rc::clone(&self.lmq_count).keep_counting());
         }
@@ -156,17 +164,30 @@ pub struct PopShard {
     pub pop_ledger: RefCell<PopLedger>,
     /// The group commit batch that contains the ledger's latest record.
     pop_batch: Cell<BatchId>,
+    /// The buffer in which the ledger's records are encoded.
+    payload: RefCell<Vec<u8>>,
+    cached_backlog: CachedBacklog,
     versions: Arc<QueueVersions>,
     watermark: Watermark,
 }
 
 impl PopShard {
+    /// The offset of the first message that a group has never received, if the group has an offset in the queue.
+    fn next_undelivered(&self, topic: &str, group: &str, queue_id: QueueId) -> Option<i64> {
+        let in_ledger = self
+            .pop_ledger
+            .borrow()
+            .queue(topic, group, queue_id)
+            .map(QueueLedger::next);
+        in_ledger.or_else(|| self.consumer_offsets.borrow().offset(topic, group, queue_id))
+    }
+
     /// Applies a ledger change and updates the consumer offset derived from it.
-    fn apply_change(&self, change: &PopChange) {
+    fn apply_change(&self, change: PopChangeView<'_>) {
         let mut ledger = self.pop_ledger.borrow_mut();
         if let Some(queue_offset) = ledger.apply(change).filter(|_offset| !change.is_relocation()) {
             let mut offsets = self.consumer_offsets.borrow_mut();
-            offsets.apply_derived(&change.topic, &change.consumer_group, change.queue_id, queue_offset);
+            offsets.apply_derived(change.topic, change.consumer_group, change.queue_id, queue_offset);
         }
         if self.engine.follows() {
             self.watermark.invalidate();
@@ -201,7 +222,7 @@ impl Deref for PopShard {
 impl Feature for PopShard {
     fn apply(&self, record: &Meta, _source: Source) {
         if let Meta::Pop(change) = record {
-            self.apply_change(change);
+            self.apply_change(change.view());
         }
     }
 
@@ -260,6 +281,7 @@ impl Feature for PopShard {
             );
         }
         if let Visible::Messages(arrivals) = visible {
+            self.cached_backlog.note(shard, arrivals);
             for first in arrivals
                 .iter()
                 .filter(|arrival| shard.offset_bases().is_start(arrival.queue_offset.0))

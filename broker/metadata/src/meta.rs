@@ -393,14 +393,7 @@ impl Meta {
                 write_json(quota, &mut writer);
                 kind::QUOTA
             }
-            Meta::Pop(change) => {
-                change.write(&mut writer);
-                if change.is_relocation() {
-                    kind::POP_RELOCATED
-                } else {
-                    kind::POP
-                }
-            }
+            Meta::Pop(change) => change.view().write(&mut writer),
             Meta::CompactedTo(position) => {
                 writer.i64(i64::try_from(*position).unwrap_or(i64::MAX));
                 kind::COMPACTED_TO

@@ -53,6 +53,14 @@ impl PullOffsets {
         Some(self.groups.get_mut(group)?.get_mut(&slot.index())?)
     }
 
+    /// The groups that have read a queue.
+    pub fn readers(&self, slot: QueueSlot) -> impl Iterator<Item = (&str, &QueueReads)> {
+        let of_queue = self
+            .by_queue
+            .range((slot.index(), Arc::default())..(slot.index() + 1, Arc::default()));
+        of_queue.filter_map(|(slot, group)| Some((&**group, &**self.groups.get(group)?.get(slot)?)))
+    }
+
     /// Returns the queues to sample. The caller must pass each to `set_watched` or `remove`.
     pub fn take_watched(&mut self) -> BTreeSet<(Arc<str>, QueueSlot)> {
         std::mem::take(&mut self.watched)

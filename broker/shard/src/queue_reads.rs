@@ -177,11 +177,18 @@ impl QueueReads {
         self.latest.as_ref().is_some_and(|read| read.is_pop)
     }
 
+    /// The offset of the next pull; `None` while one is held, because its filter matches none of the later messages.
+    #[must_use]
+    pub fn next_pull(&self, now: Instant) -> Option<i64> {
+        self.held_until
+            .is_none_or(|until| until <= now)
+            .then_some(self.pull_offset)
+    }
+
     /// Updates the history, and returns the position without the messages that the client's filter has skipped.
     fn observe(&mut self, mut position: Position, now: Instant) -> Position {
         if !self.is_pop() && position.head >= self.delivered_end {
-            let is_held = self.held_until.is_some_and(|until| now < until);
-            position.head = position.head.max(if is_held { position.end } else { self.pull_offset });
+            position.head = position.head.max(self.next_pull(now).unwrap_or(position.end));
             position.consumed = position.head;
         }
         let has_jumped = |(_time, last): &(Instant, Position)| {

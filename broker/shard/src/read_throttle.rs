@@ -1,4 +1,4 @@
-//! Gives sends priority over cold reads.
+//! Gives sends priority over cold reads, and over reads of a backlog in the tail cache.
 //!
 //! A send takes two or three iterations of its core's event loop, and a consumer that is catching up would fill each
 //! iteration with pulls for all its queues. While the log grows, an iteration therefore starts one cold read, and
@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// How long the throttle stays active after the log last grew.
 const ACTIVE_PERIOD: Duration = Duration::from_millis(20);
+/// A read from the tail cache is throttled if it ends this many bytes before the end of the log.
+const BACKLOG_MIN: u64 = 32 << 20;
 
 /// The cold read throttle of one shard.
 #[derive(Debug)]
@@ -45,6 +47,13 @@ impl ReadThrottle {
             runtime::yield_now().await;
             self.open_until.set(Some(Instant::now() + begin.elapsed() / 2));
         }
+    }
+
+    /// Whether the response to a read from memory must [wait](ReadThrottle::wait).
+    #[must_use]
+    #[inline]
+    pub fn delays(&self, result: &engine::ReadResult, engine: &engine::Shard) -> bool {
+        result.behind > BACKLOG_MIN && self.has_grown_recently(engine.log_end().position)
     }
 
     fn has_grown_recently(&self, log_end: u64) -> bool {

@@ -434,6 +434,9 @@ fn read(core: &Rc<Core>, mut accepted: Accepted, on_read: impl FnOnce(&ReadResul
         .read_hot(&accepted.read, accepted.request.read_memory())
     {
         on_read(&result);
+        if accepted.shard.read_throttle.delays(&result, &accepted.shard.engine) {
+            return respond_after_sends(core, accepted, result);
+        }
         return respond(core, accepted, result);
     }
     if !admit_task(core, &mut accepted.request) {
@@ -464,6 +467,19 @@ fn read(core: &Rc<Core>, mut accepted: Accepted, on_read: impl FnOnce(&ReadResul
                 }
             },
         }
+    });
+}
+
+fn respond_after_sends(core: &Rc<Core>, mut accepted: Accepted, result: ReadResult) {
+    if !admit_task(core, &mut accepted.request) {
+        return;
+    }
+    runtime::mark!("cached backlog throttled");
+    let core = Rc::clone(core);
+    runtime::spawn(async move {
+        let shard = &accepted.shard;
+        shard.read_throttle.wait(shard.engine.log_end().position).await;
+        respond(&core, accepted, result);
     });
 }
 

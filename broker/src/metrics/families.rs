@@ -512,6 +512,11 @@ impl Snapshot {
             "Shards that reject writes after a failed write or sync, or because the disk is full",
             store.closed_shards,
         );
+        page.gauge(
+            "ringmq_log_cache_bytes",
+            "Records in the broker's own caches, which grow into free memory",
+            store.cache_bytes,
+        );
         page.metric(
             "ringmq_messages_lost_total",
             Kind::Counter,

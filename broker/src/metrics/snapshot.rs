@@ -91,6 +91,7 @@ pub struct StoreStats {
     pub earliest_ms: Option<i64>,
     /// Shards that reject writes.
     pub closed_shards: u64,
+    pub cache_bytes: usize,
     /// Messages that could not be read.
     pub lost: u64,
     /// Popped messages that expired without an acknowledgement.
@@ -333,6 +334,7 @@ async fn store_stats(core: Rc<Core>) -> StoreStats {
             dispatch_behind: stats.dispatch_behind,
             earliest_ms: shard.engine.earliest_store_time().await.ok().flatten(),
             closed_shards: u64::from(stats.fenced.is_some() || stats.disk_full),
+            cache_bytes: stats.tail_cache_bytes + stats.cold_cache_bytes,
             lost: shard.lost.count(),
             expired_pops: shard.lost.expired_pops(),
             connections: 0,
@@ -349,6 +351,7 @@ impl StoreStats {
         self.flush_behind += other.flush_behind;
         self.dispatch_behind += other.dispatch_behind;
         self.closed_shards += other.closed_shards;
+        self.cache_bytes += other.cache_bytes;
         self.lost += other.lost;
         self.expired_pops += other.expired_pops;
         self.connections += other.connections;

@@ -9,7 +9,7 @@ use auth::{Peer, Principal};
 use metadata::error::Error;
 use protocol::access::Access;
 use protocol::frame::Frame;
-use protocol::model::{PhysicalOffset, QueueId, ShardId};
+use protocol::model::{PhysicalOffset, QueueId, ShardId, java_hash, names};
 use protocol::request_code::RequestCode;
 use remoting::{CloseReason, Connection, ConnectionId, Handler};
 use runtime::Instant;
@@ -182,10 +182,18 @@ fn queue_home(core: &Core, request: &Request, topic_field: &str, queue_field: &s
 }
 
 fn any_queue_home(core: &Core, request: &Request) -> Option<ShardId> {
-    let topic = request.frame.ext().get("topic")?;
-    let queue_id = request.frame.ext().get("queueId")?.to_cow().parse().ok()?;
-    let queue_id = QueueId::from_wire(queue_id).unwrap_or(QueueId::ZERO);
-    Some(core.map.home(&topic.to_cow(), queue_id))
+    let text = |name| Some(request.frame.ext().get(name)?.into_cow());
+    let topic = text("topic")?;
+    let is_lite = request.code() == RequestCode::NOTIFICATION
+        && text("isLiteConsumer").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let queue_id = match QueueId::from_wire(request.frame.ext().number("queueId")?) {
+        // Lite subscriptions are on the core of the first queue, and an LMQ has no other.
+        _ if is_lite || topic.starts_with(names::LMQ_PREFIX) => QueueId::ZERO,
+        Some(named) => named,
+        // Held pops must stay on one core, so this cannot depend on the topic's queue count.
+        None => QueueId::from_wire(java_hash(&text("consumerGroup")?) & i32::MAX)?,
+    };
+    Some(core.map.home(&topic, queue_id))
 }
 
 fn record_home(core: &Core, request: &Request, field: &str) -> Option<ShardId> {

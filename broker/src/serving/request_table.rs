@@ -31,8 +31,8 @@ use std::rc::Rc;
 pub enum Home {
     /// The core that owns the queue identified by these topic and queue ID header fields.
     Queue(&'static str, &'static str),
-    /// The core that owns the queue identified by the `topic` and `queueId` fields. A request for any queue runs on the
-    /// core that owns the topic's first queue.
+    /// The core that owns the queue identified by the `topic` and `queueId` fields. A request for any queue runs on a
+    /// core that the topic and the consumer group determine.
     AnyQueue,
     /// The core that owns the topic's first queue. The value names the header field that holds the topic.
     FirstQueue(&'static str),
@@ -345,7 +345,8 @@ static INDEX: [u8; INDEXED] = {
 pub fn row_of(code: Code) -> Option<&'static Row> {
     match usize::try_from(code.0).ok().and_then(|code| INDEX.get(code)) {
         Some(&number) => REQUESTS.get(usize::from(number)),
-        None => REQUESTS.iter().find(|row| row.code == code),
+        // Pops and acknowledgements are near the end.
+        None => REQUESTS.iter().rfind(|row| row.code == code),
     }
 }
 

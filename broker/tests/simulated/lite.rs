@@ -26,7 +26,10 @@ fn assert_ok(response: &Response) {
 
 /// A world with the parent topic P and the group g, which consumes its lite topics.
 fn world(lines: &str, topic_attributes: &str, group_attributes: &str) -> World {
-    let world = World::new(lines, &[]);
+    with_topic_and_group(World::new(lines, &[]), topic_attributes, group_attributes)
+}
+
+fn with_topic_and_group(world: World, topic_attributes: &str, group_attributes: &str) -> World {
     let attributes = format!("+message.type=LITE{topic_attributes}");
     let fields = [
         ("topic", "P"),
@@ -335,7 +338,8 @@ fn one_list_acknowledges_the_messages_of_several_lite_topics() {
 
 #[test]
 fn a_notification_reports_the_messages_of_a_lite_client_without_consuming_them() {
-    let world = world("", "", "");
+    // The group's other notifications run on another core than the one with its subscriptions.
+    let world = with_topic_and_group(World::on_cores(2, "cores=2\n", &[]), "", "");
     assert_ok(&subscribe(&world, "c", "PARTIAL_ADD", r#""a""#));
     let fields = |poll_time| {
         [

@@ -7,6 +7,7 @@ mod admin;
 mod apache_master;
 mod backup;
 mod broker_names;
+mod cached_backlogs;
 mod checkpoints;
 mod clients;
 mod clock_steps;

@@ -13,6 +13,8 @@ use protocol::message::receipt::PopTopic;
 use protocol::model::QueueId;
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
+use shard::map::QueueKey;
+use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -46,7 +48,7 @@ impl QueueVersions {
         self.all.fetch_add(1, Ordering::Release);
     }
 
-    fn of(&self, slot: usize) -> u64 {
+    pub(super) fn of(&self, slot: usize) -> u64 {
         self.all.load(Ordering::Acquire) + self.queues[slot % VERSIONS].load(Ordering::Acquire)
     }
 }
@@ -55,7 +57,7 @@ impl QueueVersions {
 #[derive(Debug)]
 pub(super) struct Drained {
     versions: Arc<QueueVersions>,
-    slot: usize,
+    queue: QueueKey,
     version: u64,
     /// The first end of an invisible time on both clocks, because the wall clock may step.
     deadline: Option<(i64, Instant)>,
@@ -80,7 +82,10 @@ impl Drained {
             && !shard.engine.follows();
         is_drained.then(|| Drained {
             versions: Arc::clone(&shard.versions),
-            slot: slot.index(),
+            queue: QueueKey {
+                shard: shard.id,
+                slot: slot.index(),
+            },
             version: shard.versions.of(slot.index()),
             deadline: queue.and_then(QueueLedger::first_deadline_ms).map(|deadline_ms| {
                 let left_ms = u64::try_from(deadline_ms.saturating_sub(poll.now_ms)).unwrap_or(0);
@@ -96,7 +101,7 @@ impl Drained {
         // A retried orderly pop receives its in-flight messages again.
         let may_repeat = self.has_in_flight && poll.attempt.is_some();
         let must_register = poll.waits.is_some() && !self.is_registered;
-        if may_repeat || must_register || self.versions.of(self.slot) != self.version {
+        if may_repeat || must_register || self.versions.of(self.queue.slot) != self.version {
             return i64::MIN;
         }
         self.deadline.map_or(i64::MAX, |(deadline_ms, deadline)| {
@@ -108,6 +113,9 @@ impl Drained {
 
 /// A queue of a pop's topic or of one of its retry topics.
 pub(super) type PopQueue = (PopTopic, QueueId);
+
+/// Most topics have few queues on one core.
+pub(super) type PopQueues = SmallVec<[PopQueue; 8]>;
 
 /// The reports for the pops that run on one core.
 #[derive(Debug)]
@@ -139,6 +147,15 @@ impl DrainedQueues {
         self.count += known.len();
     }
 
+    /// Records that a queue's home core will no longer wake the pops with this key. The report can still be current,
+    /// because the result of a poll can overtake the wakeup for the message that it took.
+    pub(super) fn unregister(&mut self, key: &PopKey, queue: QueueKey) {
+        let reports = self.reports.get_mut(key).into_iter().flat_map(HashMap::values_mut);
+        for report in reports.filter(|report| report.queue == queue) {
+            report.is_registered = false;
+        }
+    }
+
     /// If `poll` would find nothing in `queues`, returns the first end of an invisible time in them, or `i64::MAX`.
     pub(super) fn until_ms(&self, key: &PopKey, poll: &PollRequest, queues: &[PopQueue]) -> Option<i64> {
         let known = self.reports.get(key)?;
@@ -146,5 +163,44 @@ impl DrainedQueues {
             let until_ms = known.get(queue)?.until_ms(poll);
             (until_ms > poll.now_ms).then_some(until_ms.min(first_ms))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::model::ShardCount;
+
+    #[test]
+    fn a_wakeup_without_a_waiter_unregisters_only_its_queue() {
+        let key = PopKey {
+            topic: "T".into(),
+            consumer_group: "g".into(),
+            queue_id: -1,
+            is_notification: false,
+            lite_client: None,
+        };
+        let queues = Vec::from_iter(
+            ShardCount::new(2)
+                .unwrap()
+                .shards()
+                .map(|shard| QueueKey { shard, slot: 3 }),
+        );
+        let names = [0, 1].map(|queue_id| (PopTopic::Normal, QueueId::new(queue_id).unwrap()));
+        let reports = queues.iter().map(|&queue| Drained {
+            versions: Arc::new(QueueVersions::new(Arc::default())),
+            queue,
+            version: 0,
+            deadline: None,
+            has_in_flight: false,
+            is_registered: true,
+        });
+        let mut drained = DrainedQueues::default();
+        drained.note(&key, names.into_iter().zip(reports).collect());
+        drained.unregister(&key, queues[1]);
+        assert_eq!(
+            names.map(|name| drained.reports[&key][&name].is_registered),
+            [true, false]
+        );
     }
 }

@@ -5,8 +5,8 @@
 //! message, an expired invisible time or a changed one calls `HeldPops::wake`, which removes one pop so that it polls
 //! again. A pop that finds messages wakes the next.
 //!
-//! No wakeup is lost: a core records the interest before it polls, and a pop that was woken while polling polls once
-//! more before it is held.
+//! No wakeup is lost: a core records the interest in a queue that had nothing, and sends a wakeup if the queue changed
+//! during the poll. A pop that was woken while polling polls once more before it is held.
 
 #[cfg(test)]
 use crate::pop::counted_map::SplitMap;

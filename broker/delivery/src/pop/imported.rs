@@ -2,8 +2,8 @@
 //! receipt is matched by queue offset and pop time.
 
 use crate::pop::PopShard;
+use crate::pop::changes::log_and_apply;
 use crate::pop::pop_ledger::logged_attempt;
-use crate::pop::popping::log_and_apply;
 use metadata::error::Error;
 use metadata::meta::pop::{PopEvent, PoppedEvent};
 use migration::PoppedQueue;
@@ -43,14 +43,14 @@ impl PopShard {
                 let counted = vec![(queue_offset, message.deliveries)];
                 popped(message.popped_at_ms, message.invisible_ms, counted)
             });
-            log_and_apply(self, key, events.collect())?;
+            log_and_apply(self, key, &Vec::from_iter(events))?;
             self.await_commit(self.pop_batch.get()).await?;
         }
         let acknowledged = messages.iter().filter(|(_offset, message)| message.is_acknowledged);
         let queue_offsets: Vec<i64> = acknowledged.map(|&(&queue_offset, _message)| queue_offset).collect();
         let in_flight = messages.len() - queue_offsets.len();
         if !queue_offsets.is_empty() {
-            log_and_apply(self, key, vec![PopEvent::Acked { queue_offsets }])?;
+            log_and_apply(self, key, &[PopEvent::Acked { queue_offsets }])?;
         }
         Ok(in_flight)
     }

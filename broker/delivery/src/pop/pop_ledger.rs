@@ -13,7 +13,7 @@ mod tests;
 pub(crate) use queue::logged_attempt;
 pub use queue::{Claim, QueueLedger};
 
-use metadata::meta::pop::{PopChange, PopEvent};
+use metadata::meta::pop::{PopChange, PopChangeView, PopEvent};
 use metadata::pair_map::{Pair, PairMap};
 use metadata::table_memory::{bytes, sum_up_to};
 use protocol::model::QueueId;
@@ -160,11 +160,11 @@ impl PopLedger {
 
     /// Applies a new or replayed change. Returns the offset of the first unacknowledged message, if the change
     /// determines it.
-    pub(crate) fn apply(&mut self, change: &PopChange) -> Option<i64> {
-        let queues = self.pairs.get_or_default(&change.topic, &change.consumer_group);
+    pub(crate) fn apply(&mut self, change: PopChangeView<'_>) -> Option<i64> {
+        let queues = self.pairs.get_or_default(change.topic, change.consumer_group);
         let mut first_unacked = None;
         self.queue_count -= queues.len();
-        for event in &change.events {
+        for event in change.events {
             if let PopEvent::Popped(out) = event {
                 self.latest_pop_ms = self.latest_pop_ms.max(out.popped_at_ms);
             }
@@ -186,7 +186,7 @@ impl PopLedger {
         }
         self.queue_count += queues.len();
         if queues.is_empty() {
-            self.pairs.remove(&change.topic, &change.consumer_group);
+            self.pairs.remove(change.topic, change.consumer_group);
         }
         self.count_memory();
         first_unacked

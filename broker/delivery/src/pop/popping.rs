@@ -3,28 +3,31 @@
 //! Messages whose invisible time has expired are read in place, and the returned copy has an increased reconsume count.
 //! [`crate::pop::retry_share`] decides whether they or new messages are taken first. While one pop reads a queue, which
 //! may involve the disk, other pops of the group skip that queue.
+//!
+//! Rare waits are boxed, because every pop would otherwise carry and copy their state.
 
 mod redelivery;
 
-use crate::pop::drained::{Drained, PopQueue};
+use crate::pop::changes::log_and_apply;
+use crate::pop::drained::{Drained, PopQueue, PopQueues};
 use crate::pop::held_pops::PopKey;
 use crate::pop::pop_ledger::{QueueLedger, bytes_of, logged_attempt};
 use crate::pop::retry_share::Preference;
 use crate::pop::{PopShard, Pops, requests};
 use auth::Permit;
 use bytes::Bytes;
-use engine::{BatchId, QueueSlot, ReadRequest, ReadStatus};
+use engine::{QueueSlot, ReadRequest, ReadStatus};
 use filter::Filter;
 use metadata::error::Error;
-use metadata::meta::Meta;
-use metadata::meta::pop::{PopChange, PopEvent};
+use metadata::meta::pop::PopEvent;
 use protocol::message::receipt::{PopTopic, PoppedQueue};
-use protocol::message::record::Records;
+use protocol::message::record::offsets_of;
 use protocol::model::{QueueId, QueueOffset};
 use runtime::Instant;
-use shard::core_shard::append_error;
 use shard::map::QueueKey;
 use shard::read_memory::ReadMemory;
+use smallvec::SmallVec;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -35,6 +38,8 @@ const DUE_COUNTED_MAX: usize = 1024;
 /// How soon a held pop polls again after the tables had no room for its messages.
 const TABLES_RETRY_MS: i64 = 250;
 
+type Offsets = SmallVec<[i64; 8]>;
+
 /// The parameters for polling the queues of one core.
 #[derive(Clone, Debug)]
 pub(super) struct PollRequest {
@@ -42,7 +47,7 @@ pub(super) struct PollRequest {
     pub topic: Permit<Arc<str>>,
     pub consumer_group: Arc<str>,
     /// The queues, in polling order.
-    pub queues: Vec<(PopTopic, QueueId)>,
+    pub queues: PopQueues,
     pub messages_max: usize,
     /// No further message is added once this size is reached.
     pub bytes_max: usize,
@@ -72,7 +77,7 @@ pub(super) struct PollRequest {
 #[derive(Debug, Default)]
 pub(super) struct PollResult {
     /// The messages, by queue.
-    pub queues: Vec<PoppedQueue>,
+    pub queues: SmallVec<[PoppedQueue; 1]>,
     /// Their records, in the same order.
     pub records: Vec<Bytes>,
     pub count: usize,
@@ -86,7 +91,7 @@ pub(super) struct PollResult {
     pub is_first_visit: bool,
     pub drained: Vec<(PopQueue, Drained)>,
     /// The queues that have messages, but none of the preferred kind.
-    pub deferred: Vec<PopQueue>,
+    pub deferred: PopQueues,
     /// Their part of `rest`.
     pub deferred_rest: i64,
     /// Whether a queue had due retries.
@@ -112,15 +117,25 @@ impl PollResult {
             start_offset,
             messages,
         });
-        let records = taken
-            .redelivered
-            .into_iter()
-            .map(|(.., record)| record)
-            .chain(taken.new_records);
-        for record in records {
+        for (.., record) in taken.redelivered {
             self.size += record.len();
             self.records.push(record);
         }
+        self.size += taken.new_records.iter().map(Bytes::len).sum::<usize>();
+        self.add_records(taken.new_records);
+    }
+
+    fn add_records(&mut self, records: Vec<Bytes>) {
+        if self.records.is_empty() {
+            self.records = records;
+        } else {
+            self.records.extend(records);
+        }
+    }
+
+    /// Whether the response to `poll` has no room for another message.
+    pub(super) fn is_full(&self, poll: &PollRequest) -> bool {
+        self.count >= poll.messages_max || self.size >= poll.bytes_max
     }
 
     pub(super) fn note_deadline(&mut self, end_ms: Option<i64>) {
@@ -131,7 +146,7 @@ impl PollResult {
     pub(super) fn join(&mut self, other: PollResult) {
         self.note_deadline(other.first_deadline_ms);
         self.queues.extend(other.queues);
-        self.records.extend(other.records);
+        self.add_records(other.records);
         self.count += other.count;
         self.size += other.size;
         self.rest += other.rest;
@@ -164,14 +179,17 @@ struct QueuePoll<'a> {
 pub(super) async fn poll_local(pops: &Rc<Pops>, poll: &PollRequest, memory: &ReadMemory) -> Result<PollResult, Error> {
     let mut found = PollResult::default();
     for &(kind, queue_id) in &poll.queues {
-        let topic = kind.name(&poll.topic, &poll.consumer_group);
-        let Some(shard) = pops.pop_shard(pops.map.home(&topic, queue_id)).cloned() else {
+        let topic = kind.name_of(&poll.topic, &poll.consumer_group);
+        let Some(shard) = pops.pop_shard(pops.map.home(&topic, queue_id)) else {
             continue;
         };
-        let read_queues = pops.tables.borrow().topic(&topic).map(|topic| topic.read_queues);
         // A queue that was just added may not be in this core's copy of the topic yet.
-        let is_retired = read_queues.is_some_and(|count| queue_id.get() >= count)
-            && queue_id.get() < pops.tables.borrow().former_queues(&topic);
+        let is_retired = queue_id.get() < pops.tables.borrow().former_queues(&topic)
+            && pops
+                .tables
+                .borrow()
+                .topic(&topic)
+                .is_some_and(|topic| queue_id.get() >= topic.read_queues);
         let in_ledger = || {
             shard
                 .pop_ledger
@@ -184,22 +202,9 @@ pub(super) async fn poll_local(pops: &Rc<Pops>, poll: &PollRequest, memory: &Rea
         }
         let slot = shard.engine.queue(&topic, queue_id.get());
         let slot = slot.map_err(|error| Error::store("opening the queue", &error))?;
-        let key = QueueKey {
-            shard: shard.id,
-            slot: slot.index(),
-        };
-        if let Some((waiting_core, pop_key)) = &poll.waits {
-            pops.interests.borrow_mut().note(key, *waiting_core, pop_key);
-        }
-        let reader = (key, Arc::clone(&poll.consumer_group));
-        if let Some(skipped) = pops.reading.borrow_mut().get_mut(&reader) {
-            *skipped = true;
-            continue;
-        }
-        pops.reading.borrow_mut().insert(reader.clone(), false);
         let queue_poll = QueuePoll {
             pops,
-            shard: &shard,
+            shard,
             poll,
             memory,
             topic: &topic,
@@ -208,16 +213,10 @@ pub(super) async fn poll_local(pops: &Rc<Pops>, poll: &PollRequest, memory: &Rea
             is_retired,
             removals: shard.pop_ledger.borrow().removals(),
         };
-        let outcome = queue_poll.take(kind, &mut found).await;
-        let skipped = pops.reading.borrow_mut().remove(&reader);
-        if skipped == Some(true) || queue_poll.is_stale() {
-            requests::wake_held_pops(pops, key);
+        if found.is_full(poll) && queue_poll.count_only(&mut found) {
+            continue;
         }
-        match outcome {
-            Ok(()) if poll.reports_drained && !queue_poll.is_stale() => {
-                let drained = Drained::of(&shard, poll, (&topic, queue_id, slot));
-                found.drained.extend(drained.map(|drained| ((kind, queue_id), drained)));
-            }
+        match queue_poll.visit(kind, &mut found).await {
             Ok(()) => {}
             // Messages from earlier queues are in flight already and must reach the consumer.
             Err(_) if found.count > 0 => break,
@@ -228,6 +227,91 @@ pub(super) async fn poll_local(pops: &Rc<Pops>, poll: &PollRequest, memory: &Rea
 }
 
 impl QueuePoll<'_> {
+    /// Takes messages unless another pop of the group is reading the queue, and registers for wakeups if needed.
+    async fn visit(&self, kind: PopTopic, found: &mut PollResult) -> Result<(), Error> {
+        let (pops, poll, key) = (self.pops, self.poll, self.key());
+        let register = || {
+            if let Some((waiting_core, pop_key)) = &poll.waits {
+                pops.interests.borrow_mut().note(key, *waiting_core, pop_key);
+            }
+        };
+        // A lite topic is polled only after a wakeup, so it always needs one.
+        if poll
+            .waits
+            .as_ref()
+            .is_some_and(|(_core, key)| key.lite_client.is_some())
+        {
+            register();
+        }
+        let reader = (key, Arc::clone(&poll.consumer_group));
+        if *pops
+            .reading
+            .borrow_mut()
+            .entry(reader.clone())
+            .and_modify(|skipped| *skipped = true)
+            .or_default()
+        {
+            register();
+            return Ok(());
+        }
+        let version = self.shard.versions.of(key.slot);
+        let outcome = self.take(kind, found).await;
+        let was_skipped = pops.reading.borrow_mut().remove(&reader) == Some(true);
+        let may_report = poll.reports_drained && outcome.is_ok() && !self.is_stale();
+        let drained = may_report
+            .then(|| Drained::of(self.shard, poll, (self.topic, self.queue_id, self.slot)))
+            .flatten();
+        // A pop with messages is not held, and the next send would only remove its registration again.
+        let may_be_held = found.count == 0 && poll.waits.is_some();
+        if may_be_held || drained.is_some() {
+            register();
+        }
+        found
+            .drained
+            .extend(drained.map(|drained| ((kind, self.queue_id), drained)));
+        if was_skipped || self.is_stale() || (may_be_held && self.shard.versions.of(key.slot) != version) {
+            requests::wake_held_pops(pops, key);
+        }
+        outcome
+    }
+
+    fn key(&self) -> QueueKey {
+        QueueKey {
+            shard: self.shard.id,
+            slot: self.slot.index(),
+        }
+    }
+
+    /// For a full response: adds the available messages to its count. Returns false if the queue needs a visit, in
+    /// which the group gets its first offset, a reset is applied, or the queue is reported as drained.
+    fn count_only(&self, found: &mut PollResult) -> bool {
+        let (plan, (min, max)) = (self.plan(0), self.shard.engine.bounds(self.slot));
+        let is_reset =
+            self.shard
+                .consumer_offsets
+                .borrow()
+                .is_reset_pending(self.topic, &self.poll.consumer_group, self.queue_id);
+        if plan.is_unknown || is_reset || (self.poll.reports_drained && plan.next >= max.0) {
+            return false;
+        }
+        if plan.blocked_until_ms.is_none() {
+            found.rest += self.rest(&plan, plan.next.max(min.0)..max.0, 0);
+            found.saw_retries |= plan.due > 0;
+        }
+        true
+    }
+
+    /// The number of messages that remain available: the `new` offsets, and the due ones that were not redelivered.
+    fn rest(&self, plan: &Plan, new: Range<i64>, redelivered: usize) -> i64 {
+        let new = match self.shard.engine.offset_bases() {
+            _ if !plan.new_allowed => 0,
+            // This is only a hint, and a read of the index would delay the response.
+            bases if bases.may_span_gap(&new) => (new.end - bases.base_of(new.end).max(new.start)).max(1),
+            _ => (new.end - new.start).max(0),
+        };
+        new + i64::try_from(plan.due.saturating_sub(redelivered)).unwrap_or(0)
+    }
+
     async fn take(&self, kind: PopTopic, found: &mut PollResult) -> Result<(), Error> {
         let (min, max) = self.shard.engine.bounds(self.slot);
         let poll = self.poll;
@@ -259,9 +343,12 @@ impl QueuePoll<'_> {
             poll.messages_max.saturating_sub(found.count)
         };
         let mut plan = self.plan(room);
-        plan.new_allowed &= !self.is_retired;
         if let Some(blocked_until_ms) = plan.blocked_until_ms {
             found.note_deadline(Some(blocked_until_ms));
+            return Ok(());
+        }
+        if plan.next == max.0 && plan.due == 0 {
+            found.note_deadline(plan.first_deadline_ms);
             return Ok(());
         }
         // The messages count while they are read, or concurrent pops would all find the same room.
@@ -307,15 +394,7 @@ impl QueuePoll<'_> {
         {
             found.note_deadline(queue.first_deadline_ms());
         }
-        let new = match taken.next..max.0 {
-            _ if !plan.new_allowed => 0,
-            // This is only a hint, and a read of the index would delay the response.
-            rest if self.shard.engine.offset_bases().may_span_gap(&rest) => {
-                (max.0 - self.shard.engine.offset_bases().base_of(max.0).max(rest.start)).max(1)
-            }
-            rest => (rest.end - rest.start).max(0),
-        };
-        let rest = new + i64::try_from(plan.due.saturating_sub(taken.redelivered.len())).unwrap_or(0);
+        let rest = self.rest(&plan, taken.next..max.0, taken.redelivered.len());
         found.rest += rest;
         found.saw_retries |= plan.due > 0;
         if preference.is_some() && rest > 0 && taken.queue_offsets().next().is_none() {
@@ -357,12 +436,14 @@ impl QueuePoll<'_> {
             if plan.due > 0 && (1..room).contains(&taken.new.len()) {
                 let retries = self.plan(room - taken.new.len());
                 if retries.is_near(taken.next) {
-                    self.read_redeliveries(&retries, bytes_max, taken).await?;
+                    Box::pin(self.read_redeliveries(&retries, bytes_max, taken)).await?;
                 }
             }
             return Ok(());
         }
-        self.read_redeliveries(plan, bytes_max, taken).await?;
+        if !plan.redelivered.is_empty() {
+            Box::pin(self.read_redeliveries(plan, bytes_max, taken)).await?;
+        }
         // A retry must not take new messages of its priority past those of a higher one.
         let has_priorities = || {
             self.pops
@@ -406,7 +487,7 @@ impl QueuePoll<'_> {
                 queue_offset: target.clamp(min, max),
                 since_ms: poll.now_ms,
             };
-            self.log_and_apply(vec![begin])?;
+            self.log_and_apply(&[begin])?;
             return Ok(true);
         }
         let known = self
@@ -415,10 +496,9 @@ impl QueuePoll<'_> {
             .borrow()
             .offset(self.topic, group, self.queue_id);
         let queue_offset = match known.filter(|&known| known >= 0) {
+            Some(known) if known >= min => known.min(max),
             Some(known) => {
-                if known < min {
-                    self.shard.note_expired(group, self.slot, self.next_in_ledger());
-                }
+                self.shard.note_expired(group, self.slot, self.next_in_ledger());
                 // Relocated messages stay in flight below the start of the queue.
                 let ledger = self.shard.pop_ledger.borrow();
                 let queue = ledger.queue(self.topic, group, self.queue_id);
@@ -431,7 +511,7 @@ impl QueuePoll<'_> {
                     return Err(Error::Busy("the shard accepts no records yet".to_owned()));
                 }
                 self.shard.check_offset_room(group, self.topic, self.queue_id)?;
-                let first = self.first_offset((min, max)).await?;
+                let first = Box::pin(self.first_offset((min, max))).await?;
                 let has_topic = max > 0 || self.pops.tables.borrow().topic(self.topic).is_some();
                 if !has_topic || !self.pops.is_group(group).await || self.is_stale() {
                     return Ok(false);
@@ -450,7 +530,7 @@ impl QueuePoll<'_> {
             queue.and_then(|queue| queue.moved(queue_offset, poll.now_ms))
         };
         if let Some(event) = moved {
-            self.log_and_apply(vec![event])?;
+            self.log_and_apply(&[event])?;
         }
         Ok(true)
     }
@@ -472,18 +552,28 @@ impl QueuePoll<'_> {
         let poll = self.poll;
         let ledger = self.shard.pop_ledger.borrow();
         let Some(queue) = ledger.queue(self.topic, &poll.consumer_group, self.queue_id) else {
+            let offset = self
+                .shard
+                .consumer_offsets
+                .borrow()
+                .offset(self.topic, &poll.consumer_group, self.queue_id);
             return Plan {
-                next: self.next_in_ledger(),
-                new_allowed: true,
+                is_unknown: offset.is_none_or(|offset| offset < 0),
+                next: offset.unwrap_or(0),
+                new_allowed: !self.is_retired,
                 ..Plan::default()
             };
         };
         let mut plan = Plan {
             next: queue.next(),
-            new_allowed: queue.in_flight_count() < poll.in_flight_max,
+            first_deadline_ms: queue.first_deadline_ms(),
+            new_allowed: !self.is_retired && queue.in_flight_count() < poll.in_flight_max,
             ..Plan::default()
         };
         match &poll.attempt {
+            None if plan
+                .first_deadline_ms
+                .is_none_or(|deadline_ms| deadline_ms > poll.now_ms) => {}
             None => {
                 plan.redelivered = queue.due(poll.now_ms, room);
                 plan.due = queue.due_count(poll.now_ms, DUE_COUNTED_MAX);
@@ -502,12 +592,9 @@ impl QueuePoll<'_> {
 
     /// The offset of the first message that has never been delivered.
     fn next_in_ledger(&self) -> i64 {
-        let (group, queue_id) = (&*self.poll.consumer_group, self.queue_id);
-        if let Some(queue) = self.shard.pop_ledger.borrow().queue(self.topic, group, queue_id) {
-            return queue.next();
-        }
-        let offsets = self.shard.consumer_offsets.borrow();
-        offsets.offset(self.topic, group, queue_id).unwrap_or(0)
+        self.shard
+            .next_undelivered(self.topic, &self.poll.consumer_group, self.queue_id)
+            .unwrap_or(0)
     }
 
     /// The filter for new messages, which begin at offset `from`.
@@ -534,10 +621,11 @@ impl QueuePoll<'_> {
             taken.next = next.max(taken.next);
             if ends {
                 for part in &records {
-                    for view in Records::new(part).flatten() {
-                        let position = self.shard.engine.position(view.physical_offset);
-                        taken.first_new_position.get_or_insert(position);
-                        taken.new.push(view.queue_offset.0);
+                    for (queue_offset, physical_offset) in offsets_of(part) {
+                        taken
+                            .first_new_position
+                            .get_or_insert_with(|| self.shard.engine.position(physical_offset));
+                        taken.new.push(queue_offset.0);
                     }
                     taken.size += part.len();
                 }
@@ -568,7 +656,7 @@ impl QueuePoll<'_> {
         let engine = self.shard.engine.unchecked();
         let result = match self.memory.read_hot(engine, &request) {
             Some(result) => result,
-            None => match self.memory.read(engine, &request).await {
+            None => match Box::pin(self.memory.read(engine, &request)).await {
                 Ok(result) => result,
                 Err(error) => {
                     let resume_at = self.shard.skip_corrupt(self.slot, request.from, &error);
@@ -584,13 +672,9 @@ impl QueuePoll<'_> {
         // Redeliveries are read in place, so their age says nothing about the group's speed.
         let is_watched = self.pops.settings().config.disable_consume_if_consumer_read_slowly;
         if is_watched && self.poll.invisible_ms.is_some() && from >= self.next_in_ledger() {
-            let queue = QueueKey {
-                shard: self.shard.id,
-                slot: self.slot.index(),
-            };
             self.shard
                 .context
-                .note_read_distance(&self.poll.consumer_group, queue, &result);
+                .note_read_distance(&self.poll.consumer_group, self.key(), &result);
         }
         if from < result.min.0 {
             self.shard
@@ -614,14 +698,14 @@ impl QueuePoll<'_> {
             // This comes first because it can move the head of an orderly queue.
             self.forget(taken.gone.clone())?;
         }
-        let mut events = Vec::new();
+        let mut events = SmallVec::<[PopEvent; 1]>::new();
         {
             let ledger = self.shard.pop_ledger.borrow();
             let known = ledger.queue(self.topic, &self.poll.consumer_group, self.queue_id);
             let fresh = QueueLedger::at(next_now);
             let queue = known.unwrap_or(&fresh);
             self.retain_deliverable(queue, taken);
-            let messages: Vec<i64> = taken.queue_offsets().collect();
+            let messages: Offsets = taken.queue_offsets().collect();
             let attempt = logged_attempt(self.poll.attempt.as_deref());
             if self.poll.attempt.is_some() && !taken.redelivered.is_empty() {
                 let is_left = |queue_offset| !messages.contains(&queue_offset) && !taken.gone.contains(&queue_offset);
@@ -635,7 +719,7 @@ impl QueuePoll<'_> {
             }
         }
         if !events.is_empty() {
-            self.log_and_apply(events)?;
+            self.log_and_apply(&events)?;
         }
         if let Some(position) = taken.first_new_position {
             // A message from tiered storage is below the start of the log.
@@ -645,68 +729,19 @@ impl QueuePoll<'_> {
         Ok(())
     }
 
-    fn log_and_apply(&self, events: Vec<PopEvent>) -> Result<(), Error> {
+    fn log_and_apply(&self, events: &[PopEvent]) -> Result<(), Error> {
         let group = &*self.poll.consumer_group;
         log_and_apply(self.shard, (self.topic, group, self.queue_id), events)
-    }
-}
-
-/// Appends events to the log and applies them to the ledger. They are durable once [`PopShard::pop_batch`] is
-/// committed.
-///
-/// # Errors
-/// The log rejects the record. The ledger is then unchanged.
-pub(super) fn log_and_apply(
-    shard: &PopShard,
-    (topic, consumer_group, queue_id): (&str, &str, QueueId),
-    events: Vec<PopEvent>,
-) -> Result<(), Error> {
-    let meta = Meta::Pop(PopChange {
-        topic: topic.to_owned(),
-        consumer_group: consumer_group.to_owned(),
-        queue_id,
-        events,
-    });
-    let record = meta.to_record();
-    let batch = shard.engine.append_metadata(record.kind, &record.payload);
-    let batch = batch.map_err(|error| append_error(&error))?;
-    if let Meta::Pop(change) = &meta {
-        apply_appended(shard, change, batch);
-    }
-    Ok(())
-}
-
-/// Applies a change whose record was just appended, and moves the group's consumer offset with it.
-pub(super) fn apply_appended(shard: &PopShard, change: &PopChange, batch: BatchId) {
-    let (topic, consumer_group, queue_id) = (&*change.topic, &*change.consumer_group, change.queue_id);
-    let home = shard.context.map.home(topic, queue_id);
-    assert_eq!(home, shard.id, "queue {queue_id} of {topic} has another home shard");
-    shard.pop_batch.set(batch);
-    shard.delivery_batch.set(batch);
-    let only_acknowledges = change
-        .events
-        .iter()
-        .all(|event| matches!(event, PopEvent::Acked { .. }));
-    if !only_acknowledges && let Some(slot) = shard.engine.find_queue(topic, queue_id.get()) {
-        shard.versions.raise(slot.index());
-    }
-    let mut ledger = shard.pop_ledger.borrow_mut();
-    // Deadlines set from here on follow the current clock, and must not be moved for an earlier step.
-    ledger.observe_clock(runtime::wall_clock_ms(), Instant::now());
-    let first_unacked = ledger.apply(change);
-    drop(ledger);
-    // A relocation moves no progress, and must not undo a commit by a pull consumer.
-    if let Some(queue_offset) = first_unacked.filter(|_offset| !change.is_relocation()) {
-        let known = shard.consumer_offsets.borrow().offset(topic, consumer_group, queue_id);
-        if known != Some(queue_offset) {
-            shard.commit_consumer_offset(consumer_group, topic, queue_id, queue_offset);
-        }
     }
 }
 
 /// The messages that a poll will read from a queue.
 #[derive(Debug, Default)]
 struct Plan {
+    /// Whether the group has no offset in the queue yet.
+    is_unknown: bool,
+    /// When the first in-flight message becomes visible again.
+    first_deadline_ms: Option<i64>,
     /// An orderly queue delivers nothing until this time.
     blocked_until_ms: Option<i64>,
     /// The offsets to redeliver, in order.
@@ -737,7 +772,7 @@ struct Taken {
     /// Messages in the ledger that no longer exist in the queue, or no longer match the filter.
     gone: Vec<i64>,
     /// The offsets of first deliveries.
-    new: Vec<i64>,
+    new: Offsets,
     new_records: Vec<Bytes>,
     first_new_position: Option<u64>,
     /// The first offset that was not scanned.

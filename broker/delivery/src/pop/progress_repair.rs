@@ -4,7 +4,7 @@
 //! unchanged. Left alone, that progress skips every message until the queue has caught up with it.
 
 use crate::pop::PopShard;
-use crate::pop::popping::log_and_apply;
+use crate::pop::changes::log_and_apply;
 use metadata::meta::pop::PopEvent;
 use protocol::model::QueueId;
 use shard::core_shard::report_rewind;
@@ -46,7 +46,7 @@ pub(super) fn repair_consumers(shard: &PopShard) {
         if ledger_first.is_some() {
             let since_ms = runtime::wall_clock_ms();
             let begin = PopEvent::Begin { queue_offset, since_ms };
-            if let Err(error) = log_and_apply(shard, (&topic, &group, queue_id), vec![begin]) {
+            if let Err(error) = log_and_apply(shard, (&topic, &group, queue_id), &[begin]) {
                 tracing::warn!(topic, group, %error, "failed to reset in-flight messages; the next start will retry");
             }
         }

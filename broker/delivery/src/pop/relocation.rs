@@ -6,7 +6,7 @@
 //! retention period expires instead.
 
 use crate::pop::PopShard;
-use crate::pop::popping::apply_appended;
+use crate::pop::changes::apply_appended;
 use bytes::Bytes;
 use metadata::error::Error;
 use metadata::meta::Meta;
@@ -234,7 +234,7 @@ impl GroupQueue<'_> {
         let records: Vec<Meta> = changes.iter().cloned().map(Meta::Pop).collect();
         let appended = shard.append_relocated(&messages, &records)?;
         for change in &changes {
-            apply_appended(shard, change, appended);
+            apply_appended(shard, change.view(), appended);
         }
         runtime::mark!("in-flight messages relocated");
         self.report_expired(expired);

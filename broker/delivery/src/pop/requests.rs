@@ -5,6 +5,7 @@
 //! Acknowledgements run on the home core of their queue, and receive their response once they are durable.
 
 pub mod lite;
+mod queue_order;
 mod quotas;
 mod receipts;
 
@@ -13,9 +14,10 @@ pub use receipts::{acknowledge, acknowledge_batch, acknowledge_list, change_invi
 use crate::filters::allowed;
 use crate::lmq;
 use crate::pop::Pops;
+use crate::pop::drained::PopQueues;
 use crate::pop::held_pops::{Due, Limits, NotHeld, PopKey, Times, WakeResult};
 use crate::pop::popping::{self, PollRequest, PollResult};
-use auth::{Need, Permit};
+use auth::Permit;
 use filter::Filter;
 use metadata::backlog::RefusalKind;
 use metadata::copies::Topic;
@@ -24,15 +26,17 @@ use metadata::limits::{Limit, Usage};
 use metadata::table_memory::bytes;
 use protocol::access::Action;
 use protocol::body::proxied_clients::NEEDED_BYTES;
+use protocol::body::subscription::is_tag_type;
 use protocol::header::Header as _;
 use protocol::header::pop::{
     LiteNotificationRequest, NotificationRequest, NotificationResponse, PeekMessageRequest, PollingInfoRequest,
     PollingInfoResponse, PopMessageRequest, PopMessageResponse,
 };
+use protocol::header_writer::HeaderWriter;
 use protocol::lite_topic;
-use protocol::message::receipt::{ORDER_REVIVE_QUEUE, PopTexts, PopTopic};
-use protocol::model::{QueueId, names};
+use protocol::message::receipt::{ORDER_REVIVE_QUEUE, PopTexts};
 use protocol::response_code::ResponseCode;
+use queue_order::{by_core, priority_order, retry_percent};
 use runtime::Instant;
 use shard::admission;
 use shard::context::PerCore;
@@ -108,9 +112,10 @@ fn accept_pop(pops: &Rc<Pops>, request: Request) -> Result<Pop, Error> {
     let invisible_ms = invisible_ms(header.invisible_time)?;
     let topic = readable(pops, &header.topic, &header.consumer_group, header.queue_id)?;
     let expression = header.expression.as_deref().filter(|expression| !expression.is_empty());
+    let kind = expression.and(header.expression_type.as_deref()).unwrap_or_default();
     let filter = match expression {
+        Some("*") if is_tag_type(kind) => None,
         Some(expression) => {
-            let kind = header.expression_type.as_deref().unwrap_or_default();
             let filter = Filter::parse(kind, expression).map(Arc::new);
             let note = |error: &Error| {
                 pops.group_refusals
@@ -120,7 +125,6 @@ fn accept_pop(pops: &Rc<Pops>, request: Request) -> Result<Pop, Error> {
         }
         None => None,
     };
-    let kind = expression.and(header.expression_type.as_deref()).unwrap_or_default();
     pops.note_subscription(&header.consumer_group, &header.topic, kind, expression.unwrap_or("*"));
     let attempt = header.order.then(|| header.attempt_id.as_deref().unwrap_or_default());
     if attempt.is_some_and(|attempt| attempt.len() > usize::from(u8::MAX)) {
@@ -188,7 +192,7 @@ fn default_poll(pops: &Pops, topic: Permit<Arc<str>>, consumer_group: &str) -> P
     PollRequest {
         topic,
         consumer_group: consumer_group.into(),
-        queues: Vec::new(),
+        queues: PopQueues::new(),
         messages_max: 1,
         bytes_max: BYTES_MAX,
         now_ms: 0,
@@ -284,7 +288,7 @@ async fn revalidate(pops: &Rc<Pops>, pop: &mut Pop) -> Result<(), Error> {
             return Ok(());
         }
         let created = pops.with_control(|control| async move { control.get_or_create_group(&group).await });
-        return created.await.map(drop);
+        return Box::pin(created).await.map(drop);
     }
     admission::permit_consumer(pops, &pop.request, &pop.poll.topic, &group)?;
     if !pops.is_group(&group).await {
@@ -333,8 +337,8 @@ async fn run(pops: Rc<Pops>, mut pop: Pop) {
             match found {
                 Ok(found) if nothing => respond_empty(&pops, &pop, ResponseCode::POLLING_TIMEOUT, found.rest),
                 Ok(found) => {
-                    let is_full = found.count >= pop.poll.messages_max || found.size >= pop.poll.bytes_max;
-                    let (more, first_deadline_ms) = (is_full || found.rest > 0, found.first_deadline_ms);
+                    let (more, first_deadline_ms) =
+                        (found.is_full(&pop.poll) || found.rest > 0, found.first_deadline_ms);
                     respond(&pops, &pop, found);
                     if more {
                         wake_one(&pops, &pop.key);
@@ -429,7 +433,7 @@ fn instant_of(time_ms: i64) -> Instant {
 async fn poll_queues(pops: &Rc<Pops>, pop: &mut Pop) -> Result<PollResult, Error> {
     pop.poll.now_ms = runtime::wall_clock_ms();
     if pop.key.lite_client.is_some() {
-        return lite::poll_ready(pops, pop).await;
+        return Box::pin(lite::poll_ready(pops, pop)).await;
     }
     let mut found = PollResult::default();
     let by_priority = priority_order(pops, pop);
@@ -473,8 +477,7 @@ async fn poll_queues(pops: &Rc<Pops>, pop: &mut Pop) -> Result<PollResult, Error
         }
         // A new group gets its offset in every queue at once, or it would skip what is sent before its next visit
         // there.
-        let is_full = found.count >= pop.poll.messages_max || found.size >= pop.poll.bytes_max;
-        if is_full && !found.is_first_visit {
+        if found.is_full(&pop.poll) && !found.is_first_visit {
             break;
         }
     }
@@ -482,16 +485,6 @@ async fn poll_queues(pops: &Rc<Pops>, pop: &mut Pop) -> Result<PollResult, Error
         pops.retrying.borrow_mut().note(&pop.key, preference, found.saw_retries);
     }
     Ok(found)
-}
-
-/// The percentage of pops that take retries first.
-fn retry_percent(pops: &Pops, by_priority: bool) -> u64 {
-    let config = &pops.settings().config;
-    if by_priority {
-        u64::try_from(config.pop_from_retry_probability_for_priority).unwrap_or(0)
-    } else {
-        u64::from(config.pop_from_retry_probability)
-    }
 }
 
 async fn poll_core(pops: &Rc<Pops>, home: usize, poll: PollRequest, memory: &ReadMemory) -> Result<PollResult, Error> {
@@ -503,104 +496,9 @@ async fn poll_core(pops: &Rc<Pops>, home: usize, poll: PollRequest, memory: &Rea
     let polled = pops.call(home, move |pops| async move {
         (popping::poll_local(&pops, &poll, &lent).await, lent)
     });
-    let (result, lent) = polled.await.ok_or_else(Error::stopping)?;
+    let (result, lent) = Box::pin(polled).await.ok_or_else(Error::stopping)?;
     memory.restore(lent);
     result
-}
-
-/// The queues that a pop may read, grouped by core. The first queue is random, so that none starves. Retry topics left
-/// by an Apache broker are read first in `popFromRetryProbability` percent of pops, as in Apache RocketMQ.
-fn by_core(pops: &Pops, pop: &Pop, by_priority: Option<bool>) -> Vec<(usize, Vec<(PopTopic, QueueId)>)> {
-    let mut sources = vec![(PopTopic::Normal, pop.topic.read_queues)];
-    if pop.poll.attempt.is_none() {
-        let tables = pops.tables.borrow();
-        for kind in [PopTopic::RetryV1, PopTopic::RetryV2] {
-            let name = kind.name(&pop.poll.topic, &pop.poll.consumer_group);
-            let topic = tables
-                .topic(&name)
-                .filter(|_topic| kind != PopTopic::RetryV1 || may_read_v1(pops, pop, &name));
-            sources.extend(topic.map(|topic| (kind, topic.read_queues)));
-        }
-        if sources.len() > 1 && runtime::rng::random_below(100) < retry_percent(pops, by_priority.is_some()) {
-            sources.reverse();
-        }
-    }
-    let mut by_core: Vec<(usize, Vec<(PopTopic, QueueId)>)> = Vec::new();
-    for (kind, queues) in sources {
-        let name = kind.name(&pop.poll.topic, &pop.poll.consumer_group);
-        let any = kind != PopTopic::Normal || pop.key.queue_id < 0;
-        let chosen = u32::try_from(pop.key.queue_id).unwrap_or(0);
-        let (first, count) = if any {
-            (runtime::rng::random_below(u64::from(queues.max(1))), queues)
-        } else {
-            (u64::from(chosen), 1)
-        };
-        let by_priority = by_priority.filter(|_highest_first| kind == PopTopic::Normal);
-        for number in first..first + u64::from(count) {
-            let number = match by_priority {
-                Some(true) => u64::from(queues) - 1 - (number - first),
-                Some(false) => number - first,
-                None if any => number % u64::from(queues),
-                None => number,
-            };
-            let Some(queue_id) = u32::try_from(number).ok().and_then(QueueId::new) else {
-                continue;
-            };
-            let home = pops.map.core_of(pops.map.home(&name, queue_id));
-            // A higher priority on another core comes before lower priorities on this one.
-            let open = if by_priority.is_some() {
-                by_core.len().saturating_sub(1)
-            } else {
-                0
-            };
-            match by_core.iter_mut().skip(open).find(|(known, _)| *known == home) {
-                Some((_, queues)) => queues.push((kind, queue_id)),
-                None => by_core.push((home, vec![(kind, queue_id)])),
-            }
-        }
-    }
-    add_retired_queues(pops, pop, &mut by_core);
-    by_core
-}
-
-/// Whether the client may read a V1 retry topic. The name `%RETRY%group_topic` is ambiguous and can also be another
-/// group's retry topic, in which case permission for that group is required too.
-fn may_read_v1(pops: &Pops, pop: &Pop, retry_topic: &str) -> bool {
-    let tables = pops.tables.borrow();
-    let name = retry_topic.strip_prefix(names::RETRY_PREFIX).unwrap_or(retry_topic);
-    let splits = name.match_indices('_').map(|(at, _separator)| name.split_at(at));
-    let splits = splits.filter(|(_group, rest)| rest.get(1..).is_some_and(|topic| tables.topic(topic).is_some()));
-    let groups = splits.map(|(group, _rest)| group).chain([name]);
-    let mut owners = groups.filter(|group| tables.group(group).is_some());
-    owners.all(|group| admission::allows(pops, &pop.request.principal, Need::Group(Action::Sub, group)))
-}
-
-/// Adds the queues that were removed by a reduction of the topic's queue count, because their in-flight messages are
-/// still redelivered. They are polled first, because they have few messages and a busy topic would otherwise starve
-/// them.
-fn add_retired_queues(pops: &Pops, pop: &Pop, by_core: &mut Vec<(usize, Vec<(PopTopic, QueueId)>)>) {
-    let is_bound_to_queue = pop.poll.attempt.is_some() && pop.key.queue_id >= 0;
-    let former = pops.tables.borrow().former_queues(&pop.topic.name);
-    let retired = (pop.topic.read_queues..former).filter(|_queue_id| !is_bound_to_queue);
-    for queue_id in retired.filter_map(QueueId::new) {
-        let home = pops.map.core_of(pops.map.home(&pop.topic.name, queue_id));
-        match by_core.iter_mut().find(|(known, _)| *known == home) {
-            Some((_, queues)) => queues.insert(0, (PopTopic::Normal, queue_id)),
-            None => by_core.insert(0, (home, vec![(PopTopic::Normal, queue_id)])),
-        }
-    }
-}
-
-/// Returns `Some` if the pop polls a priority topic in priority order. The value is true if the highest queue ID comes
-/// first. If the group's `priority.factor` is below 100, only that percentage of its pops use priority order, so that
-/// low priorities do not starve.
-fn priority_order(pops: &Pops, pop: &Pop) -> Option<bool> {
-    if !pop.topic.by_priority || pop.poll.attempt.is_some() || pop.key.queue_id >= 0 {
-        return None;
-    }
-    let group = pops.tables.borrow().group(&pop.poll.consumer_group);
-    let factor = group.map_or(100, |group| u64::from(group.priority_factor));
-    (runtime::rng::random_below(100) < factor).then(|| pops.settings().config.priority_order_asc)
 }
 
 fn respond(pops: &Pops, pop: &Pop, found: PollResult) {
@@ -617,18 +515,30 @@ fn respond(pops: &Pops, pop: &Pop, found: PollResult) {
     if pop.key.lite_client.is_some() {
         return lite::respond(pops, pop, found);
     }
-    let texts = PopTexts::of(&found.queues);
     let ordered = pop.poll.attempt.is_some();
+    let texts = if ordered {
+        PopTexts::of(&found.queues)
+    } else {
+        PopTexts::unordered(&found.queues)
+    };
     let header = PopMessageResponse {
         start_offset_info: Some(texts.start_offsets),
         msg_offset_info: Some(texts.offsets),
         order_count_info: ordered.then_some(texts.order_counts),
         ..base_header(&pop.poll, found.rest)
     };
-    Response::header(header)
-        .with_messages(lmq::for_consumers(&pop.poll.topic, found.records), &pop.request)
-        .with_code(ResponseCode::SUCCESS, "FOUND")
-        .send(pops, &to);
+    let fill = |out: &mut HeaderWriter<'_>| {
+        out.set_remark("FOUND");
+        header.encode(out);
+    };
+    let body = lmq::for_consumers(&pop.poll.topic, found.records);
+    pops.reply_reserved(
+        &to,
+        ResponseCode::SUCCESS,
+        fill,
+        body,
+        Some(pop.request.read_memory().finish()),
+    );
 }
 
 fn respond_empty(pops: &Pops, pop: &Pop, code: ResponseCode, rest: i64) {
@@ -752,6 +662,7 @@ pub fn wake_held_pops(pops: &Rc<Pops>, queue: QueueKey) {
         let here = pops.index;
         pops.run_on(home, move |pops| {
             if !wake_one(pops, &key) {
+                pops.drained.borrow_mut().unregister(&key, queue);
                 // A pop that arrives later also registers its interest later, so this cannot remove it.
                 pops.run_on(here, move |pops| pops.interests.borrow_mut().forget(queue, &key));
             }

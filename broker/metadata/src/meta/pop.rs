@@ -14,6 +14,7 @@
 //! Event 3 is written with a separate record kind, which earlier releases skip.
 
 use crate::meta::codec::{MetaError, Reader, Writer};
+use crate::meta::{FORMAT, kind};
 use protocol::model::QueueId;
 
 /// Changes to a group's in-flight messages in one queue.
@@ -24,6 +25,15 @@ pub struct PopChange {
     pub queue_id: QueueId,
     /// The events, in chronological order.
     pub events: Vec<PopEvent>,
+}
+
+/// A [`PopChange`] that borrows its contents.
+#[derive(Clone, Copy, Debug)]
+pub struct PopChangeView<'a> {
+    pub topic: &'a str,
+    pub consumer_group: &'a str,
+    pub queue_id: QueueId,
+    pub events: &'a [PopEvent],
 }
 
 /// One change to the in-flight messages.
@@ -66,7 +76,7 @@ const OUT: u8 = 1;
 const DONE: u8 = 2;
 const RELOCATED: u8 = 3;
 
-impl PopChange {
+impl PopChangeView<'_> {
     /// Whether the change includes messages that were relocated.
     #[must_use]
     pub fn is_relocation(&self) -> bool {
@@ -75,13 +85,38 @@ impl PopChange {
             .any(|event| matches!(event, PopEvent::Relocated { .. }))
     }
 
-    pub(super) fn write(&self, writer: &mut Writer<'_>) {
-        writer.text(&self.topic);
-        writer.text(&self.consumer_group);
+    /// Like [`super::Meta::encode`].
+    pub fn encode(&self, payload: &mut Vec<u8>) -> u16 {
+        let mut writer = Writer(payload);
+        writer.u8(FORMAT);
+        self.write(&mut writer)
+    }
+
+    /// Returns the kind of the record.
+    pub(super) fn write(&self, writer: &mut Writer<'_>) -> u16 {
+        writer.text(self.topic);
+        writer.text(self.consumer_group);
         writer.i32(self.queue_id.to_wire());
         writer.count(self.events.len());
-        for event in &self.events {
+        for event in self.events {
             event.write(writer);
+        }
+        if self.is_relocation() {
+            kind::POP_RELOCATED
+        } else {
+            kind::POP
+        }
+    }
+}
+
+impl PopChange {
+    #[must_use]
+    pub fn view(&self) -> PopChangeView<'_> {
+        PopChangeView {
+            topic: &self.topic,
+            consumer_group: &self.consumer_group,
+            queue_id: self.queue_id,
+            events: &self.events,
         }
     }
 

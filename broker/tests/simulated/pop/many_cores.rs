@@ -166,3 +166,34 @@ fn a_pop_that_is_held_on_drained_queues_is_woken_also_after_the_topic_changed() 
     create_topic(&world, "T", QUEUES.unsigned_abs(), "");
     (0..QUEUES).for_each(wakes);
 }
+
+#[test]
+fn the_groups_of_a_topic_pop_on_different_cores() {
+    let world = drained_world();
+    let groups: Vec<String> = (0..QUEUES).map(|number| format!("g{number}")).collect();
+    let pop_all = || {
+        groups
+            .iter()
+            .map(|group| pop(&world, &[("consumerGroup", group)]).1.len())
+            .sum::<usize>()
+    };
+    for queue_id in 0..QUEUES {
+        assert_eq!(pop_all(), 0);
+        let before = visits(&world);
+        world.send("T", queue_id, b"m");
+        assert_eq!((pop_all(), visits(&world) - before), (8, 7), "each core has one group");
+    }
+}
+
+#[test]
+fn a_full_response_counts_the_messages_of_the_queues_that_it_does_not_read() {
+    let world = World::new("", &[]);
+    create_topic(&world, "T", 4, "");
+    (0..12).for_each(|number| drop(ok(world.send("T", number % 4, b"m"))));
+    for rest in (0..12).rev() {
+        assert_eq!(pop(&world, &[("maxMsgNums", "1")]).0.number("restNum"), rest);
+    }
+    let reset = [("topic", "T"), ("group", "g"), ("timestamp", "0"), ("isForce", "true")];
+    ok(world.request(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &reset, b""));
+    assert_eq!(pop(&world, &[("maxMsgNums", "1")]).0.number("restNum"), 11);
+}

@@ -124,7 +124,11 @@ impl QueueLedger {
     /// Counts the messages whose invisible time has expired, up to `max`.
     #[must_use]
     pub(crate) fn due_count(&self, now_ms: i64, max: usize) -> usize {
-        self.deadlines.range(..=(now_ms, i64::MAX)).take(max).count()
+        self.deadlines
+            .iter()
+            .take(max)
+            .take_while(|(deadline_ms, _)| *deadline_ms <= now_ms)
+            .count()
     }
 
     /// Counts the messages whose invisible time has not expired.
@@ -284,7 +288,10 @@ impl QueueLedger {
             messages.iter().all(is_valid),
             "{messages:?} are neither new nor in flight below {end}"
         );
-        let counted = |&offset: &i64| (offset, self.earlier_deliveries(offset, attempt).saturating_add(1));
+        let counted = |&offset: &i64| match offset < self.next {
+            true => (offset, self.earlier_deliveries(offset, attempt).saturating_add(1)),
+            false => (offset, 1),
+        };
         PopEvent::Popped(PoppedEvent {
             popped_at_ms: time.0,
             invisible_ms: time.1,
@@ -439,7 +446,7 @@ impl QueueLedger {
             if let Some(entry) = self.messages.remove(&queue_offset) {
                 self.deadlines.remove(&(entry.deadline_ms, queue_offset));
                 self.copies.remove(&queue_offset);
-                if self.is_orderly() {
+                if self.is_orderly() && queue_offset > self.first_unacked() {
                     self.acked_after_head.insert(queue_offset, entry.delivery_count);
                 }
             }
@@ -454,11 +461,12 @@ impl QueueLedger {
 
     fn put(&mut self, queue_offset: i64, mut entry: InFlightMessage) {
         self.acked_after_head.remove(&queue_offset);
-        if let Some(before) = self.messages.get(&queue_offset) {
+        let replace = |before: &mut InFlightMessage| {
             self.deadlines.remove(&(before.deadline_ms, queue_offset));
             entry.first_popped_at_ms = entry.first_popped_at_ms.min(before.first_popped_at_ms);
-        }
-        self.messages.insert(queue_offset, entry);
+            *before = entry;
+        };
+        self.messages.entry(queue_offset).and_modify(replace).or_insert(entry);
         self.deadlines.insert((entry.deadline_ms, queue_offset));
     }
 

@@ -68,7 +68,7 @@ impl World {
             queue_id: QUEUE,
             events: vec![event],
         };
-        if let Some(first) = self.ledger.apply(&change) {
+        if let Some(first) = self.ledger.apply(change.view()) {
             self.consumer_offset = first;
         }
         self.log.push(change);
@@ -158,7 +158,7 @@ impl World {
             let Ok(Meta::Pop(change)) = Meta::decode(record.kind, &record.payload) else {
                 panic!("failed to decode a record")
             };
-            replayed.apply(&change);
+            replayed.apply(change.view());
         }
         assert_eq!(
             replayed.pairs.after(None).collect::<Vec<_>>(),
@@ -289,12 +289,15 @@ fn an_orderly_queue_blocks_all_but_retried_requests_while_messages_are_in_flight
 fn entries_of_a_deleted_topic_or_group_are_removed() {
     let mut ledger = PopLedger::default();
     for (topic, consumer_group) in [("T", "g"), ("T", "h"), ("U", "g")] {
-        ledger.apply(&PopChange {
-            topic: topic.to_owned(),
-            consumer_group: consumer_group.to_owned(),
-            queue_id: QUEUE,
-            events: vec![QueueLedger::at(5).deliver(&[5, 6], 7, (1, 1), "")],
-        });
+        ledger.apply(
+            PopChange {
+                topic: topic.to_owned(),
+                consumer_group: consumer_group.to_owned(),
+                queue_id: QUEUE,
+                events: vec![QueueLedger::at(5).deliver(&[5, 6], 7, (1, 1), "")],
+            }
+            .view(),
+        );
     }
     assert_eq!(ledger.in_flight_count(), 6);
     ledger.remove(None, Some("h"));
@@ -331,15 +334,18 @@ fn a_read_is_invalidated_only_by_the_removal_of_its_own_topic_or_group() {
 fn a_snapshot_step_covers_one_queue_and_survives_a_removal() {
     let mut ledger = PopLedger::default();
     for (topic, queue_id) in [("a", 0), ("a", 1), ("b", 0), ("b", 1), ("c", 0)] {
-        ledger.apply(&PopChange {
-            topic: topic.to_owned(),
-            consumer_group: "g".to_owned(),
-            queue_id: QueueId::new(queue_id).unwrap(),
-            events: vec![PopEvent::Begin {
-                queue_offset: 0,
-                since_ms: 0,
-            }],
-        });
+        ledger.apply(
+            PopChange {
+                topic: topic.to_owned(),
+                consumer_group: "g".to_owned(),
+                queue_id: QueueId::new(queue_id).unwrap(),
+                events: vec![PopEvent::Begin {
+                    queue_offset: 0,
+                    since_ms: 0,
+                }],
+            }
+            .view(),
+        );
     }
     let (mut last, mut steps) = (None, Vec::new());
     while let Some((key, changes)) = ledger.changes_after(last.as_ref()) {

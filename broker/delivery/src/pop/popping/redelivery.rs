@@ -51,7 +51,7 @@ impl QueuePoll<'_> {
     pub(super) fn forget(&self, queue_offsets: Vec<i64>) -> Result<(), Error> {
         let queue = self.group_queue();
         let expired = queue_offsets.iter().filter(|&&at| queue.has_left_the_queue(at)).count();
-        self.log_and_apply(vec![PopEvent::Acked { queue_offsets }])?;
+        self.log_and_apply(&[PopEvent::Acked { queue_offsets }])?;
         queue.report_expired(expired);
         Ok(())
     }

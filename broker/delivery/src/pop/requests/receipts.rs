@@ -10,8 +10,8 @@ mod list;
 
 pub use list::acknowledge_list;
 
+use crate::pop::changes::log_and_apply;
 use crate::pop::pop_ledger::{Claim, QueueLedger};
-use crate::pop::popping::log_and_apply;
 use crate::pop::requests::invisible_ms;
 use crate::pop::requests::lite::home_of;
 use crate::pop::{PopShard, Pops};
@@ -293,7 +293,7 @@ impl<'a> ReceiptQueue<'a> {
 
     /// Acknowledges messages. Returns the offsets whose receipts were rejected.
     async fn done(&self, queue_offsets: &[i64], popped: Popped) -> Result<Vec<i64>, Error> {
-        let (mut done, mut rejected) = (Vec::new(), Vec::new());
+        let (mut done, mut rejected) = (Vec::with_capacity(queue_offsets.len()), Vec::new());
         for &queue_offset in queue_offsets {
             match self.verified_claim(queue_offset, popped).await? {
                 Claim::InFlight => done.push(queue_offset),
@@ -321,7 +321,7 @@ impl<'a> ReceiptQueue<'a> {
 
     fn log_and_apply(&self, event: PopEvent) -> Result<(), Error> {
         let queue = (self.topic, self.consumer_group, self.queue_id);
-        log_and_apply(&self.shard, queue, vec![event])
+        log_and_apply(&self.shard, queue, &[event])
     }
 
     /// Waits until all pop records appended so far are committed and replicated, with the same guarantees as a message.
@@ -341,7 +341,7 @@ impl<'a> ReceiptQueue<'a> {
             return Ok(claim);
         }
         let stored = self.shard.engine.store_time_of(self.slot, QueueOffset(queue_offset));
-        match stored.await {
+        match Box::pin(stored).await {
             Ok(stored_ms) if stored_ms > Some(popped.at_ms) => Ok(Claim::Done),
             // The message was lost with its delivery, and its offset was skipped.
             Ok(None) if claim == Claim::PossiblyLost => Ok(Claim::Done),

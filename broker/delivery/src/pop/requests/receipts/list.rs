@@ -9,6 +9,7 @@ use metadata::error::Error;
 use protocol::body::ack_receipts::{FailedAck, RECEIPTS_MAX, read_line};
 use protocol::body::to_standard_json;
 use protocol::header::pop::AckReceiptsRequest;
+use protocol::message::receipt::PopTopic;
 use protocol::model::{QueueId, check_group, check_topic};
 use runtime::sync::join_all;
 use shard::context::PerCore;
@@ -22,8 +23,8 @@ use std::rc::Rc;
 struct Receipt {
     queue_id: i32,
     popped: Popped,
-    /// The topic that stores the message.
-    topic: String,
+    /// The topic that stores the message, unless it is the one of the request.
+    topic: Option<String>,
     queue_offset: i64,
     line: usize,
 }
@@ -31,7 +32,7 @@ struct Receipt {
 /// ACK_RECEIPTS: acknowledges messages in queues on any core, and lists those that failed.
 pub async fn acknowledge_list(pops: Rc<Pops>, call: Call<AckReceiptsRequest>) -> Outcome {
     let (header, body) = (call.parameters, call.request.frame.body());
-    // The names are copied for each line, so their length must be bounded.
+    // The names may be copied for each line, so their length must be bounded.
     check_topic(&header.topic)?;
     check_group(&header.consumer_group)?;
     let body = str::from_utf8(body).map_err(|error| Error::MessageIllegal(format!("invalid receipts: {error}")))?;
@@ -47,8 +48,8 @@ pub async fn acknowledge_list(pops: Rc<Pops>, call: Call<AckReceiptsRequest>) ->
         }
     }
     let calls = by_core.into_iter().map(|(core, receipts)| {
-        let consumer_group = header.consumer_group.clone();
-        pops.call(core, move |pops| acknowledge_here(pops, consumer_group, receipts))
+        let header = header.clone();
+        pops.call(core, move |pops| acknowledge_here(pops, header, receipts))
     });
     for of_core in join_all(calls).await {
         failed.extend(of_core.ok_or_else(Error::stopping)?);
@@ -61,10 +62,13 @@ fn locate(pops: &Pops, header: &AckReceiptsRequest, line: usize, text: &str) -> 
     let (lite_topic, handle) = read_line(text).map_err(|error| Error::MessageIllegal(error.to_string()))?;
     let queue_id = QueueId::from_wire(handle.queue_id)
         .ok_or_else(|| Error::MessageIllegal(format!("queueId[{}] is illegal", handle.queue_id)))?;
-    let topic = handle.topic.name(&header.topic, &header.consumer_group);
+    let topic = handle.topic.name_of(&header.topic, &header.consumer_group);
     let (core, topic) = match take_lmq(&mut lite_topic.map(str::to_owned), &topic)? {
-        Some(lmq) => (home_of(pops, &lmq), lmq),
-        None => (pops.map.core_of(pops.map.home(&topic, queue_id)), topic),
+        Some(lmq) => (home_of(pops, &lmq), Some(lmq)),
+        None => (
+            pops.map.core_of(pops.map.home(&topic, queue_id)),
+            (handle.topic != PopTopic::Normal).then(|| topic.into_owned()),
+        ),
     };
     let receipt = Receipt {
         queue_id: handle.queue_id,
@@ -76,22 +80,27 @@ fn locate(pops: &Pops, header: &AckReceiptsRequest, line: usize, text: &str) -> 
     Ok((core, receipt))
 }
 
-async fn acknowledge_here(pops: Rc<Pops>, consumer_group: String, mut receipts: Vec<Receipt>) -> Vec<FailedAck> {
+async fn acknowledge_here(pops: Rc<Pops>, header: AckReceiptsRequest, mut receipts: Vec<Receipt>) -> Vec<FailedAck> {
     receipts.sort_unstable();
     let is_same_pop = |one: &Receipt, other: &Receipt| {
         (one.queue_id, one.popped, &one.topic) == (other.queue_id, other.popped, &other.topic)
     };
     let all = receipts.chunk_by(is_same_pop).map(async |receipts| {
-        let failed = acknowledge_pop(&pops, &consumer_group, receipts).await;
+        let failed = acknowledge_pop(&pops, &header, receipts).await;
         failed.unwrap_or_else(|error| receipts.iter().map(|receipt| failure(receipt.line, &error)).collect())
     });
     join_all(all).await.into_iter().flatten().collect()
 }
 
 /// Acknowledges sorted receipts of one pop and queue with one record.
-async fn acknowledge_pop(pops: &Rc<Pops>, consumer_group: &str, receipts: &[Receipt]) -> Result<Vec<FailedAck>, Error> {
+async fn acknowledge_pop(
+    pops: &Rc<Pops>,
+    header: &AckReceiptsRequest,
+    receipts: &[Receipt],
+) -> Result<Vec<FailedAck>, Error> {
     let first = receipts.first().expect("a chunk is not empty");
-    let target = ReceiptQueue::find(pops, &first.topic, consumer_group, first.queue_id)?;
+    let topic = first.topic.as_ref().unwrap_or(&header.topic);
+    let target = ReceiptQueue::find(pops, topic, &header.consumer_group, first.queue_id)?;
     let mut queue_offsets: Vec<i64> = receipts.iter().map(|receipt| receipt.queue_offset).collect();
     queue_offsets.dedup();
     let rejected = target.done(&queue_offsets, first.popped).await?;
