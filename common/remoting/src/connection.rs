@@ -474,9 +474,7 @@ impl Connection {
         if !write(output.tail()) {
             return;
         }
-        for part in parts {
-            output.push(part);
-        }
+        output.extend(parts);
         let queued = output.size();
         drop(output);
         if self.draining.get() || queued > writing::UNCOUNTED_MAX {

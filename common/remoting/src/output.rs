@@ -63,9 +63,25 @@ impl Output {
         &mut self.tail
     }
 
-    /// Appends `part` to the queue.
-    pub(crate) fn push(&mut self, part: Bytes) {
+    /// Appends `parts` to the queue.
+    #[inline]
+    pub(crate) fn extend(&mut self, parts: &mut dyn Iterator<Item = Bytes>) {
+        let Some(mut part) = parts.next() else { return };
+        for next in parts {
+            // The records of a backlog are scattered in memory, so each copy would otherwise begin with a stall.
+            if next.len() <= COPY_MAX {
+                runtime::cpu_cache::prefetch(&next);
+            }
+            self.push(std::mem::replace(&mut part, next));
+        }
+        self.push(part);
+    }
+
+    fn push(&mut self, part: Bytes) {
         if part.len() <= COPY_MAX {
+            if self.tail.len() >= TAIL_KEPT_MAX / 2 && self.tail.capacity() - self.tail.len() < part.len() {
+                self.replace_tail();
+            }
             self.tail.extend_from_slice(&part);
             return;
         }
@@ -74,6 +90,13 @@ impl Output {
             self.push_part(sealed);
         }
         self.push_part(part);
+    }
+
+    /// Queues the full tail as a part. Growing it would copy its contents again.
+    fn replace_tail(&mut self) {
+        self.detached += usize::from(self.detached == self.parts.len());
+        let full = std::mem::replace(&mut self.tail, BytesMut::with_capacity(TAIL_KEPT_MAX));
+        self.push_part(full.freeze());
     }
 
     fn push_part(&mut self, part: Bytes) {
@@ -187,6 +210,18 @@ mod tests {
             output.advance(written);
         }
         assert_eq!((bytes_of(&output), output.held()), (vec![7; 7000], 9000));
+    }
+
+    #[test]
+    fn many_small_parts_are_copied_once_and_keep_their_order() {
+        let parts: Vec<Bytes> = (0..=255).map(|byte| vec![byte; 1500].into()).collect();
+        let mut output = Output::default();
+        output.extend(&mut parts.iter().cloned());
+        let addresses = |output: &Output| Vec::from_iter(output.parts.iter().map(|part| part.as_ptr()));
+        let before = addresses(&output);
+        output.detach();
+        assert!(before.len() > 4 && addresses(&output) == before);
+        assert_eq!(bytes_of(&output), parts.concat());
     }
 
     #[test]

@@ -12,6 +12,7 @@ pub mod clock;
 pub mod collections;
 mod control_groups;
 pub mod core;
+pub mod cpu_cache;
 pub mod crash_memory;
 pub mod descriptors;
 mod direct_file;
