@@ -268,10 +268,15 @@ fn observe_queues(world: &World, seen: &mut Vec<String>) {
         .chain([("Static", 0)])
     {
         let min = world.pull("reader", topic, queue_id, 0);
-        let min = field(&min, "minOffset").parse().unwrap_or(0);
-        let pulled = world.pull("reader", topic, queue_id, min);
-        let max = field(&pulled, "maxOffset");
-        seen.push(format!("{topic}/{queue_id} {min}..{max} {}", messages(&pulled)));
+        let mut next = Some(field(&min, "minOffset").parse().unwrap_or(0));
+        // A pull ends at an offset gap, which a kill leaves in the simulator.
+        while let Some(from) = next {
+            let pulled = world.pull("reader", topic, queue_id, from);
+            let max = field(&pulled, "maxOffset");
+            seen.push(format!("{topic}/{queue_id} {from}..{max} {}", messages(&pulled)));
+            let after = Some(field(&pulled, "nextBeginOffset")).filter(|after| *after != max);
+            next = after.and_then(|after| after.parse().ok()).filter(|after| *after > from);
+        }
     }
 }
 
