@@ -17,9 +17,10 @@ impl RocketMq {
     /// The opaque of a request is its slot. A slot pops again when all its acknowledgements have succeeded, and ends
     /// with an empty pop. A message counts when it is acknowledged.
     pub(super) fn pop(&self, connection: &mut Connection, count: Counter) -> io::Result<ControlFlow<()>> {
-        let (mut acks_in_flight, mut unfinished) = ([0; POPS_IN_FLIGHT], POPS_IN_FLIGHT);
+        // Apache delivers a message twice if two pops initialize a group's offset at once, so the first pop is alone.
+        let (mut acks_in_flight, mut unfinished, mut later_slots) = ([0; POPS_IN_FLIGHT], 1, 1..POPS_IN_FLIGHT);
         let mut requests = Vec::new();
-        (0..unfinished).try_for_each(|slot| self.append_pop(&mut requests, slot))?;
+        self.append_pop(&mut requests, 0)?;
         while unfinished > 0 {
             let Some(frame) = connection.take_frame()? else {
                 connection.output.append(&mut requests);
@@ -30,7 +31,11 @@ impl RocketMq {
             let slot = usize::try_from(frame.number(&OPAQUE)?).unwrap_or(usize::MAX);
             let acks = acks_in_flight.get_mut(slot).ok_or_else(|| frame.unexpected())?;
             match (*acks, frame.number(&CODE)?) {
-                (0, SUCCESS) => *acks = self.append_acks(&mut requests, slot, &frame)?,
+                (0, SUCCESS) => {
+                    *acks = self.append_acks(&mut requests, slot, &frame)?;
+                    unfinished += later_slots.len();
+                    later_slots.try_for_each(|slot| self.append_pop(&mut requests, slot))?;
+                }
                 (0, PULL_NOT_FOUND | POLLING_TIMEOUT) => unfinished -= 1,
                 (_, SUCCESS) => {
                     *acks -= 1;
