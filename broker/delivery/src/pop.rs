@@ -133,6 +133,26 @@ impl Pops {
         requests::end_held_pops(self)
     }
 
+    /// Wakes the held pops of a topic on all cores, so that they also wait for the queues that were added to it.
+    pub fn poll_again(&self, topic: String) {
+        // A pop of any queue waits for each of them.
+        let home = self.map.home(&topic, QueueId::ZERO);
+        self.run_on(self.map.core_of(home), move |pops| {
+            if let Some(slot) = pops
+                .pop_shard(home)
+                .and_then(|shard| shard.engine.find_queue(&topic, 0))
+            {
+                requests::wake_held_pops(
+                    pops,
+                    QueueKey {
+                        shard: home,
+                        slot: slot.index(),
+                    },
+                );
+            }
+        });
+    }
+
     fn pop_shard(&self, shard: ShardId) -> Option<&Rc<PopShard>> {
         self.shards.get(shard.index())?.get()
     }

@@ -14,13 +14,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// Commits initial consumer offsets for the queues that a topic update adds. Runs before the update, so that no message
-/// can be sent to those queues first.
+/// can be sent to those queues first. Returns whether the update adds any.
 ///
 /// # Errors
 /// A commitlog rejects the offsets.
-pub async fn prepare(store: &MessageStore, wanted: &TopicConfig) -> Result<(), Error> {
+pub async fn prepare(store: &MessageStore, wanted: &TopicConfig) -> Result<bool, Error> {
     let Some(queues) = added(store, wanted) else {
-        return Ok(());
+        return Ok(false);
     };
     let topic: Arc<str> = wanted.topic_name.as_str().into();
     let groups = Arc::new(store.groups_with_offsets(&topic).await);
@@ -33,7 +33,8 @@ pub async fn prepare(store: &MessageStore, wanted: &TopicConfig) -> Result<(), E
             Ok(())
         }
     });
-    committed.await.into_iter().collect()
+    committed.await.into_iter().collect::<Result<(), Error>>()?;
+    Ok(true)
 }
 
 /// Commits initial consumer offsets for topics that are about to be created, whose groups consume them on other brokers.

@@ -32,11 +32,14 @@ pub(crate) async fn update(core: Rc<Core>, control: Rc<Control>, call: Call<Crea
     let header = call.parameters;
     let attributes = metadata::attributes::parse_edits(header.attributes.as_deref().unwrap_or_default())?;
     let wanted = wanted(&header, attributes)?;
-    added_queues::prepare(&core, &wanted).await?;
+    let grows = added_queues::prepare(&core, &wanted).await?;
     control.check_writable()?;
     let change = control.topics.borrow_mut().update(wanted, runtime::wall_clock_ms())?;
     if let Some(change) = change {
         control.record_and_register(&Meta::Topic(change)).await?;
+    }
+    if grows {
+        core.delivery.pops.poll_again(header.topic);
     }
     Ok(Response::success())
 }
@@ -80,12 +83,14 @@ pub(crate) async fn update_all(
         by_name.insert(wanted.topic_name.clone(), wanted);
     }
     control.topics.borrow().check_limits(&validated)?;
-    let (mut remaining, mut last) = (by_name.into_values(), None);
+    let (mut remaining, mut last, mut grown) = (by_name.into_values(), None, Vec::new());
     while remaining.len() > 0 {
         slice.step().await;
         let step: Vec<TopicConfig> = remaining.by_ref().take(ENTRIES_PER_STEP).collect();
         for wanted in &step {
-            added_queues::prepare(&core, wanted).await?;
+            if added_queues::prepare(&core, wanted).await? {
+                grown.push(wanted.topic_name.clone());
+            }
         }
         // No yield between a change and its record, so that the log has the same order as the table.
         control.check_writable()?;
@@ -102,6 +107,9 @@ pub(crate) async fn update_all(
     if let Some(batch) = last {
         control.await_recorded(batch).await?;
         control.pending_registration.wait_until_registered().await;
+    }
+    for topic in grown {
+        core.delivery.pops.poll_again(topic);
     }
     Ok(Response::success())
 }

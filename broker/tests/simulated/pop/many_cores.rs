@@ -160,7 +160,12 @@ fn a_pop_that_is_held_on_drained_queues_is_woken_also_after_the_topic_changed() 
         acknowledge(&world, &pop_one(&world, &[]));
         wakes(queue_id);
     }
+    let response = world.start_request(RequestCode::POP_MESSAGE, &held);
+    world.simulation.run_for(Duration::from_millis(100));
     create_topic(&world, "T", 2 * QUEUES.unsigned_abs(), "");
+    world.send("T", QUEUES, b"in a queue that is newer than the pop");
+    world.simulation.run_for(Duration::from_millis(100));
+    assert_eq!(response.take().expect("the pop is woken").code(), ResponseCode::SUCCESS);
     (QUEUES..2 * QUEUES).for_each(wakes);
     delete_topic(&world, "T");
     create_topic(&world, "T", QUEUES.unsigned_abs(), "");
