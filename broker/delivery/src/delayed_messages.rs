@@ -255,19 +255,24 @@ impl DelayedMessages {
         outcome.map(|()| Some(Duration::ZERO))
     }
 
-    /// Sets a level's progress. If the log rejects the progress record, the level's task retries it. A crash before the
-    /// retry succeeds causes redelivery.
-    fn save(&self, level: i32, next: i64) -> Result<(), Error> {
-        let progress = DelayProgress {
-            delay_level: level,
-            queue_offset: next,
-        };
+    /// The progress that moves a level to queue offset `next`.
+    fn progress_to(&self, level: i32, next: i64) -> DelayProgress {
         let queue = self
             .shard
             .engine
             .find_queue(topics::SCHEDULE_TOPIC, queue_of(level).get());
         let end = queue.map_or(0, |queue| self.shard.engine.committed_bounds(queue).1.0);
         assert!(next <= end, "delay level {level} moves to {next}, beyond its end {end}");
+        DelayProgress {
+            delay_level: level,
+            queue_offset: next,
+        }
+    }
+
+    /// Sets a level's progress. If the log rejects the progress record, the level's task retries it. A crash before the
+    /// retry succeeds causes redelivery.
+    fn save(&self, level: i32, next: i64) -> Result<(), Error> {
+        let progress = self.progress_to(level, next);
         self.apply_progress(&[progress]);
         let appended = self.shard.append_relocated(&[], &[Meta::DelayProgress(vec![progress])]);
         self.unsaved.borrow_mut().insert(level);
@@ -336,10 +341,7 @@ impl DelayedMessages {
             message
         };
         let messages: Vec<OwnedMessage> = pending.into_iter().map(to_timer).collect();
-        let progress = DelayProgress {
-            delay_level: level.number,
-            queue_offset: next,
-        };
+        let progress = self.progress_to(level.number, next);
         let batch = self
             .shard
             .append_relocated(&messages, &[Meta::DelayProgress(vec![progress])])?;

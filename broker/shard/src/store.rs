@@ -157,11 +157,8 @@ impl MessageStore {
         let (mut stored, mut last_batch) = (0, None);
         let appended = async {
             while stored < messages.len() {
-                shard.pace_delivery().await?;
-                shard.check_slaves(true)?;
-                let count = shard.batch_room().count(&messages[stored..]);
-                last_batch = Some(shard.append_together(&messages[stored..stored + count], &[])?);
-                stored += count;
+                let (count, batch) = shard.deliver_leading(&messages[stored..], |_count| None).await?;
+                (stored, last_batch) = (stored + count, Some(batch));
             }
             Ok(())
         };

@@ -4,7 +4,7 @@ use super::{DELIVERED_AT_ONCE, DelayedMessages, Level, with_real_topic};
 use crate::lmq;
 use engine::Entry;
 use metadata::error::Error;
-use metadata::meta::{DelayProgress, Meta};
+use metadata::meta::Meta;
 use protocol::model::names::LMQ_PREFIX;
 use shard::message::OwnedMessage;
 use std::collections::BTreeSet;
@@ -95,20 +95,18 @@ impl DelayedMessages {
     /// Advances a level to queue offset `end`, and appends the local messages before it along with the progress.
     async fn advance_with(&self, level: i32, local: &Due, end: i64) -> Result<(), Error> {
         let count = local.sources.partition_point(|source| source.0 < end);
+        let progress_after =
+            |stored: usize| self.progress_to(level, local.sources[..count].get(stored).map_or(end, |source| source.0));
         let mut stored = 0;
         while stored < count {
-            self.shard.pace_delivery().await?;
-            self.shard.check_slaves(true)?;
-            let after = stored + self.shard.batch_room().count(&local.messages[stored..count]);
-            let progress = DelayProgress {
-                delay_level: level,
-                queue_offset: local.sources[..count].get(after).map_or(end, |source| source.0),
-            };
-            self.shard
-                .append_together(&local.messages[stored..after], &[Meta::DelayProgress(vec![progress])])?;
-            self.apply_progress(&[progress]);
+            let record = move |more| Some(Meta::DelayProgress(vec![progress_after(stored + more)]));
+            stored += self
+                .shard
+                .deliver_leading(&local.messages[stored..count], record)
+                .await?
+                .0;
+            self.apply_progress(&[progress_after(stored)]);
             runtime::mark!("delayed messages stored with their progress");
-            stored = after;
         }
         if self.next_offset(level) < end {
             self.save(level, end)?;

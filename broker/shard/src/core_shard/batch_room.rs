@@ -3,7 +3,9 @@
 
 use crate::core_shard::CoreShard;
 use crate::message::OwnedMessage;
+use engine::BatchId;
 use metadata::error::Error;
+use metadata::meta::Meta;
 use protocol::model::names::LMQ_PREFIX;
 
 /// Maximum bytes that a background task adds to one group commit before starting another, so that it does not delay
@@ -28,12 +30,6 @@ impl BatchRoom {
         let fits = std::mem::take(&mut self.is_empty) || size <= self.left;
         self.left = if fits { self.left.saturating_sub(size) } else { 0 };
         fits
-    }
-
-    /// How many of the leading messages fit.
-    #[must_use]
-    pub fn count(mut self, messages: &[OwnedMessage]) -> usize {
-        messages.iter().take_while(|message| self.take(message.size())).count()
     }
 }
 
@@ -63,6 +59,26 @@ impl CoreShard {
             self.await_commit(self.delivery_batch.get()).await?;
         }
         Ok(())
+    }
+
+    /// Appends the leading messages that fit into one group commit, with the record that `progress` creates for their
+    /// count. Returns that count.
+    ///
+    /// # Errors
+    /// Too few slaves are in sync, or the log rejects the records.
+    pub async fn deliver_leading(
+        &self,
+        messages: &[OwnedMessage],
+        progress: impl FnOnce(usize) -> Option<Meta>,
+    ) -> Result<(usize, BatchId), Error> {
+        self.pace_delivery().await?;
+        self.check_slaves(true)?;
+        let mut room = self.batch_room();
+        let count = messages.iter().take_while(|message| room.take(message.size())).count();
+        Ok((
+            count,
+            self.append_together(&messages[..count], progress(count).as_slice())?,
+        ))
     }
 
     /// Removes and returns the messages that must be appended separately: messages for other shards, and the LMQ copies
