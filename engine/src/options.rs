@@ -136,7 +136,7 @@ pub struct StoreOptions {
     pub retention: Retention,
     /// Bytes of the newest records that each shard keeps in memory for readers.
     pub tail_cache_bytes: usize,
-    /// With direct I/O, lets the tail cache grow into free memory.
+    /// Lets the tail cache grow into free memory, with direct I/O or while a consumer lags.
     pub tail_cache_grows: bool,
     /// The size in bytes of each shard's read cache for older log data.
     pub cold_cache_bytes: usize,

@@ -340,6 +340,10 @@ impl Timing {
     #[must_use]
     pub fn of(stored: &str) -> Timing {
         let mut timing = Timing::default();
+        // Every timing property has one of these in its name, and a search is faster than a visit to each entry.
+        if !stored.contains(names::DELAY) && !stored.contains("TIMER_") {
+            return timing;
+        }
         for (name, value) in properties::iter(stored) {
             // The values were validated when the message was sent.
             let _read = timing.take(name, value);

@@ -9,6 +9,8 @@ use auth::{Peer, Principal};
 use metadata::error::Error;
 use protocol::access::Access;
 use protocol::frame::Frame;
+use protocol::header::Header;
+use protocol::header::pop::LiteNotificationRequest;
 use protocol::model::{PhysicalOffset, QueueId, ShardId, java_hash, names};
 use protocol::request_code::RequestCode;
 use remoting::{CloseReason, Connection, ConnectionId, Handler};
@@ -185,7 +187,7 @@ fn any_queue_home(core: &Core, request: &Request) -> Option<ShardId> {
     let text = |name| Some(request.frame.ext().get(name)?.into_cow());
     let topic = text("topic")?;
     let is_lite = request.code() == RequestCode::NOTIFICATION
-        && text("isLiteConsumer").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        && LiteNotificationRequest::decode(request.frame.ext()).is_ok_and(|header| header.is_lite_consumer);
     let queue_id = match QueueId::from_wire(request.frame.ext().number("queueId")?) {
         // Lite subscriptions are on the core of the first queue, and an LMQ has no other.
         _ if is_lite || topic.starts_with(names::LMQ_PREFIX) => QueueId::ZERO,

@@ -52,8 +52,10 @@ pub(super) fn apply_appended(shard: &PopShard, change: PopChangeView<'_>, batch:
         shard.versions.raise(slot.index());
     }
     let mut ledger = shard.pop_ledger.borrow_mut();
-    // Deadlines set from here on follow the current clock, and must not be moved for an earlier step.
-    ledger.observe_clock(runtime::wall_clock_ms(), Instant::now());
+    if !only_acknowledges {
+        // Deadlines set from here on follow the current clock, and must not be moved for an earlier step.
+        ledger.observe_clock(runtime::wall_clock_ms(), Instant::now());
+    }
     let first_unacked = ledger.apply(change);
     drop(ledger);
     // A relocation moves no progress, and must not undo a commit by a pull consumer.

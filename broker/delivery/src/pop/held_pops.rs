@@ -115,6 +115,12 @@ impl<P> Default for Waiting<P> {
     }
 }
 
+impl<P> Waiting<P> {
+    fn is_unused(&self) -> bool {
+        self.polling == 0 && self.pops.is_empty()
+    }
+}
+
 /// Limits on the number of held pops.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
@@ -146,8 +152,10 @@ impl<P> HeldPops<P> {
     pub(super) fn end_poll(&mut self, key: &PopKey) {
         if let Some(waiting) = self.waiting.get_mut(key) {
             waiting.polling = waiting.polling.saturating_sub(1);
+            if waiting.is_unused() {
+                self.forget(key);
+            }
         }
-        self.forget_if_unused(key);
     }
 
     /// Ends a poll that found nothing, and holds the pop.
@@ -220,7 +228,9 @@ impl<P> HeldPops<P> {
         };
         self.count -= 1;
         self.timers.remove(&timer);
-        self.forget_if_unused(key);
+        if waiting.is_unused() {
+            self.forget(key);
+        }
         WakeResult::Poll(pop)
     }
 
@@ -252,14 +262,14 @@ impl<P> HeldPops<P> {
         let index = waiting.pops.iter().position(|(held, _)| *held == timer)?;
         let (_, pop) = waiting.pops.remove(index)?;
         self.count -= 1;
-        self.forget_if_unused(key);
+        if waiting.is_unused() {
+            self.forget(key);
+        }
         Some(pop)
     }
 
-    fn forget_if_unused(&mut self, key: &PopKey) {
-        let unused = |waiting: &Waiting<P>| waiting.polling == 0 && waiting.pops.is_empty();
-        if self.waiting.get(key).is_some_and(unused)
-            && let Some(waiting) = self.waiting.remove(key)
+    fn forget(&mut self, key: &PopKey) {
+        if let Some(waiting) = self.waiting.remove(key)
             && let Some(timer) = waiting.message_due
         {
             self.timers.remove(&timer);

@@ -110,7 +110,7 @@ fn accept_pop(pops: &Rc<Pops>, request: Request) -> Result<Pop, Error> {
         )));
     }
     let invisible_ms = invisible_ms(header.invisible_time)?;
-    let topic = readable(pops, &header.topic, &header.consumer_group, header.queue_id)?;
+    let (topic, consumer_group) = readable(pops, &header.topic, &header.consumer_group, header.queue_id)?;
     let expression = header.expression.as_deref().filter(|expression| !expression.is_empty());
     let kind = expression.and(header.expression_type.as_deref()).unwrap_or_default();
     let filter = match expression {
@@ -137,7 +137,7 @@ fn accept_pop(pops: &Rc<Pops>, request: Request) -> Result<Pop, Error> {
         attempt: attempt.map(Arc::from),
         from_newest: header.init_mode == FROM_NEWEST,
         filter,
-        ..default_poll(pops, permit, &header.consumer_group)
+        ..default_poll(pops, permit, consumer_group)
     };
     Ok(new_pop(
         request,
@@ -151,12 +151,12 @@ fn accept_pop(pops: &Rc<Pops>, request: Request) -> Result<Pop, Error> {
 fn accept_notification(pops: &Rc<Pops>, request: Request) -> Result<Pop, Error> {
     let header: NotificationRequest = admission::decode(pops, &request)?;
     let permit = permit(pops, &request, &header.topic)?;
-    let topic = readable(pops, &header.topic, &header.consumer_group, header.queue_id)?;
+    let (topic, consumer_group) = readable(pops, &header.topic, &header.consumer_group, header.queue_id)?;
     let attempt = header.order.then(|| header.attempt_id.as_deref().unwrap_or_default());
     let poll = PollRequest {
         attempt: attempt.map(Arc::from),
         filter: notification_filter(pops, &request)?,
-        ..default_poll(pops, permit, &header.consumer_group)
+        ..default_poll(pops, permit, consumer_group)
     };
     let lite = LiteNotificationRequest::decode(request.frame.ext())?;
     let pop = new_pop(request, topic, poll, (header.queue_id, header.poll_time), true);
@@ -186,12 +186,12 @@ fn permit(pops: &Pops, request: &Request, topic: &str) -> Result<Permit<Arc<str>
 }
 
 /// Creates a default poll request, which peeks at one message of a topic.
-fn default_poll(pops: &Pops, topic: Permit<Arc<str>>, consumer_group: &str) -> PollRequest {
+fn default_poll(pops: &Pops, topic: Permit<Arc<str>>, consumer_group: Arc<str>) -> PollRequest {
     let config = &pops.settings().config;
     let in_flight_max = usize::try_from(config.pop_inflight_message_threshold).unwrap_or(usize::MAX);
     PollRequest {
         topic,
-        consumer_group: consumer_group.into(),
+        consumer_group,
         queues: PopQueues::new(),
         messages_max: 1,
         bytes_max: BYTES_MAX,
@@ -243,8 +243,14 @@ fn invisible_ms(time_ms: i64) -> Result<u32, Error> {
         .map_err(|_| Error::InvalidParameter(format!("invisibleTime {time_ms} must be 0 to {} ms", u32::MAX)))
 }
 
-/// The topic, if this group may read it. The checks run in the same order as in Apache RocketMQ.
-fn readable(pops: &Rc<Pops>, topic: &str, consumer_group: &str, queue_id: i32) -> Result<Arc<Topic>, Error> {
+/// The topic and the shared name of the group, if the group may read the topic.
+/// The checks run in the same order as in Apache RocketMQ.
+fn readable(
+    pops: &Rc<Pops>,
+    topic: &str,
+    consumer_group: &str,
+    queue_id: i32,
+) -> Result<(Arc<Topic>, Arc<str>), Error> {
     let settings = pops.settings();
     if !settings.readable() {
         let ip = settings.store_host.ip();
@@ -276,7 +282,7 @@ fn readable(pops: &Rc<Pops>, topic: &str, consumer_group: &str, queue_id: i32) -
             "the consumer group[{consumer_group}] is forbidden for topic[{topic}]"
         )));
     }
-    Ok(found)
+    Ok((found, Arc::clone(&group.name)))
 }
 
 /// Ensures that the pop's consumer group exists. A new request may auto-create the group. A resumed request must not
@@ -294,7 +300,7 @@ async fn revalidate(pops: &Rc<Pops>, pop: &mut Pop) -> Result<(), Error> {
     if !pops.is_group(&group).await {
         return Err(Error::SubscriptionGroupNotExist(group.to_string()));
     }
-    pop.topic = readable(pops, &pop.poll.topic, &group, pop.key.queue_id)?;
+    pop.topic = readable(pops, &pop.poll.topic, &group, pop.key.queue_id)?.0;
     Ok(())
 }
 
@@ -602,11 +608,11 @@ fn base_header(poll: &PollRequest, rest_num: i64) -> PopMessageResponse {
 pub async fn peek(pops: Rc<Pops>, call: Call<PeekMessageRequest>) -> Outcome {
     let header = call.parameters;
     let permit = permit(&pops, &call.request, &header.topic)?;
-    let topic = readable(&pops, &header.topic, &header.consumer_group, header.queue_id)?;
+    let (topic, consumer_group) = readable(&pops, &header.topic, &header.consumer_group, header.queue_id)?;
     let messages_max = usize::try_from(header.max_msg_nums.clamp(1, MESSAGES_MAX)).unwrap_or(1);
     let poll = PollRequest {
         messages_max,
-        ..default_poll(&pops, permit, &header.consumer_group)
+        ..default_poll(&pops, permit, consumer_group)
     };
     let mut pop = new_pop(call.request, topic, poll, (header.queue_id, 0), false);
     let found = poll_queues(&pops, &mut pop).await?;
@@ -626,10 +632,10 @@ pub async fn peek(pops: Rc<Pops>, call: Call<PeekMessageRequest>) -> Outcome {
 /// POLLING_INFO: returns the number of held pops.
 pub async fn polling_info(pops: Rc<Pops>, call: Call<PollingInfoRequest>) -> Outcome {
     let header = call.parameters;
-    let topic = readable(&pops, &header.topic, &header.consumer_group, header.queue_id)?;
+    let (topic, consumer_group) = readable(&pops, &header.topic, &header.consumer_group, header.queue_id)?;
     let key = PopKey {
         topic: Arc::clone(&topic.name),
-        consumer_group: header.consumer_group.into(),
+        consumer_group,
         queue_id: header.queue_id.max(-1),
         is_notification: false,
         lite_client: None,

@@ -66,7 +66,7 @@ fn accept(pops: &Rc<Pops>, request: Request) -> Result<Pop, Error> {
         return Err(Error::InvalidParameter("attemptId is longer than 255 bytes".to_owned()));
     }
     let invisible_ms = invisible_ms(header.invisible_time)?;
-    let parent = readable(pops, &header.topic, &header.consumer_group, -1)?;
+    let (parent, consumer_group) = readable(pops, &header.topic, &header.consumer_group, -1)?;
     let group = lite_group(pops, &header.consumer_group, &header.topic)?;
     let poll = PollRequest {
         messages_max: usize::try_from(header.max_msg_num).unwrap_or(1),
@@ -74,7 +74,7 @@ fn accept(pops: &Rc<Pops>, request: Request) -> Result<Pop, Error> {
         reader: Some(crate::pop::activity::reader_of(pops, &request)),
         attempt: Some(attempt.as_str().into()),
         from_newest: true,
-        ..default_poll(pops, permit, &header.consumer_group)
+        ..default_poll(pops, permit, consumer_group)
     };
     let client_id: Arc<str> = header.client_id.into();
     let key = (Arc::clone(&parent.name), Arc::clone(&client_id));
@@ -186,7 +186,7 @@ pub(super) async fn poll_ready(pops: &Rc<Pops>, pop: &Pop) -> Result<PollResult,
     let (mut delivered, mut ready_again, mut slice) = (Vec::new(), Vec::new(), TimeSlice::start());
     // An LMQ that this poll defers must not become ready within it, or the loop would never end.
     let began = Instant::now();
-    while found.count < pop.poll.messages_max && found.size < pop.poll.bytes_max {
+    while !found.is_full(&pop.poll) {
         slice.step().await;
         let next = pops.lite_topics.borrow_mut().next(subscriber, began);
         let Some(lmq) = next else { break };
