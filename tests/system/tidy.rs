@@ -305,14 +305,14 @@ fn a_definition_does_not_match_a_longer_name() {
 }
 
 #[test]
-fn the_troubleshooting_page_quotes_messages_that_exist() {
+fn the_log_message_page_quotes_messages_that_exist() {
     let is_production = |path: &String| !path.contains("tests") && !path.starts_with("tools/xtask");
     let mut sources = source_files(&workspace(), &["rs"]);
     sources.retain(|path| is_production(&short(path)));
     let code: String = sources.iter().map(|path| read(path)).collect();
     // Joins string literals that continue on the next line.
     let code: String = code.split("\\\n").map(str::trim_start).collect();
-    let page = read(&workspace().join("docs/operating/troubleshooting.md"));
+    let page = read(&workspace().join("docs/reference/log-messages.md"));
     let first_cells = page
         .lines()
         .filter_map(|line| line.strip_prefix("| `")?.split(" | ").next());

@@ -442,7 +442,7 @@ pub fn reference() -> String {
         let held = if row.held { "yes" } else { "" };
         let access = match row.action() {
             Some(action) if row.is_authorized_by_record() => format!("{} on the topic of the message", action.name()),
-            _ if send::is_reply(row.code) => "see [Security](../operating/security.md#indirect-access)".to_owned(),
+            _ if send::is_reply(row.code) => "see [Access control](access-control.md#indirect-access)".to_owned(),
             _ => match row.alternative {
                 Some(alternative) => format!("{}; or {}", row.access, alternative.text),
                 None => row.access.to_string(),

@@ -65,7 +65,7 @@ fn request(code: i32, (topic, group): (&str, &str), signer: &Credentials) -> Fra
     write(&signer.fields(write(&[]).ext(), b""))
 }
 
-/// Intended differences, documented in docs/operating/security.md.
+/// Intended differences, documented in docs/reference/access-control.md.
 fn is_intended(code: i32, apache: char, allowed: bool, topic: &str) -> bool {
     // Apache checks no permission.
     let unchecked = apache == 'n' && !allowed;

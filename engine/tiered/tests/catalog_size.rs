@@ -1,4 +1,4 @@
-//! Counts the bytes that a large catalog takes in memory, in a checkpoint and in manifests, for `docs/operating/sizing.md`.
+//! Counts the bytes that a large catalog takes in memory, in a checkpoint and in manifests, for `docs/internals/costs.md`.
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 #![expect(clippy::print_stdout, reason = "the tests report their measurements")]
 

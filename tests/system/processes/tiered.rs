@@ -134,7 +134,7 @@ fn history_outgrows_the_disk_on_s3() {
     outgrow_the_disk(&Bucket::seaweedfs(), disk_size, 10 * disk_size, &lines);
 }
 
-/// Follows docs/operating/backup.md.
+/// Follows docs/operating/disaster-recovery.md.
 fn restore_both_replicas(bucket: &Bucket, disk_size: usize, messages: u64, lines: &str) {
     let mut group = Group::start(bucket, disk_size, lines);
     let options = Options {

@@ -30,7 +30,7 @@ fn limit(about: &str, statistics: &Statistics, key: &str) -> Option<Finding> {
         return None;
     }
     let fix = statistics.get(&format!("limitFix.{name}"));
-    let fix = fix.map_or("see docs/operating/sizing.md", String::as_str);
+    let fix = fix.map_or("see docs/reference/limits.md", String::as_str);
     let finding = if used >= max {
         let cause = format!("it has reached its limit of {name}: {used} of {max}");
         error("limit_reached", about, cause, fix)
