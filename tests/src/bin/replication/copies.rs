@@ -34,11 +34,11 @@ pub(crate) fn plain(round: u32, segments: &[(PathBuf, u64)], to: &Path) {
     std::fs::remove_file(to).expect("the copy exists");
 }
 
-pub(crate) fn open(path: &Path) -> File {
+fn open(path: &Path) -> File {
     File::open(path).unwrap_or_else(|error| panic!("cannot open {}: {error}", path.display()))
 }
 
-pub(crate) fn sendfile(file: &File, size: u64, stream: &TcpStream) {
+fn sendfile(file: &File, size: u64, stream: &TcpStream) {
     let mut offset = 0;
     while offset < size {
         let wanted = usize::try_from(size - offset).map_or(PIECE, |rest| rest.min(PIECE));
@@ -48,7 +48,7 @@ pub(crate) fn sendfile(file: &File, size: u64, stream: &TcpStream) {
 }
 
 /// Runs a sender and a receiver at the two ends of a connection over loopback.
-pub(crate) fn transfer(send: impl FnOnce(&TcpStream) + Send, receive: impl FnOnce(TcpStream) + Send) {
+fn transfer(send: impl FnOnce(&TcpStream) + Send, receive: impl FnOnce(TcpStream) + Send) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = listener.local_addr().expect("the listener has an address");
     std::thread::scope(|scope| {
@@ -58,7 +58,7 @@ pub(crate) fn transfer(send: impl FnOnce(&TcpStream) + Send, receive: impl FnOnc
     });
 }
 
-pub(crate) fn report(round: u32, what: &str, bytes: u64, begin: Instant, cpu_before: f64) {
+fn report(round: u32, what: &str, bytes: u64, begin: Instant, cpu_before: f64) {
     let (took, gigabytes) = (begin.elapsed().as_secs_f64(), bytes as f64 / 1e9);
     println!(
         "round {round} {what}: {:.2} GB/s; CPU s/GB {:.3}",

@@ -1,4 +1,4 @@
-//! Measures the cost of replication: a slave's catch-up compared with a plain copy, different send methods, and the
+//! Measures the cost of replication: a slave's catch-up compared with a plain copy, and the
 //! send latency of SYNC_MASTER compared with Apache's.
 //!
 //! Everything runs on this machine over loopback, in alternating rounds. Each round is printed; no medians are
@@ -7,7 +7,6 @@
 
 mod copies;
 mod lag;
-mod methods;
 mod pair;
 
 use bench::account::Usage;
@@ -22,7 +21,7 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(600);
 #[derive(Debug, Parser)]
 #[command(
     name = "replication",
-    about = "Measures replication: catch-up, send methods, and the cost of SYNC_MASTER",
+    about = "Measures replication: catch-up and the cost of SYNC_MASTER",
     after_help = "Examples:\n  replication --gigabytes 4 --rounds 3\n  \
                   RINGMQ_APACHE_LIB=peer/lib replication --only sync --rate 10000\n\n\
                   Build first: cargo build --release. The log must fit in free memory, because it is read from the page cache."
@@ -109,7 +108,6 @@ fn catch_up(round: u32, bytes: u64) {
     let segments = pair.master_segments();
     drop(pair);
     copies::plain(round, &segments, &dir.path().join("copy"));
-    methods::all(round, &segments);
 }
 
 /// Measures latency at a fixed rate and closed-loop throughput, for ASYNC_MASTER and SYNC_MASTER, and for Apache if its
