@@ -1,10 +1,9 @@
 //! `cargo xtask bench`: measures RingMQ, Apache RocketMQ, Kafka and NATS in alternating rounds, and writes the tables
-//! and charts of docs/benchmarks.md.
+//! of docs/benchmarks.md.
 //!
 //! Every row gets new servers and an empty store, except that related rows share a JVM, which is slow to start and to
 //! warm. Only the tables go to standard output.
 
-mod charts;
 mod cloud_disk;
 mod cluster;
 mod jit;
@@ -66,7 +65,7 @@ pub(crate) struct Options {
     /// Values of `cores` in the rows `cores` and `cores-batch` [default: the powers of two below the number of CPUs, and that number].
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=1024))]
     cores: Vec<u16>,
-    /// Write results.md and the charts to this directory, which must have no results yet [default: a new one in target/bench].
+    /// Write results.md to this directory, which must have no results yet [default: a new one in target/bench].
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
     /// Use the programs in this directory instead of building them.

@@ -103,7 +103,7 @@ enum Task {
         after_help = "Examples:\n  cargo xtask dist                           two builds, with a training run in between\n  cargo xtask dist --only mqbroker --no-archive"
     )]
     Dist(dist::Options),
-    /// Measure RingMQ, Apache RocketMQ, Kafka and NATS, and write Markdown tables and charts. Needs Java, Maven and Go.
+    /// Measure RingMQ, Apache RocketMQ, Kafka and NATS, and write Markdown tables. Needs Java, Maven and Go.
     #[command(
         after_help = "Examples:\n  cargo xtask bench                          all rows, 3 rounds\n  cargo xtask bench --rows mix --rounds 1    the production mix, in about 5 minutes\n  cargo xtask bench --brokers ringmq --rows single,batch"
     )]

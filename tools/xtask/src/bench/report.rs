@@ -1,7 +1,7 @@
-//! The output of a run: a Markdown page and two charts, which are saved after every measurement.
+//! The output of a run: a Markdown page, which is saved after every measurement.
 
 use super::table::{Metric, Results, Table};
-use super::{Broker, Options, charts, cpus};
+use super::{Broker, Options, cpus};
 use crate::run::{self, failed_to};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -60,18 +60,8 @@ impl<'a> Report<'a> {
     }
 
     pub(super) fn save(&self) -> Result<(), String> {
-        let files = [
-            (RESULTS, Some(self.markdown())),
-            ("throughput.svg", charts::throughput(&self.results)),
-            (
-                "latency.svg",
-                charts::latency(&self.results, &self.title(Table::Latency)),
-            ),
-        ];
-        files.into_iter().try_for_each(|(name, text)| {
-            let path = self.directory.join(name);
-            text.map_or(Ok(()), |text| fs::write(&path, text).map_err(failed_to("write", &path)))
-        })
+        let path = self.directory.join(RESULTS);
+        fs::write(&path, self.markdown()).map_err(failed_to("write", &path))
     }
 
     pub(super) fn markdown(&self) -> String {
