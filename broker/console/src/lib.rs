@@ -5,7 +5,7 @@
 //! pages are static files in `page/`, with no build step. All broker and cluster data comes through [`Source`].
 
 mod commands;
-#[doc(hidden)]
+#[cfg(feature = "fuzzing")]
 pub mod decoders;
 mod guard;
 mod page;

@@ -8,6 +8,7 @@
 
 mod arrival;
 mod frame;
+#[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
 mod hpack;
 mod huffman;

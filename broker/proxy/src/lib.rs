@@ -17,7 +17,7 @@ mod client_version;
 mod clients;
 mod cluster;
 pub mod config;
-#[doc(hidden)]
+#[cfg(any(test, feature = "fuzzing"))]
 pub mod decoders;
 mod error;
 mod group_configs;

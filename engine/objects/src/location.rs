@@ -32,6 +32,8 @@ pub(crate) struct Server {
     pub(crate) prefix: String,
     pub(crate) region: String,
     pub(crate) is_virtual_hosted: bool,
+    /// Replaces the lookup of host names, for a server that has no DNS record.
+    pub(crate) fixed_ip: Option<std::net::Ipv4Addr>,
     /// The access key and secret key. With `None`, the environment supplies credentials.
     pub(crate) keys: Option<(String, String)>,
 }
@@ -193,6 +195,7 @@ fn server<'a>(
         bucket: bucket.to_owned(),
         prefix: prefix.to_string(),
         region: region.to_owned(),
+        fixed_ip: None,
         is_virtual_hosted: text("objectStoreVirtualHosted").eq_ignore_ascii_case("true"),
         keys: keys(text)?,
     })

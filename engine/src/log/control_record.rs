@@ -7,8 +7,7 @@
 //!   position is corruption; from there on, it is a torn write.
 //! - The CRC of the previous seal links the seals into a chain. Stale batches that remain after a log was truncated and
 //!   grew again therefore do not continue the log.
-//! - The CRC-32 of the batch takes a second pass over bytes that are still in the CPU cache: 0.06 us per KiB, which is
-//!   cheaper than combining the records' own checksums.
+//! - The CRC-32 of the batch is combined from the records' own checksums, so it needs no second pass over their bytes.
 //!
 //! A metadata record ([`MetadataLayout`]) belongs to the broker (`is_brokers_kind`) or to the engine.
 //!

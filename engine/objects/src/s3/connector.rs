@@ -22,7 +22,9 @@ const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
 
 #[derive(Clone, Debug)]
-pub(super) struct Connector;
+pub(super) struct Connector {
+    pub(super) fixed_ip: Option<IpAddr>,
+}
 
 impl tower_service::Service<Uri> for Connector {
     type Response = TokioIo<TcpStream>;
@@ -34,8 +36,9 @@ impl tower_service::Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
+        let fixed_ip = self.fixed_ip;
         Box::pin(async move {
-            let stream = timeout(CONNECT_TIMEOUT, connect(resolve(&uri).await?)).await??;
+            let stream = timeout(CONNECT_TIMEOUT, connect(resolve(&uri, fixed_ip).await?)).await??;
             stream.set_nodelay(true)?;
             let _sandboxes_may_lack_it = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
             Ok(TokioIo::new(stream))
@@ -43,13 +46,11 @@ impl tower_service::Service<Uri> for Connector {
     }
 }
 
-async fn resolve(uri: &Uri) -> io::Result<Vec<SocketAddr>> {
+async fn resolve(uri: &Uri, fixed_ip: Option<IpAddr>) -> io::Result<Vec<SocketAddr>> {
     let default_port = if uri.scheme_str() == Some("https") { 443 } else { 80 };
     let port = uri.port_u16().unwrap_or(default_port);
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    // Unit tests send virtual-hosted requests without a DNS server.
-    let host = if cfg!(test) { "127.0.0.1" } else { host };
-    if let Ok(ip) = host.parse::<IpAddr>() {
+    if let Some(ip) = fixed_ip.or_else(|| host.parse().ok()) {
         return Ok(vec![SocketAddr::new(ip, port)]);
     }
     let mut addresses = Lookup::start(host)?.current_or_previous(tokio::time::sleep).await?;

@@ -21,7 +21,10 @@ pub(super) fn server(lines: &str) -> Server {
             .find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
     };
     match Location::from_keys(|key| value(key).unwrap_or("")) {
-        Ok(Some(Location(Place::S3(server)))) => server,
+        Ok(Some(Location(Place::S3(server)))) => Server {
+            fixed_ip: Some([127, 0, 0, 1].into()),
+            ..server
+        },
         other => panic!("{other:?}"),
     }
 }

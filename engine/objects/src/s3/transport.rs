@@ -44,9 +44,11 @@ impl Transport {
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
         let mut client = Client::builder(TokioExecutor::new());
         client.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
-        Ok(Transport(
-            client.build(connector.enable_http1().wrap_connector(Connector)),
-        ))
+        Ok(Transport(client.build(connector.enable_http1().wrap_connector(
+            Connector {
+                fixed_ip: server.fixed_ip.map(Into::into),
+            },
+        ))))
     }
 }
 
