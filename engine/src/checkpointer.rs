@@ -17,9 +17,10 @@ use crate::indexes::Indexes;
 use crate::log::CommitLog;
 use crate::log::health::Activity;
 use crate::message::{Hooks, MetaRecord};
-use crate::queue_floors::{FILE_NAME, Floor, InvalidFloors, QueueFloors};
+use crate::queue_floors::{Floor, InvalidFloors, QueueFloors};
 use crate::reserve::Reserve;
 use crate::signals::CheckpointSignal;
+use crate::store_files::QUEUE_FLOORS;
 use crate::writer::Writer;
 use ages::Ages;
 use runtime::sync::race;
@@ -401,7 +402,7 @@ impl Checkpointer {
             let encoded = chunks.concat();
             QueueFloors { log_start, encoded }.encode(store_id, shard)
         });
-        let path = self.log.layout().shard_dir(self.log.id()).join(FILE_NAME);
+        let path = self.log.layout().shard_dir(self.log.id()).join(QUEUE_FLOORS);
         let written = file::replace(&path, bytes.await).await;
         if written.is_err() {
             self.floors_dirty.set(true);

@@ -7,7 +7,7 @@
 use crate::error::Error;
 use crate::log::segmented_log::base_of_name;
 use crate::rollback_guard;
-use crate::store::shard_name;
+use crate::store_files::shard_directory;
 use protocol::model::{ShardCount, ShardId};
 use runtime::file::{self, DiskSpace};
 use serde::{Deserialize, Serialize};
@@ -43,8 +43,8 @@ impl CommitlogPath {
     #[must_use]
     pub fn of_shard(&self, root: &Path, shard: ShardId) -> PathBuf {
         match &self.directory {
-            Some(directory) => directory.join(shard_name(shard)),
-            None => root.join(shard_name(shard)).join("commitlog"),
+            Some(directory) => directory.join(shard_directory(shard.get())),
+            None => root.join(shard_directory(shard.get())).join("commitlog"),
         }
     }
 

@@ -17,6 +17,7 @@ use crate::log::staging::Batch;
 use crate::message::{Arrival, Hooks};
 use crate::queue_floors::QUEUES_PER_CHUNK;
 use crate::role::Role;
+use crate::store_files::CONSUME_QUEUES;
 use crate::{IndexError, QueueSlot};
 use offset_bases::OffsetBases;
 use readable::Hidden;
@@ -138,7 +139,7 @@ impl Indexes {
     }
 
     pub(crate) fn queues_directory(&self) -> PathBuf {
-        self.log.layout().shard_dir(self.log.id()).join("consumequeue")
+        self.log.layout().shard_dir(self.log.id()).join(CONSUME_QUEUES)
     }
 
     /// Reads entries of a queue, and rebuilds corrupt ones from the log.

@@ -15,12 +15,12 @@ pub(crate) mod salvage;
 use crate::error::Error;
 use crate::index_file::{Reader, seal, unseal};
 use crate::log::LogIdentity;
+use crate::store_files::QUEUE_FLOORS;
 use bytes::BufMut as _;
 use runtime::file;
 use std::io;
 use std::path::Path;
 
-pub(crate) const FILE_NAME: &str = "queue-floors";
 const MAGIC: u32 = u32::from_be_bytes(*b"RQqf");
 /// The number of queues encoded between yields, which is also the number of queues per replicated chunk.
 pub(crate) const QUEUES_PER_CHUNK: usize = 4096;
@@ -102,7 +102,7 @@ impl QueueFloors {
         identity: LogIdentity,
         reports: &mut Vec<String>,
     ) -> Result<Option<QueueFloors>, Error> {
-        let path = directory.join(FILE_NAME);
+        let path = directory.join(QUEUE_FLOORS);
         let bytes = match file::read(&path).await {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -23,7 +23,6 @@ use crate::checkpointer::ages::Ages;
 use crate::components::Components;
 use crate::consume_queue::{ConsumeQueueOptions, ConsumeQueues};
 use crate::error::{Error, ReadError};
-use crate::imported;
 use crate::key_index::{KeyIndex, KeyIndexOptions};
 use crate::log::batches::LogPosition;
 use crate::log::control_record::{CLOSING_SIZE, Seal};
@@ -33,12 +32,13 @@ use crate::log::recheck::recheck;
 use crate::log::segmented_log::SegmentedLog;
 use crate::log::{BOUNDARY_DISTANCE, CommitLog, crash_memory};
 use crate::message::{Hooks, MetaRecord};
-use crate::metadata_markers;
 use crate::queue_floors::QueueFloors;
 use crate::reserve::Reserve;
 use crate::role::Epochs;
 use crate::store::StoreLayout;
+use crate::store_files::{CONSUME_QUEUES, KEY_INDEX};
 use crate::writer::WriterStart;
+use crate::{imported, metadata_markers};
 use bytes::Bytes;
 use protocol::model::{PhysicalOffset, ShardId};
 use replay::Replay;
@@ -618,7 +618,7 @@ impl OpenedIndexes {
         let options = layout.options();
         let queues = ConsumeQueues::open(
             ConsumeQueueOptions {
-                directory: directory.join("consumequeue"),
+                directory: directory.join(CONSUME_QUEUES),
                 shard: id.get(),
                 file_pages: QUEUE_FILE_PAGES,
                 cache_bytes: options.queue_cache_bytes,
@@ -643,7 +643,7 @@ impl OpenedIndexes {
         };
         if options.key_index {
             let keys = KeyIndex::open(KeyIndexOptions {
-                directory: directory.join("index"),
+                directory: directory.join(KEY_INDEX),
                 shard: id.get(),
                 table_entries: layout.limits().key_table_entries.max(1),
                 cache_bytes: layout.limits().key_cache_bytes,

@@ -8,9 +8,8 @@
 //! and each startup releases only half of the remainder.
 
 use crate::inspect::PAGE_SIZE;
-use crate::queue_floors;
 use crate::recovery::QUEUE_FILE_PAGES;
-use crate::store_files::{CHECKPOINT, PREVIOUS_CHECKPOINT};
+use crate::store_files::{CHECKPOINT, PREVIOUS_CHECKPOINT, QUEUE_FLOORS};
 use runtime::file::{self, File, OpenOptions};
 use runtime::volume::Volume;
 use std::io;
@@ -73,7 +72,7 @@ impl Reserve {
         // After a write has failed on a full disk, only the previous checkpoint may exist.
         let current = len_of(&self.directory.join(CHECKPOINT)).await?;
         let previous = len_of(&self.directory.join(PREVIOUS_CHECKPOINT)).await?;
-        let floors = len_of(&self.directory.join(queue_floors::FILE_NAME)).await?;
+        let floors = len_of(&self.directory.join(QUEUE_FLOORS)).await?;
         Ok(SIZE_MIN + (2 * current.max(previous) + floors) / STEP * STEP)
     }
 

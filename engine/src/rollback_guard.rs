@@ -9,8 +9,7 @@
 //!   the temporary file, and the error becomes `ENOENT`.
 
 use crate::commitlog_paths::PATH_LIST_NAME;
-use crate::store::shard_name;
-use crate::store_files::CRASH_MEMORY;
+use crate::store_files::{CRASH_MEMORY, shard_directory};
 use protocol::model::ShardCount;
 use runtime::file;
 use std::io;
@@ -32,7 +31,7 @@ pub(crate) async fn set(root: &Path, shards: ShardCount) {
 async fn try_set(root: &Path, shards: ShardCount) -> io::Result<()> {
     let target = Path::new("..").join(BLOCKER).join(HINT);
     for shard in shards.shards() {
-        let directory = root.join(shard_name(shard));
+        let directory = root.join(shard_directory(shard.get()));
         file::create_directory(&directory).await?;
         match file::symlink(&target, &directory.join(CRASH_MEMORY)).await {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
@@ -51,7 +50,7 @@ async fn try_set(root: &Path, shards: ShardCount) -> io::Result<()> {
 /// Removes the links, before the list shrinks to one path. Writing that list removes the rest of the guard.
 pub(crate) async fn remove_links(root: &Path, shards: ShardCount) -> io::Result<()> {
     for shard in shards.shards() {
-        let path = root.join(shard_name(shard)).join(CRASH_MEMORY);
+        let path = root.join(shard_directory(shard.get())).join(CRASH_MEMORY);
         if matches!(file::try_exists(&path).await, Err(error) if error.kind() == io::ErrorKind::NotADirectory) {
             file::remove(&path).await?;
         }

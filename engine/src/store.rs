@@ -19,7 +19,7 @@ use crate::limits::ResourceLimits;
 use crate::log::LogIdentity;
 use crate::options::{StoreIdentity, StoreOptions};
 use crate::retention::shared_disk::SharedDisk;
-use crate::store_files::{MAY_LACK_MESSAGES, UNFINISHED};
+use crate::store_files::{LOCK, MAY_LACK_MESSAGES, STORE_JSON, UNFINISHED, shard_directory};
 use crate::store_state::StoreState;
 use crate::writer::preallocation::allocation_step;
 use protocol::model::{OffsetForm, ShardCount, ShardId};
@@ -200,12 +200,8 @@ impl StoreLayout {
     /// The directory of a shard.
     #[must_use]
     pub fn shard_dir(&self, shard: ShardId) -> PathBuf {
-        self.0.options.root.join(shard_name(shard))
+        self.0.options.root.join(shard_directory(shard.get()))
     }
-}
-
-pub(crate) fn shard_name(shard: ShardId) -> String {
-    format!("shard-{:02}", shard.get())
 }
 
 /// Opens a store for this process, creating it if necessary.
@@ -264,7 +260,7 @@ pub async fn prepare_store_on_paths(
             create(options).await?
         }
     };
-    let path = options.root.join("store.json");
+    let path = options.root.join(STORE_JSON);
     let store_id = parse_id(&path, &description)?;
     if let Some(original) = &options.copy_of
         && original.store_id != store_id
@@ -441,7 +437,7 @@ async fn lock_directory(directory: &Path) -> Result<DirectoryLock, Error> {
     file::create_directory(directory)
         .await
         .map_err(Error::io("create the directory", directory))?;
-    let path = directory.join("lock");
+    let path = directory.join(LOCK);
     file::lock(&path).await.map_err(|error| {
         if error.kind() == io::ErrorKind::WouldBlock {
             Error::InUse {
@@ -454,7 +450,7 @@ async fn lock_directory(directory: &Path) -> Result<DirectoryLock, Error> {
 }
 
 async fn read_description(directory: &Path) -> Result<Option<Description>, Error> {
-    let path = directory.join("store.json");
+    let path = directory.join(STORE_JSON);
     let text = match file::read(&path).await {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -511,10 +507,10 @@ fn parse_id(path: &Path, description: &Description) -> Result<u64, Error> {
 async fn create(options: &StoreOptions) -> Result<Description, Error> {
     refuse_foreign(&options.root).await?;
     // A store that has lost its description must not be treated as new, or its data would be overwritten.
-    let first_shard = options.root.join(shard_name(ShardId::ZERO));
+    let first_shard = options.root.join(shard_directory(ShardId::ZERO.get()));
     if path_exists(&first_shard).await? {
         return Err(Error::BadDescription {
-            path: options.root.join("store.json"),
+            path: options.root.join(STORE_JSON),
             reason: format!(
                 "it is missing, but {} exists; restore it from a backup",
                 first_shard.display()
@@ -541,7 +537,7 @@ async fn create(options: &StoreOptions) -> Result<Description, Error> {
 }
 
 async fn write_description(directory: &Path, description: &Description) -> Result<(), Error> {
-    let path = directory.join("store.json");
+    let path = directory.join(STORE_JSON);
     let text = serde_json::to_vec_pretty(description).map_err(|error| Error::BadDescription {
         path: path.clone(),
         reason: error.to_string(),
@@ -591,7 +587,7 @@ async fn check_log_exists(root: &Path, paths: &[CommitlogPath], store_id: u64, s
         }
     }
     let missing = paths[0].of_shard(root, shard);
-    let reached = Checkpoint::reached(&root.join(shard_name(shard)), store_id, shard.get()).await?;
+    let reached = Checkpoint::reached(&root.join(shard_directory(shard.get())), store_id, shard.get()).await?;
     let Some(reached) = reached else { return Ok(()) };
     Err(Error::NoLog {
         root: root.to_owned(),
@@ -608,7 +604,7 @@ async fn refuse_logs_of_another(root: &Path, commitlog: &Path) -> Result<(), Err
         return Ok(());
     };
     Err(Error::NoStore {
-        found: parse_id(&commitlog.join("store.json"), &found)?,
+        found: parse_id(&commitlog.join(STORE_JSON), &found)?,
         commitlog: commitlog.to_owned(),
         root: root.to_owned(),
     })
@@ -618,7 +614,7 @@ async fn check_commitlog(commitlog: &Path, root: &Path, description: &Descriptio
     let Some(found) = read_description(commitlog).await? else {
         return write_description(commitlog, description).await;
     };
-    let found = parse_id(&commitlog.join("store.json"), &found)?;
+    let found = parse_id(&commitlog.join(STORE_JSON), &found)?;
     if found == store_id {
         return Ok(());
     }

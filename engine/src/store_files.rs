@@ -32,6 +32,14 @@ pub enum Handling {
     Refused,
 }
 
+/// The store's identity and layout. Each commitlog path has a copy.
+pub const STORE_JSON: &str = "store.json";
+/// Locked by the process that uses the directory.
+pub const LOCK: &str = "lock";
+/// What a broker knows about the completeness of its logs.
+pub const REPLICA_STATE: &str = "replicaState.json";
+/// The start of the name of a shard's directory.
+pub const SHARD_PREFIX: &str = "shard-";
 /// Marks [`crate::StoreState::Unfinished`].
 pub const UNFINISHED: &str = "import-unfinished";
 /// Marks [`crate::StoreState::Resynchronizing`].
@@ -43,14 +51,25 @@ pub const TABLES_UNLOADED: &str = "config/import-unfinished";
 /// Consumers may have read messages that the logs lack, so the broker adds an offset base when it becomes master.
 pub const MAY_LACK_MESSAGES: &str = "may-lack-messages";
 /// In a shard's directory: its last two checkpoints.
-pub(crate) const CHECKPOINT: &str = "checkpoint";
-pub(crate) const PREVIOUS_CHECKPOINT: &str = "checkpoint.previous";
+pub const CHECKPOINT: &str = "checkpoint";
+pub const PREVIOUS_CHECKPOINT: &str = "checkpoint.previous";
+/// In a shard's directory: the offsets of the queues at the start of the log.
+pub const QUEUE_FLOORS: &str = "queue-floors";
+/// In a shard's directory: the directories of its two indexes.
+pub const CONSUME_QUEUES: &str = "consumequeue";
+pub const KEY_INDEX: &str = "index";
 /// In a shard's directory: names the shared memory of a killed broker of 0.1.0, or is a link that stops 0.1.x.
 pub const CRASH_MEMORY: &str = "crash-memory";
 /// In a shard's directory: all metadata must be fetched from the master again.
 pub const METADATA_WANTED: &str = "metadata-wanted";
 /// With [`METADATA_WANTED`]: the metadata was lost with the checkpoints. An operator accepts that by deleting this file.
 pub(crate) const METADATA_LOST: &str = "metadata-lost";
+
+/// The name of a shard's directory.
+#[must_use]
+pub fn shard_directory(shard: u8) -> String {
+    format!("{SHARD_PREFIX}{shard:02}")
+}
 
 const fn file(pattern: &'static str, backup: Handling, reshard: Handling, export: Handling) -> StoreFile {
     StoreFile {
@@ -63,8 +82,8 @@ const fn file(pattern: &'static str, backup: Handling, reshard: Handling, export
 
 /// Every file, with its handling by a backup, a reshard and an export.
 pub const FILES: &[StoreFile] = &[
-    file("lock", Recreated, Recreated, Dropped),
-    file("store.json", Recreated, Recreated, Dropped),
+    file(LOCK, Recreated, Recreated, Dropped),
+    file(STORE_JSON, Recreated, Recreated, Dropped),
     file(PATH_LIST_NAME, Recreated, Recreated, Dropped),
     file(UNFINISHED, Refused, Refused, Refused),
     file("import-progress.json", Dropped, Dropped, Dropped),
@@ -78,7 +97,7 @@ pub const FILES: &[StoreFile] = &[
     file("commitlog", Dropped, Dropped, Dropped),
     file("config-overrides.properties", Dropped, Carried, Dropped),
     // Membership in a replica group.
-    file("replicaState.json", Dropped, Recreated, Dropped),
+    file(REPLICA_STATE, Dropped, Recreated, Dropped),
     file("slaves.json", Dropped, Dropped, Dropped),
     file("brokerIdentity.json", Dropped, Dropped, Dropped),
     file("controllerGroup.json", Dropped, Dropped, Dropped),

@@ -1,8 +1,9 @@
 //! The state of a store, as its marker files record it. A marker that cannot be inspected is an error, never a state.
 
 use crate::metadata_markers::Completeness;
-use crate::store::shard_name;
-use crate::store_files::{COPIES_APACHE, METADATA_LOST, METADATA_WANTED, RESYNC, TABLES_UNLOADED, UNFINISHED};
+use crate::store_files::{
+    COPIES_APACHE, METADATA_LOST, METADATA_WANTED, RESYNC, TABLES_UNLOADED, UNFINISHED, shard_directory,
+};
 use protocol::model::{ShardCount, ShardId};
 use runtime::file;
 use std::io;
@@ -77,7 +78,7 @@ impl StoreState {
             states.extend(read(&root.join(name))?.map(|_content| state));
         }
         for shard in shards.shards() {
-            let directory = root.join(shard_name(shard));
+            let directory = root.join(shard_directory(shard.get()));
             let wanted = read(&directory.join(METADATA_WANTED))?;
             match Completeness::of(wanted.as_deref(), read(&directory.join(METADATA_LOST))?.is_some()) {
                 Completeness::Complete | Completeness::Accepted => {}
@@ -112,12 +113,12 @@ impl StoreState {
                 "use the store of the master, or start the broker once",
             ),
             StoreState::LostMetadata(shard) => (
-                root.join(shard_name(shard)).join(METADATA_LOST),
+                root.join(shard_directory(shard.get())).join(METADATA_LOST),
                 "the shard has lost metadata with its checkpoints",
                 "use an intact replica, or accept the loss: delete that file and start the broker as the master",
             ),
             StoreState::LacksMetadata(shard) => (
-                root.join(shard_name(shard)).join(METADATA_WANTED),
+                root.join(shard_directory(shard.get())).join(METADATA_WANTED),
                 "this replica lacks metadata of its master",
                 "use the store of the master",
             ),

@@ -7,6 +7,7 @@ use crate::layout::{self, Layout, Planned};
 use crate::services::{Cluster, Service};
 use crate::up::Options;
 use broker::startup::start::print_error;
+use engine::store_files::STORE_JSON;
 use remoting::{properties_file, text_file};
 use runtime::machine::is_same_file;
 use std::collections::BTreeMap;
@@ -81,7 +82,7 @@ pub(crate) fn unplanned_brokers(data: &Path, planned: &[Planned]) -> Result<Vec<
 /// # Errors
 /// `ringmq up` has not used the directory before, so it would start with an empty store beside that one.
 pub(crate) fn check_broker_store(data: &Path) -> Result<(), String> {
-    if !data.join("store.json").exists() {
+    if !data.join(STORE_JSON).exists() {
         return Ok(());
     }
     let problem = format!(

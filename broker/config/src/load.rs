@@ -5,6 +5,7 @@ use crate::machine_defaults::Machine;
 use crate::obsolete_keys::OBSOLETE;
 use crate::used_keys::BrokerConfig;
 use crate::{rules, table};
+use engine::store_files::STORE_JSON;
 use remoting::config_file::Overrides;
 use remoting::config_table::{ConfigError, Key, Notice, NoticeKind, Origin, Settings};
 use remoting::environment::data_home;
@@ -43,7 +44,7 @@ impl BrokerConfig {
             .as_ref()
             .is_some_and(|config| !config.is_set("storePathRootDir"))
         {
-            let home = data_home(&machine.home, "storePathRootDir", "store/store.json").await;
+            let home = data_home(&machine.home, "storePathRootDir", &format!("store/{STORE_JSON}")).await;
             let home = home.map_err(|error| vec![Finding::new(Severity::Stop, error)])?;
             machine.home = home.path;
             warnings.extend(home.warning);

@@ -6,6 +6,7 @@
 use crate::error::Error;
 use crate::memory::{MemoryPlan, shard_bytes};
 use crate::{BrokerConfig, Finding, Severity, plan};
+use engine::store_files::STORE_JSON;
 use engine::{ResourceLimits, StoreOptions};
 use remoting::config_table::Origin;
 use runtime::descriptors::{Peers, Reserve};
@@ -126,7 +127,7 @@ impl StoreShape {
     /// # Errors
     /// `store.json` cannot be read or is corrupt.
     pub async fn read(config: &BrokerConfig) -> Result<Option<StoreShape>, Error> {
-        let path = config.store_path_root_dir.join("store.json");
+        let path = config.store_path_root_dir.join(STORE_JSON);
         let text = match file::read(&path).await {
             Ok(text) => text,
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {

@@ -5,6 +5,7 @@ use crate::commitlog_paths::{normalize, split};
 use crate::finding::{Finding, Severity};
 use crate::used_keys::{BrokerConfig, BrokerRole, ExporterType};
 use crate::{access, dledger};
+use engine::store_files::{LOCK, SHARD_PREFIX, STORE_JSON};
 use protocol::message::delay_levels::DelayLevels;
 use protocol::model::{GROUP_LENGTH_MAX, check_new_topic};
 use remoting::config_table::Origin;
@@ -529,7 +530,7 @@ impl Findings<'_> {
 
 /// Whether the store reserves this name in its root directory. The commitlog directory is not treated as reserved.
 fn is_reserved(name: &str) -> bool {
-    name.starts_with("shard-") || matches!(name, "config" | "lock" | "store.json")
+    name.starts_with(SHARD_PREFIX) || matches!(name, "config" | LOCK | STORE_JSON)
 }
 
 /// Validates a cluster or broker name. RocketMQ accepts any text, but whitespace, commas and semicolons break the

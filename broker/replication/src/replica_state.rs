@@ -6,13 +6,12 @@
 //!
 //! The file `may-lack-messages` is separate, because restores create it, and earlier releases must leave it in place.
 
-use crate::Error;
 use crate::replica::Replica;
-use crate::state_files;
+use crate::{Error, state_files};
 use config::settings::Settings;
 use config::{BrokerRole, FlushDiskType};
 use engine::Recovered;
-use engine::store_files::MAY_LACK_MESSAGES;
+use engine::store_files::{MAY_LACK_MESSAGES, REPLICA_STATE, STORE_JSON};
 use protocol::model::ShardId;
 use runtime::file;
 use runtime::sync::{Semaphore, join_all};
@@ -74,7 +73,7 @@ impl ReplicaState {
     /// The file is corrupt or remains unreadable.
     pub async fn read(settings: &Settings) -> Result<ReplicaState, Error> {
         let root = &settings.config.store_path_root_dir;
-        let (path, store_json) = (root.join("replicaState.json"), root.join("store.json"));
+        let (path, store_json) = (root.join(REPLICA_STATE), root.join(STORE_JSON));
         let stored: Option<Stored> = state_files::read(&path)
             .await
             .map_err(|source| Error::ReplicaStateFile {

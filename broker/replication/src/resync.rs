@@ -14,7 +14,7 @@ use crate::persisted_sync_state::PersistedSyncState;
 use crate::replica::Replica;
 use crate::{join, state_files};
 use config::settings::Settings;
-use engine::store_files::RESYNC as MARKER;
+use engine::store_files::{LOCK, REPLICA_STATE, RESYNC as MARKER, SHARD_PREFIX, STORE_JSON};
 use remoting::{Connections, Limits, NoRequests, RpcClient};
 use runtime::file;
 use serde::{Deserialize, Serialize};
@@ -107,7 +107,7 @@ pub async fn move_logs_aside(settings: &Settings) -> io::Result<()> {
     let Some(marker) = state_files::read::<Marker>(&path).await? else {
         return Ok(());
     };
-    let _lock = file::lock(&root.join("lock")).await?;
+    let _lock = file::lock(&root.join(LOCK)).await?;
     let name = format!("{STALE_PREFIX}{}", marker.requested_ms);
     let stale = root.join(&name);
     let has_begun = file::try_exists(&stale).await?;
@@ -164,7 +164,7 @@ pub(crate) fn has_prefix(path: &Path, prefix: &str) -> bool {
 /// Moves the shards and the state that describes their logs.
 async fn move_files(from: &Path, to: &Path) -> io::Result<()> {
     let mut entries = file::list(from).await?;
-    entries.retain(|entry| has_prefix(entry, "shard-") || entry.ends_with("replicaState.json"));
+    entries.retain(|entry| has_prefix(entry, SHARD_PREFIX) || entry.ends_with(REPLICA_STATE));
     for (directory, files) in files_below(entries).await? {
         let target = to.join(directory.strip_prefix(from).map_err(io::Error::other)?);
         file::create_directory(&target).await?;
@@ -176,7 +176,7 @@ async fn move_files(from: &Path, to: &Path) -> io::Result<()> {
     }
     // With its description, the stale directory is a store that mqstore can read.
     file::create_directory(to).await?;
-    file::replace(&to.join("store.json"), file::read(&from.join("store.json")).await?).await
+    file::replace(&to.join(STORE_JSON), file::read(&from.join(STORE_JSON)).await?).await
 }
 
 /// The files among and below `entries`, by directory. Missing entries are skipped.

@@ -7,6 +7,7 @@
 use crate::replica::Replica;
 use crate::resync::{DISPOSABLE, STALE_PREFIX, directories, files_below, has_master, has_prefix};
 use config::settings::Settings;
+use engine::store_files::STORE_JSON;
 use runtime::file;
 use shard::context::PerCore;
 use std::io;
@@ -57,7 +58,7 @@ pub async fn describe(settings: &Settings) -> Option<String> {
     for directory in directories(settings) {
         // This is only a hint. The store reports an unreadable directory.
         for entry in file::list(&directory).await.unwrap_or_default() {
-            if has_prefix(&entry, STALE_PREFIX) && file::exists(&entry.join("store.json")).await {
+            if has_prefix(&entry, STALE_PREFIX) && file::exists(&entry.join(STORE_JSON)).await {
                 names.push(entry.display().to_string());
             }
         }

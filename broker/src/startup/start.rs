@@ -7,6 +7,7 @@ use crate::startup::{StartError, dledger};
 use config::resources::{Host, ResourcePlan, StoreShape};
 use config::settings::Settings;
 use config::{BrokerConfig, Finding, Machine, Severity, plan};
+use engine::store_files::STORE_JSON;
 use engine::{StoreIdentity, StoreLayout, StoreOptions};
 use logging::{handle_signals, log_to_standard_error};
 use replication::{ReplicationSource, apache};
@@ -162,7 +163,7 @@ async fn join_master(settings: &Settings, root: &Path) -> Result<Option<StoreIde
     replication::resync::move_logs_aside(settings).await.map_err(failed)?;
     replication::stale_logs::make_room(settings).await;
     if !settings.starts_as_slave()
-        || runtime::file::try_exists(&root.join("store.json"))
+        || runtime::file::try_exists(&root.join(STORE_JSON))
             .await
             .map_err(failed)?
     {

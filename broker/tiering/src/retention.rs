@@ -5,6 +5,7 @@
 use crate::state::State;
 use crate::writer;
 use engine::clock_gaps::TOLERANCE_MS;
+use engine::store_files::STORE_JSON;
 use metadata::error::Error;
 use runtime::TimeSlice;
 use std::rc::Rc;
@@ -147,7 +148,7 @@ async fn identity(state: &State) -> Result<&String, Error> {
         return Ok(identity);
     }
     let settings = &state.started_with;
-    let file = runtime::file_identity::of(&settings.config.store_path_root_dir.join("store.json")).await;
+    let file = runtime::file_identity::of(&settings.config.store_path_root_dir.join(STORE_JSON)).await;
     let file = file.map_err(|error| Error::store("identifying the store", &error))?;
     let store_id = state.shard.engine.store().store_id;
     // Replicas share the store id, and a snapshot of a volume keeps the file's identity.

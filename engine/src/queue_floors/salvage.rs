@@ -1,8 +1,9 @@
 //! Recovering queue floors from index pages, for a store that has no usable file of floors and whose index is about to
 //! be discarded.
 
-use super::{FILE_NAME, Floor, QueueFloors};
+use super::{Floor, QueueFloors};
 use crate::consume_queue::inspect::{Page, RunContent};
+use crate::store_files::QUEUE_FLOORS;
 use protocol::model::ShardId;
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ pub struct FloorSalvage {
 
 impl FloorSalvage {
     /// The name of the queue floors file in a shard's directory.
-    pub const FILE_NAME: &'static str = FILE_NAME;
+    pub const FILE_NAME: &'static str = QUEUE_FLOORS;
 
     /// Creates a collector for a shard whose log starts at `log_start`.
     #[must_use]

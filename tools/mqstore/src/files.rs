@@ -2,8 +2,9 @@
 //! unaffected.
 
 use super::commitlog_paths;
+use engine::StoreState;
 use engine::inspect::{Checkpoint, Description};
-use engine::{StoreState, store_files};
+use engine::store_files::{self, CHECKPOINT, PREVIOUS_CHECKPOINT, QUEUE_FLOORS, STORE_JSON, shard_directory};
 use protocol::model::ShardId;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The checkpoint files of a shard, newest first.
-pub(crate) const CHECKPOINTS: [&str; 2] = ["checkpoint", "checkpoint.previous"];
+pub(crate) const CHECKPOINTS: [&str; 2] = [CHECKPOINT, PREVIOUS_CHECKPOINT];
 
 /// A segment that has not been modified for this long is assumed to have no writer.
 const RECENT_WRITE_WINDOW: Duration = Duration::from_secs(10);
@@ -106,7 +107,7 @@ impl StoreFiles {
     /// # Errors
     /// [`Error::NoStore`], [`Error::BadDescription`], [`Error::Io`].
     pub fn find(root: &Path, commitlog: Option<&Path>) -> Result<StoreFiles, Error> {
-        let path = root.join("store.json");
+        let path = root.join(STORE_JSON);
         let text = read_if_exists(&path)?.ok_or_else(|| Error::NoStore {
             directory: root.to_owned(),
             reason: "it has no store.json".to_owned(),
@@ -166,7 +167,7 @@ impl StoreFiles {
 
     #[must_use]
     pub fn shard_dir(&self, shard: ShardId) -> PathBuf {
-        self.root.join(format!("shard-{:02}", shard.get()))
+        self.root.join(shard_directory(shard.get()))
     }
 
     /// Lets [`StoreFiles::log`] continue without the commitlog paths that are missing, if any other remains. Returns
@@ -191,7 +192,7 @@ impl StoreFiles {
 
     /// A shard that was never opened has neither a commitlog nor a checkpoint.
     fn was_opened(&self, shard: ShardId) -> Result<bool, Error> {
-        exists(&self.shard_dir(shard).join("checkpoint"))
+        exists(&self.shard_dir(shard).join(CHECKPOINT))
     }
 
     /// Returns the newest valid checkpoint of a shard.
@@ -203,7 +204,7 @@ impl StoreFiles {
             let bytes = read_if_exists(&self.shard_dir(shard).join(name))?;
             if let Some(mut found) = bytes.and_then(|bytes| self.decode_checkpoint(shard, &bytes).ok()) {
                 // The broker may have restarted and appended to the log after the previous checkpoint.
-                found.clean &= name == "checkpoint";
+                found.clean &= name == CHECKPOINT;
                 return Ok(Some(found));
             }
         }
@@ -222,7 +223,7 @@ impl StoreFiles {
     /// The start of the log according to the queue floors. If they are unreadable, no segment counts as released, so
     /// the log can still be salvaged.
     fn recorded_log_start(&self, shard: ShardId) -> Option<u64> {
-        let floors = std::fs::read(self.shard_dir(shard).join("queue-floors")).ok()?;
+        let floors = std::fs::read(self.shard_dir(shard).join(QUEUE_FLOORS)).ok()?;
         engine::backup::floors_log_start(&floors, self.description.store_id, shard.get()).ok()
     }
 

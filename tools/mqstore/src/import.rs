@@ -25,6 +25,7 @@ use super::migrate::inventory::InvalidTable;
 use super::verify::{Queues, queue_mut};
 use bytes::Bytes;
 use copy::Copier;
+use engine::store_files::STORE_JSON;
 use engine::{Hooks, ImportWriter, StoreLayout, StoreOptions};
 use migration::{Loss, Plan, Refusal};
 use protocol::message::delay_levels::DelayLevels;
@@ -265,7 +266,7 @@ impl Import {
         }
         // A store that cannot take the import is reported before the long inspection.
         let mut layout = None;
-        if source::exists(&self.to.join("store.json"))? {
+        if source::exists(&self.to.join(STORE_JSON))? {
             let opened = engine::prepare_store(&self.options()).await?;
             if let Some(saved) = Saved::load(&self.to)? {
                 saved.source.check(&source, &self.to)?;

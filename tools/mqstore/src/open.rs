@@ -4,6 +4,7 @@ use super::files::{Error, StoreFiles, exists, numbered_files};
 use super::scan::LogScan;
 use super::walk::LogWalk;
 use crate::apache_store::ApacheStore;
+use engine::store_files::STORE_JSON;
 use protocol::model::{ShardCount, ShardId};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -23,7 +24,7 @@ impl Store {
     /// # Errors
     /// [`Error::NoStore`] if the directory is neither type of store.
     pub fn find(root: &Path, commitlogs: &[PathBuf]) -> Result<Store, Error> {
-        if exists(&root.join("store.json"))? {
+        if exists(&root.join(STORE_JSON))? {
             let list: Vec<&OsStr> = commitlogs.iter().map(|path| path.as_os_str()).collect();
             let list = PathBuf::from(list.join(OsStr::new(",")));
             return Ok(Store::RingMq(StoreFiles::find(root, Some(&list))?));
@@ -109,7 +110,7 @@ fn stores_below(root: &Path) -> Vec<PathBuf> {
     let below = folders(root);
     let further = below.iter().flat_map(|folder| folders(folder));
     let mut stores: Vec<PathBuf> = below.iter().cloned().chain(further).collect();
-    stores.retain(|folder| folder.join("store.json").exists());
+    stores.retain(|folder| folder.join(STORE_JSON).exists());
     stores.sort();
     stores
 }

@@ -17,6 +17,7 @@ use super::findings::{Finding, Part};
 use super::quarantine::{self, LostRange, Quarantine, crc_of_range, visit_range};
 use super::verify::{RunError, Watcher, verify_shard};
 use super::window::Window;
+use engine::store_files::{CONSUME_QUEUES, KEY_INDEX, LOCK, shard_directory};
 use protocol::message::record::RecordView;
 use protocol::model::ShardId;
 use serde::Serialize;
@@ -126,8 +127,8 @@ pub fn plan(files: &StoreFiles, shards: &[ShardId]) -> Result<Plan, RunError> {
         let mut indexes = BTreeSet::new();
         for finding in findings.0 {
             match (finding.part, finding.from.zip(finding.to)) {
-                (Part::ConsumeQueue, _) => _ = indexes.insert("consumequeue"),
-                (Part::KeyIndex, _) => _ = indexes.insert("index"),
+                (Part::ConsumeQueue, _) => _ = indexes.insert(CONSUME_QUEUES),
+                (Part::KeyIndex, _) => _ = indexes.insert(KEY_INDEX),
                 (Part::Checkpoint, _) => plan.checkpoints(files, shard)?,
                 (Part::Log, Some((from, to))) => plan.actions.push(Action::Quarantine {
                     shard: shard.get(),
@@ -139,7 +140,7 @@ pub fn plan(files: &StoreFiles, shards: &[ShardId]) -> Result<Plan, RunError> {
             }
         }
         for name in indexes {
-            let part = if name == "index" {
+            let part = if name == KEY_INDEX {
                 Part::KeyIndex
             } else {
                 Part::ConsumeQueue
@@ -193,7 +194,7 @@ pub struct Lock {
 /// # Errors
 /// [`Error::InUse`], [`Error::Io`].
 pub fn lock(root: &Path) -> Result<Lock, Error> {
-    let path = root.join("lock");
+    let path = root.join(LOCK);
     let file = OpenOptions::new()
         .read(true)
         .write(true)
@@ -228,7 +229,7 @@ pub fn apply(files: &StoreFiles, plan: &Plan, _held: &Lock, name: &str) -> Resul
                 if *part == Part::ConsumeQueue {
                     floors::save(files, shard_id(files, *shard)?, path)?;
                 }
-                let directory = shard_directory(&kept_in, *shard)?;
+                let directory = kept_directory(&kept_in, *shard)?;
                 let to = directory.join(path.file_name().unwrap_or_default());
                 fs::rename(path, &to).map_err(Error::io("move", path))?;
                 sync_directory(&directory)?;
@@ -236,7 +237,7 @@ pub fn apply(files: &StoreFiles, plan: &Plan, _held: &Lock, name: &str) -> Resul
             }
             Action::CutTail { shard, from, bytes } => {
                 let id = shard_id(files, *shard)?;
-                let copy = shard_directory(&kept_in, *shard)?.join(format!("tail-{from}"));
+                let copy = kept_directory(&kept_in, *shard)?.join(format!("tail-{from}"));
                 let mut window = Window::new(files.log(id)?);
                 copy_range(&mut window, *from, from.saturating_add(*bytes), &copy)?;
                 wipe(&window, *from, from.saturating_add(*bytes))?;
@@ -247,7 +248,7 @@ pub fn apply(files: &StoreFiles, plan: &Plan, _held: &Lock, name: &str) -> Resul
                 to,
                 reason,
             } => {
-                let directory = shard_directory(&kept_in, *shard)?;
+                let directory = kept_directory(&kept_in, *shard)?;
                 let id = shard_id(files, *shard)?;
                 let mut window = Window::new(files.log(id)?);
                 copy_range(&mut window, *from, *to, &directory.join(format!("log-{from}-{to}")))?;
@@ -259,7 +260,7 @@ pub fn apply(files: &StoreFiles, plan: &Plan, _held: &Lock, name: &str) -> Resul
                     to: *to,
                     crc32: crc_of_range(&mut window, *from, *to),
                     reason: reason.clone(),
-                    kept_in: format!("{name}/shard-{shard:02}"),
+                    kept_in: format!("{name}/{}", shard_directory(*shard)),
                 };
                 window.log.check_available()?;
                 note(root, range)?;
@@ -278,8 +279,8 @@ fn shard_id(files: &StoreFiles, shard: u8) -> Result<ShardId, Error> {
     })
 }
 
-fn shard_directory(kept_in: &Path, shard: u8) -> Result<PathBuf, Error> {
-    let directory = kept_in.join(format!("shard-{shard:02}"));
+fn kept_directory(kept_in: &Path, shard: u8) -> Result<PathBuf, Error> {
+    let directory = kept_in.join(shard_directory(shard));
     fs::create_dir_all(&directory).map_err(Error::io("create directory", &directory))?;
     Ok(directory)
 }

@@ -24,7 +24,7 @@ use engine::archive::is_restore_gap;
 use engine::inspect::{
     Checkpoint, Manifest, Metadata, RecordKind, deletion_of, is_metadata_loss_accepted, key_entries_of, next_offset_of,
 };
-use engine::store_files::METADATA_WANTED;
+use engine::store_files::{CONSUME_QUEUES, METADATA_WANTED};
 use engine::{in_consume_queue, tag_hash_of};
 use protocol::message::record::RecordView;
 use protocol::message::waiting;
@@ -177,7 +177,7 @@ impl Verify<'_> {
     }
 
     fn queue_dir(&self) -> PathBuf {
-        self.files.shard_dir(self.shard).join("consumequeue")
+        self.files.shard_dir(self.shard).join(CONSUME_QUEUES)
     }
 
     fn manifest(&mut self) -> Result<Option<Manifest>, RunError> {

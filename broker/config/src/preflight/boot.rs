@@ -2,19 +2,20 @@
 
 use super::about;
 use crate::{BrokerConfig, Finding, Severity};
+use engine::store_files::{LOCK, SHARD_PREFIX, STORE_JSON};
 use remoting::config_table::Origin;
 use runtime::machine;
 use runtime::mounts::{self, Unmounted};
 use std::net::IpAddr;
 
 pub(super) fn check(config: &BrokerConfig) -> Vec<Finding> {
-    let root = ("storePathRootDir", config.store_path_root_dir.join("store.json"));
+    let root = ("storePathRootDir", config.store_path_root_dir.join(STORE_JSON));
     let logs = config
         .commitlog_directories()
         .into_iter()
-        .map(|path| ("storePathCommitLog", path.join("lock")));
+        .map(|path| ("storePathCommitLog", path.join(LOCK)));
     let unmounted = std::iter::once(root).chain(logs).filter_map(|(key, file)| {
-        if let Some(part) = ["shard-", "controller"]
+        if let Some(part) = [SHARD_PREFIX, "controller"]
             .iter()
             .find_map(|name| mounts::unmounted_beneath(file.parent()?, name))
         {

@@ -2,6 +2,7 @@
 
 use super::{Facts, about};
 use crate::{BrokerConfig, Finding, Severity};
+use engine::store_files::STORE_JSON;
 use runtime::{file, machine};
 use std::path::{Path, PathBuf};
 
@@ -63,7 +64,7 @@ fn unescape(mount_point: &str) -> PathBuf {
 async fn store_of_up(config: &BrokerConfig, severity: Severity) -> Option<Finding> {
     for name in ["broker", "broker-a/store"] {
         let store = config.store_path_root_dir.join(name);
-        if file::exists(&store.join("store.json")).await {
+        if file::exists(&store.join(STORE_JSON)).await {
             let store = store.display();
             let what = format_args!("has a store of `ringmq up` in {store}, whose messages this broker does not serve");
             let fix = format_args!("run ringmq up, set storePathRootDir={store}, or use another directory");

@@ -19,6 +19,7 @@ use super::repository::names_in;
 use crate::files::{CHECKPOINTS, StoreFiles, exists, read_if_exists};
 use engine::StoreState;
 use engine::inspect::{Checkpoint, Metadata, RecordKind, records_in};
+use engine::store_files::QUEUE_FLOORS;
 use metadata::meta::Meta;
 use protocol::model::ShardId;
 
@@ -97,7 +98,7 @@ impl ShardCut {
     fn begin(files: &StoreFiles, shard: ShardId) -> Result<ShardCut, Error> {
         let (directory, truncations) = (files.shard_dir(shard), truncations(files, shard)?);
         let first_segment = files.log(shard)?.min().unwrap_or(0);
-        let path = directory.join("queue-floors");
+        let path = directory.join(QUEUE_FLOORS);
         let floors_file = read_if_exists(&path)?;
         let log_start = |bytes| engine::backup::floors_log_start(bytes, files.description.store_id, shard.get());
         let floors_start = floors_file.as_deref().map(log_start).transpose();

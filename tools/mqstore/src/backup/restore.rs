@@ -11,6 +11,7 @@ use super::verify::{read_chunk, read_file};
 use super::{Error, Progress};
 use crate::files::CHECKPOINTS;
 use crate::overlap::check_separate;
+use engine::store_files::QUEUE_FLOORS;
 use engine::{StoreIdentity, StoreLayout, StoreOptions};
 use protocol::model::ShardId;
 use runtime::probe::{IoPath, Refusal};
@@ -131,7 +132,7 @@ impl StoreWriter<'_> {
             }
         }
         if let Some(file) = &copy.floors {
-            self.convert(file, &directory.join("queue-floors"), |bytes| restored.floors(bytes))?;
+            self.convert(file, &directory.join(QUEUE_FLOORS), |bytes| restored.floors(bytes))?;
         }
         sync_directory(&commitlog)?;
         sync_directory(&directory)

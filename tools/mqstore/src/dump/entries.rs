@@ -6,6 +6,7 @@ use crate::apache_store::consume_queue::Slot;
 use crate::files::{Error, StoreFiles, read_if_exists};
 use crate::open::Store;
 use engine::inspect::{Manifest, PAGE_SIZE, Page, RunContent};
+use engine::store_files::CONSUME_QUEUES;
 use protocol::model::ShardId;
 use runtime::MappedFile;
 use serde_json::json;
@@ -29,7 +30,7 @@ impl Dump<'_> {
     }
 
     fn ringmq_entries(&mut self, files: &StoreFiles, shard: ShardId) -> Result<(), RunError> {
-        let directory = files.shard_dir(shard).join("consumequeue");
+        let directory = files.shard_dir(shard).join(CONSUME_QUEUES);
         let manifest = read_if_exists(&directory.join(Manifest::NAME))?;
         let Some(manifest) = manifest.and_then(|bytes| Manifest::decode(&bytes).ok()) else {
             return Ok(());

@@ -9,6 +9,7 @@ use super::progress::Reporter;
 use crate::import::{ACCEPT_OPTION, Import};
 use crate::verify::RunError;
 use clap::Args;
+use engine::store_files::STORE_JSON;
 use migration::{Item, Loss, Outcome, Plan};
 use mqadmin::output::{Format, json_document};
 use serde::Serialize;
@@ -148,7 +149,7 @@ fn of_store(directory: &Path, arguments: &PlanArgs) -> Result<Source, RunError> 
             .iter()
             .map(|path| format!(" --tables {}", quoted(path))),
     );
-    if crate::files::exists(&directory.join("store.json"))? {
+    if crate::files::exists(&directory.join(STORE_JSON))? {
         let first = if ringmq::is_closed(directory)? {
             ""
         } else {

@@ -4,7 +4,7 @@ use super::{Error, Reshard};
 use crate::files::{self, StoreFiles, exists, read_if_exists};
 use crate::overlap::check_separate;
 use engine::StoreState;
-use engine::store_files::{self, Handling};
+use engine::store_files::{self, Handling, KEY_INDEX, LOCK, REPLICA_STATE, STORE_JSON};
 use protocol::body::offset::ConsumerOffsetSerializeWrapper;
 use protocol::body::{from_slice, to_java_json};
 use protocol::model::{ShardId, names as topics};
@@ -57,13 +57,13 @@ impl Source {
 
     /// Whether the broker maintains a key index (messageIndexEnable).
     pub(super) fn has_key_index(&self) -> Result<bool, Error> {
-        Ok(exists(&self.files.shard_dir(ShardId::ZERO).join("index"))?)
+        Ok(exists(&self.files.shard_dir(ShardId::ZERO).join(KEY_INDEX))?)
     }
 
     /// Whether the source is a restored or copied store whose queues have yet to skip ahead.
     pub(super) async fn may_lack_messages(&self) -> Result<bool, Error> {
         let root = self.files.root();
-        let (path, store_json) = (root.join("replicaState.json"), root.join("store.json"));
+        let (path, store_json) = (root.join(REPLICA_STATE), root.join(STORE_JSON));
         let identity = file_identity::of(&store_json)
             .await
             .map_err(files::Error::io("read", &store_json))?;
@@ -154,7 +154,7 @@ fn without_transactions(text: Vec<u8>) -> Vec<u8> {
 
 /// Takes a shared lock without creating or writing the lock file. A store without that file has no running broker.
 fn lock(root: &Path) -> Result<Option<File>, files::Error> {
-    let path = root.join("lock");
+    let path = root.join(LOCK);
     let file = match File::open(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(files::Error::io("open", &path))?,

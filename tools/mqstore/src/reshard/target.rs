@@ -10,7 +10,7 @@ use super::survey::Survey;
 use super::{Error, Reshard};
 use crate::files::{self, exists, read_if_exists};
 use bytes::Bytes;
-use engine::store_files::UNFINISHED;
+use engine::store_files::{LOCK, STORE_JSON, UNFINISHED};
 use engine::{Hooks, ImportWriter, MetaRecord, ResourceLimits, StoreLayout, StoreOptions};
 use protocol::message::delay_levels::DelayLevels;
 use protocol::message::waiting::tag_hash_field;
@@ -22,7 +22,7 @@ use std::rc::Rc;
 
 const MARKER: &str = "reshard.json";
 /// The prefixes of the files that a run may leave before it has written [`MARKER`].
-const BEFORE_MARKER: [&str; 5] = ["lost+found", "lock", UNFINISHED, "store.json", MARKER];
+const BEFORE_MARKER: [&str; 5] = ["lost+found", LOCK, UNFINISHED, STORE_JSON, MARKER];
 /// The bytes of records per append.
 const CHUNK_SIZE: usize = 256 << 10;
 /// An upper bound on the space that the engine reserves with a record.
@@ -76,7 +76,7 @@ impl Marker {
         }
         for directory in std::iter::once(&reshard.to).chain(&reshard.to_commitlog) {
             let is_ours = |name: &String| {
-                BEFORE_MARKER.iter().any(|prefix| name.starts_with(prefix)) && (is_unfinished || name != "store.json")
+                BEFORE_MARKER.iter().any(|prefix| name.starts_with(prefix)) && (is_unfinished || name != STORE_JSON)
             };
             if !names_in(directory)?.iter().all(is_ours) {
                 let directory = directory.clone();

@@ -12,6 +12,7 @@ use super::super::key_sums::{Covered, KeySums};
 use super::super::walk::{LogWalk, Step};
 use super::{RunError, Verify};
 use engine::inspect::{Checkpoint, KeyEntry, KeyManifest, RecordKind, key_entries_of};
+use engine::store_files::KEY_INDEX;
 use mqadmin::output::counted;
 use protocol::message::record::RecordView;
 use std::collections::BTreeSet;
@@ -61,7 +62,7 @@ impl Expected {
 
 impl Verify<'_> {
     fn key_dir(&self) -> PathBuf {
-        self.files.shard_dir(self.shard).join("index")
+        self.files.shard_dir(self.shard).join(KEY_INDEX)
     }
 
     /// Returns the log positions that the key index must cover, based on the manifest read before the log scan. A

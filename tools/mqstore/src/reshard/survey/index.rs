@@ -5,6 +5,7 @@ use crate::files::{self, StoreFiles, read_at, read_if_exists};
 use crate::reshard::Error;
 use crate::reshard::queues::{Queue, Queues};
 use engine::inspect::{Manifest, PAGE_SIZE, Page, PageRun, RunContent};
+use engine::store_files::CONSUME_QUEUES;
 use protocol::model::{ShardId, names as topics};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -48,7 +49,7 @@ impl Deletions {
 impl Index {
     /// Reads the pages of a shard whose log has this range.
     pub(super) fn read(files: &StoreFiles, shard: ShardId, log: &Range<u64>) -> Result<Index, Error> {
-        let directory = files.shard_dir(shard).join("consumequeue");
+        let directory = files.shard_dir(shard).join(CONSUME_QUEUES);
         let unusable = |reason: &str| Error::NotClosed {
             directory: files.root().to_owned(),
             reason: format!("the consume queues of shard {shard} must be rebuilt ({reason})"),
