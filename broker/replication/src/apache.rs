@@ -64,7 +64,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Returns how long ago the master had the metadata that this broker has now; `None` before it has all been fetched.
 pub async fn metadata_age(replica: &Replica) -> Option<Duration> {
     let age = replica.call(0, |replica| {
-        let polls = &replica.apache_polls;
+        let polls = &replica.coordination().apache_polls;
         let started = polls.tables.get().zip(polls.queues.get());
         std::future::ready(started.map(|(tables, queues)| tables.elapsed().max(queues.elapsed())))
     });

@@ -15,9 +15,9 @@ use crate::controller_client::{ControllerClient, ControllerError, GroupState};
 use crate::heartbeat::{self, Heartbeat};
 use crate::known_controllers;
 use crate::persisted_sync_state::PersistedSyncState;
-use crate::phase::{Phase, Shutdown};
 use crate::replica::{Replica, advance_epoch, set_fenced};
 use crate::replica_state::ReplicaState;
+use crate::stop::Shutdown;
 use crate::tail_recovery::TailRecovery;
 use config::settings::{AssignedIdentity, Settings};
 use controller::incarnation::{DUPLICATE, NOT_ADMITTED, Report};
@@ -32,6 +32,7 @@ use remoting::{CloseReason, Connection, Connections, Handler, Limits, NoRequests
 use runtime::sync::{Notify, Semaphore};
 use shard::context::{Context, PerCore, Role};
 use shard::control::Control;
+use shard::phase::Phase;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
@@ -135,7 +136,7 @@ pub async fn start(
 ) -> Option<Rc<ControllerSession>> {
     let settings = replica.settings();
     let identity = settings.assigned_identity.clone()?;
-    let heartbeat_due = Rc::clone(&replica.heartbeat_due);
+    let heartbeat_due = Rc::clone(&replica.coordination().heartbeat_due);
     let rpc = RpcClient::new(
         Connections::new(Limits::default()).signing(settings.credentials.clone()),
         Rc::new(NotificationHandler(Rc::clone(&heartbeat_due), Rc::downgrade(replica))),
@@ -312,7 +313,7 @@ impl ControllerSession {
             tracing::error!("the controllers cannot elect a master: {obstacle}");
         }
         if self.succession.replace(ruling.succession.clone()) != ruling.succession {
-            self.replica.slaves_changed.notify_one();
+            self.replica.coordination().slaves_changed.notify_one();
         }
         // This incarnation must not use the epoch of another.
         let master = state.master.filter(|_own| !ruling.awaits_election);
@@ -469,7 +470,7 @@ impl ControllerSession {
             return self.check_for_rollback(&state).await;
         }
         let state = self.with_inherited_set(state);
-        *self.replica.group.borrow_mut() = Some(state.clone());
+        *self.replica.coordination().group.borrow_mut() = Some(state.clone());
         let before = self.known.replace(state.clone());
         if before != state || !self.is_persisted() {
             let this = Rc::clone(self);

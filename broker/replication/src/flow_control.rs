@@ -11,7 +11,10 @@ use shard::map::CONTROL_CORE;
 /// Returns the time at which `bytes` may be sent to a slave. `limit` is in bytes per second.
 pub(crate) async fn reserve(replica: &Replica, slave: u32, bytes: u64, limit: u64) -> Instant {
     let reserved = replica.call(CONTROL_CORE, move |replica| async move {
-        replica.transfers.reserve(slave, bytes, limit, Instant::now())
+        replica
+            .coordination()
+            .transfers
+            .reserve(slave, bytes, limit, Instant::now())
     });
     reserved.await.unwrap_or_else(Instant::now)
 }

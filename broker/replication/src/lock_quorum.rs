@@ -86,7 +86,10 @@ pub async fn lock(replica: &Rc<Replica>, quorum: usize, body: LockBatchRequestBo
         vote.changed.notified().await;
     }
     let (grants, responses) = (vote.grants.take(), vote.responses.get());
-    if !grants.is_empty() && !replica.members.lacks_quorum.replace(responses < quorum) && responses < quorum {
+    if !grants.is_empty()
+        && !replica.coordination().members.lacks_quorum.replace(responses < quorum)
+        && responses < quorum
+    {
         let error = vote.last_failure.take().map(tracing::field::display);
         tracing::warn!(
             responses,
@@ -121,7 +124,7 @@ fn encode(body: LockBatchRequestBody) -> Bytes {
 
 /// Returns the other members of the replica group. Waits for a name server lookup only if no member is known.
 async fn members(replica: &Rc<Replica>) -> BTreeSet<String> {
-    let members = &replica.members;
+    let members = &replica.coordination().members;
     if members
         .fetched_at
         .get()
@@ -161,7 +164,11 @@ async fn fetch_members(replica: Rc<Replica>) {
         // This broker must not vote twice, not even under an outdated address.
         addresses.retain(|id, address| *id != settings.broker_id() && *address != settings.broker_address);
         if !addresses.is_empty() {
-            replica.members.addresses.replace(addresses.into_values().collect());
+            replica
+                .coordination()
+                .members
+                .addresses
+                .replace(addresses.into_values().collect());
             return;
         }
     }
@@ -175,6 +182,7 @@ async fn request(
     body: Bytes,
 ) -> Result<Frame, Failure> {
     let rpc = replica
+        .coordination()
         .members
         .rpc
         .get_or_init(|| RpcClient::new(replica.connections.clone(), Rc::new(NoRequests)));

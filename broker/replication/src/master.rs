@@ -2,7 +2,6 @@
 //! A slave serves its log in the same way, to a master that has lost its tail ([`crate::tail_recovery`]).
 
 use crate::known_slaves::Lease;
-use crate::phase::Phase;
 use crate::replica::Replica;
 use crate::wire::{
     Closed, DataFrame, HaConnection, Handshake, HandshakeResponse, HandshakeStatus, MasterPositions, Purpose,
@@ -17,6 +16,7 @@ use runtime::{Detached, TcpListener};
 use shard::context::PerCore;
 use shard::core_shard::CoreShard;
 use shard::map::CONTROL_CORE;
+use shard::phase::Phase;
 use shard::slaves::SlaveConnection;
 use std::cell::Cell;
 use std::io;
@@ -278,10 +278,11 @@ fn notify_slaves_changed(replica: &Replica, failed: Option<u32>) {
     if replica.in_sync().is_some() {
         replica.run_on(CONTROL_CORE, move |replica| {
             replica
+                .coordination()
                 .expected_slaves
                 .borrow_mut()
                 .retain(|id| Some(*id) != failed.map(i64::from));
-            replica.slaves_changed.notify_one();
+            replica.coordination().slaves_changed.notify_one();
         });
     } else if !replica.is_slave() {
         replica.run_on(CONTROL_CORE, |replica| {
@@ -291,7 +292,12 @@ fn notify_slaves_changed(replica: &Replica, failed: Option<u32>) {
 }
 
 async fn forget_absent_slaves(replica: Rc<Replica>) {
-    if let Err(error) = replica.known_slaves.forget_absent(replica.sync_logs()).await {
+    if let Err(error) = replica
+        .coordination()
+        .known_slaves
+        .forget_absent(replica.sync_logs())
+        .await
+    {
         tracing::info!(%error, "failed to remove absent slaves from the list of slaves");
     }
 }
@@ -307,7 +313,7 @@ async fn record_slave(
         return Ok(None);
     }
     let noted = replica.call(CONTROL_CORE, move |replica| async move {
-        replica.known_slaves.record(broker_id, address).await
+        replica.coordination().known_slaves.record(broker_id, address).await
     });
     match noted.await {
         // A master with a full disk acknowledges nothing new, and its slave must still get the existing data.

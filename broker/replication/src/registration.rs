@@ -153,7 +153,7 @@ impl Registration {
     }
 
     fn status(&self) -> &RegistrationStatus {
-        &self.replica.registration_status
+        &self.replica.coordination().registration_status
     }
 
     /// Repeats the DNS lookup and registers with newly discovered name servers.

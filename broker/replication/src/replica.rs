@@ -9,23 +9,19 @@
 //! SyncStateSet has it, only a member of that set is elected, and the new master accepts nothing more from the old one.
 //! While the set changes, both the old and the new set apply.
 
-use crate::controller_client::GroupState;
+use crate::coordination::Coordination;
 use crate::gate::Gate;
-use crate::known_slaves::KnownSlaves;
 use crate::master_client::MasterClient;
-use crate::members::Members;
-use crate::phase::Phase;
-use crate::registration_status::RegistrationStatus;
 use crate::stop::StopSignal;
-use crate::transfer_schedule::Schedule;
 use delivery::Delivery;
 use runtime::Instant;
 use runtime::sync::{Notify, join_all};
 use shard::context::{Context, PerCore, Role};
 use shard::core_shard::CoreShard;
+use shard::map::CONTROL_CORE;
+use shard::phase::Phase;
 use shard::store::MessageStore;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -40,41 +36,15 @@ pub struct Replica {
     pub store: Rc<MessageStore>,
     pub(crate) delivery: Rc<Delivery>,
     pub(crate) stop: Arc<StopSignal>,
-    phase: Cell<Phase>,
     /// When the controllers made this broker the master.
     pub elected_at: Cell<Option<Instant>>,
     /// Notified when the master changes or the group loses its master.
     pub master_changed: Notify,
     pub gate: Gate,
-    /// On core 0: notified when a slave connects or disconnects.
-    pub(crate) slaves_changed: Notify,
-    /// On core 0: triggers an immediate heartbeat to the controllers.
-    pub(crate) heartbeat_due: Rc<Notify>,
-    /// On core 0 of a new master: the inherited members of the SyncStateSet that have neither caught up nor failed.
-    pub(crate) expected_slaves: RefCell<BTreeSet<i64>>,
-    /// On core 0: notified when an operator ends [`Phase::Recovering`].
-    pub(crate) recovery_skipped: Notify,
-    /// On core 0: the replica group as the controllers last reported it.
-    pub group: RefCell<Option<GroupState>>,
-    /// Used only on core 0.
-    pub(crate) known_slaves: KnownSlaves,
-    /// Used only on core 0.
-    pub(crate) transfers: Schedule,
-    pub(crate) members: Members,
-    /// Used only on core 0.
-    pub(crate) apache_polls: ApachePolls,
-    /// Used only on core 0.
-    pub registration_status: RegistrationStatus,
+    coordination: Option<Coordination>,
     /// On a slave: the address of the master's HA port.
     master: RefCell<Option<String>>,
     master_client: RefCell<Option<Rc<MasterClient>>>,
-}
-
-/// The start times of the last successful polls of an Apache master.
-#[derive(Debug, Default)]
-pub(crate) struct ApachePolls {
-    pub(crate) tables: Cell<Option<Instant>>,
-    pub(crate) queues: Cell<Option<Instant>>,
 }
 
 impl Deref for Replica {
@@ -98,41 +68,22 @@ impl Replica {
             store: Rc::clone(store),
             delivery: Rc::clone(delivery),
             stop: Arc::clone(stop),
-            phase: Cell::new(if store.is_slave() { Phase::Slave } else { Phase::Master }),
             elected_at: Cell::new(None),
             master_changed: Notify::new(),
             gate: Gate::default(),
-            slaves_changed: Notify::new(),
-            heartbeat_due: Rc::default(),
-            expected_slaves: RefCell::default(),
-            recovery_skipped: Notify::new(),
-            group: RefCell::default(),
-            known_slaves: KnownSlaves::new(&store.settings().config.store_path_root_dir),
-            transfers: Schedule::default(),
-            members: Members::default(),
-            apache_polls: ApachePolls::default(),
-            registration_status: RegistrationStatus::default(),
+            coordination: (store.index == CONTROL_CORE)
+                .then(|| Coordination::new(&store.settings().config.store_path_root_dir)),
             master: RefCell::default(),
             master_client: RefCell::default(),
         })
         .register()
     }
 
+    /// # Panics
+    /// This is not core 0.
     #[must_use]
-    pub fn phase(&self) -> Phase {
-        self.phase.get()
-    }
-
-    /// Makes a transition. Set the role first.
-    pub(crate) fn enter(&self, next: Phase) {
-        let phase = self.phase().then(next);
-        let is_master = matches!(phase, Phase::Master | Phase::HandingOver);
-        assert!(
-            phase == Phase::Evicted || is_master != self.is_slave(),
-            "{phase:?} with the role {:?}",
-            self.role()
-        );
-        self.phase.set(phase);
+    pub fn coordination(&self) -> &Coordination {
+        self.coordination.as_ref().expect("the caller runs on core 0")
     }
 
     /// Syncs the logs of all cores. Returns whether that succeeded.
@@ -159,7 +110,7 @@ impl Replica {
     /// with name servers.
     #[must_use]
     pub fn is_fenced(&self) -> bool {
-        matches!(self.phase(), Phase::Fenced | Phase::Evicted)
+        matches!(self.phase(), Phase::Fenced | Phase::Evicted { .. })
     }
 
     /// On a slave: the address of the master's HA port, as `host:port`.
@@ -221,13 +172,12 @@ pub(crate) async fn promote(replica: &Replica, epoch: i32, others: Option<&[u32]
         }
     });
     join_all(promotions).await;
-    replica.set_role(Role::Master { epoch });
+    replica.set_master_epoch(epoch);
     replica.enter(Phase::Master);
 }
 
 /// Makes this core a slave after a handover. Its shards have stopped writing.
 pub(crate) fn demote(replica: &Replica) {
-    replica.store.demote();
     replica.enter(Phase::HandedOver);
     for shard in replica.own_shards() {
         shard.slave_state.caught_up.set(true);
@@ -256,7 +206,8 @@ async fn retry_promotion(shard: Rc<CoreShard>, epoch: u32) {
 
 /// Moves a re-elected master to its new epoch.
 pub(crate) fn advance_epoch(replica: &Replica, epoch: i32) {
-    let before = replica.set_role(Role::Master { epoch });
+    let before = replica.role();
+    replica.set_master_epoch(epoch);
     assert!(
         matches!(before, Role::Master { epoch: before } if before < epoch),
         "epoch {epoch} does not follow {before:?}"

@@ -6,6 +6,7 @@
 //!
 //! The file `may-lack-messages` is separate, because restores create it, and earlier releases must leave it in place.
 
+use crate::controller_client::GroupState;
 use crate::replica::Replica;
 use crate::{Error, state_files};
 use config::settings::Settings;
@@ -17,6 +18,7 @@ use runtime::file;
 use runtime::sync::{Semaphore, join_all};
 use serde::{Deserialize, Serialize};
 use shard::context::PerCore;
+use shard::map::CONTROL_CORE;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -300,6 +302,7 @@ pub fn is_catching_up(replica: &Replica) -> bool {
     if settings.assigned_identity.is_none() || settings.is_learner() || !replica.is_slave() {
         return false;
     }
-    let group = replica.group.borrow().clone();
-    !is_current(replica) || group.is_some_and(|group| !group.in_sync.contains(&settings.broker_id()))
+    let lacks_this = |group: &GroupState| !group.in_sync.contains(&settings.broker_id());
+    !is_current(replica)
+        || replica.index == CONTROL_CORE && replica.coordination().group.borrow().as_ref().is_some_and(lacks_this)
 }

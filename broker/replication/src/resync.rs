@@ -59,7 +59,9 @@ pub(crate) async fn request(replica: &Rc<Replica>, shard: &CoreShard, master: &s
     }
     let has_controllers = settings.assigned_identity.is_some();
     if has_controllers {
-        let group = replica.call(CONTROL_CORE, |replica| async move { replica.group.borrow().clone() });
+        let group = replica.call(CONTROL_CORE, |replica| async move {
+            replica.coordination().group.borrow().clone()
+        });
         let group = group.await.flatten();
         let group = group.filter(|group| group.master.is_some() && group.master_ha_address == master);
         let group = group.ok_or_else(|| postponed("the controllers do not report that broker as master"))?;

@@ -112,7 +112,9 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: 
         HandshakeStatus::Diverged => {
             drop(conn);
             let settings = replica.settings();
-            let group = replica.call(CONTROL_CORE, |replica| async move { replica.group.borrow().clone() });
+            let group = replica.call(CONTROL_CORE, |replica| async move {
+                replica.coordination().group.borrow().clone()
+            });
             let group = group.await.flatten();
             let comparison = Comparison {
                 master: address,
@@ -304,7 +306,9 @@ async fn receive_frames(
         }
         if note_acknowledged() >= positions.committed && !is_metadata && !copying.caught_up.replace(true) {
             // The controllers would reject a handover to this slave until they know.
-            replica.run_on(CONTROL_CORE, |replica| replica.heartbeat_due.notify_one());
+            replica.run_on(CONTROL_CORE, |replica| {
+                replica.coordination().heartbeat_due.notify_one()
+            });
         }
         if is_metadata {
             // A snapshot has a frame per topic and group, and buffered frames are read without yielding.

@@ -84,7 +84,7 @@ async fn delete_when_due(replica: &Rc<Replica>) -> io::Result<()> {
     }
     let disposable = disposable(&replica.settings()).await?;
     while !disposable.is_empty() {
-        let (settings, group) = (replica.settings(), replica.group.borrow().clone());
+        let (settings, group) = (replica.settings(), replica.coordination().group.borrow().clone());
         let is_in_sync = group.is_some_and(|group| group.in_sync.contains(&settings.broker_id()));
         if is_in_sync || (is_short_of_space(replica).await && has_master(&settings).await) {
             return delete(&settings, &disposable).await;

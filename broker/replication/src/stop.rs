@@ -31,3 +31,13 @@ impl StopSignal {
         self.requested.notified().await;
     }
 }
+
+/// How far a shutdown or restart has progressed. It never goes back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Shutdown {
+    #[default]
+    None,
+    /// The broker must not be elected, but may still serve for a while.
+    Leaving,
+    Stopping,
+}

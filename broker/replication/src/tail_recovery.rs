@@ -9,14 +9,14 @@
 pub mod fixed_roles;
 
 use crate::connection;
-use crate::phase::Phase;
 use crate::replica::Replica;
 use crate::wire::{DataFrame, Handshake, HandshakeStatus, Purpose, SlaveReport};
 use controller::succession::TailSource;
 use engine::StoreIdentity;
 use runtime::sync::{Either, join_all, race};
-use shard::context::{PerCore, Role};
+use shard::context::PerCore;
 use shard::core_shard::CoreShard;
+use shard::phase::Phase;
 use shard::slaves::Progress;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -39,7 +39,6 @@ pub(crate) struct TailRecovery {
 /// Stops replication on all cores, and makes them serve reads only. A promotion ends the recovery at any time.
 pub(crate) async fn begin(replica: &Replica) {
     let enter = |replica: Rc<Replica>| async move {
-        replica.set_role(Role::Slave);
         replica.enter(Phase::Recovering);
         replica.master_changed.notify_waiters();
     };

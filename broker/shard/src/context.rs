@@ -11,6 +11,7 @@ pub(crate) use responses::HEADER_SIZE;
 use crate::group_refusals::GroupRefusals;
 use crate::map::ShardMap;
 use crate::memory::Budget;
+use crate::phase::Phase;
 use crate::quotas::Quotas;
 use crate::subscription_table::RequestSubscriptions;
 use config::settings::Settings;
@@ -31,6 +32,7 @@ use std::sync::Arc;
 /// up. Each entry has one task, which removes it.
 pub(crate) type SlowReads = std::collections::BTreeMap<(Arc<str>, u8, usize), Option<runtime::Instant>>;
 
+/// What a [`Phase`] means to clients and name servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Accepts writes.
@@ -60,7 +62,9 @@ pub struct Context {
     /// The configuration, replaced as a whole on every change. Each core has its own copy, because every request clones
     /// the `Arc` and a shared reference count would bounce between CPU caches.
     settings: RefCell<Arc<Settings>>,
-    role: Cell<Role>,
+    phase: Cell<Phase>,
+    /// The last epoch in which this broker was elected.
+    master_epoch: Cell<i32>,
     in_sync: RefCell<Option<Rc<[u32]>>>,
     unique_ids: RefCell<UniqueIdMaker>,
     mailbox: Mailbox<CoreMessage>,
@@ -82,10 +86,10 @@ impl Context {
         let maker = u32::try_from(mailbox.core()).unwrap_or(u32::MAX);
         let mut tables = TableCopies::default();
         tables.lmq_enabled = settings.config.enable_lmq;
-        let role = if settings.starts_as_slave() {
-            Role::Slave
+        let phase = if settings.starts_as_slave() {
+            Phase::Slave
         } else {
-            Role::Master { epoch: 0 }
+            Phase::Master
         };
         let context = Context {
             index: mailbox.core(),
@@ -101,7 +105,8 @@ impl Context {
             request_subscriptions: RefCell::default(),
             slow_reads: RefCell::default(),
             settings: RefCell::new(Arc::new(settings.clone())),
-            role: Cell::new(role),
+            phase: Cell::new(phase),
+            master_epoch: Cell::new(0),
             in_sync: RefCell::default(),
             unique_ids: RefCell::new(UniqueIdMaker::new(settings.store_host.ip(), std::process::id(), maker)),
             mailbox,
@@ -129,17 +134,38 @@ impl Context {
 
     #[must_use]
     pub fn role(&self) -> Role {
-        self.role.get()
+        if self.is_slave() {
+            Role::Slave
+        } else {
+            Role::Master {
+                epoch: self.master_epoch.get(),
+            }
+        }
     }
 
-    /// Changes the role, and returns the previous one.
-    pub fn set_role(&self, role: Role) -> Role {
-        self.role.replace(role)
+    #[must_use]
+    pub fn phase(&self) -> Phase {
+        self.phase.get()
+    }
+
+    /// Makes a transition, which also determines the role.
+    ///
+    /// # Panics
+    /// The life cycle has no such transition.
+    pub fn enter(&self, next: Phase) {
+        self.phase.set(self.phase().then(next));
+        if next == Phase::HandedOver {
+            self.in_sync.take();
+        }
+    }
+
+    pub fn set_master_epoch(&self, epoch: i32) {
+        self.master_epoch.set(epoch);
     }
 
     #[must_use]
     pub fn is_slave(&self) -> bool {
-        self.role() == Role::Slave
+        !self.phase().is_master()
     }
 
     /// The `brokerId` that clients and name servers see: 0 for the current master.
@@ -157,12 +183,6 @@ impl Context {
     #[inline]
     pub fn in_sync(&self) -> Option<Rc<[u32]>> {
         self.in_sync.borrow().clone()
-    }
-
-    /// Makes a master that has handed over a slave.
-    pub fn demote(&self) {
-        self.role.set(Role::Slave);
-        self.in_sync.take();
     }
 
     pub(crate) fn set_in_sync(&self, others: &[u32]) {

@@ -24,6 +24,7 @@ pub mod memory;
 pub mod message;
 pub mod orphan_queues;
 pub mod other_brokers;
+pub mod phase;
 pub mod pull_offsets;
 pub mod queue_reads;
 pub mod queue_scan;

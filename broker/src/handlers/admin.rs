@@ -69,7 +69,7 @@ pub(crate) async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Ca
     }
     put_pending_counts(&core, &mut table).await;
     put_stalls(&mut table);
-    let registration = &core.replica.registration_status;
+    let registration = &core.replica.coordination().registration_status;
     let errors = registration.errors();
     put(&mut table, "nameServers", registration.name_servers());
     put(&mut table, "nameServersUnregistered", errors.len());

@@ -188,7 +188,7 @@ pub(crate) async fn group_changed(_core: Rc<Core>, control: Rc<Control>, _call: 
 
 /// Adds the replication lag to the runtime info and, in controller mode, this broker's role and epoch.
 pub(crate) async fn put_runtime_info(core: &Core, table: &mut BTreeMap<String, String>) {
-    if let Some(group) = &*core.replica.group.borrow() {
+    if let Some(group) = &*core.replica.coordination().group.borrow() {
         let own_id = core.settings().broker_id();
         let role = if core.is_slave() { "slave" } else { "master" };
         table.insert("electedAs".to_owned(), role.to_owned());

@@ -204,9 +204,11 @@ fn problems_of(core: &Core) -> Vec<String> {
     if core.index == 0 && core.replica.is_fenced() {
         problems.push("this broker is fenced: another live broker has its identity".to_owned());
     }
-    problems.extend(core.replica.registration_status.problem());
+    if core.index == 0 {
+        problems.extend(core.replica.coordination().registration_status.problem());
+    }
     if core.index == 0
-        && core.replica.registration_status.name_servers() == 0
+        && core.replica.coordination().registration_status.name_servers() == 0
         && let Some(server) = core.replica.settings().config.address_server()
     {
         problems.push(format!(

@@ -112,7 +112,7 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &MetricFi
         topics: control.topics.borrow().len(),
         groups: control.subscription_groups.borrow().len(),
         is_master: !core.is_slave(),
-        unregistered_name_servers: core.replica.registration_status.errors().len(),
+        unregistered_name_servers: core.replica.coordination().registration_status.errors().len(),
         limits: Vec::new(),
         memory: memory::usage(core),
         quotas: Vec::new(),

@@ -43,7 +43,7 @@ impl Comparison<'_> {
             let started = runtime::Instant::now();
             let outcome = self.compare(&mut compared).await;
             if matches!(outcome, Ok(true)) {
-                self.replica.apache_polls.queues.set(Some(started));
+                self.replica.coordination().apache_polls.queues.set(Some(started));
             }
             let problem = outcome.err().map(|error| error.to_string());
             if let Some(error) = problem.as_ref().filter(|_problem| problem != last_logged) {

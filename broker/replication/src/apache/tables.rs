@@ -73,7 +73,7 @@ pub async fn poll(replica: Rc<Replica>, control: Rc<Control>) {
         if let Some(master) = replica.master_broker_address() {
             let synced = sync_once(&replica, &control, &rpc, &master, &mut imported).await;
             if synced.is_ok() {
-                replica.apache_polls.tables.set(Some(started));
+                replica.coordination().apache_polls.tables.set(Some(started));
             }
             match synced.map_err(|error| error.to_string()) {
                 Ok(counts) if last_logged.as_deref() != Some("") => {

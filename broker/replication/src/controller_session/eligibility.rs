@@ -1,8 +1,8 @@
 //! Decides whether this broker can be master.
 
-use crate::phase::Shutdown;
 use crate::replica::Replica;
 use crate::replica_state::is_current;
+use crate::stop::Shutdown;
 use engine::DiskPressure;
 use runtime::Instant;
 use std::time::Duration;

@@ -9,7 +9,6 @@
 
 use crate::controller_client::{ControllerError, GroupState};
 use crate::controller_session::ControllerSession;
-use crate::phase::Phase;
 use crate::replica::{Replica, demote, promote_shard};
 use crate::{in_flight, registration, slave};
 use bytes::Bytes;
@@ -20,6 +19,7 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
 use shard::context::{PerCore, Role};
+use shard::phase::Phase;
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -2,10 +2,10 @@
 
 use super::ControllerSession;
 use crate::controller_client::GroupState;
-use crate::phase::Phase;
 use crate::replica::{Replica, promote};
 use crate::tail_recovery;
 use shard::context::PerCore;
+use shard::phase::Phase;
 use std::rc::Rc;
 
 impl ControllerSession {
@@ -32,7 +32,10 @@ impl ControllerSession {
         }
         self.replica_state.set_lost_tail(false);
         self.promoted_in.set(state.epochs());
-        self.replica.expected_slaves.replace(state.in_sync.clone());
+        self.replica
+            .coordination()
+            .expected_slaves
+            .replace(state.in_sync.clone());
         let (others, skips_offsets) = (self.others_in_sync(), self.replica_state.may_lack_messages.get());
         let promote_core = move |replica: Rc<Replica>| {
             let others = others.clone();
@@ -43,7 +46,7 @@ impl ControllerSession {
         };
         self.replica.call_all(promote_core).await;
         self.replica_state.may_lack_messages.set(false);
-        self.replica.slaves_changed.notify_one();
+        self.replica.coordination().slaves_changed.notify_one();
         self.control.pending_registration.request();
     }
 

@@ -2,7 +2,7 @@
 
 use super::handover::HandoverError;
 use super::{ControllerSession, RETRY_DELAY};
-use crate::phase::Shutdown;
+use crate::stop::Shutdown;
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
 use shard::context::Role;

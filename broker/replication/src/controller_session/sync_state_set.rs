@@ -110,7 +110,8 @@ impl ControllerSession {
     pub(super) async fn maintain_sync_state_set(self: Rc<Self>) {
         let (mut tracker, mut term) = (LagTracker::default(), ((0, 0), Instant::now()));
         loop {
-            let _whichever = runtime::timeout(CHECK_INTERVAL, self.replica.slaves_changed.notified()).await;
+            let _whichever =
+                runtime::timeout(CHECK_INTERVAL, self.replica.coordination().slaves_changed.notified()).await;
             if self.replica.role() == Role::Slave {
                 continue;
             }
@@ -121,10 +122,11 @@ impl ControllerSession {
             let caught_up = tracker.sample(&self.shard_progress().await, Instant::now(), lag_max);
             let may_connect = |id: &i64| term.1.elapsed() < lag_max && !self.succession.borrow().departed.contains(id);
             self.replica
+                .coordination()
                 .expected_slaves
                 .borrow_mut()
                 .retain(|id| *id != self.own_id() && !caught_up.contains(id) && may_connect(id));
-            let expected = self.replica.expected_slaves.borrow().clone();
+            let expected = self.replica.coordination().expected_slaves.borrow().clone();
             let is_kept = |id: &i64| *id == self.own_id() || caught_up.contains(id) || expected.contains(id);
             let would_shrink = !self.known.borrow().in_sync.iter().all(is_kept);
             if would_shrink && !self.prepare_removal().await {

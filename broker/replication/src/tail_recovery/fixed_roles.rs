@@ -4,7 +4,6 @@
 //! A master that could not return SEND_OK without them anyway then continues to wait, and serves reads meanwhile.
 
 use super::{RETRY_DELAY, TailRecovery};
-use crate::phase::Phase;
 use crate::replica::{Replica, promote};
 use crate::replica_state::{ReplicaState, relies_on_replicas};
 use crate::{Error, known_slaves};
@@ -14,6 +13,7 @@ use runtime::Instant;
 use runtime::sync::{join_all, race};
 use shard::context::PerCore;
 use shard::control::Control;
+use shard::phase::Phase;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -101,7 +101,7 @@ pub fn problem(replica: &Replica) -> Option<String> {
 #[must_use]
 pub fn skip(replica: &Replica) -> bool {
     problem(replica)
-        .inspect(|_waiting| replica.recovery_skipped.notify_one())
+        .inspect(|_waiting| replica.coordination().recovery_skipped.notify_one())
         .is_some()
 }
 
@@ -121,7 +121,7 @@ impl Unfinished {
                 self.recovery.fetch(&replica, &self.slaves).await;
             }
         };
-        race(replica.recovery_skipped.notified(), waiting).await;
+        race(replica.coordination().recovery_skipped.notified(), waiting).await;
         self.end(&replica, &state);
         let skips_offsets = state.may_lack_messages.get();
         let start = move |replica: Rc<Replica>| async move {

@@ -17,7 +17,9 @@ pub enum Phase {
     /// A slave whose successor the name servers may not know yet.
     HandedOver,
     /// Lost its identity while it was master or about to be. Only a restart ends this phase.
-    Evicted,
+    Evicted {
+        is_master: bool,
+    },
 }
 
 impl Phase {
@@ -28,8 +30,13 @@ impl Phase {
     pub(crate) fn then(self, next: Phase) -> Phase {
         use Phase::{Evicted, Fenced, HandedOver, HandingOver, Master, Promoting, Recovering, Slave};
         match (self, next) {
-            // A handover can still be running when the eviction arrives.
-            (Evicted, _) | (Recovering | Master | HandingOver, Fenced) => Evicted,
+            (Evicted { .. }, Slave) | (Recovering | Master | HandingOver | Evicted { .. }, Fenced) => Evicted {
+                is_master: self.is_master(),
+            },
+            // A handover or a promotion can still be running when the eviction arrives.
+            (Evicted { .. }, _) => Evicted {
+                is_master: next.is_master(),
+            },
             (Slave | HandedOver, Fenced | Recovering | Promoting)
             | (Fenced | HandedOver, Slave)
             | (Recovering, Promoting)
@@ -40,27 +47,27 @@ impl Phase {
         }
     }
 
+    #[inline]
+    pub(crate) fn is_master(self) -> bool {
+        matches!(
+            self,
+            Phase::Master | Phase::HandingOver | Phase::Evicted { is_master: true }
+        )
+    }
+
     /// Whether the tasks that replicate the master keep running.
-    pub(crate) fn follows(self) -> bool {
+    #[must_use]
+    pub fn follows(self) -> bool {
         matches!(self, Phase::Slave | Phase::Fenced | Phase::HandedOver)
     }
 
     /// Whether the broker may update its routes. It must replace neither the holder of its identity, nor itself as
     /// master before its successor does.
-    pub(crate) fn registers(self) -> bool {
+    #[must_use]
+    pub fn registers(self) -> bool {
         matches!(
             self,
             Phase::Slave | Phase::Recovering | Phase::Promoting | Phase::Master
         )
     }
-}
-
-/// How far a shutdown or restart has progressed. It never goes back.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Shutdown {
-    #[default]
-    None,
-    /// The broker must not be elected, but may still serve for a while.
-    Leaving,
-    Stopping,
 }

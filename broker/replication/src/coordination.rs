@@ -1,0 +1,56 @@
+//! The replication state that exists once per broker, on core 0: its view of the replica group and the name servers.
+
+use crate::controller_client::GroupState;
+use crate::known_slaves::KnownSlaves;
+use crate::members::Members;
+use crate::registration_status::RegistrationStatus;
+use crate::transfer_schedule::Schedule;
+use runtime::Instant;
+use runtime::sync::Notify;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::rc::Rc;
+
+#[derive(Debug)]
+pub struct Coordination {
+    /// Notified when a slave connects or disconnects.
+    pub(crate) slaves_changed: Notify,
+    /// Triggers an immediate heartbeat to the controllers.
+    pub(crate) heartbeat_due: Rc<Notify>,
+    /// On a new master: the inherited members of the SyncStateSet that have neither caught up nor failed.
+    pub(crate) expected_slaves: RefCell<BTreeSet<i64>>,
+    /// Notified when an operator ends a tail recovery.
+    pub(crate) recovery_skipped: Notify,
+    /// The replica group as the controllers last reported it.
+    pub group: RefCell<Option<GroupState>>,
+    pub(crate) known_slaves: KnownSlaves,
+    pub(crate) transfers: Schedule,
+    pub(crate) members: Members,
+    pub(crate) apache_polls: ApachePolls,
+    pub registration_status: RegistrationStatus,
+}
+
+impl Coordination {
+    pub(crate) fn new(store: &Path) -> Coordination {
+        Coordination {
+            slaves_changed: Notify::new(),
+            heartbeat_due: Rc::default(),
+            expected_slaves: RefCell::default(),
+            recovery_skipped: Notify::new(),
+            group: RefCell::default(),
+            known_slaves: KnownSlaves::new(store),
+            transfers: Schedule::default(),
+            members: Members::default(),
+            apache_polls: ApachePolls::default(),
+            registration_status: RegistrationStatus::default(),
+        }
+    }
+}
+
+/// The start times of the last successful polls of an Apache master.
+#[derive(Debug, Default)]
+pub(crate) struct ApachePolls {
+    pub(crate) tables: Cell<Option<Instant>>,
+    pub(crate) queues: Cell<Option<Instant>>,
+}
