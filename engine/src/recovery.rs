@@ -42,6 +42,7 @@ use crate::{imported, metadata_markers};
 use bytes::Bytes;
 use protocol::model::{PhysicalOffset, ShardId};
 use replay::Replay;
+use runtime::invariant::{self, Broken, require};
 use runtime::{Instant, file};
 use std::collections::VecDeque;
 use std::io;
@@ -185,6 +186,7 @@ pub(crate) async fn open_shard(
     found.bytes_read = walk.bytes_read;
     indexes.drop_below(found.min).await?;
 
+    invariant::check_in_simulation(|| invariants(&end, &indexes, &found));
     // The log grows from now on, so the clean-shutdown checkpoint must be replaced.
     checkpoint.clean = false;
     checkpoint.copies = layout.options().copies;
@@ -242,6 +244,20 @@ pub(crate) async fn open_shard(
     components.metadata.set(completeness);
     components.indexes.unindexed.set(unindexed);
     Ok((components, found))
+}
+
+/// What holds for a recovered shard, whatever its files contained.
+fn invariants(log: &LogEnd, indexes: &OpenedIndexes, found: &Recovered) -> Result<(), Broken> {
+    require("the log ends after its start", found.min.max(log.start) <= log.end)?;
+    require(
+        "durable data is kept or marked as corrupt",
+        log.end >= log.synced || found.clean,
+    )?;
+    require("consumers see only the recovered log", found.shown <= log.end)?;
+    require(
+        "no index is ahead of the log",
+        indexes.queues_end.max(indexes.keys_end) <= log.end,
+    )
 }
 
 /// Drops the segments below `start`, the recorded start of the log, unless recovery needs them. Retention has released
@@ -669,11 +685,13 @@ impl OpenedIndexes {
                 self.queues_end, found.end
             ));
             self.queues_from = self.queues.truncate(found.end).await?;
+            self.queues_end = found.end;
         }
         if let Some(keys) = &self.keys
             && self.keys_end > found.end
         {
             self.keys_from = keys.truncate(found.end).await?;
+            self.keys_end = found.end;
         }
         Ok(())
     }

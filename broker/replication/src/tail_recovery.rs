@@ -13,6 +13,7 @@ use crate::replica::Replica;
 use crate::wire::{DataFrame, Handshake, HandshakeStatus, Purpose, SlaveReport};
 use controller::succession::TailSource;
 use engine::StoreIdentity;
+use runtime::invariant::{self, Broken, require};
 use runtime::sync::{Either, join_all, race};
 use shard::context::PerCore;
 use shard::core_shard::CoreShard;
@@ -68,6 +69,7 @@ impl TailRecovery {
             if !is_complete && !is_required {
                 break;
             }
+            invariant::check_in_simulation(|| self.invariants(sources, !is_required));
             match fetch_from(replica, ha_address.clone()).await {
                 Ok(()) => {}
                 Err(error) if *is_required => {
@@ -84,7 +86,16 @@ impl TailRecovery {
             }
             self.done.borrow_mut().insert(*id);
         }
-        is_complete
+        invariant::check(self.invariants(sources, is_complete)).is_ok() && is_complete
+    }
+
+    /// An optional source may hold a discarded tail, after which the log could no longer take the acknowledged one. The
+    /// same applies to the master's own writes.
+    fn invariants(&self, sources: &[TailSource], takes_other_data: bool) -> Result<(), Broken> {
+        require(
+            "the log has every required tail before it takes other data",
+            !takes_other_data || self.missing(sources).iter().all(|source| !source.is_required),
+        )
     }
 }
 

@@ -2,11 +2,12 @@
 
 use crate::state::State;
 use runtime::TimeSlice;
+use runtime::invariant::{self, Broken, require};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tiered::catalog::{Change, Head, Object, QueueName, hull};
+use tiered::catalog::{Change, Class, Head, Object, QueueName, hull};
 use tiered::queue::Queue;
 
 pub(crate) struct Draft {
@@ -108,6 +109,44 @@ impl Draft {
 
     fn revise_later(&mut self, queue: &Queue) {
         self.head.to_revise = hull(self.head.to_revise.take(), Some(queue.positions()));
+    }
+
+    /// What every manifest must keep, since its commit lets retention delete segments and objects.
+    pub(crate) fn invariants(&self, before: &Head) -> Result<(), Broken> {
+        let (catalog, log_end) = (self.state.catalog.borrow(), self.state.shard.engine.log_end().position);
+        let is_listed = |object: &Arc<Object>| catalog.objects().contains_key(&object.key());
+        let snapshots =
+            |objects: &[Arc<Object>]| objects.iter().filter(|object| object.class == Class::Snapshot).count();
+        require("the prefix keeps its store", self.head.store == before.store)?;
+        require(
+            "the upload stays within the log",
+            self.head.uploaded <= log_end.max(before.uploaded),
+        )?;
+        require("an added object is new", !self.added.iter().any(is_listed))?;
+        require("a removed object is listed", self.removed.iter().all(is_listed))?;
+        require(
+            "the last snapshot stays",
+            snapshots(&self.removed) < catalog.of_class(Class::Snapshot).count().max(1),
+        )?;
+        // A draft can have so many queues that this would stall a real core.
+        invariant::check_in_simulation(|| {
+            let mut kept = self.changed_queues().filter_map(|(old, new)| Some((old, new?)));
+            require(
+                "the bounds of a queue never go back",
+                kept.all(|(old, new)| {
+                    old.since != new.since || new.end() >= old.end() && new.min.queue_offset >= old.min.queue_offset
+                }),
+            )
+        });
+        Ok(())
+    }
+
+    /// The listed queues that this draft changes or removes, before and after.
+    pub(crate) fn changed_queues(&self) -> impl Iterator<Item = (Arc<Queue>, Option<&Queue>)> {
+        let listed = |name| self.state.catalog.borrow().queues().get(name).cloned();
+        self.queues
+            .iter()
+            .filter_map(move |(name, new)| Some((listed(name)?, new.as_deref())))
     }
 
     /// The changes, in an order in which every queue always finds its objects.

@@ -21,6 +21,8 @@ pub enum Error {
     Retention(#[from] metadata::error::Error),
     #[error("failed to read the commitlog: {0}")]
     Log(#[from] engine::ReadError),
+    #[error("refused to commit a manifest: {0}")]
+    Invariant(#[from] runtime::invariant::Broken),
 }
 
 /// Why a master only reads its bucket.
@@ -60,7 +62,9 @@ impl Error {
         match self {
             Error::Bucket(error) => !error.is_transient(),
             Error::NotConfigured | Error::Paused | Error::Refused(_) => true,
-            Error::Deposed { .. } | Error::Waiting(_) | Error::Retention(_) | Error::Log(_) => false,
+            Error::Deposed { .. } | Error::Waiting(_) | Error::Retention(_) | Error::Log(_) | Error::Invariant(_) => {
+                false
+            }
         }
     }
 }

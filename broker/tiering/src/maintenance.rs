@@ -3,13 +3,13 @@
 //! An object holds topics with one `reserve.time`, so it usually expires as a whole. It is rewritten if only some of its
 //! queues must go, or have another `reserve.time` now. Each step is a small commit, and due uploads run between two steps.
 
-use crate::Error;
 use crate::draft::Draft;
 use crate::state::State;
 use crate::upload::Uploader;
-use crate::writer::Writer;
-use crate::{retention, writer};
+use crate::writer::{self, Writer};
+use crate::{Error, retention};
 use runtime::TimeSlice;
+use runtime::invariant::{self, Broken, require};
 use runtime::sync::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -36,6 +36,8 @@ struct Pass<'a> {
     /// For the class that is expiring. Messages stay while the local log has them, because they would not be uploaded
     /// again for a longer retention.
     expirable_below: u64,
+    /// Set once the pass has met a shortened retention or an unreadable object.
+    may_expire_early: bool,
     /// The number and the size of the objects that were removed, and of those that replace them.
     removed: (usize, u64),
     added: (usize, u64),
@@ -48,6 +50,7 @@ pub(crate) async fn run(uploader: &mut Uploader) -> Result<(), Error> {
         uploader,
         longest: state.retention(0),
         expirable_below: 0,
+        may_expire_early: false,
         state,
         removed: (0, 0),
         added: (0, 0),
@@ -122,6 +125,7 @@ impl Pass<'_> {
         let Class::Tiered(hours) = class else { return Ok(()) };
         let (retention, mut expired, mut undated) = (self.state.retention(hours), Vec::new(), Vec::new());
         let log_start = self.state.shard.engine.log_bounds().0;
+        self.may_expire_early |= recorded.shortened_below.contains_key(&hours);
         self.expirable_below = recorded
             .shortened_below
             .get(&hours)
@@ -156,6 +160,7 @@ impl Pass<'_> {
                     Err(error) => self.tolerate_damage(object, error).map(|()| false)?,
                 };
                 if !is_revised && *age >= Some(self.longest) {
+                    self.may_expire_early = true;
                     draft.remove_unreadable(object, *age).await;
                 }
                 if draft.added.len() >= REWRITES_AT_ONCE {
@@ -308,7 +313,34 @@ impl Pass<'_> {
         }
     }
 
+    /// What a step must keep in addition to [`Draft::invariants`].
+    fn invariants(&self, draft: &Draft) -> Result<(), Broken> {
+        let range = |objects: &[Arc<Object>]| {
+            objects
+                .iter()
+                .map(|object| Some(object.positions.clone()))
+                .fold(None, hull)
+        };
+        require(
+            "maintenance adds objects only in place of others",
+            hull(range(&draft.removed), range(&draft.added)) == range(&draft.removed),
+        )?;
+        let log_start = self.state.shard.engine.log_bounds().0;
+        draft.changed_queues().try_for_each(|(old, new)| {
+            require(
+                "maintenance keeps the end of a queue",
+                new.is_none_or(|new| new.last == old.last),
+            )?;
+            let expired_below = new.map_or(old.positions().end, |new| new.min.position);
+            require(
+                "a message stays in the bucket while the log has it",
+                self.may_expire_early || expired_below <= log_start.max(old.min.position),
+            )
+        })
+    }
+
     async fn commit(&mut self, draft: Draft) -> Result<(), Error> {
+        invariant::check_in_simulation(|| self.invariants(&draft));
         if !draft.is_empty() {
             for (sum, objects) in [(&mut self.removed, &draft.removed), (&mut self.added, &draft.added)] {
                 sum.0 += objects.len();

@@ -120,6 +120,7 @@ impl Writer {
             draft.head.uploaded >= before.uploaded,
             "the upload would go back from {before:?}"
         );
+        runtime::invariant::check(draft.invariants(&before))?;
         draft.head.manifest = chain.newest + 1;
         let mut changes = if chain.needs_full() {
             collect(state.entries()).await

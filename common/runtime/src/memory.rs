@@ -9,10 +9,13 @@
 #[cfg(test)]
 mod tests;
 
+use crate::invariant::{self, Broken, require};
 use crate::sync::{Notify, Semaphore};
 use bytes::Bytes;
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
 use tokio::sync::SemaphorePermit;
 
 /// A limited amount of memory, in bytes.
@@ -238,7 +241,22 @@ impl Share {
         let whole = self.whole();
         let grown = |used| class.admits(whole.limit, used, bytes).then(|| used + bytes);
         let before = whole.used.try_update(SeqCst, SeqCst, grown);
-        before.map(|before| self.note_taken(before, bytes)).is_ok()
+        let is_taken = before.map(|before| self.note_taken(before, bytes)).is_ok();
+        invariant::check_in_simulation(|| self.invariants(before.ok().map(|before| before..before + bytes)));
+        is_taken
+    }
+
+    /// `admitted` is the use of the whole share before and after a reservation that could have been refused.
+    fn invariants(&self, admitted: Option<Range<usize>>) -> Result<(), Broken> {
+        let whole = self.whole();
+        require(
+            "an account is a part of its share",
+            self.whole.is_none() || self.used() <= whole.used(),
+        )?;
+        require(
+            "only a nearly empty share admits more than its limit",
+            admitted.is_none_or(|used| used.end <= whole.limit || used.start <= whole.limit / 16),
+        )
     }
 
     #[inline]
@@ -260,6 +278,13 @@ impl Share {
         if let Some(whole) = &self.whole {
             whole.release(bytes);
         }
+        invariant::check_in_simulation(|| self.invariants(None));
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        invariant::check_in_simulation(|| require("every byte in use has a reservation", self.used() == 0));
     }
 }
 

@@ -9,6 +9,7 @@ use crate::incarnation::Report;
 use crate::liveness::{Heartbeat, Liveness};
 use crate::succession::{absent_sources, can_inherit};
 use runtime::Instant;
+use runtime::invariant::{Broken, require};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -185,6 +186,33 @@ pub fn choose(
         Err(_obstacle) if master.is_some() => Ok(None),
         decision => decision,
     }
+}
+
+/// What must hold for the winner of an automatic election, whichever rule has chosen it.
+pub(crate) fn invariants(name: &str, group: &Group, liveness: &Liveness, id: i64, now: Instant) -> Result<(), Broken> {
+    let winner = liveness.alive(name, id, now).ok_or(Broken("the winner is alive"))?;
+    require("the winner is registered", group.members.contains_key(&id))?;
+    if group.in_sync.is_empty() {
+        let persisted = last_in_sync(name, liveness, now);
+        return require(
+            "the first winner is in the SyncStateSet that the brokers have persisted",
+            persisted.is_empty() || persisted.contains(&id),
+        );
+    }
+    let alive = members(name, group, liveness, now);
+    require(
+        "the winner is in the SyncStateSet",
+        electable(group, &alive).contains(&id),
+    )?;
+    require("the winner is eligible", !winner.reports(|report| report.ineligible))?;
+    require(
+        "the successor of a dead master has the acknowledged position, or has lost it with the power",
+        alive
+            .iter()
+            .any(|(id, heartbeat)| liveness.holds_epoch(name, group, *id, heartbeat))
+            || Some(winner.max_offset) >= liveness.acknowledged(name, group.master_epoch)
+            || winner.reports(Report::only_lost_power),
+    )
 }
 
 pub(crate) fn lacks_backlog(heartbeat: &Heartbeat) -> bool {

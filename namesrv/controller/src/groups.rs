@@ -10,6 +10,7 @@
 use protocol::body::controller::SyncStateSet;
 use protocol::header::controller::GroupStateHeader;
 use protocol::response_code::ResponseCode;
+use runtime::invariant::{self, Broken, require};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -186,7 +187,10 @@ impl Group {
     fn apply_checked(&mut self, command: &Command) -> Result<(), Refused> {
         let mut next = self.clone();
         next.apply(command)?;
-        if let Some(invariant) = next.broken_invariant(self) {
+        let checked = next.invariants(self);
+        // Only a bug can break one, unless a peer has used up the epochs.
+        invariant::check_in_simulation(|| if self.master_epoch == i32::MAX { Ok(()) } else { checked });
+        if let Err(Broken(invariant)) = checked {
             tracing::error!(
                 ?command,
                 invariant,
@@ -198,33 +202,40 @@ impl Group {
         Ok(())
     }
 
-    fn broken_invariant(&self, before: &Group) -> Option<&'static str> {
-        let elected = self.master.is_some() && self.master != before.master;
-        let broken = [
-            (
-                self.master_epoch < before.master_epoch || self.in_sync_epoch < before.in_sync_epoch,
-                "epochs never decrease",
-            ),
-            (
-                elected && self.master_epoch == before.master_epoch,
-                "a new master needs a new master epoch",
-            ),
-            (
-                self.in_sync != before.in_sync && self.in_sync_epoch == before.in_sync_epoch,
-                "a new SyncStateSet needs a new SyncStateSet epoch",
-            ),
-            (
-                self.master.is_some_and(|master| !self.in_sync.contains(&master)),
-                "the master is in the SyncStateSet",
-            ),
-            (
-                self.in_sync.is_empty() && !before.in_sync.is_empty(),
-                "the SyncStateSet never becomes empty",
-            ),
-        ];
-        broken
-            .into_iter()
-            .find_map(|(broken, invariant)| broken.then_some(invariant))
+    fn invariants(&self, before: &Group) -> Result<(), Broken> {
+        let elected = self.master.filter(|_master| self.master != before.master);
+        require(
+            "epochs never decrease",
+            self.master_epoch >= before.master_epoch && self.in_sync_epoch >= before.in_sync_epoch,
+        )?;
+        require(
+            "a new master needs a new master epoch",
+            elected.is_none() || self.master_epoch > before.master_epoch,
+        )?;
+        require(
+            "a new SyncStateSet needs a new SyncStateSet epoch",
+            self.in_sync == before.in_sync || self.in_sync_epoch > before.in_sync_epoch,
+        )?;
+        require(
+            "the master is in the SyncStateSet",
+            self.master.is_none_or(|master| self.in_sync.contains(&master)),
+        )?;
+        require(
+            "the SyncStateSet never becomes empty",
+            !self.in_sync.is_empty() || before.in_sync.is_empty(),
+        )?;
+        require(
+            "only the first election adds to the SyncStateSet",
+            self.master_epoch == before.master_epoch
+                || before.in_sync.is_empty()
+                || self.in_sync.is_subset(&before.in_sync),
+        )?;
+        require(
+            "only registered brokers join the SyncStateSet",
+            self.in_sync
+                .difference(&before.in_sync)
+                .all(|id| self.members.contains_key(id)),
+        )
     }
 
     fn apply(&mut self, command: &Command) -> Result<(), Refused> {

@@ -241,6 +241,10 @@ impl Controller {
                 obstacles.remove(name);
                 liveness.set_obstacle(name, None);
                 let id = chosen?;
+                if let Err(error) = runtime::invariant::check(election::invariants(name, group, &liveness, id, now)) {
+                    tracing::error!(broker_name = name, id, %error, "refused an unsafe election");
+                    return None;
+                }
                 let end = liveness.alive(name, id, now)?.max_offset;
                 let acknowledged = liveness.acknowledged(name, group.master_epoch);
                 if group.in_sync.len() == 1 && Some(end) < acknowledged {

@@ -1,6 +1,7 @@
 //! Changes the ledger on a master: each change is appended to the log, and then applied.
 
 use crate::pop::PopShard;
+use crate::pop::pop_ledger::QueueLedger;
 use engine::BatchId;
 use metadata::error::Error;
 use metadata::meta::pop::{PopChangeView, PopEvent};
@@ -57,6 +58,11 @@ pub(super) fn apply_appended(shard: &PopShard, change: PopChangeView<'_>, batch:
         ledger.observe_clock(runtime::wall_clock_ms(), Instant::now());
     }
     let first_unacked = ledger.apply(change);
+    runtime::invariant::check_in_simulation(|| {
+        ledger
+            .queue(topic, consumer_group, queue_id)
+            .map_or(Ok(()), QueueLedger::invariants)
+    });
     drop(ledger);
     // A relocation moves no progress, and must not undo a commit by a pull consumer.
     if let Some(queue_offset) = first_unacked.filter(|_offset| !change.is_relocation()) {

@@ -7,6 +7,7 @@
 //! the head is therefore provisional until the head is acknowledged too.
 
 use metadata::meta::pop::{PopEvent, PoppedEvent};
+use runtime::invariant::{Broken, require};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of deliveries that can be lost in a crash. A receipt whose offset is further past the last known
@@ -439,6 +440,35 @@ impl QueueLedger {
             self.deadlines.len(),
             "an in-flight message has exactly one deadline"
         );
+    }
+
+    /// They hold after each change on a master, but not during a replay, which may repeat records of its snapshot. This
+    /// inspects only the ends of the tables, which can have millions of entries.
+    pub(crate) fn invariants(&self) -> Result<(), Broken> {
+        require(
+            "an in-flight message has been delivered",
+            self.messages.range(self.next..).next().is_none(),
+        )?;
+        let mut deadlines = self.deadlines.first().into_iter().chain(self.deadlines.last());
+        require(
+            "a deadline is that of its message",
+            deadlines.all(|&(deadline_ms, offset)| self.visible_at_ms(offset) == Some(deadline_ms)),
+        )?;
+        let mut copies = self
+            .copies
+            .first_key_value()
+            .into_iter()
+            .chain(self.copies.last_key_value());
+        require(
+            "only an in-flight message has a copy",
+            copies.all(|(&offset, _copy)| self.is_in_flight(offset)),
+        )?;
+        let is_provisional =
+            |&offset: &i64| self.is_orderly() && offset > self.first_unacked() && !self.is_in_flight(offset);
+        require(
+            "an acknowledgement is provisional only after the head of an orderly queue",
+            self.acked_after_head.keys().all(is_provisional),
+        )
     }
 
     fn acknowledge(&mut self, queue_offsets: &[i64]) {
