@@ -5,7 +5,7 @@
 //! prevents startup, and so does an unknown key that is probably a mistake; RocketMQ silently ignores both.
 
 use crate::address::normalize_addresses;
-use std::fmt::{self, Write as _};
+use std::fmt;
 
 /// The value type of a key.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -454,59 +454,6 @@ impl ConfigTable {
             .min_by_key(|(distance, _name)| *distance)
             .map(|(_, name)| name)
     }
-
-    /// Generates the Markdown reference documentation for all keys.
-    #[must_use]
-    pub fn reference(&self) -> String {
-        let mut text = format!("# Configuration keys of {}\n\n", self.program);
-        // Writing to a string cannot fail.
-        let _written = writeln!(
-            text,
-            "A file has lines of the form `key=value`. An invalid value prevents startup. So does an unknown key that \
-             misspells\na key with another value, or contains one of these words: {}. Other unknown keys get a warning.",
-            CRITICAL_WORDS.join(", ")
-        );
-        for key in self.keys {
-            let default = if key.default.is_empty() {
-                "not set".to_owned()
-            } else {
-                format!("`{}`", key.default)
-            };
-            let updatable = if key.updatable {
-                "; may be changed at run time"
-            } else {
-                ""
-            };
-            let _written = write!(
-                text,
-                "\n## {}\n\n{}; default {default}{updatable}.\n",
-                key.name,
-                capitalized(key.kind)
-            );
-            let _written = match key.status {
-                Status::Used => writeln!(text, "{}", key.help),
-                Status::Accepted(instead) => writeln!(text, "Accepted, without effect: {instead}"),
-                Status::Overruled(guarantee) => writeln!(text, "Accepted, but the guarantee stays: {guarantee}"),
-                Status::RefusedUnlessDefault(missing) => writeln!(text, "Only the default is accepted: {missing}"),
-            };
-        }
-        if !self.obsolete.is_empty() {
-            text.push_str("\n# Keys that no version reads\n\n");
-            for dead in self.obsolete {
-                let _written = writeln!(text, "- `{}`: {}", dead.name, dead.advice);
-            }
-        }
-        text
-    }
-}
-
-fn capitalized(kind: Kind) -> String {
-    let text = kind.to_string();
-    let mut chars = text.chars();
-    chars
-        .next()
-        .map(|first| first.to_uppercase().chain(chars).collect())
-        .unwrap_or_default()
 }
 
 /// Maximum number of characters of an unknown key or its value to include in an error message.
@@ -546,6 +493,7 @@ impl ConfigTable {
 }
 
 mod placeholders;
+pub mod reference;
 mod settings;
 mod stray_text;
 pub use settings::Settings;

@@ -331,12 +331,11 @@ fn listings_show_every_key_and_no_secret() {
     assert!(!text.contains("hush"));
     assert_eq!(settings.important_text(), "listenPort=10911\n");
     let reference = TABLE.reference();
-    assert!(
-        TABLE
-            .keys
+    assert!(TABLE.keys.iter().all(|key| {
+        ["`", "="]
             .iter()
-            .all(|key| reference.contains(&format!("## {}\n", key.name)))
-    );
+            .any(|end| reference.contains(&format!("`{}{end}", key.name)))
+    }));
     assert!(reference.contains("storePathIndex"));
 }
 
