@@ -4,12 +4,11 @@
 //! request, whether they come from one call or many. There is no timer. Apache's and older brokers lack that request,
 //! and receive concurrent single acknowledgements.
 
-use crate::brokers::REQUEST_TIMEOUT;
+use crate::brokers::{Brokers, REQUEST_TIMEOUT};
 use crate::cache::Observed;
-use crate::receipts::{Source, check_receipt_response, parsed, receipt_refusal};
+use crate::receipt::{Source, check_receipt_response, parsed, receipt_refusal};
 use crate::refusal::{Outcome, Refusal};
 use crate::scope::Scope;
-use crate::service::Proxy;
 use crate::wire::Code;
 use bytes::Bytes;
 use protocol::body::ack_receipts::{FailedAck, RECEIPTS_MAX, push_line};
@@ -28,11 +27,21 @@ const SINGLES_AT_ONCE: usize = 128;
 const HANDLE_SIZE_MAX: usize = 1024;
 
 /// The acknowledgements of one thread.
-#[derive(Default)]
 pub(crate) struct Acks {
+    brokers: Rc<Brokers>,
     unsent: RefCell<Vec<Ack>>,
     /// By broker address: the connection on which the broker rejected `ACK_RECEIPTS`. An upgrade closes it.
     singles_only: RefCell<Observed<ConnectionId>>,
+}
+
+impl Acks {
+    pub(crate) fn new(brokers: &Rc<Brokers>) -> Rc<Acks> {
+        Rc::new(Acks {
+            brokers: Rc::clone(brokers),
+            unsent: RefCell::default(),
+            singles_only: RefCell::default(),
+        })
+    }
 }
 
 struct Ack {
@@ -58,16 +67,16 @@ impl PendingAck {
 }
 
 /// Starts to acknowledge a message. The caller has checked the scope of a handle from a client.
-pub(crate) fn start(proxy: &Rc<Proxy>, source: Source, handle: String) -> Outcome<PendingAck> {
+pub(crate) fn start(sender: &Rc<Acks>, source: Source, handle: String) -> Outcome<PendingAck> {
     let receipt = parsed(&handle)?;
     if handle.len() > HANDLE_SIZE_MAX {
         let text = format!("the receipt handle is longer than {HANDLE_SIZE_MAX} bytes");
         return Err(Refusal::new(Code::InvalidReceiptHandle, text));
     }
-    let mut unsent = proxy.acks.unsent.borrow_mut();
+    let mut unsent = sender.unsent.borrow_mut();
     if unsent.is_empty() {
         // The task runs after the calls that are ready now.
-        runtime::spawn(send_unsent(Rc::clone(proxy)));
+        runtime::spawn(send_unsent(Rc::clone(sender)));
     }
     let (outcome, pending) = oneshot::channel();
     unsent.push(Ack {
@@ -79,19 +88,19 @@ pub(crate) fn start(proxy: &Rc<Proxy>, source: Source, handle: String) -> Outcom
     Ok(PendingAck(pending))
 }
 
-async fn send_unsent(proxy: Rc<Proxy>) {
-    let mut unsent = proxy.acks.unsent.take();
+async fn send_unsent(sender: Rc<Acks>) {
+    let mut unsent = sender.unsent.take();
     unsent.sort_by(|one, other| one.destination().cmp(&other.destination()));
     while let Some(last) = unsent.last() {
         let start = unsent.partition_point(|ack| ack.destination() < last.destination());
-        runtime::spawn(send_batch(Rc::clone(&proxy), unsent.split_off(start)));
+        runtime::spawn(send_batch(Rc::clone(&sender), unsent.split_off(start)));
     }
 }
 
 /// Sends acknowledgements with the same destination, and reports their outcomes.
-async fn send_batch(proxy: Rc<Proxy>, mut acks: Vec<Ack>) {
+async fn send_batch(sender: Rc<Acks>, mut acks: Vec<Ack>) {
     while !acks.is_empty() {
-        let outcomes = send_first(&proxy, &acks)
+        let outcomes = send_first(&sender, &acks)
             .await
             .unwrap_or_else(|refusal| vec![Err(refusal); acks.len()]);
         for (ack, outcome) in acks.drain(..outcomes.len()).zip(outcomes) {
@@ -103,25 +112,25 @@ async fn send_batch(proxy: Rc<Proxy>, mut acks: Vec<Ack>) {
 }
 
 /// Sends as many of `acks` as the broker should receive at once, and returns their outcomes.
-async fn send_first(proxy: &Proxy, acks: &[Ack]) -> Outcome<Vec<Outcome<()>>> {
+async fn send_first(sender: &Acks, acks: &[Ack]) -> Outcome<Vec<Outcome<()>>> {
     let (broker_name, topic, group) = acks[0].destination();
-    let address = proxy.brokers.master(&Scope::All, topic, broker_name).await?;
+    let address = sender.brokers.master(&Scope::All, topic, broker_name).await?;
     let connection = || {
-        proxy
+        sender
             .brokers
             .cluster()
             .rpc
             .open_connection(&address)
             .map(|open| open.id())
     };
-    let rejected_on = proxy.acks.singles_only.borrow().get(&address).copied();
+    let rejected_on = sender.singles_only.borrow().get(&address).copied();
     if acks.len() > 1 && rejected_on.is_none_or(|rejected_on| connection() != Some(rejected_on)) {
         let acks = &acks[..acks.len().min(RECEIPTS_MAX)];
         let header = AckReceiptsRequest {
             consumer_group: group.to_owned(),
             topic: topic.to_owned(),
         };
-        let pending = proxy.brokers.invoke(
+        let pending = sender.brokers.invoke(
             &address,
             RequestCode::ACK_RECEIPTS,
             &header,
@@ -140,7 +149,7 @@ async fn send_first(proxy: &Proxy, acks: &[Ack]) -> Outcome<Vec<Outcome<()>>> {
                 return outcomes_in(response.body(), acks.len()).ok_or_else(invalid);
             }
             (ResponseCode::REQUEST_CODE_NOT_SUPPORTED, Some(connection)) => {
-                proxy.acks.singles_only.borrow_mut().insert(address.clone(), connection);
+                sender.singles_only.borrow_mut().insert(address.clone(), connection);
             }
             // Access control may reject an unknown request with another code. Repeating an acknowledgement is harmless.
             _ => {}
@@ -149,7 +158,7 @@ async fn send_first(proxy: &Proxy, acks: &[Ack]) -> Outcome<Vec<Outcome<()>>> {
     Ok(join_all(
         acks.iter()
             .take(SINGLES_AT_ONCE)
-            .map(|ack| send_single(proxy, &address, ack)),
+            .map(|ack| send_single(sender, &address, ack)),
     )
     .await)
 }
@@ -170,7 +179,7 @@ fn outcomes_in(body: &[u8], count: usize) -> Option<Vec<Outcome<()>>> {
     Some(outcomes)
 }
 
-async fn send_single(proxy: &Proxy, address: &str, ack: &Ack) -> Outcome<()> {
+async fn send_single(sender: &Acks, address: &str, ack: &Ack) -> Outcome<()> {
     let Ack { source, receipt, .. } = ack;
     let header = AckMessageRequest {
         consumer_group: source.group.to_string(),
@@ -180,7 +189,7 @@ async fn send_single(proxy: &Proxy, address: &str, ack: &Ack) -> Outcome<()> {
         offset: receipt.queue_offset,
         lite_topic: source.lite_topic(),
     };
-    let pending = proxy.brokers.invoke(
+    let pending = sender.brokers.invoke(
         address,
         RequestCode::ACK_MESSAGE,
         &header,

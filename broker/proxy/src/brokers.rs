@@ -1,12 +1,11 @@
 //! The proxy's access to the cluster: routes, cached topic and group configuration, and requests to brokers.
 
 use crate::cache::{Cache, is_absence};
-use crate::cluster::{Cluster, ClusterView};
+use crate::cluster::{Cluster, ClusterView, OtherThreads};
 use crate::memory::Budget;
 use crate::options::Options;
 use crate::refusal::{Outcome, Refusal};
 use crate::scope::Scope;
-use crate::threads::Threads;
 use crate::topic_route::{Member, TopicRoute};
 use crate::wire::{Code, Resource};
 use bytes::Bytes;
@@ -84,7 +83,7 @@ impl Brokers {
     pub(crate) fn new(
         options: &Options,
         caches: Arc<Caches>,
-        threads: Threads,
+        threads: Box<dyn OtherThreads>,
         memory: &Budget,
         handler: Rc<dyn Handler>,
     ) -> Brokers {

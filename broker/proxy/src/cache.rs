@@ -4,6 +4,7 @@
 //! get the last known value. Only a response that the object does not exist removes an entry, and a name that was never
 //! fetched yields an error, never a default. [`Cache::get_current`] is for callers that must not use an old value.
 
+use crate::limits::ENTRIES_MAX;
 use crate::refusal::{Outcome, Refusal};
 use crate::wire::Code;
 use parking_lot::RwLock;
@@ -15,8 +16,6 @@ use std::future::Future;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// The default bound of a cache. It exceeds the topics that a broker supports plus one retry topic per group.
-pub(crate) const ENTRIES_MAX: usize = 250_000;
 /// Maximum time that callers wait for a refresh when a stale value is available.
 const STALE_WAIT: Duration = Duration::from_millis(500);
 /// Pause after a failed lookup.

@@ -1,7 +1,6 @@
 //! The identity and deadline of a call, from its HTTP headers.
 
-use crate::client_version::{ClientVersion, release_of};
-use crate::clients::Library;
+use crate::client_version::{ClientVersion, Library, release_of};
 use crate::refusal::{Outcome, Refusal};
 use crate::scope::Scope;
 use crate::wire::Code;

@@ -5,10 +5,10 @@
 
 use crate::access::Needs;
 use crate::caller::Caller;
-use crate::grpc::{GrpcError, GrpcStatus, Messages, OVERHEAD_MAX, Responder, framed, framed_all};
-use crate::http2::Arrival;
+use crate::grpc::{Messages, OVERHEAD_MAX, Responder, framed, framed_all};
+use crate::grpc_error::{GrpcError, GrpcStatus};
 use crate::http2::{Headers, Stream};
-use crate::long_polls::{Admitted, LongPolls};
+use crate::long_polls::{LongPolls, Poll};
 use crate::refusal::{Outcome, Refusal};
 use crate::request_memory::Accounts;
 use crate::service::Proxy;
@@ -20,8 +20,7 @@ use bytes::Bytes;
 use runtime::Instant;
 use runtime::memory::Reservation;
 use runtime::sync::{Either, race};
-use std::cell::Cell;
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
@@ -42,14 +41,6 @@ pub(crate) struct Origin {
     pub(crate) long_polls: LongPolls,
     /// When the last response of at least [`DOWNLOAD_MIN`] bytes was queued.
     pub(crate) last_download: Cell<Option<Instant>>,
-}
-
-/// The memory of a call that waits for messages, and the fate of its response.
-#[derive(Clone)]
-pub(crate) struct Poll {
-    pub(crate) unread: Arc<Unread>,
-    pub(crate) arrival: OnceCell<Arrival>,
-    _admitted: Admitted,
 }
 
 /// A call whose request has not been read yet.

@@ -5,6 +5,8 @@
 
 use crate::refusal::Refusal;
 use crate::wire::{Code, MessageType};
+use protocol::language::Language;
+use protocol::version::Version;
 
 pub(crate) type Release = [u32; 3];
 
@@ -72,6 +74,29 @@ impl ClientVersion {
 pub(crate) fn release_of(text: &str) -> Option<Release> {
     let mut numbers = text.split(['.', '-']).map(|number| number.parse().ok());
     Some([numbers.next()??, numbers.next()??, numbers.next()??])
+}
+
+/// A client's language and version, in the format that admin tools use.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Library {
+    pub(crate) language: Language,
+    pub(crate) version: Version,
+}
+
+impl Library {
+    pub(crate) fn of(language: &str, release: Option<Release>) -> Library {
+        let language = match language {
+            "GOLANG" => Language::Go,
+            name => Language::from_name(name),
+        };
+        // Each release has two ordinals. One that has no ordinal is listed with the proxy's version.
+        let ordinal = match release {
+            Some([5, minor @ 0..10, patch @ 0..10]) => i32::try_from(2 * (10 * minor + patch)).ok(),
+            _ => None,
+        };
+        let version = ordinal.map_or(Version::CURRENT, |ordinal| Version(Version::V5_0_0.0 + ordinal));
+        Library { language, version }
+    }
 }
 
 #[cfg(test)]

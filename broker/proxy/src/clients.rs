@@ -6,7 +6,6 @@
 
 use crate::caller::Caller;
 use crate::client_pages::Pages;
-use crate::client_version::Release;
 use crate::scope::Scope;
 use crate::wire::{PubSub, Settings, TelemetryCommand};
 use crate::work;
@@ -15,8 +14,6 @@ use protocol::body::group::Connection;
 use protocol::body::heartbeat::{ConsumeType, ConsumerData};
 use protocol::body::proxied_clients::ProxiedClient;
 use protocol::body::subscription::SubscriptionData;
-use protocol::language::Language;
-use protocol::version::Version;
 use runtime::Instant;
 use runtime::sync::{Notify, mpsc};
 use std::collections::{BTreeMap, BTreeSet};
@@ -474,28 +471,5 @@ fn connection_of(caller: &Caller) -> Connection {
         client_id: caller.client_id.to_string(),
         language: caller.library.language,
         version: caller.library.version.0,
-    }
-}
-
-/// A client's language and version, in the format that admin tools use.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Library {
-    language: Language,
-    version: Version,
-}
-
-impl Library {
-    pub(crate) fn of(language: &str, release: Option<Release>) -> Library {
-        let language = match language {
-            "GOLANG" => Language::Go,
-            name => Language::from_name(name),
-        };
-        // Each release has two ordinals. One that has no ordinal is listed with the proxy's version.
-        let ordinal = match release {
-            Some([5, minor @ 0..10, patch @ 0..10]) => i32::try_from(2 * (10 * minor + patch)).ok(),
-            _ => None,
-        };
-        let version = ordinal.map_or(Version::CURRENT, |ordinal| Version(Version::V5_0_0.0 + ordinal));
-        Library { language, version }
     }
 }

@@ -13,7 +13,7 @@ use crate::memory::Budget;
 use crate::options::Options;
 use crate::refusal::{Outcome, Refusal};
 use crate::scope::Scope;
-use crate::threads::Threads;
+use crate::threads;
 use crate::topic_route::{Member, TopicRoute, are_keys_moved};
 use crate::wire::Code;
 use bytes::Bytes;
@@ -49,10 +49,18 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Probing of a suspect broker stops after this long without a request for it.
 const SUSPECT_IDLE_MAX: Duration = Duration::from_secs(60);
 
+/// The work that a [`Cluster`] passes to the threads of its proxy.
+pub(crate) trait OtherThreads {
+    /// Runs `job` on the main thread, with its client for the name servers.
+    fn with_name_servers(&self, job: Box<dyn FnOnce(Result<Client, client::Error>) + Send>);
+
+    fn on_new_master(&self, broker_name: String, old_address: String);
+}
+
 /// One thread's access to the cluster.
 pub(crate) struct Cluster {
     view: Arc<ClusterView>,
-    threads: Threads,
+    threads: Box<dyn OtherThreads>,
     own_broker: Option<String>,
     /// Connections to brokers, for all requests except reads of messages.
     pub(crate) rpc: RpcClient,
@@ -121,7 +129,7 @@ impl Cluster {
     pub(crate) fn new(
         options: &Options,
         view: Arc<ClusterView>,
-        threads: Threads,
+        threads: Box<dyn OtherThreads>,
         memory: &Budget,
         handler: Rc<dyn Handler>,
     ) -> Rc<Cluster> {
@@ -147,9 +155,10 @@ impl Cluster {
         T: Send + 'static,
         F: Future<Output = Result<T, client::Error>> + 'static,
     {
-        let result = self
-            .threads
-            .call_main(|proxy| async move { query(proxy.main().name_servers.client()?).await });
+        let result = threads::call(
+            |job| self.threads.with_name_servers(job),
+            |client| async move { query(client?).await },
+        );
         result.await.unwrap_or(Err(client::Error::NoNameServer))
     }
 
@@ -351,11 +360,7 @@ impl Cluster {
                 "a broker group has a new master"
             );
             self.view.routes.expire_all();
-            self.threads.run_on_main(crate::lite::renew_all);
-            let broker_name = broker_name.to_owned();
-            self.threads.run_on_all(move |proxy| {
-                runtime::spawn(Rc::clone(proxy.brokers.cluster()).watch_former_master(broker_name, old));
-            });
+            self.threads.on_new_master(broker_name.to_owned(), old);
             self.view.master_available.notify_waiters();
         }
     }
@@ -363,7 +368,7 @@ impl Cluster {
     /// Closes the connections to a former master when their requests have completed, or when it stops responding. One
     /// that handed over forwards those requests, and closing earlier would lose their responses. One that loses power
     /// leaves the connections half open, which would stall held pops, and fail requests after its next election.
-    async fn watch_former_master(self: Rc<Self>, broker_name: String, address: String) {
+    pub(crate) async fn watch_former_master(self: Rc<Self>, broker_name: String, address: String) {
         let clients = [&self.rpc, &self.reads];
         let connections = || {
             clients

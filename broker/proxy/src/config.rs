@@ -8,13 +8,13 @@ mod metrics;
 pub use file::File;
 pub use metrics::{Exporter, MetricsOptions};
 
+use crate::error::OWN;
 use crate::{Error, Options};
 use auth::{Credentials, Guard};
 use file::{BLOCKING, in_home, present_in_home};
-use remoting::Balancers;
 use remoting::address_server::AddressServer;
-use remoting::environment;
 use remoting::tls::{CONFIG_FILE, TlsOptions};
+use remoting::{Balancers, environment};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
@@ -24,9 +24,6 @@ pub const DEFAULT_PORT: u16 = 8081;
 const DEFAULT_REMOTING_PORT: u16 = 8080;
 /// Default maximum size of a message body.
 pub const DEFAULT_MESSAGE_SIZE: usize = 4 * 1024 * 1024;
-
-/// Configuration key for the proxy's own credentials.
-pub(crate) const OWN: &str = "innerClientAuthenticationCredentials";
 
 impl Options {
     /// Builds the options from `rmq-proxy.json`. `name_servers` overrides the file's value.

@@ -1,10 +1,12 @@
 //! Configuration and startup errors of the proxy.
 
-use crate::config::OWN;
 use auth::CredentialsError;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+
+/// Configuration key for the proxy's own credentials.
+pub(crate) const OWN: &str = "innerClientAuthenticationCredentials";
 
 /// A proxy startup error. `key` fields name a key in `rmq-proxy.json`.
 #[derive(Debug, thiserror::Error)]

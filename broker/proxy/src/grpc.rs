@@ -7,6 +7,7 @@ mod responder;
 
 pub(crate) use responder::Responder;
 
+use crate::grpc_error::{GrpcError, GrpcStatus};
 use crate::http2::{FIRST_WINDOW, Stream};
 use crate::request_limits;
 use crate::request_memory::{EXPRESS_STALL, RequestMemory};
@@ -28,34 +29,6 @@ const INFLATE_STEP: u64 = 64 << 10;
 const UPLOAD_STEP: usize = 64 << 10;
 /// Shorter than the clients' default deadline.
 const SKIP_TIME: Duration = Duration::from_secs(2);
-
-/// Transport-level gRPC error status. The application-level result is in the response message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum GrpcStatus {
-    InvalidArgument = 3,
-    ResourceExhausted = 8,
-    Unimplemented = 12,
-    Internal = 13,
-    Unavailable = 14,
-}
-
-/// A transport-level failure of a call.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct GrpcError {
-    pub(crate) status: GrpcStatus,
-    pub(crate) text: String,
-}
-
-impl GrpcError {
-    pub(crate) fn new(status: GrpcStatus, text: impl Into<String>) -> GrpcError {
-        let text = text.into();
-        GrpcError { status, text }
-    }
-
-    pub(crate) fn stopping() -> GrpcError {
-        GrpcError::new(GrpcStatus::Unavailable, "the proxy is stopping")
-    }
-}
 
 /// Reads the messages of a request body in order.
 pub(crate) struct Messages {

@@ -8,7 +8,7 @@
 //! a listener may still have them.
 
 use crate::http2::Arrival;
-use crate::receipts::Source;
+use crate::receipt::Source;
 use crate::work;
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};

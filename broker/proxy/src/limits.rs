@@ -4,6 +4,10 @@ use crate::wire::{self, Address, Endpoints, ExponentialBackoff, Metric, RetryPol
 use std::net::IpAddr;
 use std::time::Duration;
 
+/// The default bound of a cache. It exceeds the topics that a broker supports plus one retry topic per group.
+pub(crate) const ENTRIES_MAX: usize = 250_000;
+/// Memory size assumed when it cannot be detected.
+pub(crate) const UNKNOWN_MEMORY: usize = 1 << 30;
 const HOUR_MS: i64 = 3_600_000;
 
 /// Configurable proxy limits. Each field's comment names its configuration key. A disabled limit is stored as the
@@ -96,11 +100,11 @@ impl Default for Limits {
     fn default() -> Limits {
         let cache = CacheLimits {
             age_max: Duration::from_secs(20),
-            entries_max: crate::cache::ENTRIES_MAX,
+            entries_max: ENTRIES_MAX,
         };
         Limits {
             threads: 0,
-            memory: crate::plan::UNKNOWN_MEMORY,
+            memory: UNKNOWN_MEMORY,
             request_size_max: 130 << 20,
             calls_per_connection_max: 0,
             shutdown_time: Duration::from_secs(30),

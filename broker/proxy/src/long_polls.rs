@@ -3,12 +3,13 @@
 //! A push consumer has one for each FIFO queue. They must not use up the streams for its other calls, so the
 //! connection's limit grows with them.
 
-use crate::http2::Stream;
+use crate::http2::{Arrival, Stream};
 use crate::limits::Limits;
 use crate::refusal::{Outcome, Refusal};
+use crate::unread::Unread;
 use crate::wire::Code;
 use runtime::memory::{Reservation, Share};
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -76,4 +77,12 @@ impl LongPolls {
             tracing::warn!(%peer, receives, fix, "a gRPC connection has too many waiting receives; its messages may be delayed");
         }
     }
+}
+
+/// The memory of a call that waits for messages, and the fate of its response.
+#[derive(Clone)]
+pub(crate) struct Poll {
+    pub(crate) unread: Arc<Unread>,
+    pub(crate) arrival: OnceCell<Arrival>,
+    pub(crate) _admitted: Admitted,
 }

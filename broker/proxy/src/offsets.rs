@@ -2,7 +2,7 @@
 
 use crate::brokers::{REQUEST_TIMEOUT, group_of, put_quota_user, topic_of};
 use crate::caller::Caller;
-use crate::calls::Poll;
+use crate::long_polls::Poll;
 use crate::messages::{Delivery, of_record};
 use crate::offer::Offer;
 use crate::receiving::batch_of;

@@ -3,7 +3,7 @@
 //! As in the broker's part, defaults shrink to fit, and an explicit setting that cannot fit is rejected.
 
 use crate::error::Error;
-use crate::limits::Limits;
+use crate::limits::{Limits, UNKNOWN_MEMORY};
 use runtime::machine;
 use std::fmt;
 
@@ -21,8 +21,6 @@ const EVENT_LOOP_DESCRIPTORS: u64 = 4;
 const THREAD_MEMORY: u64 = 1 << 20;
 /// The threads may take at most 1/`THREADS_FRACTION` of the memory.
 const THREADS_FRACTION: u64 = 2;
-/// Memory size assumed when it cannot be detected.
-pub(crate) const UNKNOWN_MEMORY: usize = 1 << 30;
 
 /// The resources available to a proxy: its host, or the part that its broker's plan leaves.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,8 @@
 use crate::brokers::{REQUEST_TIMEOUT, put_quota_user};
 use crate::messages::{Delivery, of_record};
 use crate::offer::Offer;
-use crate::receipts::{Source, acknowledge_one, to_dead_letters};
+use crate::receipt::Source;
+use crate::receipts::{acknowledge_one, to_dead_letters};
 use crate::refusal::{Outcome, Refusal};
 use crate::service::Proxy;
 use crate::subscription::has_wanted_tag;

@@ -1,71 +1,26 @@
 //! Operations on receipt handles: acknowledge, change the invisible time, and forward to the dead-letter queue.
 
 use crate::acks;
-use crate::brokers::{REQUEST_TIMEOUT, group_of, topic_of};
+use crate::brokers::REQUEST_TIMEOUT;
 use crate::caller::Caller;
+use crate::receipt::{Source, check_receipt_response, checked, parsed};
 use crate::refusal::{Outcome, Refusal, ok};
 use crate::scope::Scope;
 use crate::service::Proxy;
 use crate::wire::{
     AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry, ChangeInvisibleDurationRequest,
     ChangeInvisibleDurationResponse, Code, ForwardMessageToDeadLetterQueueRequest,
-    ForwardMessageToDeadLetterQueueResponse, Resource,
+    ForwardMessageToDeadLetterQueueResponse,
 };
 use bytes::Bytes;
-use protocol::frame::Frame;
 use protocol::header::Header;
 use protocol::header::pop::{ChangeInvisibleTimeRequest, ChangeInvisibleTimeResponse};
 use protocol::header::query::ViewMessageRequest;
 use protocol::header::send::SendBackRequest;
-use protocol::lite_topic;
-use protocol::message::receipt::{BadReceiptHandle, ReceiptHandle};
+use protocol::message::receipt::ReceiptHandle;
 use protocol::message::record::RecordView;
 use protocol::request_code::RequestCode;
-use protocol::response_code::ResponseCode;
 use std::rc::Rc;
-use std::sync::Arc;
-
-/// The consumer group and topic of a delivery.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Source {
-    pub(crate) group: Arc<str>,
-    pub(crate) topic: Arc<str>,
-    /// The lite topic, if any. When set, `topic` is its parent topic.
-    pub(crate) lite_topic: Option<Arc<str>>,
-}
-
-impl Source {
-    /// Validates the names in a request.
-    fn of(topic: Option<&Resource>, group: Option<&Resource>, lite_topic: Option<&str>) -> Outcome<Source> {
-        Ok(Source {
-            topic: topic_of(topic)?.into(),
-            group: group_of(group)?.into(),
-            lite_topic: checked(lite_topic)?,
-        })
-    }
-
-    /// Returns the topic that stores the message: the topic itself, its retry topic, or an LMQ.
-    fn stored_topic(&self, receipt: &ReceiptHandle) -> String {
-        match &self.lite_topic {
-            Some(lite_topic) => lite_topic::light_queue(&self.topic, lite_topic),
-            None => receipt.topic.name(&self.topic, &self.group),
-        }
-    }
-
-    pub(crate) fn lite_topic(&self) -> Option<String> {
-        self.lite_topic.as_deref().map(str::to_owned)
-    }
-}
-
-fn checked(lite_topic: Option<&str>) -> Outcome<Option<Arc<str>>> {
-    let Some(lite_topic) = lite_topic.filter(|name| !name.is_empty()) else {
-        return Ok(None);
-    };
-    match lite_topic::check(lite_topic) {
-        Ok(()) => Ok(Some(lite_topic.into())),
-        Err(error) => Err(Refusal::new(Code::IllegalLiteTopic, error.to_string())),
-    }
-}
 
 /// Validates that an invisible time is within `range`.
 pub(crate) fn checked_time(ms: i64, range: &std::ops::RangeInclusive<i64>) -> Outcome<i64> {
@@ -78,12 +33,6 @@ pub(crate) fn checked_time(ms: i64, range: &std::ops::RangeInclusive<i64>) -> Ou
         format!("the invisibleTime is too large. max is {}", range.end())
     };
     Err(Refusal::new(Code::IllegalInvisibleTime, text))
-}
-
-pub(crate) fn parsed(handle: &str) -> Outcome<ReceiptHandle> {
-    handle
-        .parse()
-        .map_err(|error: BadReceiptHandle| Refusal::new(Code::InvalidReceiptHandle, error.to_string()))
 }
 
 /// Checks that a client may use the broker in its handle.
@@ -113,7 +62,11 @@ pub(crate) async fn acknowledge(
             lite_topic: checked(entry.lite_topic.as_deref())?,
             ..parent.clone()
         };
-        acks::start(proxy, source, newest.unwrap_or_else(|| entry.receipt_handle.clone()))
+        acks::start(
+            &proxy.acks,
+            source,
+            newest.unwrap_or_else(|| entry.receipt_handle.clone()),
+        )
     };
     let mut started = Vec::with_capacity(request.entries.len());
     for entry in &request.entries {
@@ -150,22 +103,9 @@ pub(crate) async fn acknowledge(
 }
 
 pub(crate) async fn acknowledge_one(proxy: &Rc<Proxy>, source: &Source, handle: &str) -> Outcome<()> {
-    acks::start(proxy, source.clone(), handle.to_owned())?.outcome().await
-}
-
-pub(crate) fn check_receipt_response(response: Box<Frame>) -> Outcome<Box<Frame>> {
-    match response.response_code() {
-        ResponseCode::SUCCESS => Ok(response),
-        code => Err(receipt_refusal(code, &response.remark().unwrap_or_default())),
-    }
-}
-
-/// Converts a broker's error, mapping a rejected handle to `InvalidReceiptHandle`.
-pub(crate) fn receipt_refusal(code: ResponseCode, remark: &str) -> Refusal {
-    match code {
-        ResponseCode::NO_MESSAGE | ResponseCode::MESSAGE_ILLEGAL => Refusal::new(Code::InvalidReceiptHandle, remark),
-        _ => Refusal::of_broker(code, remark),
-    }
+    acks::start(&proxy.acks, source.clone(), handle.to_owned())?
+        .outcome()
+        .await
 }
 
 /// Handles `ChangeInvisibleDuration`: sets when the message is redelivered, and stops renewing it.

@@ -5,14 +5,15 @@
 
 use crate::brokers::{REQUEST_TIMEOUT, group_of, topic_of};
 use crate::caller::Caller;
-use crate::calls::Poll;
 use crate::clients::Client;
 use crate::http2::Arrival;
 use crate::in_flight::InFlightMessage;
 use crate::limits::Limits;
+use crate::long_polls::Poll;
 use crate::offer::Offer;
 use crate::popping::{PopHeader, PopRequest, PopResult, Popped, pop};
-use crate::receipts::{Source, checked_time};
+use crate::receipt::Source;
+use crate::receipts::checked_time;
 use crate::refusal::{Outcome, Refusal, ok};
 use crate::scope::Scope;
 use crate::service::Proxy;

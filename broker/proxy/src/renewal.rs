@@ -1,7 +1,8 @@
 //! Renews the invisible time of push consumers' messages, and releases the messages of clients that are gone.
 
 use crate::in_flight::{InFlightMessage, Key};
-use crate::receipts::{Source, change};
+use crate::receipt::Source;
+use crate::receipts::change;
 use crate::service::Proxy;
 use crate::wire::Code;
 use protocol::message::receipt::ReceiptHandle;

@@ -1,7 +1,7 @@
 //! Bounds the decoding of gRPC requests. An empty message has 2 bytes on the wire and several hundred when decoded, so a
 //! limit on bytes is not enough.
 
-use crate::grpc::{GrpcError, GrpcStatus};
+use crate::grpc_error::{GrpcError, GrpcStatus};
 use bytes::{Buf, Bytes};
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 

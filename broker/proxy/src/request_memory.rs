@@ -2,7 +2,7 @@
 //!
 //! A large request reserves all that it needs before its stream gets the full window, and waits in turn for that.
 
-use crate::grpc::{GrpcError, GrpcStatus};
+use crate::grpc_error::{GrpcError, GrpcStatus};
 use crate::http2::FIRST_WINDOW;
 use crate::memory::Budget;
 use runtime::memory::{Reservation, Share};

@@ -5,10 +5,8 @@
 //! Telemetry streams and long polls would outlast any grace period, so they end at once.
 
 use crate::calls::{Origin, dispatch};
-use crate::error::Error;
 use crate::http2::{Closing, Stream, serve_connection};
 use crate::long_polls::LongPolls;
-use crate::options::Options;
 use crate::remoting_port::{self, RemotingPort};
 use crate::request_memory::Accounts;
 use crate::service::Proxy;
@@ -18,9 +16,8 @@ use crate::unread::Unread;
 use remoting::{Connections, GrpcService, Limits, Opening};
 use runtime::sync::{Either, join_all, race};
 use runtime::{Detached, Instant, TcpListener, TcpStream};
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, OnceCell};
 use std::future::{Future, pending};
-use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
@@ -36,30 +33,6 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 const CLOSE_GRACE: Duration = Duration::from_secs(1);
 /// A shutdown abandons the held pops only after none has returned a message for this long.
 const POPS_QUIET: Duration = Duration::from_millis(200);
-
-/// The listening sockets, until [`serve`] takes them.
-pub(crate) struct Ports {
-    grpc: RefCell<Option<TcpListener>>,
-    remoting: RefCell<Option<TcpListener>>,
-}
-
-impl Ports {
-    pub(crate) fn bind(options: &Options) -> Result<Ports, Error> {
-        let bind =
-            |key, address| TcpListener::bind(address, false).map_err(|source| Error::Listen { key, address, source });
-        let grpc = bind("grpcServerPort", options.listen)?.with_alpn("h2");
-        let remoting = options.remoting.map(|address| bind("remotingListenPort", address));
-        Ok(Ports {
-            grpc: RefCell::new(Some(grpc)),
-            remoting: RefCell::new(remoting.transpose()?.map(|listener| listener.with_alpn("h2"))),
-        })
-    }
-
-    pub(crate) fn grpc_address(&self) -> io::Result<SocketAddr> {
-        let listener = self.grpc.borrow();
-        listener.as_ref().ok_or(io::ErrorKind::NotConnected)?.local_address()
-    }
-}
 
 /// Serves both ports until `stopped` is ready, then drains their connections.
 pub(crate) async fn serve(proxy: &Rc<Proxy>, stopped: impl Future<Output = ()>) {
@@ -120,13 +93,13 @@ async fn are_pops_settled(proxy: &Proxy) -> bool {
 
 /// The gRPC connections of both ports.
 struct GrpcConnections {
-    threads: Threads,
+    threads: Threads<Proxy>,
     by_thread: Vec<Counter>,
     next: Cell<usize>,
 }
 
 impl GrpcConnections {
-    fn new(threads: &Threads) -> GrpcConnections {
+    fn new(threads: &Threads<Proxy>) -> GrpcConnections {
         GrpcConnections {
             threads: threads.clone(),
             by_thread: (0..threads.count()).map(|_thread| Counter::default()).collect(),

@@ -2,7 +2,8 @@
 
 use crate::caller::Caller;
 use crate::clients::{Client, Stream};
-use crate::grpc::{GrpcError, GrpcStatus, Messages, Responder, framed};
+use crate::grpc::{Messages, Responder, framed};
+use crate::grpc_error::{GrpcError, GrpcStatus};
 use crate::refusal::{Outcome, Refusal, ok};
 use crate::service::Proxy;
 use crate::unread::Unread;
