@@ -14,60 +14,9 @@ use protocol::access::Action::{Get, Update};
 use protocol::frame::Frame;
 use protocol::request_code::RequestCode as Code;
 use protocol::response_code::ResponseCode;
-use remoting::access::{AuditedChange, Denied, Gate, UserHost, UserSource};
+use remoting::access::{AuditedChange, Denied, UserHost, UserSource};
 use remoting::{Connection, RpcClient};
-use runtime::file;
 use std::convert::Infallible;
-use std::io;
-use std::path::Path;
-
-/// An empty marker file. Its presence means that the store was created by a release that signs peer requests.
-const SIGNED_PEERS_FILE: &str = "signed-peers";
-
-/// `controllerPeerAuthentication`: whether brokers and other controllers must sign their requests when authentication
-/// is enabled.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum PeerAuthentication {
-    /// Signatures are required unless the store was created by release 0.1.1.
-    #[default]
-    Auto,
-    Required,
-    Optional,
-}
-
-impl PeerAuthentication {
-    /// The valid values of the setting.
-    pub const NAMES: &[&str] = &["auto", "required", "optional"];
-
-    /// Parses a value that the configuration table has already validated.
-    #[must_use]
-    pub fn named(name: &str) -> PeerAuthentication {
-        match name.to_ascii_lowercase().as_str() {
-            "auto" => PeerAuthentication::Auto,
-            "optional" => PeerAuthentication::Optional,
-            _ => PeerAuthentication::Required,
-        }
-    }
-
-    /// Whether peers must sign their requests, given the store in `directory`.
-    pub(crate) async fn is_required(self, directory: &Path, is_new_store: bool, gate: &Gate) -> io::Result<bool> {
-        let marker = directory.join(SIGNED_PEERS_FILE);
-        if is_new_store {
-            file::replace(&marker, Vec::new()).await?;
-        }
-        let is_required = match self {
-            PeerAuthentication::Auto => file::try_exists(&marker).await?,
-            other => other == PeerAuthentication::Required,
-        };
-        if !is_required && !gate.is_open() {
-            tracing::warn!(
-                "the controller accepts unsigned requests from brokers and controllers; fix: once all of them are upgraded, set \
-                 controllerPeerAuthentication=required and restart it"
-            );
-        }
-        Ok(is_required)
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Sender {

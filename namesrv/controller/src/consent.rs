@@ -3,42 +3,18 @@
 //! A controller that misses heartbeats cannot tell whether their sender or its own network has failed. Consent affects
 //! only when an election starts; its safety does not depend on it.
 
+use crate::proposal::{Proposal, Reply};
 use crate::raft::RPC_TIMEOUT;
 use crate::server::Controller;
 use crate::survey::Stage;
 use openraft::error::Fatal;
-use openraft::{LogId, Vote};
 use runtime::sync::{Notify, join_all, race};
-use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Delay before a proposal is repeated to a controller that has not agreed.
 const PAUSE: Duration = Duration::from_millis(100);
-
-/// The body of [`crate::raft::Rpc::CONSENT`]. The response is a boolean.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Proposal {
-    /// The sender, whose log ends here, starts a Raft election.
-    Campaign { last_log_id: Option<LogId<u64>> },
-    /// The sender replaces the master of this epoch.
-    ReplaceMaster { broker_name: String, master_epoch: i32 },
-    /// The recipient is a possible successor of the leader, whose log ends here.
-    Succeed { last_log_id: Option<LogId<u64>> },
-    /// The recipient replaces the leader with this vote now.
-    TakeOver { vote: Vote<u64> },
-}
-
-/// A controller's response to a proposal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reply {
-    Agrees,
-    Objects,
-    /// The controller runs an earlier release.
-    Unsupported,
-    Unreachable,
-}
 
 /// The latest reply of each controller, by Raft id.
 pub(crate) type Replies = BTreeMap<u64, Reply>;

@@ -427,5 +427,33 @@ pub(crate) fn last_in_sync(name: &str, liveness: &Liveness, now: Instant) -> BTr
     newest.map_or_else(BTreeSet::new, |(_id, heartbeat)| heartbeat.last_in_sync.clone())
 }
 
+/// How the winner of an election was chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Chosen {
+    Automatically,
+    /// By an operator, or by a master that hands over.
+    OnRequest,
+}
+
+/// The members that stay in the SyncStateSet when broker `id` is elected.
+pub(crate) fn kept(
+    name: &str,
+    group: &Group,
+    liveness: &Liveness,
+    (id, chosen): (i64, Chosen),
+    now: Instant,
+) -> BTreeSet<i64> {
+    let alive = |member: &i64| liveness.alive(name, *member, now);
+    let Some(winner) = alive(&id).filter(|_winner| group.in_sync.iter().filter_map(alive).all(can_inherit)) else {
+        return BTreeSet::new();
+    };
+    let mut kept = electable(group, &members(name, group, liveness, now));
+    if chosen == Chosen::OnRequest && !winner.is_verified() {
+        // The operator gives up the messages that only absent members have.
+        kept.retain(|member| alive(member).is_some());
+    }
+    kept
+}
+
 #[cfg(test)]
 mod tests;

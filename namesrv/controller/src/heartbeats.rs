@@ -2,11 +2,11 @@
 
 use crate::election::SETTLE;
 use crate::groups::{Command, Group, Refused, not_registered};
-use crate::incarnation::{DLEDGER_GROUP, DUPLICATE, INCARNATION, NOT_ADMITTED, Report, Ruling};
+use crate::incarnation::{DLEDGER_GROUP, DUPLICATE, INCARNATION, NOT_ADMITTED, Report};
 use crate::liveness::{Conflict, Heartbeat};
 use crate::requests::with_group;
 use crate::server::Controller;
-use crate::succession::{self, Succession};
+use crate::succession::{self, Ruling, Succession};
 use protocol::frame::Frame;
 use protocol::header::Header;
 use protocol::header::controller::{ControllerHeartbeat, RegisterBrokerToControllerRequest};

@@ -3,7 +3,6 @@
 //! None of this enters the Raft log, so controllers of different releases keep identical state machines. A peer that
 //! omits the fields runs an earlier release and is handled by that release's rules.
 
-use crate::succession::Succession;
 use protocol::frame::Frame;
 use protocol::header_writer::HeaderWriter;
 use protocol::response_code::ResponseCode;
@@ -119,48 +118,7 @@ impl Report {
     }
 }
 
-/// Extra fields in a controller's response to a heartbeat.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ruling {
-    /// The master epoch belongs to an earlier incarnation of this broker, so the current incarnation must wait for an
-    /// election.
-    pub awaits_election: bool,
-    /// Why no master can be elected for the group, and how an operator can resolve it.
-    pub obstacle: Option<String>,
-    pub succession: Succession,
-}
-
-impl Ruling {
-    /// Adds the fields to a response.
-    pub fn encode(&self, out: &mut HeaderWriter<'_>) {
-        out.put_bool("awaitsElection", self.awaits_election);
-        if let Some(obstacle) = &self.obstacle {
-            out.put("electionObstacle", obstacle);
-        }
-        if self.succession != Succession::default() {
-            out.put(
-                "succession",
-                &serde_json::to_string(&self.succession).expect("it has only plain values"),
-            );
-        }
-    }
-
-    /// Decodes the fields of a response. Controllers of earlier releases do not track incarnations and send none.
-    #[must_use]
-    pub fn decode(frame: &Frame) -> Ruling {
-        let awaits_election = frame.ext().get("awaitsElection");
-        let succession = frame.ext().get("succession");
-        let succession = succession.map_or(Ok(Succession::default()), |text| serde_json::from_str(&text.to_cow()));
-        Ruling {
-            // A broker that does not know which tails to fetch must not become master.
-            awaits_election: awaits_election.is_some_and(|text| text.to_cow() != "false") || succession.is_err(),
-            succession: succession.unwrap_or_default(),
-            obstacle: field(frame, "electionObstacle").ok(),
-        }
-    }
-}
-
-fn field<T: std::str::FromStr>(frame: &Frame, name: &'static str) -> Result<T, &'static str> {
+pub(crate) fn field<T: std::str::FromStr>(frame: &Frame, name: &'static str) -> Result<T, &'static str> {
     let text = frame.ext().get(name).ok_or(name)?;
     text.to_cow().parse().map_err(|_invalid| name)
 }

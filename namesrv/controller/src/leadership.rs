@@ -3,7 +3,8 @@
 //! openraft 0.9 has no pre-vote. With its own timer, a controller that loses packets would raise its term and depose a
 //! healthy leader.
 
-use crate::consent::{Proposal, Replies, Reply, senders_of};
+use crate::consent::{Replies, senders_of};
+use crate::proposal::{Proposal, Reply};
 use crate::server::{Controller, ELECTION_MS, HEARTBEAT_MS};
 use crate::survey::Stage;
 use openraft::error::Fatal;

@@ -11,14 +11,20 @@ pub mod groups;
 mod heartbeats;
 pub mod incarnation;
 mod leadership;
+mod lifecycle;
 pub mod liveness;
 mod masters;
 mod members;
 pub mod metrics;
+mod metrics_snapshot;
 mod newcomer;
+mod options;
+mod peer_requests;
 pub mod peers;
 mod pending_checks;
 pub mod presence;
+mod presences;
+mod proposal;
 pub mod raft;
 mod reconfigure;
 mod requests;
@@ -26,11 +32,13 @@ mod server;
 mod service;
 pub mod succession;
 mod survey;
+mod voting;
 
-pub use access::PeerAuthentication;
+pub use lifecycle::StartError;
 pub use members::MembershipError;
+pub use options::{Options, PeerAuthentication};
 pub use peers::{Peers, PeersError};
-pub use server::{Controller, Options, StartError};
+pub use server::Controller;
 pub use service::Service;
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! The leader's monitoring of masters: runs elections and notifies brokers of the results.
 
-use crate::election::{self, Objection, Obstacle};
+use crate::election::{self, Chosen, Objection, Obstacle};
 use crate::groups::{Command, Group, Refused, next_epoch};
 use crate::server::Controller;
-use crate::succession::{self, Chosen};
+use crate::succession;
 use bytes::Bytes;
 use protocol::body::to_java_json;
 use protocol::header::Header;
@@ -51,7 +51,7 @@ impl Controller {
         self.liveness.borrow_mut().grant(name, id, epoch);
         let kept = match self.machine().groups.get(name) {
             Some(group) if self.peers_keep_sync_state_sets() => {
-                succession::kept(name, group, &self.liveness.borrow(), (id, chosen), Instant::now())
+                election::kept(name, group, &self.liveness.borrow(), (id, chosen), Instant::now())
             }
             _ => BTreeSet::new(),
         };

@@ -10,28 +10,16 @@ use crate::members::{self, Identity};
 use crate::peers::{Peer, Peers};
 use crate::server::Controller;
 use crate::survey::{Stage, Status, survey};
-use openraft::{LeaderId, LogId, Vote};
-use runtime::{Instant, file};
-use std::cell::Cell;
+use openraft::{LeaderId, LogId};
+use runtime::Instant;
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The interval between status polls of the other controllers.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How often the reason for waiting is logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Tracks whether this controller may vote and accept log entries.
-#[derive(Debug)]
-pub(crate) struct Newcomer {
-    /// A marker file that exists during [`Stage::Joining`]. Version 0.1 uses the same file.
-    marker: PathBuf,
-    stage: Cell<Stage>,
-    /// While joining, log entries are accepted only from this leader or a later one.
-    oldest_leader: Cell<Option<LeaderId<u64>>>,
-}
 
 /// How [`join`] ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,52 +41,6 @@ enum Step {
         leader: LeaderId<u64>,
         last_log_id: Option<LogId<u64>>,
     },
-}
-
-impl Newcomer {
-    /// Restores the state of the previous run.
-    pub(crate) async fn read(directory: &Path, store_is_empty: bool) -> io::Result<Newcomer> {
-        let marker = directory.join("listens");
-        let stage = match file::read(&marker).await {
-            Ok(_empty) => Stage::Joining,
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Err(_absent) if store_is_empty => Stage::Undecided,
-            Err(_absent) => Stage::Voting,
-        };
-        Ok(Newcomer {
-            marker,
-            stage: Cell::new(stage),
-            oldest_leader: Cell::new(None),
-        })
-    }
-
-    pub(crate) fn stage(&self) -> Stage {
-        self.stage.get()
-    }
-
-    /// Whether log entries may be accepted from the leader identified by `vote`. The check is needed because an
-    /// acknowledgement counts towards a quorum just like a vote, and a deposed leader that restarts resumes replicating
-    /// without an election.
-    pub(crate) fn accepts(&self, vote: &Vote<u64>) -> bool {
-        self.stage() == Stage::Voting || self.oldest_leader.get().is_some_and(|oldest| vote.leader_id >= oldest)
-    }
-
-    async fn start_joining(&self) -> io::Result<()> {
-        if self.stage() == Stage::Undecided {
-            file::replace(&self.marker, Vec::new()).await?;
-            self.stage.set(Stage::Joining);
-            tracing::warn!("the controller cluster already exists; this controller will vote once it has caught up");
-        }
-        Ok(())
-    }
-
-    async fn start_voting(&self) -> io::Result<()> {
-        if self.stage() == Stage::Joining {
-            file::remove(&self.marker).await?;
-        }
-        self.stage.set(Stage::Voting);
-        Ok(())
-    }
 }
 
 /// Runs until the controller may vote.

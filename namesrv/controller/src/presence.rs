@@ -4,17 +4,18 @@
 //! that has timed out, a quorum must confirm that it does not hear that master either. A master's exit closes its
 //! connections, so this adds only one round trip to a failover.
 
-use crate::consent::{Proposal, Reply, senders_of};
+use crate::consent::senders_of;
 use crate::incarnation::Report;
+use crate::presences::{Presence, State};
+use crate::proposal::{Proposal, Reply};
 use crate::server::Controller;
 use protocol::frame::Frame;
 use protocol::header::Header as _;
 use protocol::header::controller::ControllerHeartbeat;
 use protocol::header::name_server::BrokerHeartbeatRequest;
 use protocol::request_code::RequestCode;
-use remoting::{Connection, ConnectionId};
-use runtime::{Instant, JoinHandle};
-use std::collections::BTreeMap;
+use remoting::Connection;
+use runtime::Instant;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -31,37 +32,6 @@ const WAIT_WITHOUT_COPIES: Duration = Duration::from_secs(1);
 const CONSENT_AGE_MAX: Duration = Duration::from_millis(500);
 /// After this many failed proposals, the leader resigns in favor of a controller that hears the master.
 const PROPOSALS_MAX: usize = 2;
-
-/// This controller's contact with each master, by brokerName.
-pub(crate) type Presences = BTreeMap<String, Presence>;
-
-#[derive(Debug)]
-pub(crate) struct Presence {
-    master_epoch: i32,
-    state: State,
-}
-
-#[derive(Debug)]
-enum State {
-    Heard {
-        connection: ConnectionId,
-        until: Instant,
-    },
-    /// This task requests consent to replace the master.
-    Suspected(JoinHandle<()>),
-    /// A quorum has agreed.
-    Absent {
-        until: Instant,
-    },
-}
-
-impl Drop for Presence {
-    fn drop(&mut self) {
-        if let State::Suspected(task) = &self.state {
-            task.abort();
-        }
-    }
-}
 
 impl Controller {
     /// Records a heartbeat or its copy. Returns `None` if it is not from a current master.

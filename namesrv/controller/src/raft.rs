@@ -1,6 +1,6 @@
 //! Consensus between controllers: openraft, running on the tasks, clock, randomness, disk and network of `runtime`.
 
-mod network;
+pub(crate) mod network;
 pub(crate) mod releases;
 mod state_machine;
 mod store;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-pub(crate) use network::{Network, Rpc, check_recipient, handle_request};
+pub(crate) use network::{Network, Rpc};
 pub(crate) use state_machine::{Machine, StateMachine};
 pub(crate) use store::{LogStore, open, read_json};
 

@@ -2,10 +2,11 @@
 
 use crate::groups::{Command, Group, IDS_AHEAD, Refused, unknown};
 use crate::incarnation::FROM_MASTER;
+use crate::options::Options;
 use crate::presence::HEARTBEAT_COPY;
 use crate::raft::{self, Rpc};
-use crate::server::{Controller, Options};
-use crate::{access, election, reconfigure};
+use crate::server::Controller;
+use crate::{access, election, peer_requests, reconfigure};
 use bytes::{Bytes, BytesMut};
 use protocol::body::controller::{
     BrokerReplicasInfo, ElectMasterResponseBody, MemberGroup, ReplicaIdentity, ReplicasInfo, SyncStateSet,
@@ -146,8 +147,8 @@ async fn handle_admitted(
     let code = request.request_code();
     match code {
         Rpc::APPEND | Rpc::VOTE | Rpc::SNAPSHOT | Rpc::HAS_BEGUN | Rpc::STATUS | Rpc::CONSENT => {
-            raft::check_recipient(controller, request)?;
-            let response = raft::handle_request(controller, request).await;
+            peer_requests::check_recipient(controller, request)?;
+            let response = peer_requests::handle_request(controller, request).await;
             let body =
                 response.map_err(|error| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, error.to_string()))?;
             return Ok(Response::default()
@@ -390,7 +391,7 @@ async fn elect(controller: &Controller, request: &Frame) -> Result<Response, Ref
     }
     if let Some(master_epoch) = epoch {
         controller
-            .elect(name, id, master_epoch, crate::succession::Chosen::OnRequest)
+            .elect(name, id, master_epoch, crate::election::Chosen::OnRequest)
             .await?;
     }
     with_group(controller, name, |group| {

@@ -1,87 +1,39 @@
-//! A running controller: its listener, its Raft instance and its background tasks.
+//! The state of a running controller, and its access to Raft.
 
-use crate::access::PeerAuthentication;
 use crate::groups::{Command, Outcome, Refused};
-use crate::liveness::{Liveness, RECONNECT_LIMIT};
-use crate::members::{self, Identity, MembershipError};
+use crate::liveness::Liveness;
+use crate::members::{self, Identity};
 use crate::metrics::Counters;
-use crate::newcomer::{self, Joined, Newcomer};
-use crate::peers::{Peer, Peers};
+use crate::options::Options;
 use crate::pending_checks::PendingChecks;
-use crate::presence::Presences;
+use crate::presences::Presences;
 use crate::raft::{self, Change, LogStore, Machine, Membership, Network, Raft, StateMachine};
-use crate::survey::{self, Stage, Status};
-use crate::{reconfigure, requests};
+use crate::survey::Status;
+use crate::voting::Newcomer;
 use openraft::error::Fatal;
-use openraft::{LogId, ServerState, SnapshotPolicy, StorageHelper, Vote};
-use protocol::frame::Frame;
+use openraft::{ServerState, Vote};
 use protocol::response_code::ResponseCode;
-use remoting::access::Gate;
-use remoting::{
-    CloseReason, Connection, Connections, Handler, Limits, NoRequests, PersistedSettings, RpcClient, serve,
-};
+use remoting::{Connections, RpcClient};
 use runtime::sync::{Notify, Semaphore};
-use runtime::{Instant, JoinHandle, TcpListener, file};
+use runtime::{Instant, JoinHandle, file};
 use std::cell::{Cell, Ref, RefCell};
-use std::fmt;
-use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
-use std::rc::{Rc, Weak};
+use std::net::SocketAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 /// Raft heartbeat interval and election timeout. A leader election takes roughly one additional election timeout.
 pub(crate) const HEARTBEAT_MS: u64 = 100;
 pub(crate) const ELECTION_MS: std::ops::Range<u64> = 300..600;
 /// A leader that has had no response from a majority for this long stops acting as leader.
 const QUORUM_TIMEOUT_MS: u64 = 1000;
-/// The number of log entries between snapshots, and the number retained after a snapshot for lagging controllers.
-const SNAPSHOT_ENTRIES: u64 = 200;
-const KEPT_ENTRIES: u64 = 50;
-/// How long shutdown waits for in-flight responses.
-const STOP_LIMIT: Duration = Duration::from_secs(1);
-
-/// Controller configuration.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// controllerDLegerGroup.
-    pub group: String,
-    /// All controllers, with their current addresses.
-    pub peers: Rc<RefCell<Peers>>,
-    /// The key in `settings` that holds the peer list.
-    pub peers_key: &'static str,
-    /// The IP address to listen on. The port is taken from `peers`.
-    pub bind_address: IpAddr,
-    /// The store directory.
-    pub directory: PathBuf,
-    /// The configuration, which mqadmin shows and changes.
-    pub settings: Rc<PersistedSettings>,
-    /// Checks incoming requests, and holds the credentials for outgoing ones.
-    pub gate: Rc<Gate>,
-    /// Whether `gate` also checks requests from brokers and other controllers.
-    pub peer_authentication: PeerAuthentication,
-}
-
-/// Why a controller failed to start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    #[error("the controller cannot listen on {address}, which controllerDLegerPeers names: {source}")]
-    Listen { address: SocketAddr, source: io::Error },
-    #[error("the controller cannot use {}: {source}; fix: set controllerStorePath to a writable directory, or mount its disk", path.display())]
-    Store { path: PathBuf, source: io::Error },
-    #[error("the controller cannot start: {0}")]
-    Raft(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// The peer list disagrees with the stored membership.
-    #[error(transparent)]
-    Membership(MembershipError),
-}
 
 /// Why a controller has to restart.
 #[derive(Debug)]
 pub(crate) enum Ended {
     Failed(String),
-    /// See [`Joined::Renumbered`].
+    /// The cluster has assigned this controller another Raft id.
     Renumbered,
 }
 
@@ -91,19 +43,19 @@ pub struct Controller {
     pub(crate) peers_must_sign: bool,
     pub(crate) raft: Raft,
     /// Returns whether Raft has published metrics since the last call. Raft publishes them on every tick.
-    has_reported: RefCell<Box<dyn FnMut() -> bool>>,
-    reported_at: Cell<Instant>,
+    pub(crate) has_reported: RefCell<Box<dyn FnMut() -> bool>>,
+    pub(crate) reported_at: Cell<Instant>,
     pub(crate) newcomer: Newcomer,
     pub(crate) identity: Rc<RefCell<Identity>>,
     /// Whether `identity` has been persisted. Until then, it is only derived from the configuration.
-    identity_is_saved: Cell<bool>,
+    pub(crate) identity_is_saved: Cell<bool>,
     /// Held during a membership change.
     pub(crate) reconfiguring: Semaphore,
     /// The client for requests to other controllers.
     pub(crate) rpc: RpcClient,
     pub(crate) network: Network,
-    ended: RefCell<Option<Ended>>,
-    has_ended: Notify,
+    pub(crate) ended: RefCell<Option<Ended>>,
+    pub(crate) has_ended: Notify,
     /// Relays each change of Raft's metrics. Raft's own channel wakes waiters in random order, which would make
     /// simulations nondeterministic.
     pub(crate) metrics_changed: Notify,
@@ -124,173 +76,15 @@ pub struct Controller {
     /// Serializes [`Controller::change_set`].
     pub(crate) set_changes: Semaphore,
     pub(crate) counters: RefCell<Counters>,
-    tasks: RefCell<Vec<JoinHandle<()>>>,
-    _lock: file::DirectoryLock,
+    pub(crate) tasks: RefCell<Vec<JoinHandle<()>>>,
+    pub(crate) _lock: file::DirectoryLock,
 }
 
 impl Controller {
-    /// Starts a controller on this core.
-    ///
-    /// # Errors
-    /// The port is in use, the directory is unusable, or its files are corrupt.
-    #[runtime::boxed(?Send)]
-    pub async fn start(options: Options) -> Result<Rc<Controller>, StartError> {
-        let directory = options.directory.clone();
-        let unusable = |source| StartError::Store {
-            path: directory.clone(),
-            source,
-        };
-        file::create_directory(&directory).await.map_err(unusable)?;
-        let lock = file::lock(&directory.join("lock")).await.map_err(unusable)?;
-        let (mut log, mut states) = raft::open(&directory).await.map_err(unusable)?;
-        let peers_must_sign = options
-            .peer_authentication
-            .is_required(&directory, log.is_empty(), &options.gate);
-        let peers_must_sign = peers_must_sign.await.map_err(unusable)?;
-        let newcomer = Newcomer::read(&directory, log.is_empty()).await.map_err(unusable)?;
-        let saved = Identity::read(&directory).await.map_err(unusable)?;
-        let limits = Limits {
-            balancers: remoting::Balancers::configured(&options.settings.get()),
-            ..Limits::default()
-        };
-        let connections = Connections::new(limits).signing(options.gate.credentials());
-        let rpc = RpcClient::new(connections.clone(), Rc::new(NoRequests));
-        let configured = options.peers.borrow().clone();
-        let votes = newcomer.stage() == Stage::Voting;
-        let peers = if votes {
-            let stored = StorageHelper::new(&mut log, &mut states).get_membership().await;
-            let stored = stored.map_err(|error| StartError::Raft(Box::new(error)))?;
-            stored_peers(
-                &options,
-                &rpc,
-                stored.effective().membership(),
-                log.last_log_id(),
-                saved.as_ref(),
-            )
-            .await?
-        } else {
-            saved
-                .as_ref()
-                .map_or_else(|| configured.clone(), |saved| configured.with_own_id(saved.id))
-        };
-        let mut identity = saved.clone().unwrap_or_else(|| Identity::founder(&configured));
-        identity.id = peers.own_id();
-        if votes && saved.is_none() {
-            identity.save(&directory).await.map_err(unusable)?;
-        }
-        let identity = Rc::new(RefCell::new(identity));
-        options.peers.replace(peers);
-        let address = SocketAddr::new(options.bind_address, options.peers.borrow().own_port());
-        let listener =
-            runtime::machine::bind_with_retry(runtime::machine::PORT_WAIT, || TcpListener::bind(address, false))
-                .await
-                .map_err(|source| StartError::Listen { address, source })?
-                .for_cluster();
-        let network = Network::new(rpc.clone(), Rc::clone(&options.peers), Rc::clone(&identity));
-        let config = openraft::Config {
-            cluster_name: options.group.clone(),
-            heartbeat_interval: HEARTBEAT_MS,
-            election_timeout_min: ELECTION_MS.start,
-            election_timeout_max: ELECTION_MS.end,
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_ENTRIES),
-            max_in_snapshot_log_to_keep: KEPT_ENTRIES,
-            enable_elect: false,
-            ..openraft::Config::default()
-        };
-        let config = config.validate().map_err(|error| StartError::Raft(Box::new(error)))?;
-        let own_id = options.peers.borrow().own_id();
-        let raft = Raft::new(own_id, Arc::new(config), network.clone(), log.clone(), states.clone())
-            .await
-            .map_err(|error| StartError::Raft(Box::new(error)))?;
-        let mut reports = raft.metrics();
-        let controller = Rc::new(Controller {
-            options,
-            peers_must_sign,
-            raft,
-            has_reported: RefCell::new(Box::new(move || reports.borrow_and_update().has_changed())),
-            reported_at: Cell::new(Instant::now()),
-            newcomer,
-            identity,
-            identity_is_saved: Cell::new(votes || saved.is_some()),
-            reconfiguring: Semaphore::new(1),
-            rpc,
-            network,
-            ended: RefCell::default(),
-            has_ended: Notify::new(),
-            metrics_changed: Notify::new(),
-            expired_vote: Cell::new(None),
-            resigns_until: Cell::new(None),
-            presences: RefCell::default(),
-            log,
-            election_checks: Rc::clone(&states.changed),
-            states,
-            liveness: RefCell::default(),
-            connections: connections.clone(),
-            leader_since: Cell::new(None),
-            dledger_ids: Semaphore::new(1),
-            set_changes: Semaphore::new(1),
-            counters: RefCell::default(),
-            tasks: RefCell::default(),
-            _lock: lock,
-        });
-        let serving = serve(listener, connections, Rc::new(Requests(Rc::downgrade(&controller))));
-        controller.tasks.borrow_mut().extend([
-            runtime::spawn(async move {
-                serving.await;
-            }),
-            runtime::spawn(Rc::clone(&controller).relay_metrics()),
-            runtime::spawn(Rc::clone(&controller).join_and_follow()),
-            runtime::spawn(Rc::clone(&controller).watch()),
-            runtime::spawn(Rc::clone(&controller).run_election_timer()),
-        ]);
-        tracing::info!(%address, peers = controller.options.peers.borrow().text(), "controller started");
-        Ok(controller)
-    }
-
     /// The controller's listen address.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         SocketAddr::new(self.options.bind_address, self.options.peers.borrow().own_port())
-    }
-
-    /// Transfers the leadership, stops the background tasks and Raft, then closes all connections.
-    pub async fn stop(&self) {
-        self.transfer_leadership(&self.other_voters()).await;
-        for task in self.tasks.take() {
-            task.abort();
-        }
-        self.presences.take();
-        if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "failed to shut down the controller cleanly");
-        }
-        self.connections
-            .close_all("the controller is stopping", STOP_LIMIT)
-            .await;
-    }
-
-    /// Waits until the controller has to restart.
-    pub(crate) async fn ended(&self) -> Ended {
-        self.has_ended.notified().await;
-        self.ended.take().expect("the reason is set before the notification")
-    }
-
-    fn end(&self, reason: Ended) {
-        self.ended.borrow_mut().get_or_insert(reason);
-        self.has_ended.notify_one();
-    }
-
-    async fn relay_metrics(self: Rc<Self>) {
-        let mut metrics = self.raft.metrics();
-        let failure = loop {
-            if let Err(fatal) = &metrics.borrow_and_update().running_state {
-                break fatal.to_string();
-            }
-            self.metrics_changed.notify_waiters();
-            if metrics.changed().await.is_err() {
-                break "the Raft task has exited".to_owned();
-            }
-        };
-        self.end(Ended::Failed(failure));
     }
 
     /// Waits until the state machine has applied all entries committed before this call.
@@ -422,77 +216,6 @@ impl Controller {
                 Some(Outcome::Done) | None => Ok(()),
             },
             Err(error) => Err(Refused::new(ResponseCode::CONTROLLER_NOT_LEADER, error.to_string())),
-        }
-    }
-
-    /// Joins the cluster if necessary, then tracks membership changes.
-    async fn join_and_follow(self: Rc<Self>) {
-        let ended = match newcomer::join(&self).await {
-            Ok(Joined::Renumbered) => Ended::Renumbered,
-            Ok(Joined::Voting) => Ended::Failed(reconfigure::follow(&self).await.to_string()),
-            Err(error) => Ended::Failed(error.to_string()),
-        };
-        self.end(ended);
-    }
-}
-
-/// Resolves the peer list by reconciling the configuration with the stored membership.
-async fn stored_peers(
-    options: &Options,
-    rpc: &RpcClient,
-    stored: &Membership,
-    last_log_id: Option<LogId<u64>>,
-    identity: Option<&Identity>,
-) -> Result<Peers, StartError> {
-    let configured = options.peers.borrow().clone();
-    if stored.nodes().next().is_none() {
-        // It has voted in the first election and received nothing since.
-        return Ok(configured);
-    }
-    let problem = match members::reconcile(options.peers_key, &configured, stored, identity) {
-        Ok(peers) => return Ok(peers),
-        Err(problem) => problem,
-    };
-    // The list may be right and the store outdated: the membership changed while this controller was down.
-    let others = configured.iter().filter(|(id, _peer)| *id != configured.own_id());
-    let others: Vec<Peer> = others.map(|(_id, peer)| peer.clone()).collect();
-    let statuses = survey::survey(rpc, &configured, &others).await;
-    let same_cluster = statuses.iter().filter(|status| {
-        status.stage == Stage::Voting
-            && status.last_log_id > last_log_id
-            && identity.is_some_and(|identity| identity.founders == status.founders)
-    });
-    let newest = same_cluster.max_by_key(|status| status.last_log_id);
-    let peers =
-        newest.and_then(|status| members::reconcile(options.peers_key, &configured, &status.membership, identity).ok());
-    peers.ok_or(StartError::Membership(problem))
-}
-
-/// Handles the requests of all connections.
-struct Requests(Weak<Controller>);
-
-impl Handler for Requests {
-    fn on_request(&self, connection: &Rc<Connection>, request: Frame) {
-        if let Some(controller) = self.0.upgrade() {
-            requests::dispatch(&controller, connection, request);
-        }
-    }
-
-    fn on_close(&self, connection: &Rc<Connection>, _reason: &CloseReason) {
-        if let Some(controller) = self.0.upgrade() {
-            let groups = controller
-                .liveness
-                .borrow_mut()
-                .note_broken(connection.id(), Instant::now());
-            groups.iter().for_each(|name| controller.election_checks.add(name));
-            if !groups.is_empty() {
-                // A failover need not wait for the next periodic check.
-                let checks = Rc::clone(&controller.election_checks);
-                runtime::spawn(async move {
-                    runtime::sleep(RECONNECT_LIMIT).await;
-                    groups.iter().for_each(|name| checks.add(name));
-                });
-            }
         }
     }
 }

@@ -1,7 +1,9 @@
 //! Supervises a controller: after a disk failure its Raft instance stops for good, so the controller is restarted.
 
+use crate::lifecycle::StartError;
 use crate::metrics::Metrics;
-use crate::server::{Controller, Ended, Options, StartError};
+use crate::options::Options;
+use crate::server::{Controller, Ended};
 use runtime::JoinHandle;
 use std::cell::RefCell;
 use std::fmt;

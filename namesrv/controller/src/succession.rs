@@ -4,10 +4,11 @@
 //! In each shard, though, a member's log either contains the acknowledged part or is a prefix of it. A winner that
 //! extends its log from every member therefore has all acknowledged messages that reached their disks.
 
-use crate::election;
 use crate::groups::Group;
-use crate::incarnation::Report;
+use crate::incarnation::{Report, field};
 use crate::liveness::{Heartbeat, Liveness};
+use protocol::frame::Frame;
+use protocol::header_writer::HeaderWriter;
 use runtime::Instant;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -34,14 +35,6 @@ pub struct TailSource {
     pub is_required: bool,
 }
 
-/// How the winner of an election was chosen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Chosen {
-    Automatically,
-    /// By an operator, or by a master that hands over.
-    OnRequest,
-}
-
 impl Succession {
     /// The instructions for broker `id`.
     pub(crate) fn of(name: &str, group: &Group, liveness: &Liveness, id: i64, now: Instant) -> Succession {
@@ -65,26 +58,6 @@ impl Succession {
 
 pub(crate) fn can_inherit(heartbeat: &Heartbeat) -> bool {
     heartbeat.reports(|report| report.can_inherit)
-}
-
-/// The members that stay in the SyncStateSet when broker `id` is elected.
-pub(crate) fn kept(
-    name: &str,
-    group: &Group,
-    liveness: &Liveness,
-    (id, chosen): (i64, Chosen),
-    now: Instant,
-) -> BTreeSet<i64> {
-    let alive = |member: &i64| liveness.alive(name, *member, now);
-    let Some(winner) = alive(&id).filter(|_winner| group.in_sync.iter().filter_map(alive).all(can_inherit)) else {
-        return BTreeSet::new();
-    };
-    let mut kept = election::electable(group, &election::members(name, group, liveness, now));
-    if chosen == Chosen::OnRequest && !winner.is_verified() {
-        // The operator gives up the messages that only absent members have.
-        kept.retain(|member| alive(member).is_some());
-    }
-    kept
 }
 
 fn sources(name: &str, group: &Group, liveness: &Liveness, now: Instant) -> Vec<TailSource> {
@@ -134,6 +107,47 @@ pub(crate) fn leaves_after_loss(
     let is_inherited = group.inherited_from.is_some() && group.master != Some(id);
     let leaves = other_is_intact && !is_inherited || !heartbeat.reports(|report| report.lost_tail);
     leaves && group.in_sync.contains(&id) && group.in_sync.len() > 1
+}
+
+/// Extra fields in a controller's response to a heartbeat.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Ruling {
+    /// The master epoch belongs to an earlier incarnation of this broker, so the current incarnation must wait for an
+    /// election.
+    pub awaits_election: bool,
+    /// Why no master can be elected for the group, and how an operator can resolve it.
+    pub obstacle: Option<String>,
+    pub succession: Succession,
+}
+
+impl Ruling {
+    /// Adds the fields to a response.
+    pub fn encode(&self, out: &mut HeaderWriter<'_>) {
+        out.put_bool("awaitsElection", self.awaits_election);
+        if let Some(obstacle) = &self.obstacle {
+            out.put("electionObstacle", obstacle);
+        }
+        if self.succession != Succession::default() {
+            out.put(
+                "succession",
+                &serde_json::to_string(&self.succession).expect("it has only plain values"),
+            );
+        }
+    }
+
+    /// Decodes the fields of a response. Controllers of earlier releases do not track incarnations and send none.
+    #[must_use]
+    pub fn decode(frame: &Frame) -> Ruling {
+        let awaits_election = frame.ext().get("awaitsElection");
+        let succession = frame.ext().get("succession");
+        let succession = succession.map_or(Ok(Succession::default()), |text| serde_json::from_str(&text.to_cow()));
+        Ruling {
+            // A broker that does not know which tails to fetch must not become master.
+            awaits_election: awaits_election.is_some_and(|text| text.to_cow() != "false") || succession.is_err(),
+            succession: succession.unwrap_or_default(),
+            obstacle: field(frame, "electionObstacle").ok(),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -1,13 +1,10 @@
 //! Raft transport: openraft's messages as JSON in remoting frames, on the port that brokers and mqadmin also use.
 
-use crate::consent::{Proposal, Reply};
-use crate::groups::Refused;
 use crate::members::Identity;
 use crate::peers::{Peer, Peers};
+use crate::proposal::{Proposal, Reply};
 use crate::raft::releases::{self, Releases};
 use crate::raft::{Node, RPC_TIMEOUT, Types};
-use crate::server::Controller;
-use crate::survey::Stage;
 use bytes::Bytes;
 use openraft::error::{
     Fatal, NetworkError, RPCError, RaftError, RemoteError, ReplicationClosed, StreamingError, Unreachable,
@@ -15,7 +12,6 @@ use openraft::error::{
 use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::{RaftNetwork, RaftNetworkFactory, Snapshot, SnapshotMeta, Vote};
-use protocol::body::lenient::ElementLimits;
 use protocol::frame::Frame;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
@@ -35,13 +31,13 @@ use std::time::Duration;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The header field with the sender's [`Identity::founders`]. Version 0.1 does not send it.
-const FOUNDERS: &str = "founders";
+pub(crate) const FOUNDERS: &str = "founders";
 /// The header field with the name of the controller that a request is for. Earlier releases neither send nor check it.
-const RECIPIENT: &str = "recipient";
+pub(crate) const RECIPIENT: &str = "recipient";
 /// The response to a request that is for another controller.
-const WRONG_RECIPIENT: ResponseCode = ResponseCode(19_290);
+pub(crate) const WRONG_RECIPIENT: ResponseCode = ResponseCode(19_290);
 
-/// The request codes that [`handle_request`] serves. They are well outside the range that RocketMQ uses.
+/// The request codes between controllers. They are well outside the range that RocketMQ uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rpc;
 
@@ -58,10 +54,10 @@ impl Rpc {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct WholeSnapshot {
-    vote: Vote<u64>,
-    meta: SnapshotMeta<u64, Node>,
-    text: String,
+pub(crate) struct WholeSnapshot {
+    pub(crate) vote: Vote<u64>,
+    pub(crate) meta: SnapshotMeta<u64, Node>,
+    pub(crate) text: String,
 }
 
 /// Creates the clients for the other controllers.
@@ -162,7 +158,7 @@ impl Network {
         }
     }
 
-    fn observe(&self, sender: u64, frame: &Frame) {
+    pub(crate) fn observe(&self, sender: u64, frame: &Frame) {
         self.releases.borrow_mut().observe(sender, frame);
     }
 }
@@ -249,86 +245,4 @@ impl RaftNetwork<Types> for PeerClient {
         let response: Result<_, Fatal<u64>> = self.replicate(Rpc::SNAPSHOT, &request).await?;
         response.map_err(|error| StreamingError::RemoteError(RemoteError::new(self.id, error)))
     }
-}
-
-/// Rejects a request that is for another controller or cluster. After an address has moved, the sender would otherwise
-/// count this controller's vote and log as those of the previous owner.
-pub(crate) fn check_recipient(controller: &Controller, request: &Frame) -> Result<(), Refused> {
-    let differs = |field, own: &str| request.ext().get(field).is_some_and(|value| value.to_cow() != own);
-    let peers = controller.options.peers.borrow();
-    let name = &peers.own().name;
-    if differs(RECIPIENT, name) {
-        let remark = format!("this address belongs to controller {name}; fix: correct the peer list or the DNS record");
-        return Err(Refused::new(WRONG_RECIPIENT, remark));
-    }
-    if differs(FOUNDERS, &controller.identity.borrow().founders) {
-        let remark = "this controller has not joined the sender's cluster".to_owned();
-        return Err(Refused::new(WRONG_RECIPIENT, remark));
-    }
-    Ok(())
-}
-
-/// Handles a request from another controller.
-///
-/// # Errors
-/// The request is malformed or comes from this controller, or this controller has not caught up enough to take part.
-pub(crate) async fn handle_request(controller: &Controller, request: &Frame) -> io::Result<Vec<u8>> {
-    let (raft, newcomer, body) = (&controller.raft, &controller.newcomer, request.body());
-    // A snapshot is one string, whose size grows with the cluster.
-    if request.request_code() != Rpc::SNAPSHOT {
-        ElementLimits::REQUEST.check(body).map_err(io::Error::other)?;
-    }
-    let not_caught_up = || {
-        Err(io::Error::other(
-            "this controller has not caught up with the cluster yet",
-        ))
-    };
-    // If a peer's address leads to this controller, its own responses would count as that peer's.
-    let check_sender = |vote: &Vote<u64>| match vote.leader_id.node_id == controller.identity.borrow().id {
-        true => Err(io::Error::other(
-            "the request comes from this controller itself; fix: give each controller its own address and id",
-        )),
-        false => {
-            controller.network.observe(vote.leader_id.node_id, request);
-            Ok(())
-        }
-    };
-    let response = match request.request_code() {
-        Rpc::HAS_BEGUN => {
-            let begun = controller.status().await.map_err(io::Error::other)?.has_log();
-            return Ok(if begun { b"yes".to_vec() } else { Vec::new() });
-        }
-        Rpc::STATUS => serde_json::to_vec(&controller.status().await.map_err(io::Error::other)?),
-        Rpc::CONSENT => {
-            let agrees = controller.handle_proposal(serde_json::from_slice(body)?).await;
-            serde_json::to_vec(&agrees.map_err(io::Error::other)?)
-        }
-        Rpc::APPEND => {
-            let request: AppendEntriesRequest<Types> = serde_json::from_slice(body)?;
-            check_sender(&request.vote)?;
-            if !newcomer.accepts(&request.vote) {
-                return not_caught_up();
-            }
-            serde_json::to_vec(&raft.append_entries(request).await)
-        }
-        Rpc::VOTE if newcomer.stage() != Stage::Voting => return not_caught_up(),
-        Rpc::VOTE => {
-            let request: VoteRequest<u64> = serde_json::from_slice(body)?;
-            check_sender(&request.vote)?;
-            serde_json::to_vec(&raft.vote(request).await)
-        }
-        _ => {
-            let whole: WholeSnapshot = serde_json::from_slice(body)?;
-            check_sender(&whole.vote)?;
-            if !newcomer.accepts(&whole.vote) {
-                return not_caught_up();
-            }
-            let snapshot = Snapshot {
-                meta: whole.meta,
-                snapshot: Box::new(whole.text.into_bytes()),
-            };
-            serde_json::to_vec(&raft.install_full_snapshot(whole.vote, snapshot).await)
-        }
-    };
-    Ok(response?)
 }

@@ -4,7 +4,7 @@
 //! The simulator covers delayed messages.
 
 use super::*;
-use crate::election::{COMPARISON_WAIT, Obstacle, choose};
+use crate::election::{COMPARISON_WAIT, Chosen, Obstacle, choose, kept};
 use crate::groups::{Command, Groups, Outcome};
 use stateright::{Checker as _, Model, Property};
 
