@@ -1,7 +1,7 @@
 //! Connections to brokers that can be reopened after a failure, and a pool of them.
 
 use crate::error::Error;
-use client::{Client, environment};
+use client::{Admin, Client, RouteQueue, environment};
 use remoting::{Connection, Connections, Limits, NoRequests};
 use runtime::Instant;
 use std::cell::RefCell;
@@ -139,4 +139,31 @@ async fn connect(connections: &Connections, address: SocketAddr) -> Result<Rc<Co
         Ok(connected) => connected.map_err(|error| no_connection(error.to_string())),
         Err(_late) => Err(no_connection(format!("timed out after {CONNECT_LIMIT:?}"))),
     }
+}
+
+/// Returns every readable queue of every topic with its master's address. Creates missing topics.
+///
+/// # Errors
+/// When a request fails, or a topic has no readable queue.
+pub async fn all_queues(
+    client: &Client,
+    options: &crate::options::Options,
+) -> Result<Vec<(RouteQueue, String)>, Error> {
+    let admin = Admin::new(client);
+    let names = options.topic_names();
+    let routes = admin.ensure_topics(&names, options.queues).await?;
+    crate::monitor::warn_of_missing_masters(&routes);
+    let mut queues = Vec::new();
+    for (topic, route) in names.into_iter().zip(routes) {
+        let before = queues.len();
+        queues.extend(route.read_queues.iter().filter_map(|queue| {
+            let master = route.master(&queue.broker_name)?;
+            Some((queue.clone(), master.to_owned()))
+        }));
+        if queues.len() == before {
+            let wanted = "readable";
+            return Err(Error::NoQueue { topic, wanted });
+        }
+    }
+    Ok(queues)
 }

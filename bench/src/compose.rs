@@ -2,7 +2,7 @@
 
 use crate::filler::Filler;
 use crate::options::Options;
-use crate::produce::GROUP;
+use crate::send_context::{DUE_SIZE, SendContext};
 use crate::verify::{Stamps, Tail};
 use crate::zipf::Zipf;
 use bytes::{Bytes, BytesMut};
@@ -10,12 +10,11 @@ use client::RouteQueue;
 use protocol::message::batch::{BatchItem, put_item};
 use protocol::message::id::UniqueIdMaker;
 use protocol::message::properties::{self, names};
-use runtime::Instant;
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Size of the body prefix that carries the scheduled send time: the run ID, then nanoseconds of the monotonic clock.
-pub const DUE_SIZE: usize = 16;
+/// The producer group.
+pub const GROUP: &str = "mqbench";
 
 /// A request that is ready to send. Its properties are available from [`Composer::properties`].
 #[derive(Debug)]
@@ -26,20 +25,6 @@ pub struct Composed<'a> {
     pub messages: u64,
     /// Total size of the message bodies.
     pub bytes: u64,
-}
-
-/// The sender, sequence number and timing of one request.
-#[derive(Clone, Copy, Debug)]
-pub struct SendContext {
-    /// The sender's request counter.
-    pub number: u64,
-    pub sender: u64,
-    /// The sharding key, with `--ordered-keys`.
-    pub key: Option<u64>,
-    /// The scheduled send time.
-    pub due: Instant,
-    /// The actual send time.
-    pub now: Instant,
 }
 
 /// Builds requests for the senders of one event loop.
@@ -263,6 +248,7 @@ mod tests {
     use super::*;
     use clap::{Args, FromArgMatches};
     use protocol::message::batch::BatchItems;
+    use runtime::Instant;
 
     fn composer(line: &str, stamps: Option<Stamps>) -> Composer {
         let command = Options::augment_args(clap::Command::new("mqbench").no_binary_name(true));

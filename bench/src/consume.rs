@@ -6,12 +6,12 @@
 
 mod popping;
 
-use crate::channel::{self, Channel, ChannelPool};
+use crate::channel::{self, Channel, ChannelPool, all_queues};
 use crate::compose::due_of;
 use crate::error::Error;
 use crate::measure::Recorder;
-use crate::run::{Clock, GRACE_PERIOD, Shared};
-use client::{Admin, Client, PullConsumer, PullOptions, PullStatus, RouteQueue};
+use crate::plan::{Clock, GRACE_PERIOD, ReadFrom, Shared};
+use client::{PullConsumer, PullOptions, PullStatus, RouteQueue};
 use popping::InFlight;
 use protocol::message::properties::names;
 use protocol::message::record::Records;
@@ -26,17 +26,6 @@ use std::time::Duration;
 pub(crate) const HOLD: Duration = Duration::from_secs(1);
 /// The pause after a failed pull.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
-
-/// The offset at which consumption starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadFrom {
-    /// At the end of the queue, so that only new messages are read.
-    End,
-    /// At the oldest message.
-    Begin,
-    /// At the oldest message. The run ends once all messages that existed at its start have been read.
-    Backlog,
-}
 
 /// The readers of one event loop.
 #[derive(Debug)]
@@ -136,33 +125,6 @@ impl Readers {
         }
         self.last_read.get().unwrap_or_else(Instant::now)
     }
-}
-
-/// Returns every readable queue of every topic with its master's address. Creates missing topics.
-///
-/// # Errors
-/// When a request fails, or a topic has no readable queue.
-pub async fn all_queues(
-    client: &Client,
-    options: &crate::options::Options,
-) -> Result<Vec<(RouteQueue, String)>, Error> {
-    let admin = Admin::new(client);
-    let names = options.topic_names();
-    let routes = admin.ensure_topics(&names, options.queues).await?;
-    crate::monitor::warn_of_missing_masters(&routes);
-    let mut queues = Vec::new();
-    for (topic, route) in names.into_iter().zip(routes) {
-        let before = queues.len();
-        queues.extend(route.read_queues.iter().filter_map(|queue| {
-            let master = route.master(&queue.broker_name)?;
-            Some((queue.clone(), master.to_owned()))
-        }));
-        if queues.len() == before {
-            let wanted = "readable";
-            return Err(Error::NoQueue { topic, wanted });
-        }
-    }
-    Ok(queues)
 }
 
 /// The state of the task that consumes one queue.

@@ -352,13 +352,13 @@ pub struct Measured {
     /// Resource usage of the generator during the measurement.
     pub own: Option<crate::account::Usage>,
     /// The result of `--verify`.
-    pub verdict: Option<crate::verify::Verdict>,
+    pub verdict: Option<crate::verdict::Verdict>,
     /// Seconds until the backlog was read, in a catch-up run.
     pub caught_up_after: Option<f64>,
     /// Whether the primary latency is the delivery time even though the run also sends.
     pub delivery_is_primary: bool,
     /// The planned lag of the lagging group, in the production mix.
-    pub lag: Option<crate::mix::Lag>,
+    pub lag: Option<crate::lag::Lag>,
 }
 
 impl Measured {

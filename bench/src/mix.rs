@@ -6,15 +6,11 @@ pub mod groups;
 mod history;
 
 use crate::error::Error;
+use crate::lag::{GROUPS, LAGGING, Lag};
 use crate::measure::{Tally, percentile_ms};
 use crate::options::{Options, seconds};
 use clap::Args;
 use std::time::Duration;
-
-/// Number of consumer groups. The first two read new messages, and the last is the lagging group.
-pub const GROUPS: usize = 3;
-/// The index of the lagging group.
-pub const LAGGING: usize = 2;
 
 /// Sizes in bytes with their weights. The mean is 1.4 KB.
 const SIZES: &str = "256:50,1024:35,4096:14,32768:1";
@@ -130,24 +126,13 @@ impl MixOptions {
     }
 }
 
-/// The minimum age of the messages that the lagging group reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lag(pub Duration);
+/// The names of the groups, by index.
+#[must_use]
+pub fn group_names(options: &Options) -> [String; GROUPS] {
+    ["1", "2", "lagging"].map(|suffix| format!("{}-{suffix}", options.group))
+}
 
 impl Lag {
-    /// How often the group polls each queue. Between polls, messages collect into batches, as for a real lagging
-    /// consumer.
-    #[must_use]
-    pub fn poll_interval(self) -> Duration {
-        (self.0 / 6).min(Duration::from_secs(1))
-    }
-
-    /// The maximum planned lag, which a message reaches if it just misses a poll.
-    #[must_use]
-    pub fn planned_max(self) -> Duration {
-        self.0 + self.poll_interval()
-    }
-
     /// Returns a description of the excess lag if the lagging group exceeded its planned lag.
     #[must_use]
     pub fn exceeded(self, tally: &Tally) -> Option<String> {
@@ -156,12 +141,6 @@ impl Lag {
         (p99_s > limit_s)
             .then(|| format!("the lagging group fell behind: p99 of its lag is {p99_s:.1} s, above {limit_s:.1} s"))
     }
-}
-
-/// The names of the groups, by index.
-#[must_use]
-pub fn group_names(options: &Options) -> [String; GROUPS] {
-    ["1", "2", "lagging"].map(|suffix| format!("{}-{suffix}", options.group))
 }
 
 #[cfg(test)]

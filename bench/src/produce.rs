@@ -7,12 +7,13 @@
 mod transaction;
 
 use crate::channel::{self, Channel};
-use crate::compose::{Composer, SendContext};
+use crate::compose::{Composer, GROUP};
 use crate::error::Error;
 use crate::grpc::{self, CallError, sending};
 use crate::measure::Recorder;
 use crate::pace::Schedule;
-use crate::run::{Clock, GRACE_PERIOD, Shared, schedule};
+use crate::plan::{Clock, GRACE_PERIOD, Shared, schedule};
+use crate::send_context::SendContext;
 use crate::verify::{Ledger, MessageRange, Stamps};
 use client::{Admin, Client, Prepared, Producer, RouteQueue, SendStatus};
 use protocol::frame::Frame;
@@ -25,9 +26,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-
-/// The producer group.
-pub const GROUP: &str = "mqbench";
 
 /// The senders of one event loop.
 #[derive(Debug)]

@@ -139,7 +139,7 @@ pub fn main() -> ExitCode {
 }
 
 fn configure_tls() -> Result<(), Error> {
-    let configured = runtime::core::run_here(&crate::run::no_files(), client::environment::speak_tls());
+    let configured = runtime::core::run_here(&crate::plan::no_files(), client::environment::speak_tls());
     configured.map_err(Error::Loops)?.map_err(Error::Tls)
 }
 

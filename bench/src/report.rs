@@ -1,18 +1,21 @@
 //! Reports of runs: a text table, JSON, HdrHistogram files and an HTML page with plots.
 
+pub mod comparison;
 pub mod hdr;
 pub mod html;
 pub mod plot;
 pub mod summary;
+pub mod sweep;
 pub mod table;
 
 use crate::error::Error;
 use crate::measure::Measured;
 use crate::options::{Format, Options};
-use crate::scenario::{Comparison, Sweep};
+use comparison::Comparison;
 use serde::Serialize;
 use std::path::Path;
 use summary::{Origin, Summary};
+use sweep::Sweep;
 
 /// One run and its results.
 #[derive(Clone, Debug)]

@@ -6,163 +6,28 @@
 //! ```
 
 use crate::account::Usage;
-use crate::consume::{ReadFrom, Readers};
+use crate::consume::Readers;
 use crate::error::Error;
 use crate::grpc::group;
 use crate::grpc::receiving::{self, Receivers};
-use crate::measure::{Measured, Recorder, Report, Window};
-use crate::mix::Lag;
-use crate::mix::groups::{Groups, Totals};
+use crate::measure::{Measured, Recorder, Report};
+use crate::mix::groups::Groups;
 use crate::monitor::{self, Progress};
-use crate::options::Options;
-use crate::pace::{self, Schedule};
+use crate::pace;
+use crate::plan::{Clock, Plan, ReadFrom, Shared, no_files, schedule};
 use crate::produce::Senders;
-use crate::verify::{self, Ends, Ledger};
+use crate::verify::{self, Ledger};
 use runtime::core::{CoreOptions, run_cores};
-use runtime::probe::{IoPath, Refusal};
-use runtime::sync::Notify;
 use runtime::{Instant, sleep_until};
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Barrier, OnceLock};
 use std::time::Duration;
 
-/// How long to wait for responses and deliveries after the measurement ends.
-pub const GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// Resolution of the time series of a run.
 const INTERVAL: Duration = Duration::from_secs(1);
-
-/// The definition of a run.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    pub options: Options,
-    pub sends: bool,
-    /// Where consumption starts, or `None` if the run does not consume.
-    pub reads: Option<ReadFrom>,
-    /// Whether every message is verified (`--verify`).
-    pub verifies: bool,
-    /// The lagging group's planned lag. Set only in the production mix, which has three consumer groups instead of one.
-    pub lag: Option<Lag>,
-}
-
-impl Plan {
-    /// Whether the run ends when its work is done, rather than after a fixed time.
-    #[must_use]
-    pub fn ends_by_itself(&self) -> bool {
-        self.options.quantity > 0 || self.reads == Some(ReadFrom::Backlog)
-    }
-
-    fn receives_over_grpc(&self) -> bool {
-        self.reads.is_some() && self.options.grpc.proxy.is_some()
-    }
-}
-
-/// State shared by the event loops of a run.
-#[derive(Debug)]
-pub struct Shared {
-    pub plan: Plan,
-    /// A random run ID that distinguishes this run's messages from all others.
-    pub number: u64,
-    /// Wakes the senders of each event loop when a request is due.
-    pub wakers: Vec<Notify>,
-    /// The end offsets of the queues before the run. Set with `--verify`.
-    pub ends_before: OnceLock<Ends>,
-    /// The number of event loops that are still sending.
-    pub sending: AtomicUsize,
-    /// The number of event loops that are still consuming.
-    pub reading: AtomicUsize,
-    /// The number of event loops that are still sending or consuming.
-    running: AtomicUsize,
-    /// Messages acknowledged and received in the mixed workload.
-    pub totals: Totals,
-    /// The number of messages consumed with `--grpc`. A run that also sends counts only its own.
-    pub consumed_over_grpc: AtomicU64,
-    /// The number of messages consumed.
-    read: AtomicU64,
-    /// Set when the work is done, which can be before the time limit.
-    stop: AtomicBool,
-    failed: AtomicBool,
-    ready: Barrier,
-    usage_end: Sender<()>,
-    clock: OnceLock<Clock>,
-}
-
-/// The timeline of a run, fixed once every event loop is ready.
-#[derive(Clone, Copy, Debug)]
-pub struct Clock {
-    /// Start of the warm-up.
-    pub start: Instant,
-    pub window: Window,
-    /// Start of the measurement, in Unix milliseconds.
-    pub began_ms: i64,
-}
-
-impl Clock {
-    /// Converts a monotonic timestamp in nanoseconds, taken from a message of this run, to an `Instant`.
-    #[must_use]
-    pub fn at(&self, nanos: u64) -> Instant {
-        self.start + Duration::from_nanos(nanos.saturating_sub(self.start.as_nanos()))
-    }
-}
-
-impl Shared {
-    /// Whether senders should continue.
-    #[must_use]
-    pub fn should_continue(&self, clock: &Clock, now: Instant) -> bool {
-        now < clock.window.until && !self.stop.load(Ordering::Relaxed)
-    }
-
-    #[must_use]
-    pub fn is_stopped(&self) -> bool {
-        self.stop.load(Ordering::Relaxed)
-    }
-
-    /// Counts consumed messages. A run that only consumes stops when it reaches `--quantity`.
-    pub fn note_read(&self, messages: u64) {
-        let read = self.read.fetch_add(messages, Ordering::Relaxed) + messages;
-        let wanted = self.plan.options.quantity;
-        if !self.plan.sends && wanted > 0 && read >= wanted {
-            self.stop();
-        }
-    }
-
-    /// Ends the measurement of resource usage.
-    pub fn end_usage(&self) {
-        // The watcher may already have taken its last sample.
-        let _sent = self.usage_end.send(());
-    }
-
-    /// Stops the run early.
-    pub fn stop(&self) {
-        self.stop.store(true, Ordering::Relaxed);
-        self.wakers.iter().for_each(Notify::notify_one);
-    }
-
-    /// Waits for the other threads. Blocking is safe, because this event loop has no other tasks yet.
-    fn begin(&self, prepared: bool) -> Result<Clock, Error> {
-        if !prepared {
-            self.failed.store(true, Ordering::Relaxed);
-        }
-        self.ready.wait();
-        if self.failed.load(Ordering::Relaxed) {
-            return Err(Error::Cancelled);
-        }
-        Ok(*self.clock.get_or_init(|| {
-            let start = Instant::now();
-            let by_itself = self.plan.ends_by_itself();
-            let from = start + self.plan.options.warmup(by_itself);
-            let until = from + self.plan.options.measured(by_itself);
-            let warmup = i64::try_from((from - start).as_millis()).unwrap_or(0);
-            Clock {
-                start,
-                window: Window { from, until },
-                began_ms: runtime::wall_clock_ms() + warmup,
-            }
-        }))
-    }
-}
 
 /// The result of one event loop, in addition to its interval reports.
 #[derive(Debug)]
@@ -182,24 +47,7 @@ pub fn run(plan: Plan, progress: Progress) -> Result<Measured, Error> {
     }
     let loops = plan.options.loops();
     let (usage_end, end) = channel();
-    let shared = Arc::new(Shared {
-        number: runtime::rng::random_u64(),
-        ends_before: OnceLock::new(),
-        wakers: (0..loops).map(|_index| Notify::new()).collect(),
-        sending: AtomicUsize::new(if plan.sends { loops } else { 0 }),
-        reading: AtomicUsize::new(if plan.reads.is_some() { loops } else { 0 }),
-        running: AtomicUsize::new(loops),
-        totals: Totals::default(),
-        consumed_over_grpc: AtomicU64::new(0),
-        read: AtomicU64::new(0),
-        stop: AtomicBool::new(false),
-        failed: AtomicBool::new(false),
-        // The event loops, plus the usage watcher, the pacer and the aggregator.
-        ready: Barrier::new(loops + 3),
-        usage_end,
-        clock: OnceLock::new(),
-        plan,
-    });
+    let shared = Arc::new(Shared::new(plan, usage_end));
     let (reports, incoming) = channel();
     let aggregator = spawn_aggregator(&shared, incoming, progress);
     let watcher = spawn_watcher(&shared, end);
@@ -321,22 +169,6 @@ fn spawn_pacer(shared: &Arc<Shared>) -> std::thread::JoinHandle<()> {
             pace::run_pacer(schedule, clock.window.until, &shared.wakers, || shared.is_stopped());
         }
     })
-}
-
-/// Returns the send schedule, or `None` unless the run sends at a fixed rate.
-pub fn schedule(shared: &Shared, clock: &Clock) -> Option<Schedule> {
-    let rate = shared
-        .plan
-        .options
-        .requests_per_second()
-        .filter(|_rate| shared.plan.sends)?;
-    Some(Schedule::new(clock.start, rate, shared.wakers.len()))
-}
-
-/// Returns the I/O path for the event loops. The generator does no file I/O during a run, so it needs no io_uring.
-#[must_use]
-pub fn no_files() -> IoPath {
-    IoPath::Blocking(Refusal::Configured)
 }
 
 async fn one_loop(shared: Arc<Shared>, index: usize, reports: Sender<Report>) -> Result<Outcome, Error> {

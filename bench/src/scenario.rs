@@ -3,18 +3,16 @@
 mod comparison;
 mod sweep;
 
-pub use comparison::{Comparison, Contender, Ratio, Ratios};
-pub use sweep::{Step, Sweep};
-
-use crate::consume::ReadFrom;
 use crate::error::Error;
+use crate::lag::Lag;
 use crate::machine::{COMMIT, Machine, brokers};
-use crate::mix::{Lag, MixOptions};
+use crate::mix::MixOptions;
 use crate::monitor::Progress;
 use crate::options::Options;
+use crate::plan::{Plan, ReadFrom};
 use crate::report::summary::Origin;
 use crate::report::{Entry, Findings};
-use crate::run::{Plan, run};
+use crate::run::run;
 use crate::self_test;
 use sweep::Goal;
 

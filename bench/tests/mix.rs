@@ -1,7 +1,8 @@
 //! The production mix against the fake broker.
 
 use crate::fake::{Fake, Faults};
-use bench::mix::{LAGGING, MixOptions};
+use bench::lag::LAGGING;
+use bench::mix::MixOptions;
 use bench::report::publish;
 use bench::scenario;
 use clap::{Args, FromArgMatches};

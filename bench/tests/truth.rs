@@ -8,7 +8,7 @@ use bench::measure::{Measured, percentile_ms};
 use bench::options::Options;
 use bench::report::publish;
 use bench::scenario::{Mode, measure};
-use bench::verify::Verdict;
+use bench::verdict::Verdict;
 use clap::{Args, FromArgMatches};
 use fake::{BROKER, Fake, Faults};
 use protocol::response_code::ResponseCode;

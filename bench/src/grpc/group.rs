@@ -3,8 +3,8 @@
 //! A receive starts at the group's offsets, and an acknowledgement advances them. A run would therefore take messages
 //! from an application's group even without a reset, so it accepts only groups that are named as the generator's.
 
-use crate::consume::ReadFrom;
 use crate::error::Error;
+use crate::plan::ReadFrom;
 use client::{Admin, ResetTarget, RouteQueue};
 use protocol::body::group::SubscriptionGroupConfig;
 use std::collections::BTreeSet;

@@ -9,12 +9,13 @@ use super::wire::{
     ReceiveMessageResponse, Resource, Settings, StatusResponse, Subscription, SubscriptionEntry, Time,
 };
 use super::{CallError, Channel, group};
+use crate::channel::all_queues;
 use crate::compose::due_of;
-use crate::consume::{HOLD, PAUSE, ReadFrom, all_queues};
+use crate::consume::{HOLD, PAUSE};
 use crate::error::Error;
 use crate::measure::Recorder;
 use crate::options::Options;
-use crate::run::{Clock, GRACE_PERIOD, Shared};
+use crate::plan::{Clock, GRACE_PERIOD, ReadFrom, Shared};
 use client::{Admin, RouteQueue};
 use runtime::Instant;
 use runtime::sync::join_all;

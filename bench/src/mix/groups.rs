@@ -6,12 +6,11 @@
 
 use super::history::History;
 use super::{GROUPS, LAGGING, Lag, group_names};
-use crate::channel::{self, Channel, ChannelPool};
+use crate::channel::{self, Channel, ChannelPool, all_queues};
 use crate::compose::due_of;
-use crate::consume::all_queues;
 use crate::error::Error;
 use crate::measure::{Recorder, number};
-use crate::run::{Clock, GRACE_PERIOD, Shared};
+use crate::plan::{Clock, GRACE_PERIOD, Shared};
 use client::{Admin, PullConsumer, PullOptions, RouteQueue};
 use protocol::body::group::SubscriptionGroupConfig;
 use protocol::message::record::Records;
@@ -20,7 +19,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long the broker may hold a pull. Java's push consumer uses the same time.
@@ -29,21 +28,6 @@ const HOLD: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How often to check whether the run has finished, once the measurement has ended.
 const END_POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// Message counts for the whole run, including the warm-up, summed over all event loops.
-#[derive(Debug, Default)]
-pub struct Totals {
-    /// Messages that received `SEND_OK`. Each event loop adds its count when it has finished sending.
-    pub acknowledged: AtomicU64,
-    received: [AtomicU64; GROUPS],
-}
-
-impl Totals {
-    fn missing(&self, group: usize) -> u64 {
-        let received = self.received[group].load(Ordering::Relaxed);
-        self.acknowledged.load(Ordering::Relaxed).saturating_sub(received)
-    }
-}
 
 /// The three consumer groups, restricted to the queues assigned to one event loop.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! A self-contained HTML report without scripts, fonts or network access. It follows the browser's light or dark theme.
 
 use crate::measure::{number, percentile_ms};
-use crate::report::plot::{Axis, Chart, Line, Scale, Stroke};
+use crate::report::plot::{Axis, Chart, Line, Scale, Stroke, escape};
 use crate::report::summary::{LatencyMs, Summary};
 use crate::report::{Entry, Findings, table};
 use hdrhistogram::Histogram;
@@ -219,7 +219,7 @@ fn checks(page: &mut String, summaries: &[Summary]) {
                 escape(cause),
             );
         }
-        for line in summary.verify.iter().flat_map(crate::verify::Verdict::lines) {
+        for line in summary.verify.iter().flat_map(crate::verdict::Verdict::lines) {
             let class = if summary.is_verified() { "good" } else { "bad" };
             let _row = write!(
                 rows,
@@ -404,15 +404,6 @@ fn over_time(entries: &[Entry]) -> Chart {
         y: Axis::new("milliseconds", Scale::Log),
         lines,
     }
-}
-
-/// Escapes text for use in HTML.
-#[must_use]
-pub fn escape(text: &str) -> String {
-    text.replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
-        .replace('"', "&quot;")
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! Renders line charts as SVG, so that the report needs no script.
 
-use crate::report::html::escape;
 use std::fmt::Write;
 
 const WIDTH: f64 = 1120.0;
@@ -290,6 +289,15 @@ fn draw_line(svg: &mut String, line: &Line, x_span: &Span, y_span: &Span, marks:
         line.colour,
         escape(&line.name)
     );
+}
+
+/// Escapes text for use in HTML.
+#[must_use]
+pub fn escape(text: &str) -> String {
+    text.replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;")
+        .replace('"', "&quot;")
 }
 
 #[cfg(test)]

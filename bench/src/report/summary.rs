@@ -1,14 +1,15 @@
 //! The summary of one run, as shown in tables and JSON.
 
 use crate::account::Usage;
+use crate::lag::LAGGING;
 use crate::machine::Machine;
 use crate::measure::{GroupTally, Measured, number, percentile_ms};
-use crate::mix::{LAGGING, group_names};
+use crate::mix::group_names;
 use crate::report::Entry;
 use crate::self_test::Ceilings;
 use crate::sizes::Sizes;
 use crate::slo::{Metric, Slo};
-use crate::verify::Verdict;
+use crate::verdict::Verdict;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use std::collections::BTreeMap;

@@ -1,0 +1,20 @@
+//! The origin and the times of a send, from which its body is composed.
+
+use runtime::Instant;
+
+/// Size of the body prefix that carries the scheduled send time: the run ID, then nanoseconds of the monotonic clock.
+pub const DUE_SIZE: usize = 16;
+
+/// The sender, sequence number and timing of one request.
+#[derive(Clone, Copy, Debug)]
+pub struct SendContext {
+    /// The sender's request counter.
+    pub number: u64,
+    pub sender: u64,
+    /// The sharding key, with `--ordered-keys`.
+    pub key: Option<u64>,
+    /// The scheduled send time.
+    pub due: Instant,
+    /// The actual send time.
+    pub now: Instant,
+}
