@@ -7,7 +7,7 @@ use broker::metrics::page::{Encoder, Kind, Page};
 use broker::metrics::source::Source;
 use console::Health;
 use proxy::config::MetricsOptions;
-use proxy::status::Status;
+use proxy::server::status::Status;
 use remoting::published::Published;
 use runtime::background::BackgroundService;
 

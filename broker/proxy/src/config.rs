@@ -1,14 +1,19 @@
 //! Parses `rmq-proxy.json`, RocketMQ's proxy configuration file.
 
+pub(crate) mod error;
 mod file;
 mod keys;
-mod limits;
+mod limit_keys;
+pub(crate) mod limits;
+pub(crate) mod memory;
 mod metrics;
+pub(crate) mod options;
+pub(crate) mod plan;
 
 pub use file::File;
 pub use metrics::{Exporter, MetricsOptions};
 
-use crate::error::OWN;
+use crate::config::error::OWN;
 use crate::{Error, Options};
 use auth::{Credentials, Guard};
 use file::{BLOCKING, in_home, present_in_home};

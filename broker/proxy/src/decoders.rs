@@ -1,9 +1,11 @@
 //! Entry points for the fuzz targets: the parsing that the proxy applies to client input before it contacts a broker.
 
-use crate::access::Needs;
+use crate::Limits;
+use crate::api::wire::{self, Command};
+use crate::calls::send_properties;
+use crate::clients::access::Needs;
 use crate::remoting_port::destination::{self, RouteCache};
-use crate::wire::{self, Command};
-use crate::{Limits, request_limits, send_properties};
+use crate::transport::request_limits;
 use bytes::Bytes;
 use protocol::frame::Frame;
 
@@ -33,7 +35,7 @@ fn telemetry(bytes: Bytes) -> Option<usize> {
 }
 
 fn connection(frames: Bytes) -> Option<usize> {
-    crate::http2::fuzzing::echo(&frames);
+    crate::transport::http2::fuzzing::echo(&frames);
     Some(0)
 }
 
@@ -62,7 +64,7 @@ pub const GRPC: &[fn(Bytes) -> Option<usize>] = &[
 
 /// Fuzz entry point for the streams and flow control of HTTP/2.
 pub fn http2(script: &[u8]) {
-    crate::http2::fuzzing::converse(script);
+    crate::transport::http2::fuzzing::converse(script);
 }
 
 /// Fuzz entry point for the remoting port: routes a request and parses its body as a heartbeat.

@@ -3,8 +3,9 @@
 //! Exit codes, as in all programs: 0 after a stop, help or version; 2 for invalid arguments; 255 if startup fails.
 
 use crate::config::{File, MetricsOptions};
-use crate::status::{self, Status};
-use crate::{Error, Options, Plan, Resources, launch};
+use crate::server::launch;
+use crate::server::status::{self, Status};
+use crate::{Error, Options, Plan, Resources};
 use clap::Parser;
 use remoting::environment;
 use remoting::published::Published;

@@ -1,15 +1,15 @@
 //! Property tests with a fixed seed: parsers return a value or an error for any input, and encodings round-trip.
 
-use crate::caller::timeout_of;
-use crate::receipts::checked_time;
-use crate::receiving::batch_of;
-use crate::send_properties::properties_of;
-use crate::sending::broker_of;
-use crate::subscription::subscription_of;
-use crate::transactions::TransactionId;
-use crate::wire::{
+use crate::api::subscription::subscription_of;
+use crate::api::wire::{
     self, Duration, FilterExpression, Message, PubSub, Settings, Subscription, SubscriptionEntry, SystemProperties,
 };
+use crate::calls::receipts::checked_time;
+use crate::calls::receiving::batch_of;
+use crate::calls::send_properties::properties_of;
+use crate::calls::sending::broker_of;
+use crate::calls::transactions::TransactionId;
+use crate::clients::caller::timeout_of;
 use proptest::collection::{hash_map, vec};
 use proptest::prelude::*;
 use prost::Message as _;

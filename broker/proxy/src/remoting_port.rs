@@ -9,9 +9,9 @@ mod announcement;
 pub(crate) mod destination;
 mod key_lookups;
 
-use crate::brokers::Brokers;
-use crate::refusal::Refusal;
-use crate::scope::Scope;
+use crate::api::refusal::Refusal;
+use crate::cluster::brokers::Brokers;
+use crate::cluster::scope::Scope;
 use crate::service::Proxy;
 use bytes::Bytes;
 use destination::{Destination, RouteCache, Subject};

@@ -1,21 +1,21 @@
 //! The state that handlers use: that of their thread, and that of the whole proxy.
 
-use crate::access::{Access, Needs};
-use crate::acks::Acks;
-use crate::brokers::{Brokers, Caches};
-use crate::caller::Caller;
-use crate::client_locks::ClientLocks;
-use crate::clients::Clients;
-use crate::group_configs::GroupConfigs;
-use crate::in_flight::InFlight;
-use crate::memory::Budget;
-use crate::name_servers::NameServers;
-use crate::options::Options;
-use crate::ports::Ports;
-use crate::refusal::Outcome;
-use crate::scope::Scope;
+use crate::api::refusal::Outcome;
+use crate::clients::access::{Access, Needs};
+use crate::clients::caller::Caller;
+use crate::clients::in_flight::InFlight;
+use crate::clients::locks::ClientLocks;
+use crate::clients::registry::Clients;
+use crate::cluster::acks::Acks;
+use crate::cluster::brokers::{Brokers, Caches};
+use crate::cluster::group_configs::GroupConfigs;
+use crate::cluster::name_servers::NameServers;
+use crate::cluster::scope::Scope;
+use crate::config::memory::Budget;
+use crate::config::options::Options;
 use crate::shutdown::{Counter, Shutdown};
 use crate::threads::{Jobs, Threads};
+use crate::transport::ports::Ports;
 use parking_lot::{Mutex, MutexGuard};
 use runtime::sync::Semaphore;
 use std::cell::Cell;

@@ -7,8 +7,8 @@ mod slow_clients;
 mod threads;
 mod world;
 
-use crate::grpc::{OVERHEAD_MAX, framed};
-use crate::wire::{self, Code};
+use crate::api::wire::{self, Code};
+use crate::transport::grpc::{OVERHEAD_MAX, framed};
 use bytes::Bytes;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;

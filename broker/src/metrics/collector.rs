@@ -14,7 +14,7 @@ use http::{HeaderMap, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http2::{self, SendRequest};
 use prost::Message as _;
-use proxy::grpc::PREFIX;
+use proxy::transport::grpc::PREFIX;
 use remoting::tls::TlsError;
 use remoting::{HttpStream, HttpTasks};
 use runtime::TcpStream;

@@ -5,7 +5,7 @@
 
 use crate::metrics::page::{Buckets, Encoder, Kind, Label, Number};
 use bytes::Bytes;
-use proxy::grpc::framed;
+use proxy::transport::grpc::framed;
 use std::collections::BTreeMap;
 
 /// The instrumentation scope that RocketMQ uses.

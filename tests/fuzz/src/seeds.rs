@@ -149,7 +149,7 @@ fn grpc() -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Returns scripts in the format of `broker/proxy/src/http2/fuzzing.rs`.
+/// Returns scripts in the format of `broker/proxy/src/transport/http2/fuzzing.rs`.
 fn http2() -> Vec<Vec<u8>> {
     let on_five_streams = |actions: &[u8], amount: u8| -> Vec<u8> {
         let steps = |&action| (0..5).flat_map(move |stream| [action, stream, amount, amount]);

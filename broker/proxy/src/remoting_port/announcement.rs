@@ -2,7 +2,7 @@
 //! use permissions granted to the proxy's address, and requires the proxy's own level of access control.
 
 use super::UpstreamError;
-use crate::brokers::check_success;
+use crate::cluster::brokers::check_success;
 use crate::service::Proxy;
 use auth::{Checks, relay_announcement};
 use bytes::Bytes;

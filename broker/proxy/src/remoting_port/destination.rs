@@ -2,7 +2,7 @@
 //!
 //! 5.x clients name the broker in each request. Otherwise it is derived from cached routes and consumer heartbeats.
 
-use crate::cache::Observed;
+use crate::cluster::cache::Observed;
 use protocol::body::assignment::QueryAssignmentRequestBody;
 use protocol::body::group::LockBatchRequestBody;
 use protocol::body::heartbeat::{CheckClientRequestBody, HeartbeatData};

@@ -1,10 +1,10 @@
 //! The allocations, writes and broker requests of one call.
 
 use super::world::{Channel, Script, UNKNOWN_OFFSET, World, send_request, serve_script, topic};
+use crate::api::wire::{self, Code};
 use crate::config::File;
-use crate::grpc::{Responder, framed, framed_all};
-use crate::http2::serve_connection;
-use crate::wire::{self, Code};
+use crate::transport::grpc::{Responder, framed, framed_all};
+use crate::transport::http2::serve_connection;
 use crate::{Options, Proxy, work};
 use allocation_counter::AllocationInfo;
 use runtime::TcpListener;
@@ -77,9 +77,9 @@ fn the_futures_and_values_that_a_send_moves_are_small() {
         size_of::<F>()
     }
     let sizes = [
-        ("handler", future_size(crate::sending::send), 1024),
-        ("caller", size_of::<crate::caller::Caller>(), 128),
-        ("reader", size_of::<crate::grpc::Messages>(), 112),
+        ("handler", future_size(crate::calls::sending::send), 1024),
+        ("caller", size_of::<crate::clients::caller::Caller>(), 128),
+        ("reader", size_of::<crate::transport::grpc::Messages>(), 112),
         ("message", size_of::<wire::Message>(), 144),
         ("properties", size_of::<wire::SystemProperties>(), 480),
         ("frame", size_of::<protocol::frame::Frame>(), 344),

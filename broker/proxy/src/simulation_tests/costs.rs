@@ -1,10 +1,10 @@
 //! The work of the proxy's periodic tasks and tables, at N and 10 N clients and topics.
 
 use super::world::World;
-use crate::caller::Caller;
-use crate::clients::{Clients, Stream};
+use crate::api::wire::{PubSub, Publishing, Resource, Settings};
+use crate::clients::caller::Caller;
+use crate::clients::registry::{Clients, Stream};
 use crate::config::File;
-use crate::wire::{PubSub, Publishing, Resource, Settings};
 use crate::{Options, Proxy, work};
 use runtime::Instant;
 use runtime::sync::mpsc;
@@ -17,7 +17,7 @@ const IDLE_MAX: Duration = Duration::from_secs(120);
 fn add_producer(clients: &mut Clients, number: usize, topic: &str) -> (Caller, Stream) {
     let id = format!("{number:04}");
     let mut caller = Caller::of([(&b"x-mq-client-id"[..], id.as_bytes())], ([10, 0, 3, 1], 1).into()).unwrap();
-    caller.scope = crate::scope::Scope::All;
+    caller.scope = crate::cluster::scope::Scope::All;
     let topics = vec![Resource {
         name: topic.to_owned(),
         ..Resource::default()

@@ -2,8 +2,8 @@
 
 use super::world::{Channel, Stored, World, topic};
 use super::{assert_only_a_is_blocked, keys, placement};
-use crate::grpc::framed;
-use crate::wire::{self, Code};
+use crate::api::wire::{self, Code};
+use crate::transport::grpc::framed;
 
 fn drain(world: &World) {
     world.script.borrow_mut().retiring = Some("a");

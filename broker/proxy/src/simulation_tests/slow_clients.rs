@@ -2,8 +2,8 @@
 
 use super::receive_request;
 use super::world::{BODY_MAX, Channel, World, send_request, topic};
-use crate::grpc::{OVERHEAD_MAX, framed};
-use crate::wire;
+use crate::api::wire;
+use crate::transport::grpc::{OVERHEAD_MAX, framed};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use runtime::sync::join_all;

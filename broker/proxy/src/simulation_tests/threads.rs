@@ -2,8 +2,8 @@
 
 use super::world::{Channel, THREADS, World, send_all};
 use super::{assert_only_a_is_blocked, keys, placement, receive};
-use crate::grpc::OVERHEAD_MAX;
-use crate::wire::Code;
+use crate::api::wire::Code;
+use crate::transport::grpc::OVERHEAD_MAX;
 use bytes::Bytes;
 use runtime::sync::join_all;
 use std::collections::BTreeSet;

@@ -2,9 +2,10 @@
 //!
 //! Broker group `a` consists of brokers 0 and 1, group `b` of broker 2. Topic `T` has 4 queues in each group.
 
-use crate::grpc::{PREFIX, framed};
-use crate::wire::{Code, Message, Resource, SendMessageRequest, SendMessageResponse, SystemProperties};
-use crate::{Options, Proxy, config::File};
+use crate::api::wire::{Code, Message, Resource, SendMessageRequest, SendMessageResponse, SystemProperties};
+use crate::config::File;
+use crate::transport::grpc::{PREFIX, framed};
+use crate::{Options, Proxy};
 use bytes::Bytes;
 use http_body::Body as _;
 use hyper::body::Incoming;
@@ -57,7 +58,7 @@ pub(super) struct Script {
     /// Replaces the addresses of all brokers, for a test with real sockets.
     pub(super) real_address: Option<SocketAddr>,
     /// If set, a proxy that starts publishes its status here.
-    pub(super) status: Option<remoting::published::Published<crate::status::Status>>,
+    pub(super) status: Option<remoting::published::Published<crate::server::status::Status>>,
     /// If set, a proxy that starts has this much memory.
     pub(super) proxy_memory: Option<usize>,
     pub(super) received: Received,
@@ -144,7 +145,8 @@ impl World {
                     }
                     match status {
                         Some(status) => {
-                            runtime::sync::race(proxy.serve(stopped), crate::status::publish(&proxy, &status)).await;
+                            runtime::sync::race(proxy.serve(stopped), crate::server::status::publish(&proxy, &status))
+                                .await;
                         }
                         None => proxy.serve(stopped).await,
                     }

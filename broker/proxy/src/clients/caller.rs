@@ -1,0 +1,123 @@
+//! The identity and deadline of a call, from its HTTP headers.
+
+use crate::api::client_version::{ClientVersion, Library, release_of};
+use crate::api::refusal::{Outcome, Refusal};
+use crate::api::wire::Code;
+use crate::cluster::scope::Scope;
+use runtime::Instant;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Deadline of a call that has no `grpc-timeout` header.
+const DEADLINE: Duration = Duration::from_secs(60);
+
+/// The identity and deadline of a call.
+#[derive(Clone, Debug)]
+pub(crate) struct Caller {
+    /// The client's own ID, prefixed with its user name so that no user can impersonate another user's client.
+    pub(crate) client_id: Arc<str>,
+    pub(crate) peer: SocketAddr,
+    pub(crate) deadline: Instant,
+    pub(crate) version: ClientVersion,
+    pub(crate) library: Library,
+    /// Empty until the call is authorized.
+    pub(crate) scope: Scope,
+    authorization: Option<Arc<str>>,
+    date_time: Option<Arc<str>>,
+}
+
+impl Caller {
+    pub(crate) fn of<'h>(headers: impl IntoIterator<Item = (&'h [u8], &'h [u8])>, peer: SocketAddr) -> Outcome<Caller> {
+        let [
+            mut client_id,
+            mut timeout,
+            mut language,
+            mut version,
+            mut authorization,
+            mut date_time,
+        ] = [None::<&[u8]>; 6];
+        for (name, value) in headers {
+            let field = match name {
+                b"x-mq-client-id" => &mut client_id,
+                b"grpc-timeout" => &mut timeout,
+                b"x-mq-language" => &mut language,
+                b"x-mq-client-version" => &mut version,
+                b"authorization" => &mut authorization,
+                b"x-mq-date-time" => &mut date_time,
+                _ => continue,
+            };
+            field.get_or_insert(value);
+        }
+        let (language, release) = (
+            printable(language).unwrap_or_default(),
+            printable(version).and_then(release_of),
+        );
+        let client_id = printable(client_id).filter(|id| !id.trim().is_empty());
+        let client_id =
+            client_id.ok_or_else(|| Refusal::new(Code::ClientIdRequired, "the header x-mq-client-id is missing"))?;
+        let mut caller = Caller {
+            client_id: client_id.into(),
+            peer,
+            deadline: Instant::now() + printable(timeout).and_then(timeout_of).unwrap_or(DEADLINE),
+            version: ClientVersion::of(language, release),
+            library: Library::of(language, release),
+            scope: Scope::none(),
+            authorization: printable(authorization).map(Arc::from),
+            date_time: printable(authorization.and(date_time)).map(Arc::from),
+        };
+        if let Some(username) = caller.signed().username() {
+            caller.client_id = format!("{username}/{client_id}").into();
+        }
+        Ok(caller)
+    }
+
+    pub(crate) fn signed(&self) -> auth::Caller<'_> {
+        auth::Caller {
+            authorization: self.authorization.as_deref(),
+            date_time: self.date_time.as_deref(),
+            peer: self.peer.ip(),
+        }
+    }
+
+    /// Returns the time until the deadline, or zero after it.
+    pub(crate) fn remaining(&self) -> Duration {
+        self.deadline - Instant::now()
+    }
+}
+
+fn printable(value: Option<&[u8]>) -> Option<&str> {
+    let value = value?;
+    let is_printable = value.iter().all(|byte| matches!(byte, b'\t' | b' '..=b'~'));
+    str::from_utf8(value).ok().filter(|_text| is_printable)
+}
+
+/// Parses a `grpc-timeout` value: up to eight digits and a unit.
+pub(crate) fn timeout_of(text: &str) -> Option<Duration> {
+    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let number: u64 = digits.parse().ok().filter(|_number| digits.len() <= 8)?;
+    Some(match unit {
+        "H" => Duration::from_secs(number * 3600),
+        "M" => Duration::from_secs(number * 60),
+        "S" => Duration::from_secs(number),
+        "m" => Duration::from_millis(number),
+        "u" => Duration::from_micros(number),
+        "n" => Duration::from_nanos(number),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_limits_read_as_grpc_writes_them() {
+        for (text, limit) in [("20S", 20_000), ("100m", 100), ("3M", 180_000), ("1H", 3_600_000)] {
+            assert_eq!(timeout_of(text), Some(Duration::from_millis(limit)), "{text}");
+        }
+        for text in ["", "S", "20", "20s", "-1S", "123456789S", "é"] {
+            assert_eq!(timeout_of(text), None, "{text:?}");
+        }
+    }
+}
