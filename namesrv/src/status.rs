@@ -2,7 +2,7 @@
 
 use crate::name_server::NameServer;
 use controller::Service;
-use controller::metrics::Metrics;
+use controller::state::metrics::Metrics;
 use remoting::config_table::Settings;
 use remoting::published::Published;
 use runtime::background::BackgroundService;

@@ -7,7 +7,7 @@ use broker::metrics::MetricFilter;
 use broker::metrics::page::{Encoder, Kind, Label, Page, Series};
 use broker::metrics::source::Source;
 use console::Health;
-use controller::metrics::{GroupMetrics, LATENCY_BOUNDS, Metrics, Outcomes};
+use controller::state::metrics::{GroupMetrics, LATENCY_BOUNDS, Metrics, Outcomes};
 use namesrv::status::{NameServerStatus, Status};
 use proxy::config::Exporter;
 use remoting::config_table::Settings;

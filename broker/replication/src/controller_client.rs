@@ -4,7 +4,7 @@ use crate::dns_lookup::DnsLookup;
 use crate::known_controllers::{KnownControllers, is_reachable};
 use bytes::Bytes;
 use config::BrokerConfig;
-use controller::presence::{COPY_INTERVAL, HEARTBEAT_COPY, SENDS_COPIES};
+use controller::tasks::presence::{COPY_INTERVAL, HEARTBEAT_COPY, SENDS_COPIES};
 use protocol::body::controller::SyncStateSet;
 use protocol::body::{BodyError, from_slice};
 use protocol::frame::Frame;

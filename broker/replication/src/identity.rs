@@ -148,7 +148,7 @@ pub(crate) async fn apply_for(
     let fill = |out: &mut HeaderWriter<'_>| {
         header.encode(out);
         if config.enable_dledger_commit_log {
-            out.put(controller::incarnation::DLEDGER_GROUP, &config.dledger_group);
+            out.put(controller::rules::incarnation::DLEDGER_GROUP, &config.dledger_group);
         }
     };
     let code = RequestCode::CONTROLLER_APPLY_BROKER_ID;

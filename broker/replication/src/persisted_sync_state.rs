@@ -4,7 +4,7 @@
 //! A master persists an expanded set before it proposes it, and acknowledges a message only when all brokers in its
 //! file have it. The file therefore names every possible successor, and each of them has all acknowledged messages.
 //! Controllers without a record of the group wait for all brokers in the newest file, and elect one of them
-//! (`controller::election`).
+//! (`controller::rules::election`).
 
 use crate::Error;
 use crate::controller_client::GroupState;

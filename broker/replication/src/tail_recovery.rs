@@ -11,7 +11,7 @@ pub mod fixed_roles;
 use crate::connection;
 use crate::replica::Replica;
 use crate::wire::{DataFrame, Handshake, HandshakeStatus, Purpose, SlaveReport};
-use controller::succession::TailSource;
+use controller::rules::succession::TailSource;
 use engine::StoreIdentity;
 use runtime::invariant::{self, Broken, require};
 use runtime::sync::{Either, join_all, race};

@@ -1,7 +1,7 @@
 //! Simulation tests of adding, removing and replacing controllers, and of high network latency.
 
 use crate::raft::Rpc;
-use crate::survey::{Stage, Status};
+use crate::raft::survey::{Stage, Status};
 use crate::{Options, Peers, Service};
 use bytes::Bytes;
 use protocol::frame::Frame;

@@ -1,15 +1,19 @@
 //! Consensus between controllers: openraft, running on the tasks, clock, randomness, disk and network of `runtime`.
 
+pub(crate) mod members;
 pub(crate) mod network;
+pub mod peers;
+pub(crate) mod proposal;
 pub(crate) mod releases;
 mod state_machine;
 mod store;
 #[cfg(test)]
 mod suite_tests;
+pub(crate) mod survey;
 mod tasks;
 
-use crate::groups::{Command, Outcome};
-use crate::peers::Peer;
+use crate::raft::peers::Peer;
+use crate::rules::groups::{Command, Outcome};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;

@@ -37,7 +37,7 @@ impl ControllerSession {
         self.disk_samples.get().into_iter().fold(highest(cores), choose)
     }
 
-    /// The value of [`controller::incarnation::Report::disk_level`].
+    /// The value of [`controller::rules::incarnation::Report::disk_level`].
     pub(super) fn disk_level(&self, cores: &[Health], unfit: Option<Unfit>) -> u8 {
         let pressure = match unfit {
             None => self.recent_disk_pressure(cores),

@@ -220,7 +220,7 @@ impl ControllerSession {
                 out.put("brokerName", &config.broker_name);
                 out.put_i64("brokerId", *id);
                 out.put_bool("designateElect", true);
-                out.put_bool(controller::incarnation::FROM_MASTER, true);
+                out.put_bool(controller::rules::incarnation::FROM_MASTER, true);
                 out.put_bool(ACCEPT_LOSS, *accepts_loss);
             };
             let code = RequestCode::CONTROLLER_ELECT_MASTER;

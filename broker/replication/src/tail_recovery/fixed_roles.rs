@@ -8,7 +8,7 @@ use crate::replica::{Replica, promote};
 use crate::replica_state::{ReplicaState, relies_on_replicas};
 use crate::{Error, known_slaves};
 use config::settings::Settings;
-use controller::succession::TailSource;
+use controller::rules::succession::TailSource;
 use runtime::Instant;
 use runtime::sync::{join_all, race};
 use shard::context::PerCore;

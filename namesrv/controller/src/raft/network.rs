@@ -1,8 +1,8 @@
 //! Raft transport: openraft's messages as JSON in remoting frames, on the port that brokers and mqadmin also use.
 
-use crate::members::Identity;
-use crate::peers::{Peer, Peers};
-use crate::proposal::{Proposal, Reply};
+use crate::raft::members::Identity;
+use crate::raft::peers::{Peer, Peers};
+use crate::raft::proposal::{Proposal, Reply};
 use crate::raft::releases::{self, Releases};
 use crate::raft::{Node, RPC_TIMEOUT, Types};
 use bytes::Bytes;
@@ -47,7 +47,7 @@ impl Rpc {
     pub(crate) const SNAPSHOT: RequestCode = RequestCode(19_203);
     /// Sent by version 0.1: the response has a body if this controller has a log.
     pub(crate) const HAS_BEGUN: RequestCode = RequestCode(19_204);
-    /// The response is a [`crate::survey::Status`].
+    /// The response is a [`crate::raft::survey::Status`].
     pub(crate) const STATUS: RequestCode = RequestCode(19_205);
     /// The request is a [`Proposal`].
     pub(crate) const CONSENT: RequestCode = RequestCode(19_209);

@@ -1,7 +1,7 @@
 //! Tracks which controllers run a release whose elections shrink the SyncStateSet.
 //!
 //! A controller that has not been seen does not count: after a power failure it may be the last to boot, and its
-//! state [converges](crate::groups::Group::restatement) whatever its release.
+//! state [converges](crate::rules::groups::Group::restatement) whatever its release.
 
 use protocol::frame::Frame;
 use std::collections::BTreeSet;

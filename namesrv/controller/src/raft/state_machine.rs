@@ -1,8 +1,8 @@
 //! The Raft state machine, and its snapshot file, which replaces the purged part of the log.
 
-use crate::groups::Groups;
-use crate::pending_checks::PendingChecks;
 use crate::raft::{Node, StorageError, Types, read_json};
+use crate::rules::groups::Groups;
+use crate::rules::pending_checks::PendingChecks;
 use openraft::storage::RaftStateMachine;
 use openraft::{
     Entry, EntryPayload, LogId, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageIOError, StoredMembership,
@@ -113,7 +113,7 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok((machine.applied, machine.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Option<crate::groups::Outcome>>, StorageError>
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Option<crate::rules::groups::Outcome>>, StorageError>
     where
         I: IntoIterator<Item = Entry<Types>>,
     {

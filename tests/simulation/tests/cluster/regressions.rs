@@ -131,7 +131,7 @@ seeds! {
 
     /// A restarted master acknowledged alone, and then the slave that it had proposed earlier joined the SyncStateSet.
     #[ignore = "ci: a regression seed"]
-    elected_27865: Mutation("RestartDropsProposal"), Test("namesrv/controller/src/groups.rs::resubmitting_the_same_set_cancels_a_change_in_flight");
+    elected_27865: Mutation("RestartDropsProposal"), Test("namesrv/controller/src/rules/groups.rs::resubmitting_the_same_set_cancels_a_change_in_flight");
 
     /// A late ack for a message lost in a power cut was applied to the message that had reused its offset.
     #[ignore = "ci: a regression seed"]
@@ -240,7 +240,7 @@ seeds! {
 
     /// A master that was just elected with a full disk handed over to a restored backup.
     #[ignore = "ci: a regression seed"]
-    operator_tiered_691: Test("namesrv/controller/src/election/tests.rs::a_master_that_was_just_elected_does_not_hand_over_to_a_shorter_log");
+    operator_tiered_691: Test("namesrv/controller/src/rules/election/tests.rs::a_master_that_was_just_elected_does_not_hand_over_to_a_shorter_log");
 
     /// A slave that was promoted before a shard's first upload applied its own retention.
     #[ignore = "ci: a regression seed"]
@@ -248,7 +248,7 @@ seeds! {
 
     /// Wiped controllers that were paused during an election reused the master's epoch.
     #[ignore = "ci: a regression seed"]
-    operator_tiered_508: Test("namesrv/controller/src/election/tests.rs::the_epoch_of_a_heartbeat_that_has_timed_out_is_not_reused");
+    operator_tiered_508: Test("namesrv/controller/src/rules/election/tests.rs::the_epoch_of_a_heartbeat_that_has_timed_out_is_not_reused");
 
     /// Members that had caught up after a power failure were removed from the SyncStateSet.
     correlated_486: Test("broker/tests/simulated/controller_mode/succession.rs::members_that_catch_up_after_a_power_failure_never_leave_the_set");

@@ -4,10 +4,10 @@
 //! A member that has replicated since it started is therefore elected immediately. A restarted member is elected only
 //! after its log is compared with those of the other members and with the highest known acknowledged position.
 
-use crate::groups::Group;
-use crate::incarnation::Report;
-use crate::liveness::{Heartbeat, Liveness};
-use crate::succession::{absent_sources, can_inherit};
+use crate::rules::groups::Group;
+use crate::rules::incarnation::Report;
+use crate::rules::liveness::{Heartbeat, Liveness};
+use crate::rules::succession::{absent_sources, can_inherit};
 use runtime::Instant;
 use runtime::invariant::{Broken, require};
 use std::cmp::Reverse;

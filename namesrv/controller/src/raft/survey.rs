@@ -1,8 +1,7 @@
 //! Polls other controllers for their Raft state. Used for joining, membership changes and the startup check.
 
-use crate::members;
-use crate::peers::{Peer, Peers};
-use crate::raft::{Membership, RPC_TIMEOUT, Rpc};
+use crate::raft::peers::{Peer, Peers};
+use crate::raft::{Membership, RPC_TIMEOUT, Rpc, members};
 use bytes::Bytes;
 use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{LogId, Vote};

@@ -1,7 +1,7 @@
 //! Unit tests of election decisions, driven by heartbeats alone.
 
 use super::*;
-use crate::groups::Member;
+use crate::rules::groups::Member;
 
 fn heartbeat(last_epochs: (i32, i32), last_in_sync: &[i64], max_offset: i64) -> Heartbeat {
     Heartbeat {
@@ -113,7 +113,7 @@ impl Watched {
         }
     }
 
-    fn receive(&mut self, id: i64, max_offset: i64, report: &Report) -> Result<(), crate::liveness::Conflict> {
+    fn receive(&mut self, id: i64, max_offset: i64, report: &Report) -> Result<(), crate::rules::liveness::Conflict> {
         let heartbeat = Heartbeat {
             received_at: self.now,
             hands_over: report.ineligible,

@@ -1,10 +1,9 @@
 //! Online membership changes: the leader's procedure, and how every controller follows the result.
 
-use crate::members;
-use crate::peers::{Peer, Peers, PeersError};
-use crate::raft::{Membership, Node};
-use crate::server::Controller;
-use crate::survey::{self, Stage, StatusError};
+use crate::raft::peers::{Peer, Peers, PeersError};
+use crate::raft::survey::{self, Stage, StatusError};
+use crate::raft::{Membership, Node, members};
+use crate::state::controller::Controller;
 use openraft::ChangeMembers;
 use openraft::error::{ClientWriteError, RaftError};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,9 +1,9 @@
 //! The leader's monitoring of masters: runs elections and notifies brokers of the results.
 
-use crate::election::{self, Chosen, Objection, Obstacle};
-use crate::groups::{Command, Group, Refused, next_epoch};
-use crate::server::Controller;
-use crate::succession;
+use crate::rules::election::{self, Chosen, Objection, Obstacle};
+use crate::rules::groups::{Command, Group, Refused, next_epoch};
+use crate::rules::succession;
+use crate::state::controller::Controller;
 use bytes::Bytes;
 use protocol::body::to_java_json;
 use protocol::header::Header;

@@ -4,7 +4,7 @@
 //! addresses. Version 0.1 stored only ids, numbered in name order, and could not change its membership. The names for
 //! such a membership come from the configuration.
 
-use crate::peers::{Peer, Peers};
+use crate::raft::peers::{Peer, Peers};
 use crate::raft::{Membership, Node, read_json};
 use runtime::file;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! The configuration of a controller.
 
-use crate::peers::Peers;
+use crate::raft::peers::Peers;
 use remoting::PersistedSettings;
 use remoting::access::Gate;
 use runtime::file;

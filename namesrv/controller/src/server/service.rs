@@ -1,9 +1,9 @@
 //! Supervises a controller: after a disk failure its Raft instance stops for good, so the controller is restarted.
 
-use crate::lifecycle::StartError;
-use crate::metrics::Metrics;
-use crate::options::Options;
-use crate::server::{Controller, Ended};
+use crate::server::lifecycle::StartError;
+use crate::state::controller::{Controller, Ended};
+use crate::state::metrics::Metrics;
+use crate::state::options::Options;
 use runtime::JoinHandle;
 use std::cell::RefCell;
 use std::fmt;

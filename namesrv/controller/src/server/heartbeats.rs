@@ -1,12 +1,12 @@
 //! Admits brokers to their groups: registrations and heartbeats.
 
-use crate::election::SETTLE;
-use crate::groups::{Command, Group, Refused, not_registered};
-use crate::incarnation::{DLEDGER_GROUP, DUPLICATE, INCARNATION, NOT_ADMITTED, Report};
-use crate::liveness::{Conflict, Heartbeat};
-use crate::requests::with_group;
-use crate::server::Controller;
-use crate::succession::{self, Ruling, Succession};
+use crate::rules::election::SETTLE;
+use crate::rules::groups::{Command, Group, Refused, not_registered};
+use crate::rules::incarnation::{DLEDGER_GROUP, DUPLICATE, INCARNATION, NOT_ADMITTED, Report};
+use crate::rules::liveness::{Conflict, Heartbeat};
+use crate::rules::succession::{self, Ruling, Succession};
+use crate::server::requests::with_group;
+use crate::state::controller::Controller;
 use protocol::frame::Frame;
 use protocol::header::Header;
 use protocol::header::controller::{ControllerHeartbeat, RegisterBrokerToControllerRequest};

@@ -6,10 +6,10 @@
 //! accepts entries only from a leader at least as recent as the responders' votes, and votes only once its log is as
 //! recent as theirs. A marker file keeps it in this state across restarts.
 
-use crate::members::{self, Identity};
-use crate::peers::{Peer, Peers};
-use crate::server::Controller;
-use crate::survey::{Stage, Status, survey};
+use crate::raft::members::{self, Identity};
+use crate::raft::peers::{Peer, Peers};
+use crate::raft::survey::{Stage, Status, survey};
+use crate::state::controller::Controller;
 use openraft::{LeaderId, LogId};
 use runtime::Instant;
 use std::collections::BTreeMap;

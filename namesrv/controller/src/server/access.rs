@@ -4,10 +4,10 @@
 //! secured cluster, a controller whose store was created by such a release accepts their unsigned requests until it is
 //! configured not to. Operators' requests always need a signature.
 
-use crate::groups::Refused;
-use crate::presence::HEARTBEAT_COPY;
 use crate::raft::Rpc;
-use crate::server::Controller;
+use crate::rules::groups::Refused;
+use crate::state::controller::Controller;
+use crate::tasks::presence::HEARTBEAT_COPY;
 use auth::AccessRequest;
 use protocol::access::Access::{self, Cluster};
 use protocol::access::Action::{Get, Update};

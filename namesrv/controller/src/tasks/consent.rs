@@ -3,10 +3,10 @@
 //! A controller that misses heartbeats cannot tell whether their sender or its own network has failed. Consent affects
 //! only when an election starts; its safety does not depend on it.
 
-use crate::proposal::{Proposal, Reply};
 use crate::raft::RPC_TIMEOUT;
-use crate::server::Controller;
-use crate::survey::Stage;
+use crate::raft::proposal::{Proposal, Reply};
+use crate::raft::survey::Stage;
+use crate::state::controller::Controller;
 use openraft::error::Fatal;
 use runtime::sync::{Notify, join_all, race};
 use std::cell::RefCell;

@@ -1,15 +1,16 @@
 //! Starts and stops a controller: its listener, its Raft instance and its background tasks.
 
-use crate::liveness::RECONNECT_LIMIT;
-use crate::members::{self, Identity, MembershipError};
-use crate::newcomer::{self, Joined};
-use crate::options::Options;
-use crate::peers::{Peer, Peers};
+use crate::raft::members::{self, Identity, MembershipError};
+use crate::raft::peers::{Peer, Peers};
+use crate::raft::survey::{self, Stage};
 use crate::raft::{self, Membership, Network, Raft};
-use crate::server::{Controller, ELECTION_MS, Ended, HEARTBEAT_MS};
-use crate::survey::{self, Stage};
-use crate::voting::Newcomer;
-use crate::{reconfigure, requests};
+use crate::rules::liveness::RECONNECT_LIMIT;
+use crate::server::requests;
+use crate::state::controller::{Controller, ELECTION_MS, Ended, HEARTBEAT_MS};
+use crate::state::options::Options;
+use crate::state::voting::Newcomer;
+use crate::tasks::newcomer::{self, Joined};
+use crate::tasks::reconfigure;
 use openraft::{LogId, SnapshotPolicy, StorageHelper};
 use protocol::frame::Frame;
 use remoting::{CloseReason, Connection, Connections, Handler, Limits, NoRequests, RpcClient, serve};

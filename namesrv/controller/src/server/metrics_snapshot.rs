@@ -1,7 +1,7 @@
 //! Collects a controller's metrics.
 
-use crate::metrics::{GroupMetrics, Metrics, Role};
-use crate::server::Controller;
+use crate::state::controller::Controller;
+use crate::state::metrics::{GroupMetrics, Metrics, Role};
 use runtime::{Instant, TimeSlice, file};
 use std::io;
 use std::path::Path;

@@ -3,8 +3,8 @@
 //! Nothing here is replicated or persisted: a new leader quickly rebuilds it from heartbeats. Each broker id has at
 //! most one admitted incarnation, and heartbeats from any other are rejected while that one is alive.
 
-use crate::groups::Group;
-use crate::incarnation::Report;
+use crate::rules::groups::Group;
+use crate::rules::incarnation::Report;
 use remoting::ConnectionId;
 use runtime::Instant;
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,9 +4,9 @@
 //! In each shard, though, a member's log either contains the acknowledged part or is a prefix of it. A winner that
 //! extends its log from every member therefore has all acknowledged messages that reached their disks.
 
-use crate::groups::Group;
-use crate::incarnation::{Report, field};
-use crate::liveness::{Heartbeat, Liveness};
+use crate::rules::groups::Group;
+use crate::rules::incarnation::{Report, field};
+use crate::rules::liveness::{Heartbeat, Liveness};
 use protocol::frame::Frame;
 use protocol::header_writer::HeaderWriter;
 use runtime::Instant;

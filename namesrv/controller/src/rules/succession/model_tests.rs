@@ -4,8 +4,8 @@
 //! The simulator covers delayed messages.
 
 use super::*;
-use crate::election::{COMPARISON_WAIT, Chosen, Obstacle, choose, kept};
-use crate::groups::{Command, Groups, Outcome};
+use crate::rules::election::{COMPARISON_WAIT, Chosen, Obstacle, choose, kept};
+use crate::rules::groups::{Command, Groups, Outcome};
 use stateright::{Checker as _, Model, Property};
 
 const IDS: [i64; 3] = [1, 2, 3];

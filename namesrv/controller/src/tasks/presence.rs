@@ -4,11 +4,11 @@
 //! that has timed out, a quorum must confirm that it does not hear that master either. A master's exit closes its
 //! connections, so this adds only one round trip to a failover.
 
-use crate::consent::senders_of;
-use crate::incarnation::Report;
-use crate::presences::{Presence, State};
-use crate::proposal::{Proposal, Reply};
-use crate::server::Controller;
+use crate::raft::proposal::{Proposal, Reply};
+use crate::rules::incarnation::Report;
+use crate::state::controller::Controller;
+use crate::state::presences::{Presence, State};
+use crate::tasks::consent::senders_of;
 use protocol::frame::Frame;
 use protocol::header::Header as _;
 use protocol::header::controller::ControllerHeartbeat;

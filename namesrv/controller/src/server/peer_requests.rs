@@ -1,10 +1,10 @@
 //! Handles the requests of other controllers.
 
-use crate::groups::Refused;
 use crate::raft::Types;
 use crate::raft::network::{FOUNDERS, RECIPIENT, Rpc, WRONG_RECIPIENT, WholeSnapshot};
-use crate::server::Controller;
-use crate::survey::Stage;
+use crate::raft::survey::Stage;
+use crate::rules::groups::Refused;
+use crate::state::controller::Controller;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::{Snapshot, Vote};
 use protocol::body::lenient::ElementLimits;

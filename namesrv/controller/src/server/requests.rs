@@ -1,12 +1,14 @@
 //! Handlers for requests from brokers and mqadmin (codes 904, 1001 to 1006, 1009 to 1013) and for Raft messages.
 
-use crate::groups::{Command, Group, IDS_AHEAD, Refused, unknown};
-use crate::incarnation::FROM_MASTER;
-use crate::options::Options;
-use crate::presence::HEARTBEAT_COPY;
 use crate::raft::{self, Rpc};
-use crate::server::Controller;
-use crate::{access, election, peer_requests, reconfigure};
+use crate::rules::election;
+use crate::rules::groups::{Command, Group, IDS_AHEAD, Refused, unknown};
+use crate::rules::incarnation::FROM_MASTER;
+use crate::server::{access, peer_requests};
+use crate::state::controller::Controller;
+use crate::state::options::Options;
+use crate::tasks::presence::HEARTBEAT_COPY;
+use crate::tasks::reconfigure;
 use bytes::{Bytes, BytesMut};
 use protocol::body::controller::{
     BrokerReplicasInfo, ElectMasterResponseBody, MemberGroup, ReplicaIdentity, ReplicasInfo, SyncStateSet,
@@ -391,7 +393,7 @@ async fn elect(controller: &Controller, request: &Frame) -> Result<Response, Ref
     }
     if let Some(master_epoch) = epoch {
         controller
-            .elect(name, id, master_epoch, crate::election::Chosen::OnRequest)
+            .elect(name, id, master_epoch, crate::rules::election::Chosen::OnRequest)
             .await?;
     }
     with_group(controller, name, |group| {

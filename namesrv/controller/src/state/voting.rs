@@ -1,6 +1,6 @@
 //! The progress of a controller that started with an empty store towards its first vote.
 
-use crate::survey::Stage;
+use crate::raft::survey::Stage;
 use openraft::{LeaderId, Vote};
 use runtime::file;
 use std::cell::Cell;

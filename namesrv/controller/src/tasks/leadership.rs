@@ -3,10 +3,10 @@
 //! openraft 0.9 has no pre-vote. With its own timer, a controller that loses packets would raise its term and depose a
 //! healthy leader.
 
-use crate::consent::{Replies, senders_of};
-use crate::proposal::{Proposal, Reply};
-use crate::server::{Controller, ELECTION_MS, HEARTBEAT_MS};
-use crate::survey::Stage;
+use crate::raft::proposal::{Proposal, Reply};
+use crate::raft::survey::Stage;
+use crate::state::controller::{Controller, ELECTION_MS, HEARTBEAT_MS};
+use crate::tasks::consent::{Replies, senders_of};
 use openraft::error::Fatal;
 use openraft::{Instant as _, ServerState, Vote};
 use runtime::Instant;
