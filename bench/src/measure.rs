@@ -8,6 +8,10 @@
 //! was due during the measurement, even if a stalled server responds after the end. The rate counts only responses
 //! that arrive during the measurement.
 
+pub mod account;
+pub mod lag;
+pub mod verdict;
+
 use hdrhistogram::Histogram;
 use runtime::Instant;
 use std::collections::BTreeMap;
@@ -348,17 +352,17 @@ pub struct Measured {
     /// Start of the measurement, in Unix milliseconds.
     pub began_ms: i64,
     /// Resource usage of the `--pid` processes during the measurement.
-    pub server: Option<crate::account::Usage>,
+    pub server: Option<crate::measure::account::Usage>,
     /// Resource usage of the generator during the measurement.
-    pub own: Option<crate::account::Usage>,
+    pub own: Option<crate::measure::account::Usage>,
     /// The result of `--verify`.
-    pub verdict: Option<crate::verdict::Verdict>,
+    pub verdict: Option<crate::measure::verdict::Verdict>,
     /// Seconds until the backlog was read, in a catch-up run.
     pub caught_up_after: Option<f64>,
     /// Whether the primary latency is the delivery time even though the run also sends.
     pub delivery_is_primary: bool,
     /// The planned lag of the lagging group, in the production mix.
-    pub lag: Option<crate::lag::Lag>,
+    pub lag: Option<crate::measure::lag::Lag>,
 }
 
 impl Measured {

@@ -1,8 +1,12 @@
 //! Command-line options and their validation.
 
+pub mod apache;
+pub mod sizes;
+pub mod slo;
+
 use crate::error::Error;
-use crate::sizes::Sizes;
-use crate::slo::Slo;
+use crate::options::sizes::Sizes;
+use crate::options::slo::Slo;
 use clap::Args;
 use clap::builder::ArgPredicate;
 use std::num::ParseIntError;
@@ -416,7 +420,7 @@ impl Options {
         if messages.batch > 1 && messages.ordered_keys > 0 {
             return wrong("all messages of a batch go to one queue; remove --batch or --ordered-keys".to_owned());
         }
-        if messages.batch.saturating_mul(messages.size.max() + 128) > crate::sizes::SIZE_MAX {
+        if messages.batch.saturating_mul(messages.size.max() + 128) > crate::options::sizes::SIZE_MAX {
             return wrong(format!(
                 "a batch of {} bodies of {} bytes does not fit in a 16 MiB frame; reduce --batch or --size",
                 messages.batch,

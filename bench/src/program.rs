@@ -5,13 +5,12 @@
     reason = "a command-line tool prints its results"
 )]
 
-use crate::Error;
-use crate::apache::{ApacheOptions, translate};
-use crate::mix::MixOptions;
+use crate::load::mix::MixOptions;
+use crate::options::apache::{ApacheOptions, translate};
 use crate::options::{Format, Options};
 use crate::report::{Findings, publish};
 use crate::scenario::{self, Mode};
-use crate::self_test;
+use crate::{Error, self_test};
 use clap::{CommandFactory as _, Parser, Subcommand};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -139,7 +138,7 @@ pub fn main() -> ExitCode {
 }
 
 fn configure_tls() -> Result<(), Error> {
-    let configured = runtime::core::run_here(&crate::plan::no_files(), client::environment::speak_tls());
+    let configured = runtime::core::run_here(&crate::load::plan::no_files(), client::environment::speak_tls());
     configured.map_err(Error::Loops)?.map_err(Error::Tls)
 }
 

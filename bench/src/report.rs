@@ -3,6 +3,7 @@
 pub mod comparison;
 pub mod hdr;
 pub mod html;
+pub mod machine;
 pub mod plot;
 pub mod summary;
 pub mod sweep;

@@ -5,18 +5,18 @@
 //!   warm-up | measurement: messages due here count | wait for in-flight requests, at most GRACE_PERIOD
 //! ```
 
-use crate::account::Usage;
-use crate::consume::Readers;
 use crate::error::Error;
-use crate::grpc::group;
-use crate::grpc::receiving::{self, Receivers};
+use crate::load::consume::Readers;
+use crate::load::grpc::group;
+use crate::load::grpc::receiving::{self, Receivers};
+use crate::load::mix::groups::Groups;
+use crate::load::pace;
+use crate::load::plan::{Clock, Plan, ReadFrom, Shared, no_files, schedule};
+use crate::load::produce::Senders;
+use crate::load::verify::{self, Ledger};
+use crate::measure::account::Usage;
 use crate::measure::{Measured, Recorder, Report};
-use crate::mix::groups::Groups;
 use crate::monitor::{self, Progress};
-use crate::pace;
-use crate::plan::{Clock, Plan, ReadFrom, Shared, no_files, schedule};
-use crate::produce::Senders;
-use crate::verify::{self, Ledger};
 use runtime::core::{CoreOptions, run_cores};
 use runtime::{Instant, sleep_until};
 use std::cell::RefCell;

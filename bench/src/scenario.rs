@@ -4,12 +4,12 @@ mod comparison;
 mod sweep;
 
 use crate::error::Error;
-use crate::lag::Lag;
-use crate::machine::{COMMIT, Machine, brokers};
-use crate::mix::MixOptions;
+use crate::load::mix::MixOptions;
+use crate::load::plan::{Plan, ReadFrom};
+use crate::measure::lag::Lag;
 use crate::monitor::Progress;
 use crate::options::Options;
-use crate::plan::{Plan, ReadFrom};
+use crate::report::machine::{COMMIT, Machine, brokers};
 use crate::report::summary::Origin;
 use crate::report::{Entry, Findings};
 use crate::run::run;

@@ -1,8 +1,8 @@
 //! The production mix against the fake broker.
 
 use crate::fake::{Fake, Faults};
-use bench::lag::LAGGING;
-use bench::mix::MixOptions;
+use bench::load::mix::MixOptions;
+use bench::measure::lag::LAGGING;
 use bench::report::publish;
 use bench::scenario;
 use clap::{Args, FromArgMatches};

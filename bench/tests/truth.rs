@@ -4,11 +4,11 @@
 mod fake;
 mod mix;
 
+use bench::measure::verdict::Verdict;
 use bench::measure::{Measured, percentile_ms};
 use bench::options::Options;
 use bench::report::publish;
 use bench::scenario::{Mode, measure};
-use bench::verdict::Verdict;
 use clap::{Args, FromArgMatches};
 use fake::{BROKER, Fake, Faults};
 use protocol::response_code::ResponseCode;

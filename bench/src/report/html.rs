@@ -219,7 +219,7 @@ fn checks(page: &mut String, summaries: &[Summary]) {
                 escape(cause),
             );
         }
-        for line in summary.verify.iter().flat_map(crate::verdict::Verdict::lines) {
+        for line in summary.verify.iter().flat_map(crate::measure::verdict::Verdict::lines) {
             let class = if summary.is_verified() { "good" } else { "bad" };
             let _row = write!(
                 rows,

@@ -1,15 +1,15 @@
 //! The summary of one run, as shown in tables and JSON.
 
-use crate::account::Usage;
-use crate::lag::LAGGING;
-use crate::machine::Machine;
+use crate::load::mix::group_names;
+use crate::measure::account::Usage;
+use crate::measure::lag::LAGGING;
+use crate::measure::verdict::Verdict;
 use crate::measure::{GroupTally, Measured, number, percentile_ms};
-use crate::mix::group_names;
+use crate::options::sizes::Sizes;
+use crate::options::slo::{Metric, Slo};
 use crate::report::Entry;
+use crate::report::machine::Machine;
 use crate::self_test::Ceilings;
-use crate::sizes::Sizes;
-use crate::slo::{Metric, Slo};
-use crate::verdict::Verdict;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use std::collections::BTreeMap;

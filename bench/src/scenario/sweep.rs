@@ -7,10 +7,10 @@ use super::{Mode, one};
 use crate::error::Error;
 use crate::measure::{number, percentile_ms};
 use crate::options::Options;
+use crate::options::slo::{Metric, Slo};
 use crate::report::Entry;
 use crate::report::summary::{LAG_MAX_MS, value};
 use crate::report::sweep::{Step, Sweep};
-use crate::slo::{Metric, Slo};
 use std::time::{Duration, Instant};
 
 const DEFAULT_OBJECTIVE: &str = "p99<10ms";

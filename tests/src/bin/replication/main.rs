@@ -9,7 +9,7 @@ mod copies;
 mod lag;
 mod pair;
 
-use bench::account::Usage;
+use bench::measure::account::Usage;
 use clap::Parser;
 use lag::Watch;
 use pair::{Kind, Pair, Role};

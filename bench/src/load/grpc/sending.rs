@@ -3,10 +3,10 @@
 use super::connection::check_status;
 use super::wire::{self, Message, Publishing, Resource, SendMessageRequest, SendMessageResponse, Settings, Time};
 use super::{CallError, Channel};
-use crate::compose::Composer;
 use crate::error::Error;
+use crate::load::compose::Composer;
+use crate::load::send_context::SendContext;
 use crate::options::Options;
-use crate::send_context::SendContext;
 use client::{RouteQueue, SendStatus};
 use protocol::message::properties::{self, names};
 use std::pin::Pin;

@@ -4,8 +4,8 @@
 
 use super::connection::{CallError, Connection, take_message};
 use super::wire::{HeartbeatRequest, NotifyClientTerminationRequest, Settings, TelemetryCommand};
-use crate::channel::PAUSE;
 use crate::error::Error;
+use crate::load::channel::PAUSE;
 use bytes::Bytes;
 use prost::Message;
 use runtime::Instant;

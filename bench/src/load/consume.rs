@@ -6,11 +6,11 @@
 
 mod popping;
 
-use crate::channel::{self, Channel, ChannelPool, all_queues};
-use crate::compose::due_of;
 use crate::error::Error;
+use crate::load::channel::{self, Channel, ChannelPool, all_queues};
+use crate::load::compose::due_of;
+use crate::load::plan::{Clock, GRACE_PERIOD, ReadFrom, Shared};
 use crate::measure::Recorder;
-use crate::plan::{Clock, GRACE_PERIOD, ReadFrom, Shared};
 use client::{PullConsumer, PullOptions, PullStatus, RouteQueue};
 use popping::InFlight;
 use protocol::message::properties::names;

@@ -6,11 +6,11 @@
 
 use super::history::History;
 use super::{GROUPS, LAGGING, Lag, group_names};
-use crate::channel::{self, Channel, ChannelPool, all_queues};
-use crate::compose::due_of;
 use crate::error::Error;
+use crate::load::channel::{self, Channel, ChannelPool, all_queues};
+use crate::load::compose::due_of;
+use crate::load::plan::{Clock, GRACE_PERIOD, Shared};
 use crate::measure::{Recorder, number};
-use crate::plan::{Clock, GRACE_PERIOD, Shared};
 use client::{Admin, PullConsumer, PullOptions, RouteQueue};
 use protocol::body::group::SubscriptionGroupConfig;
 use protocol::message::record::Records;

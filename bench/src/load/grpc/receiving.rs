@@ -9,13 +9,13 @@ use super::wire::{
     ReceiveMessageResponse, Resource, Settings, StatusResponse, Subscription, SubscriptionEntry, Time,
 };
 use super::{CallError, Channel, group};
-use crate::channel::all_queues;
-use crate::compose::due_of;
-use crate::consume::{HOLD, PAUSE};
 use crate::error::Error;
+use crate::load::channel::all_queues;
+use crate::load::compose::due_of;
+use crate::load::consume::{HOLD, PAUSE};
+use crate::load::plan::{Clock, GRACE_PERIOD, ReadFrom, Shared};
 use crate::measure::Recorder;
 use crate::options::Options;
-use crate::plan::{Clock, GRACE_PERIOD, ReadFrom, Shared};
 use client::{Admin, RouteQueue};
 use runtime::Instant;
 use runtime::sync::join_all;
@@ -46,7 +46,7 @@ impl Receivers {
         from: ReadFrom,
     ) -> Result<Receivers, Error> {
         let options = &shared.plan.options;
-        let client = crate::channel::client(&options.namesrv)?;
+        let client = crate::load::channel::client(&options.namesrv)?;
         let (admin, all) = (Admin::new(&client), all_queues(&client, options).await?);
         // Every event loop does this before it connects, because a proxy caches the absence of a group.
         group::create_if_missing(&admin, &options.group, &all).await?;

@@ -1,10 +1,10 @@
 //! Builds send requests: chooses the topic and queue, and generates the properties and body.
 
-use crate::filler::Filler;
+use crate::load::filler::Filler;
+use crate::load::send_context::{DUE_SIZE, SendContext};
+use crate::load::verify::{Stamps, Tail};
+use crate::load::zipf::Zipf;
 use crate::options::Options;
-use crate::send_context::{DUE_SIZE, SendContext};
-use crate::verify::{Stamps, Tail};
-use crate::zipf::Zipf;
 use bytes::{Bytes, BytesMut};
 use client::RouteQueue;
 use protocol::message::batch::{BatchItem, put_item};

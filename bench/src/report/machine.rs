@@ -1,6 +1,6 @@
 //! The environment of a run: hardware, kernel, the commit of this tool and the broker versions.
 
-use crate::channel;
+use crate::load::channel;
 use client::Admin;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ fn processor(cpuinfo: &str) -> String {
 /// Returns the version of each master by its address. Masters that do not report a version are skipped.
 #[must_use]
 pub fn brokers(namesrv: &str) -> BTreeMap<String, String> {
-    let result = runtime::core::run_here(&crate::plan::no_files(), async {
+    let result = runtime::core::run_here(&crate::load::plan::no_files(), async {
         let mut versions = BTreeMap::new();
         let Ok(client) = channel::client(namesrv) else {
             return versions;

@@ -6,7 +6,7 @@ pub mod groups;
 mod history;
 
 use crate::error::Error;
-use crate::lag::{GROUPS, LAGGING, Lag};
+use crate::measure::lag::{GROUPS, LAGGING, Lag};
 use crate::measure::{Tally, percentile_ms};
 use crate::options::{Options, seconds};
 use clap::Args;

@@ -6,15 +6,15 @@
 
 mod transaction;
 
-use crate::channel::{self, Channel};
-use crate::compose::{Composer, GROUP};
 use crate::error::Error;
-use crate::grpc::{self, CallError, sending};
+use crate::load::channel::{self, Channel};
+use crate::load::compose::{Composer, GROUP};
+use crate::load::grpc::{self, CallError, sending};
+use crate::load::pace::Schedule;
+use crate::load::plan::{Clock, GRACE_PERIOD, Shared, schedule};
+use crate::load::send_context::SendContext;
+use crate::load::verify::{Ledger, MessageRange, Stamps};
 use crate::measure::Recorder;
-use crate::pace::Schedule;
-use crate::plan::{Clock, GRACE_PERIOD, Shared, schedule};
-use crate::send_context::SendContext;
-use crate::verify::{Ledger, MessageRange, Stamps};
 use client::{Admin, Client, Prepared, Producer, RouteQueue, SendStatus};
 use protocol::frame::Frame;
 use protocol::message::sys_flag::TRANSACTION_PREPARED;

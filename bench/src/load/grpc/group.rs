@@ -4,7 +4,7 @@
 //! from an application's group even without a reset, so it accepts only groups that are named as the generator's.
 
 use crate::error::Error;
-use crate::plan::ReadFrom;
+use crate::load::plan::ReadFrom;
 use client::{Admin, ResetTarget, RouteQueue};
 use protocol::body::group::SubscriptionGroupConfig;
 use std::collections::BTreeSet;

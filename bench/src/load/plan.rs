@@ -1,10 +1,10 @@
 //! The definition of a run, and the state that its event loops share.
 
 use crate::error::Error;
-use crate::lag::{GROUPS, Lag};
+use crate::load::pace::Schedule;
 use crate::measure::Window;
+use crate::measure::lag::{GROUPS, Lag};
 use crate::options::Options;
-use crate::pace::Schedule;
 use runtime::Instant;
 use runtime::probe::{IoPath, Refusal};
 use runtime::sync::Notify;

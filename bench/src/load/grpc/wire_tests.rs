@@ -2,7 +2,7 @@
 //!
 //! The framing and the members of a `oneof` are covered by `tests/system/processes/grpc_load.rs`.
 
-#[path = "../../../broker/proxy/src/api/wire.rs"]
+#[path = "../../../../broker/proxy/src/api/wire.rs"]
 #[expect(dead_code, reason = "the generator uses a subset of the protocol")]
 mod proxy;
 

@@ -4,12 +4,12 @@
 //! 32 bytes per message. After the run, every queue is read from its previous end offset to its current one, and the
 //! checker compares the two histories. No other producer may send to the topics during the run.
 
-use crate::channel::{self, all_queues};
 use crate::error::Error;
+use crate::load::channel::{self, all_queues};
+use crate::load::plan::{Ends, no_files};
+use crate::load::send_context::{DUE_SIZE, SendContext};
+use crate::measure::verdict::Verdict;
 use crate::options::Options;
-use crate::plan::{Ends, no_files};
-use crate::send_context::{DUE_SIZE, SendContext};
-use crate::verdict::Verdict;
 use bytes::Bytes;
 use checker::body::{self, CrcCombiner, name_checksum};
 use checker::{Cause, History, Identity, MessageId, Outcome, Poll, QueueIndex, ReaderIndex, Target};
