@@ -15,8 +15,8 @@ use protocol::model::names::{
 };
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
+use runtime::histogram::Histogram;
 use stats::counters::{COMMIT_BOUNDS_S, GroupCounters, SIZE_BOUNDS};
-use stats::histogram::Histogram;
 use stats::responses::RESPONSE_BOUNDS_US;
 use stats::stages::STAGE_BOUNDS_US;
 use std::collections::BTreeMap;

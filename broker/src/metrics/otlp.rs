@@ -435,7 +435,7 @@ mod tests {
     use super::super::page::{MetricFilter, Page};
     use super::*;
     use prost::Message as _;
-    use stats::histogram::Histogram as Counted;
+    use runtime::histogram::Histogram as Counted;
 
     fn decoded(request: &Bytes) -> Vec<Metric> {
         let request = ExportRequest::decode(&request[5..]).unwrap();

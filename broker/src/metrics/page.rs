@@ -1,6 +1,6 @@
 //! A format-independent page of metrics. Applies the name filter and the cardinality limit.
 
-use stats::histogram::Histogram;
+use runtime::histogram::Histogram;
 use std::fmt;
 
 /// The names of the requested metrics. An empty list selects all.

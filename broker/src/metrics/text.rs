@@ -120,7 +120,7 @@ fn push_label(out: &mut String, name: &str, value: &str) {
 mod tests {
     use super::super::page::{MetricFilter, Page};
     use super::*;
-    use stats::histogram::Histogram;
+    use runtime::histogram::Histogram;
 
     fn page(series_max: usize, filter: &[&str], fill: impl FnOnce(&mut Page<'_>)) -> String {
         let filter = MetricFilter(filter.iter().map(|name| (*name).to_owned()).collect());

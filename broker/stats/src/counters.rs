@@ -1,8 +1,8 @@
 //! The cumulative counters of `/metrics`, by topic and consumer group. Core 0 sums them from the counts of all cores.
 
 use crate::group_index::GroupIndex;
-use crate::histogram::Histogram;
 use crate::{Count, StatName, shared_name};
+use runtime::histogram::Histogram;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;

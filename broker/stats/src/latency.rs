@@ -2,7 +2,7 @@
 //!
 //! Values below 16 microseconds have one bucket each. Above that, each power of two has 8 buckets.
 
-use crate::histogram::Histogram;
+use runtime::histogram::Histogram;
 use std::time::Duration;
 
 const EXACT: u64 = 16;

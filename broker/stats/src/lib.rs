@@ -8,7 +8,6 @@
 pub mod broker;
 pub mod counters;
 mod group_index;
-pub mod histogram;
 pub mod items;
 pub mod latency;
 pub mod recent;
@@ -19,13 +18,13 @@ pub use broker::BrokerStats;
 pub use items::StatName;
 
 use counters::{COMMIT_BOUNDS_S, SIZE_BOUNDS, Transactions};
-use histogram::Histogram;
 use latency::Latencies;
 use protocol::lite_topic;
 use protocol::model::names::LMQ_PREFIX;
 use responses::{ResponseKind, ResponseLatencies};
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
+use runtime::histogram::Histogram;
 use stages::{Stages, Waits};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;

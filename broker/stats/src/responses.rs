@@ -1,10 +1,10 @@
 //! Request latencies by request code and response code, for `rocketmq_rpc_latency`. Each core keeps its own cumulative
 //! histograms.
 
-use crate::histogram::Histogram;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::collections::{HashMap, hash_map};
+use runtime::histogram::Histogram;
 use std::time::Duration;
 
 /// Bucket upper bounds, in microseconds. From 1 ms up they include RocketMQ's bounds, so that its dashboards work.

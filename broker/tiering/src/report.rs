@@ -1,7 +1,7 @@
 //! The state of tiered storage, for metrics and health checks.
 
+use runtime::histogram::Histogram;
 use runtime::objects::{Completed, Operation};
-use stats::histogram::Histogram;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

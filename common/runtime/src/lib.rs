@@ -20,6 +20,7 @@ mod dual_stack;
 pub mod file;
 pub mod file_identity;
 mod flusher;
+pub mod histogram;
 pub mod invariant;
 pub mod kernel;
 pub mod log_io;

@@ -1,7 +1,7 @@
 //! The controller's counters, and the snapshot from which its metrics are exported.
 
 use protocol::request_code::RequestCode as Code;
-use stats::histogram::Histogram;
+use runtime::histogram::Histogram;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
