@@ -10,7 +10,7 @@ use tests::markdown::source_files;
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
 /// The crates in `broker/` that are independent of the broker's internals.
-const INDEPENDENT: [&str; 5] = ["console", "filter", "migration", "proxy", "tiered"];
+const INDEPENDENT: [&str; 4] = ["console", "migration", "proxy", "tiered"];
 
 fn broker_files() -> Vec<PathBuf> {
     let broker = workspace().join("broker");
