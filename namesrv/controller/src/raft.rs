@@ -1,5 +1,6 @@
 //! Consensus between controllers: openraft, running on the tasks, clock, randomness, disk and network of `runtime`.
 
+mod json_file;
 pub(crate) mod members;
 pub(crate) mod network;
 pub mod peers;
@@ -18,9 +19,10 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
+pub(crate) use json_file::read_json;
 pub(crate) use network::{Network, Rpc};
 pub(crate) use state_machine::{Machine, StateMachine};
-pub(crate) use store::{LogStore, open, read_json};
+pub(crate) use store::{LogStore, open};
 
 /// Timeout of a request to another controller. It covers connecting, a round trip between regions and the receiver's
 /// fsync. A failed leader is detected by its missing heartbeats, not by this timeout.

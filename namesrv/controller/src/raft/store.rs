@@ -2,12 +2,12 @@
 //! which is replaced atomically and synced before any response, so a controller never votes twice and never loses an
 //! entry that it has acknowledged.
 
+use crate::raft::json_file::{corrupt, read_json};
 use crate::raft::state_machine::SavedSnapshot;
 use crate::raft::{StateMachine, StorageError, Types};
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{Entry, LogId, LogState, RaftLogReader, StorageIOError, Vote};
 use runtime::file;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -88,30 +88,6 @@ impl LogStore {
         let text = serde_json::to_vec(&*self.contents.borrow()).map_err(io::Error::other)?;
         file::replace(&self.path, text).await
     }
-}
-
-/// Reads a store file. Returns `None` only if the file does not exist, because any other error leaves its content
-/// unknown.
-pub(crate) async fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
-    match file::read(path).await {
-        Ok(bytes) => serde_json::from_slice(&bytes)
-            .map_err(|error| corrupt(path, &error.to_string()))
-            .map(Some),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-/// Builds the error for a corrupt file. Corruption prevents startup, because a controller that has lost its vote could
-/// elect two masters.
-fn corrupt(path: &Path, problem: &str) -> io::Error {
-    io::Error::new(
-        io::ErrorKind::InvalidData,
-        format!(
-            "{} is corrupt: {problem}; fix: if the other controllers are healthy, move the directory away and restart this one",
-            path.display()
-        ),
-    )
 }
 
 impl RaftLogReader<Types> for LogStore {
