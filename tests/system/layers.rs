@@ -1,4 +1,5 @@
 //! Checks that the top-level modules of each broker crate have no import cycle. Cargo checks the same between the crates.
+//! In the crates whose folders are layers, it checks the modules within each folder too.
 //! Also checks what the tools may know of the broker.
 
 use regex::Regex;
@@ -27,9 +28,9 @@ fn production_code(path: &Path) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Returns the first segment of each path that starts at the crate root, in a file that is `depth` modules below it.
-fn root_items(code: &str, depth: usize) -> Vec<String> {
-    let path = format!(r"(?:^|[^:\w])(?:crate::|(?:super::){{{depth}}})(\w+|\{{[^;]*)");
+/// Returns the first segment of each path that starts at module `root`, in a file that is `depth` modules below it.
+fn root_items(code: &str, root: &str, depth: usize) -> Vec<String> {
+    let path = format!(r"(?:^|[^:\w])(?:{root}::|(?:super::){{{depth}}})(\w+|\{{[^;]*)");
     let path = Regex::new(&path).expect("the pattern is valid");
     let first_segment = Regex::new(r"(?:^|[{,])\s*(\w+)").expect("the pattern is valid");
     let nested = Regex::new(r"::\{[^{}]*\}").expect("the pattern is valid");
@@ -41,9 +42,14 @@ fn root_items(code: &str, depth: usize) -> Vec<String> {
     items
 }
 
+/// The imports between the modules in a crate's `src` or in one of its folders.
 fn imports(source: &Path) -> Imports {
-    let reexport = Regex::new(r"pub use (\w+)::([^;]*);").expect("the pattern is valid");
-    let root = production_code(&source.join("lib.rs"));
+    let (module, file) = match source.file_name().expect("a folder has a name") {
+        name if name == "src" => ("crate".to_owned(), source.join("lib.rs")),
+        name => (format!("crate::{}", name.display()), source.with_extension("rs")),
+    };
+    let reexport = Regex::new(r"pub(?:\(crate\))? use (\w+)::([^;]*);").expect("the pattern is valid");
+    let root = production_code(&file);
     let mut origin: BTreeMap<String, String> = BTreeMap::new();
     for found in reexport.captures_iter(&root) {
         let names = found[2].split(['{', '}', ',']);
@@ -62,7 +68,7 @@ fn imports(source: &Path) -> Imports {
         if modules == ["lib"] || modules.iter().any(|module| module.ends_with("tests")) {
             continue;
         }
-        let items = root_items(&production_code(&path), modules.len()).into_iter();
+        let items = root_items(&production_code(&path), &module, modules.len()).into_iter();
         let used = items.map(|item| origin.get(&item).cloned().unwrap_or(item));
         imports
             .entry(modules[0].clone())
@@ -103,9 +109,55 @@ fn the_modules_of_each_broker_crate_have_no_import_cycle() {
 }
 
 #[test]
+fn layers_import_only_those_below_them_and_have_no_cycle_inside() {
+    for (name, layers) in [
+        (
+            "broker/proxy",
+            "api config transport cluster clients calls remoting_port server",
+        ),
+        ("namesrv/controller", "rules raft state tasks server"),
+        ("bench", "measure options load report scenario"),
+    ] {
+        let (source, layers) = (workspace().join(name).join("src"), Vec::from_iter(layers.split(' ')));
+        let all = imports(&source);
+        for (index, layer) in layers.iter().enumerate() {
+            let above = layers[index..].iter().find(|above| all[*layer].contains(**above));
+            assert_eq!(above, None, "{layer} of {name} imports a higher layer");
+            assert_eq!(
+                cycles(imports(&source.join(layer))),
+                Imports::new(),
+                "import cycle in {layer} of {name}"
+            );
+        }
+        assert_eq!(cycles(all), Imports::new(), "import cycle in {name}");
+    }
+    assert!(imports(&workspace().join("broker/proxy/src/calls"))["dispatch"].contains("sending"));
+}
+
+#[test]
+fn the_lower_folders_depend_on_no_broker_crate() {
+    let read = |path: &Path| std::fs::read_to_string(path).expect("the manifest is readable");
+    let broker_crate = Regex::new(r#"(?m)^(\w+) = \{ path = "broker[/"]"#).expect("the pattern is valid");
+    let all = read(&workspace().join("Cargo.toml"));
+    let names: Vec<_> = broker_crate
+        .captures_iter(&all)
+        .map(|found| found[1].to_owned())
+        .collect();
+    assert!(names.len() >= 10, "found only {names:?}");
+    let dependency = Regex::new(&format!(r"(?m)^({})[ .]", names.join("|"))).expect("the pattern is valid");
+    for folder in ["protocol", "common", "engine", "client", "namesrv"] {
+        for path in source_files(&workspace().join(folder), &["toml"]) {
+            let manifest = read(&path);
+            let production = manifest.split("[dev-dependencies]").next().unwrap_or_default();
+            assert_eq!(dependency.find(production), None, "{}", path.display());
+        }
+    }
+}
+
+#[test]
 fn every_form_of_import_is_found() {
     let code = "use crate::a::X;\nuse crate::{b::{Y, Z}, c};\nuse super::super::d::W;\nuse super::e;\nfn f() { crate::g::h(); }";
-    assert_eq!(root_items(code, 2), ["a", "b", "c", "d", "g"]);
+    assert_eq!(root_items(code, "crate", 2), ["a", "b", "c", "d", "g"]);
 }
 
 #[test]
