@@ -142,11 +142,6 @@ impl SubscriptionGroups {
         self.table.get(consumer_group)
     }
 
-    /// Returns all groups, sorted by name.
-    pub fn iter(&self) -> impl Iterator<Item = &Arc<SubscriptionGroupConfig>> {
-        self.table.values()
-    }
-
     /// Returns up to `count` groups after `last`, sorted by name.
     #[must_use]
     pub fn page_after(&self, last: Option<&str>, count: usize) -> Vec<Arc<SubscriptionGroupConfig>> {
@@ -248,16 +243,6 @@ impl SubscriptionGroups {
         let attributes = attributes::edited(attributes::GROUP_ATTRIBUTES, current, &wanted.attributes)?;
         let after = SubscriptionGroupConfig { attributes, ..wanted };
         Ok(before.is_none_or(|before| **before != after).then_some(after))
-    }
-
-    /// Disables consumption for a group. Returns `None` if the group does not exist or is already disabled.
-    pub fn disable_consume(&mut self, consumer_group: &str, now_ms: i64) -> Option<GroupChange> {
-        let before = self.table.get(consumer_group).filter(|config| config.consume_enable)?;
-        let after = SubscriptionGroupConfig {
-            consume_enable: false,
-            ..SubscriptionGroupConfig::clone(before)
-        };
-        Some(self.put(after, now_ms))
     }
 
     /// Deletes a group and its forbidden-topic entries. Returns `None` if the group does not exist.
@@ -661,9 +646,6 @@ mod tests {
         assert_eq!(groups.update(retries("g", 3), NOW).unwrap(), None);
         assert_eq!(groups.update(retries("g", 4), NOW).unwrap().unwrap().version.counter, 2);
         assert_eq!(groups.get("g").unwrap().retry_max_times, 4);
-        assert!(!groups.disable_consume("g", NOW).unwrap().config.consume_enable);
-        assert_eq!(groups.disable_consume("g", NOW), None);
-        assert_eq!(groups.disable_consume("nobody", NOW), None);
     }
 
     #[test]

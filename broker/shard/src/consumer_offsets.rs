@@ -142,26 +142,8 @@ impl ConsumerOffsets {
             .is_some_and(|queue| queue.reset_pending)
     }
 
-    /// Removes the offsets of all groups in a topic. Returns the record to log, if any offset was removed.
-    pub fn remove_topic(&mut self, topic: &str) -> Option<OffsetsRemoved> {
-        let removed = OffsetsRemoved {
-            topic: Some(topic.to_owned()),
-            consumer_group: None,
-        };
-        self.remove(&removed).then_some(removed)
-    }
-
-    /// Removes all offsets of a group. Returns the record to log, if any offset was removed.
-    pub fn remove_group(&mut self, consumer_group: &str) -> Option<OffsetsRemoved> {
-        let removed = OffsetsRemoved {
-            topic: None,
-            consumer_group: Some(consumer_group.to_owned()),
-        };
-        self.remove(&removed).then_some(removed)
-    }
-
-    /// Returns whether any offset was removed.
-    fn remove(&mut self, removed: &OffsetsRemoved) -> bool {
+    /// Applies a removal record.
+    pub(crate) fn apply_removed(&mut self, removed: &OffsetsRemoved) {
         let (topic, group) = (removed.topic.as_deref(), removed.consumer_group.as_deref());
         let keys: Vec<(String, String)> = match (topic, group) {
             (Some(topic), Some(group)) => vec![(topic.to_owned(), group.to_owned())],
@@ -184,7 +166,6 @@ impl ConsumerOffsets {
         }
         self.counters.changes += u64::from(any);
         self.note_rewind();
-        any
     }
 
     /// Copies one group's offsets in a topic to another group. Offsets that only the target group has are kept.
@@ -424,36 +405,9 @@ impl ConsumerOffsets {
         }
     }
 
-    /// Applies a removal record.
-    pub(crate) fn apply_removed(&mut self, removed: &OffsetsRemoved) {
-        self.remove(removed);
-    }
-
     #[must_use]
     pub fn counters(&self) -> OffsetCounters {
         self.counters
-    }
-
-    /// Adds the offsets to a table in the `consumerOffset.json` layout, keyed by `topic@group` and then by queue ID.
-    pub fn export_into(&self, table: &mut BTreeMap<String, BTreeMap<i32, i64>>) {
-        for topic in self.topics() {
-            self.export_topic_into(topic, table);
-        }
-    }
-
-    /// Like [`ConsumerOffsets::export_into`], but for one topic. Returns the number of offsets.
-    pub fn export_topic_into(&self, topic: &str, table: &mut BTreeMap<String, BTreeMap<i32, i64>>) -> usize {
-        let mut count = 0;
-        for (consumer_group, progress) in self.pairs.of_topic(topic) {
-            count += progress.queues.len();
-            let key = [topic, "@", consumer_group].concat();
-            let queues = progress
-                .queues
-                .iter()
-                .map(|queue| (queue.queue_id.to_wire(), queue.queue_offset));
-            table.entry(key).or_default().extend(queues);
-        }
-        count
     }
 
     /// Topic, group, queue and offset of every entry without a pending reset.
@@ -467,16 +421,6 @@ impl ConsumerOffsets {
     /// The topics in which any group has an offset.
     pub fn topics(&self) -> impl Iterator<Item = &str> {
         self.pairs.topics_with_prefix("")
-    }
-
-    /// Every group that has an offset, with its topics.
-    #[must_use]
-    pub fn groups(&self) -> BTreeMap<&str, BTreeSet<&str>> {
-        let mut groups: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        for (topic, consumer_group, _progress) in self.pairs.iter() {
-            groups.entry(consumer_group).or_default().insert(topic);
-        }
-        groups
     }
 
     fn get(&self, topic: &str, consumer_group: &str) -> Option<&Progress> {
@@ -493,8 +437,7 @@ pub struct OffsetCounters {
     pub backward: u64,
     /// Commits ignored because of a pending reset.
     pub ignored: u64,
-    /// Number of changes that affect the output of [`ConsumerOffsets::export_topic_into`]. While this counter is
-    /// unchanged, the export is unchanged.
+    /// Number of changes that affect the [`OffsetsFile`].
     pub changes: u64,
 }
 
@@ -702,9 +645,25 @@ mod tests {
     }
 
     fn exported(table: &ConsumerOffsets) -> BTreeMap<String, BTreeMap<i32, i64>> {
-        let mut out = BTreeMap::new();
-        table.export_into(&mut out);
-        out
+        file_of(&[table]).offset_table
+    }
+
+    pub(super) fn file_of(tables: &[&ConsumerOffsets]) -> OffsetsFile {
+        let mut file = OffsetsFile::default();
+        for table in tables {
+            file.add_version(table);
+            walk(|last| table.records_after(last)).for_each(|record| file.add_changes(&record));
+        }
+        file
+    }
+
+    fn remove(table: &mut ConsumerOffsets, topic: Option<&str>, group: Option<&str>) -> OffsetsRemoved {
+        let removed = OffsetsRemoved {
+            topic: topic.map(str::to_owned),
+            consumer_group: group.map(str::to_owned),
+        };
+        table.apply_removed(&removed);
+        removed
     }
 
     #[test]
@@ -838,7 +797,7 @@ mod tests {
         table.commit("t", "g", q(0), 1);
         table.commit("gone", "g", q(0), 1);
         let lost = table.take_changes();
-        table.remove_topic("gone");
+        remove(&mut table, Some("gone"), None);
         table.commit("t", "g", q(0), 2);
         for record in &lost {
             table.requeue_changes(record);
@@ -872,7 +831,7 @@ mod tests {
         table.confirm(&table.pending_changes()[0]);
         assert!(!table.has_pending());
         table.commit("t", "g", q(0), 3);
-        table.remove_group("g");
+        remove(&mut table, None, Some("g"));
         assert!(!table.has_pending());
     }
 
@@ -926,8 +885,11 @@ mod tests {
             table.commit(topic, group, q(0), 1);
         }
         let mut copy = replay(&table.take_changes());
-        let removed = [table.remove_topic("t1").unwrap(), table.remove_group("g1").unwrap()];
-        assert!(table.remove_topic("t1").is_none() && table.remove_group("g1").is_none());
+        let removed = [
+            remove(&mut table, Some("t1"), None),
+            remove(&mut table, None, Some("g1")),
+        ];
+        assert_eq!(table.pair_count(), 0);
         assert!(exported(&table).is_empty());
         for removed in &removed {
             copy.apply_removed(removed);
@@ -939,7 +901,7 @@ mod tests {
     fn a_commit_after_a_removal_is_not_backward() {
         let mut table = ConsumerOffsets::default();
         table.commit("t", "g", q(0), 9);
-        table.remove_topic("t");
+        remove(&mut table, Some("t"), None);
         assert_eq!(table.commit("t", "g", q(0), 1), Committed::Accepted, "not backward");
         assert_eq!(exported(&replay(&table.take_changes())), exported(&table));
     }
@@ -966,7 +928,7 @@ mod tests {
         topics.sort_unstable();
         assert_eq!(topics, ["t1", "t2"]);
         assert_eq!(table.topics_of("h").collect::<Vec<_>>(), ["t2"]);
-        assert_eq!(table.groups().get("g").unwrap().len(), 2);
+        assert_eq!(table.groups_of("t2").count(), 2);
     }
 
     #[test]
@@ -996,8 +958,8 @@ mod tests {
                     0..=2 => _ = table.commit(topic, group, queue_id, queue_offset),
                     3 => _ = table.reset(topic, group, queue_id, queue_offset),
                     4 => _ = table.take_reset(topic, group, queue_id),
-                    5 => log.extend(table.remove_topic(topic).map(Meta::ConsumerOffsetsRemoved)),
-                    6 => log.extend(table.remove_group(group).map(Meta::ConsumerOffsetsRemoved)),
+                    5 => log.push(Meta::ConsumerOffsetsRemoved(remove(&mut table, Some(topic), None))),
+                    6 => log.push(Meta::ConsumerOffsetsRemoved(remove(&mut table, None, Some(group)))),
                     7 => _ = table.clone_group(topic, group, "g"),
                     _ => log.extend(table.take_changes().into_iter().map(Meta::ConsumerOffsets)),
                 }

@@ -7,7 +7,6 @@ use crate::message::OwnedMessage;
 use engine::{Appended, Arrival, QueueSlot};
 use metadata::error::Error;
 use metadata::meta::{Meta, OffsetsRemoved};
-use protocol::lite_topic;
 use runtime::sync::Notify;
 use std::cell::Cell;
 use std::pin::Pin;
@@ -157,10 +156,4 @@ impl Watermark {
         self.published.set(position);
         engine.publish_low_watermark(self.holder, position);
     }
-}
-
-/// Whether deleting `topic` also deletes the queues named `name`. True for the topic itself and for its lite topics.
-#[must_use]
-pub fn belongs_to(topic: &str, name: &str) -> bool {
-    name == topic || lite_topic::of_light_queue(name).is_some_and(|(parent, _lite_topic)| parent == topic)
 }

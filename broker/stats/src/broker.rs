@@ -195,11 +195,6 @@ impl BrokerStats {
         self.items.sample(now);
     }
 
-    #[must_use]
-    pub fn totals(&self) -> Totals {
-        self.totals
-    }
-
     /// Returns an item's minute, hour and day windows, or `None` if the item does not exist.
     #[must_use]
     pub fn windows(&self, name: StatName, key: &str) -> Option<Windows> {

@@ -53,11 +53,6 @@ macro_rules! stat_names {
                 match name { $(stringify!($name) => Some(StatName::$name),)* _ => None }
             }
 
-            /// Returns the name used in requests.
-            #[must_use]
-            pub fn as_str(self) -> &'static str {
-                match self { $(StatName::$name => stringify!($name),)* }
-            }
         }
     };
 }
@@ -103,7 +98,6 @@ pub struct StatItems {
     clocks: [SampleClock; 4],
     /// The last key that was checked for idle items.
     swept_to: Arc<str>,
-    dropped: u64,
 }
 
 #[derive(Debug)]
@@ -172,7 +166,6 @@ impl Default for StatItems {
                 times: VecDeque::new(),
             }),
             swept_to: Arc::default(),
-            dropped: 0,
         }
     }
 }
@@ -194,7 +187,6 @@ impl StatItems {
             return;
         }
         if self.count >= self.count_max {
-            self.dropped = self.dropped.saturating_add(1);
             return;
         }
         self.count += 1;
@@ -290,12 +282,6 @@ impl StatItems {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
-    }
-
-    /// Returns the number of updates dropped because [`ITEMS_MAX`] was reached.
-    #[must_use]
-    pub fn dropped(&self) -> u64 {
-        self.dropped
     }
 
     /// Removes the items of a deleted topic.
@@ -490,7 +476,7 @@ mod tests {
             items.add(NAME, &number.to_string(), ten(1), now);
         }
         items.add(NAME, "0", ten(1), now);
-        assert_eq!((items.len(), items.dropped()), (100, 1));
+        assert_eq!((items.len(), items.windows(NAME, "100")), (100, None));
         assert_eq!(items.total(NAME, "0").sum, 20);
     }
 
@@ -535,7 +521,6 @@ mod tests {
     #[test]
     fn names_are_those_of_the_wire() {
         assert_eq!(StatName::from_name("TOPIC_PUT_NUMS"), Some(NAME));
-        assert_eq!(NAME.as_str(), "TOPIC_PUT_NUMS");
         assert_eq!(StatName::from_name("nonsense"), None);
     }
 

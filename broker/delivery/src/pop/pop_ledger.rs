@@ -79,11 +79,6 @@ impl PopLedger {
         self.pairs.get(topic, consumer_group)?.get(&queue_id)
     }
 
-    /// The topics with in-flight messages.
-    pub fn topics(&self) -> impl Iterator<Item = &str> {
-        self.pairs.topics_with_prefix("")
-    }
-
     /// Topic, group and queue of every entry.
     pub fn queues(&self) -> impl Iterator<Item = (&str, &str, QueueId, &QueueLedger)> {
         self.pairs.iter().flat_map(|(topic, group, queues)| {

@@ -37,12 +37,6 @@ pub struct ImportedOffset {
 }
 
 impl OffsetsFile {
-    /// Adds the offsets of one shard.
-    pub fn add(&mut self, offsets: &ConsumerOffsets) {
-        offsets.export_into(&mut self.offset_table);
-        self.add_version(offsets);
-    }
-
     /// Adds the offsets of one record.
     pub fn add_changes(&mut self, changes: &OffsetChanges) {
         for group in &changes.groups {
@@ -126,6 +120,7 @@ fn split_key(topic_at_group: &str) -> Option<(&str, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::consumer_offsets::tests::file_of;
 
     fn q(queue_id: u32) -> QueueId {
         QueueId::new(queue_id).unwrap()
@@ -137,9 +132,7 @@ mod tests {
         one.commit("t", "g", q(0), 5);
         other.commit("t", "g", q(1), 6);
         other.reset("%RETRY%g", "g", q(0), 7);
-        let mut file = OffsetsFile::default();
-        file.add(&one);
-        file.add(&other);
+        let file = file_of(&[&one, &other]);
         let text = file.to_text();
         assert_eq!(
             std::str::from_utf8(&text).unwrap(),
@@ -174,8 +167,7 @@ mod tests {
         for queue_offset in 0..1300 {
             table.commit("t", "g", q(0), queue_offset);
         }
-        let mut file = OffsetsFile::default();
-        file.add(&table);
+        let file = file_of(&[&table]);
         assert_eq!(file.data_version.counter, 2);
     }
 

@@ -368,18 +368,6 @@ impl Settings {
             .expect("the bounds of the key fit the type it is read as")
     }
 
-    /// A value of kind [`Kind::Float`].
-    #[must_use]
-    #[expect(
-        clippy::expect_used,
-        reason = "set() has checked the value, and defaults are checked by a test of each table"
-    )]
-    pub fn float(&self, key: &str) -> f64 {
-        self.text(key)
-            .parse()
-            .expect("a value of kind Float was checked when it was set")
-    }
-
     /// A value of kind [`Kind::Path`], with a leading `~` or `$NAME` replaced by `variable("HOME")` or
     /// `variable("NAME")`. `None` when it is not set.
     ///
