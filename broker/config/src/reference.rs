@@ -1,8 +1,8 @@
 //! Generates the Markdown reference of all keys: `mqbroker --config-reference`, docs/reference/broker-config.md.
 
-use crate::{add_on_keys, broker_keys, network_keys, obsolete_keys, overruled_keys, store_keys, used_keys};
-use remoting::config_table::Key;
+use crate::{FAMILIES, used_keys};
 use remoting::config_table::reference::Page;
+use remoting::config_table::{Key, Status};
 
 const HEAD: &str = "\
 # Broker configuration
@@ -76,29 +76,20 @@ pub fn reference() -> String {
         assert_eq!(keys[0].name, first, "the sections are in the order of the keys");
         page.table(&format!("### {title}"), keys.iter().filter(|key| !is_common(key)));
     }
-    let refused = [
-        broker_keys::REFUSED,
-        store_keys::REFUSED,
-        network_keys::REFUSED,
-        obsolete_keys::REFUSED,
-    ];
+    let with = |status: fn(&Status) -> bool| FAMILIES.into_iter().flatten().filter(move |key| status(&key.status));
     page.table(
         "## Unsupported keys\n\nAny value other than the default prevents startup.",
-        refused.into_iter().flatten(),
+        with(|status| matches!(status, Status::RefusedUnlessDefault(_))),
     );
     page.list(
         "## Keys that would weaken a guarantee\n\nThe guarantee stays, whatever their value.",
-        overruled_keys::OVERRULED,
+        with(|status| matches!(status, Status::Overruled(_))),
     );
-    let ignored = [
-        broker_keys::ACCEPTED,
-        store_keys::ACCEPTED,
-        network_keys::ACCEPTED,
-        network_keys::AUTH_ACCEPTED,
-        add_on_keys::ACCEPTED,
-        obsolete_keys::OBSOLETE,
-    ];
-    page.list("## Ignored keys\n\nThey tune RocketMQ's implementation, or it ignores them too. Their values are only validated.", ignored.into_iter().flatten());
+    page.list(
+        "## Ignored keys\n\nThey tune RocketMQ's implementation, or it ignores them too. \
+         Their values are only validated.",
+        with(|status| matches!(status, Status::Accepted(_))),
+    );
     page.text
 }
 
