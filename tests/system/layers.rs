@@ -134,9 +134,11 @@ fn layers_import_only_those_below_them_and_have_no_cycle_inside() {
     assert!(imports(&workspace().join("broker/proxy/src/calls"))["dispatch"].contains("sending"));
 }
 
-#[test]
-fn the_lower_folders_depend_on_no_broker_crate() {
-    let read = |path: &Path| std::fs::read_to_string(path).expect("the manifest is readable");
+fn read(path: &Path) -> String {
+    std::fs::read_to_string(path).expect("the manifest is readable")
+}
+
+fn broker_crates() -> Vec<String> {
     let broker_crate = Regex::new(r#"(?m)^(\w+) = \{ path = "broker[/"]"#).expect("the pattern is valid");
     let all = read(&workspace().join("Cargo.toml"));
     let names: Vec<_> = broker_crate
@@ -144,7 +146,12 @@ fn the_lower_folders_depend_on_no_broker_crate() {
         .map(|found| found[1].to_owned())
         .collect();
     assert!(names.len() >= 10, "found only {names:?}");
-    let dependency = Regex::new(&format!(r"(?m)^({})[ .]", names.join("|"))).expect("the pattern is valid");
+    names
+}
+
+#[test]
+fn the_lower_folders_depend_on_no_broker_crate() {
+    let dependency = Regex::new(&format!(r"(?m)^({})[ .]", broker_crates().join("|"))).expect("the pattern is valid");
     for folder in ["protocol", "common", "engine", "client", "namesrv"] {
         for path in source_files(&workspace().join(folder), &["toml"]) {
             let manifest = read(&path);
@@ -183,12 +190,11 @@ fn broker_code() -> Vec<String> {
 
 #[test]
 fn the_tools_depend_on_no_broker_crate_but_the_configuration_and_the_metadata() {
-    let read = |path: &str| std::fs::read_to_string(workspace().join(path)).expect("the manifest is readable");
-    let broker_crate = Regex::new(r#"(?m)^(\w+) = \{ path = "broker[/"]"#).expect("the pattern is valid");
-    let all = read("Cargo.toml");
-    let tools = read("tools/mqadmin/Cargo.toml") + &read("tools/mqstore/Cargo.toml");
-    let names = broker_crate.captures_iter(&all).map(|found| found[1].to_owned());
-    let used: Vec<String> = names
+    let tools = ["mqadmin", "mqstore"]
+        .map(|tool| read(&workspace().join(format!("tools/{tool}/Cargo.toml"))))
+        .concat();
+    let used: Vec<String> = broker_crates()
+        .into_iter()
         .filter(|name| !INDEPENDENT.contains(&name.as_str()) && tools.contains(&format!("\n{name}.workspace")))
         .collect();
     assert_eq!(used, ["config", "metadata"]);
