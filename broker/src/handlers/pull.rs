@@ -444,6 +444,7 @@ fn read(core: &Rc<Core>, mut accepted: Accepted, on_read: impl FnOnce(&ReadResul
     }
     let core = Rc::clone(core);
     runtime::spawn(async move {
+        let started = Instant::now();
         core.delivery.cold_reads.throttle(&accepted.group.name).await;
         let shard = &accepted.shard;
         shard.read_throttle.wait(shard.engine.log_end().position).await;
@@ -451,6 +452,7 @@ fn read(core: &Rc<Core>, mut accepted: Accepted, on_read: impl FnOnce(&ReadResul
         if accepted.request.read_memory().is_lacking() {
             outcome = Box::pin(read_in_turn(&mut accepted, outcome)).await;
         }
+        core.stats.get_finished(started.elapsed());
         match outcome {
             Ok(result) => {
                 core.delivery

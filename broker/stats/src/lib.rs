@@ -265,7 +265,7 @@ impl CoreStats {
         group.get_size.add(size, 1);
     }
 
-    /// Records the read latency of a pull.
+    /// Records the read latency of a pull that had to wait. Other reads take less than a millisecond.
     pub fn get_finished(&self, latency: Duration) {
         let latency_ms = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX);
         self.get_time_max_ms.set(self.get_time_max_ms.get().max(latency_ms));

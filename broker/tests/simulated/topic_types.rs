@@ -1,5 +1,6 @@
 //! LMQs, priority topics, compacted topics, and cold read limits.
 
+use crate::admin::runtime_info;
 use crate::world::{Response, World};
 use protocol::body::from_slice;
 use protocol::body::stats::ColdReadInfo;
@@ -368,6 +369,9 @@ fn cold_reads_are_throttled_to_the_groups_limit() {
     let info: ColdReadInfo = from_slice(info.0.body()).unwrap();
     assert_eq!(info.config_table["slow"], 600_000);
     assert!(info.runtime_table["slow"].cold_acc > 0);
+    let longest_ms: u64 = runtime_info(&world, "getMessageEntireTimeMax").parse().unwrap();
+    // At this limit, a pull waits 8.5 s after a response of 17 messages.
+    assert!((8000..=9000).contains(&longest_ms), "{longest_ms}");
     // The limit survives a restart, and applies until it is removed.
     world.simulation.kill(world.broker);
     world.restart();
