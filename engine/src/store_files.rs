@@ -42,6 +42,8 @@ pub const REPLICA_STATE: &str = "replicaState.json";
 pub const SHARD_PREFIX: &str = "shard-";
 /// Marks [`crate::StoreState::Unfinished`].
 pub const UNFINISHED: &str = "import-unfinished";
+/// The source and arguments of the reshard that created the store.
+pub const RESHARD: &str = "reshard.json";
 /// Marks [`crate::StoreState::Resynchronizing`].
 pub const RESYNC: &str = "resync.json";
 /// Marks [`crate::StoreState::CopyingApache`].
@@ -87,7 +89,7 @@ pub const FILES: &[StoreFile] = &[
     file(PATH_LIST_NAME, Recreated, Recreated, Dropped),
     file(UNFINISHED, Refused, Refused, Refused),
     file("import-progress.json", Dropped, Dropped, Dropped),
-    file("reshard.json", Dropped, Recreated, Dropped),
+    file(RESHARD, Dropped, Recreated, Dropped),
     file(RESYNC, Refused, Refused, Refused),
     file(MAY_LACK_MESSAGES, Recreated, Carried, Dropped),
     file("stale-*", Dropped, Dropped, Dropped),

@@ -10,6 +10,7 @@ pub mod clients;
 pub mod copies;
 pub mod drain;
 pub mod error;
+pub mod file_names;
 pub mod limits;
 pub mod meta;
 pub mod name_index;

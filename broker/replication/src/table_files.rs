@@ -13,6 +13,7 @@ pub mod access;
 pub mod import;
 
 use crate::replica::Replica;
+use metadata::file_names::{CONSUMER_OFFSETS, DELAY_OFFSETS, GROUPS, TOPIC_QUEUES, TOPICS};
 use metadata::meta::OffsetChanges;
 use metadata::subscription_groups::GroupsExport;
 use metadata::topics::TopicsExport;
@@ -30,17 +31,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
-
-pub const TOPICS: &str = "topics.json";
-/// The queue mappings of static topics.
-pub const TOPIC_QUEUES: &str = "topicQueueMapping.json";
-/// Subscription groups and their forbidden topics.
-pub const GROUPS: &str = "subscriptionGroup.json";
-pub const CONSUMER_OFFSETS: &str = "consumerOffset.json";
-/// Pull or pop mode per topic and group. It is only imported.
-pub const REQUEST_MODES: &str = "messageRequestMode.json";
-/// The progress of delay levels.
-pub const DELAY_OFFSETS: &str = "delayOffset.json";
 
 /// The minimum time between two writes of a file: Apache's flushConsumerOffsetInterval.
 const EXPORT_INTERVAL: Duration = Duration::from_secs(5);

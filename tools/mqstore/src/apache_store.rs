@@ -27,6 +27,7 @@ use crate::files::{Error, LogFiles, exists, numbered_files, read_if_exists};
 use consume_queue::{ConsumeQueue, QueueKind, QueueName, Slot};
 use dledger::Ledger;
 use key_index::IndexFile;
+use metadata::file_names::TOPICS;
 use protocol::body::BodyError;
 use record_walk::{Leftovers, RecordWalk};
 use segments::Segments;
@@ -278,7 +279,7 @@ impl ApacheStore {
     /// Returns the topic names in the broker's configuration, if it is readable.
     #[must_use]
     pub fn topics(&self) -> Option<BTreeSet<String>> {
-        let config = self.config::<TopicsFile>("topics.json").ok()??;
+        let config = self.config::<TopicsFile>(TOPICS).ok()??;
         Some(config.value.topic_config_table.into_keys().collect())
     }
 

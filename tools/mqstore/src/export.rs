@@ -11,11 +11,11 @@ use self::logged_tables::LoggedTables;
 use self::pending::Pending;
 use self::renumbering::Renumbering;
 use super::import::source::table;
-use super::migrate::saved_tables::REQUEST_MODES;
 use super::reshard::{self, stopped::StoppedStore};
 use super::verify::{Queues, queue_mut};
 use auth::Account;
 use engine::{MetaRecord, StoreState};
+use metadata::file_names::{CONSUMER_OFFSETS, REQUEST_MODES, TABLES};
 use metadata::meta::Meta;
 use migration::ACCOUNTS_FILE;
 use protocol::body::to_java_json;
@@ -37,14 +37,6 @@ mod renumbering;
 
 /// Bytes that Apache's broker reserves at the end of each file for the blank record.
 const FILE_END_SIZE: u64 = 8;
-/// The metadata files that the broker keeps in `config/`.
-const TABLES: [&str; 5] = [
-    "topics.json",
-    offsets::MAPPINGS,
-    "subscriptionGroup.json",
-    "consumerOffset.json",
-    "delayOffset.json",
-];
 
 /// An export failure.
 #[derive(Debug, thiserror::Error)]
@@ -178,7 +170,7 @@ impl Export {
     /// Writes the new store.
     pub(super) fn write(&self, source: &StoppedStore, progress: Progress<'_>) -> Result<Summary, Error> {
         pending::check_taken_over(&self.from, source)?;
-        let offsets = table(&self.from.join("config"), "consumerOffset.json");
+        let offsets = table(&self.from.join("config"), CONSUMER_OFFSETS);
         let offsets = offsets.map_err(|error| Error::Tables(error.to_string()))?;
         let (pending, restored) = Pending::find(source, offsets.as_deref())?;
         let mut output = Output {

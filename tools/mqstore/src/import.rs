@@ -25,7 +25,7 @@ use super::migrate::inventory::InvalidTable;
 use super::verify::{Queues, queue_mut};
 use bytes::Bytes;
 use copy::Copier;
-use engine::store_files::STORE_JSON;
+use engine::store_files::{RESHARD, STORE_JSON};
 use engine::{Hooks, ImportWriter, StoreLayout, StoreOptions};
 use migration::{Loss, Plan, Refusal};
 use protocol::message::delay_levels::DelayLevels;
@@ -260,7 +260,7 @@ impl Import {
     /// Opens the new store. Unless an earlier run has done so, inspects the source and writes the tables.
     async fn start(&self, log: &ApacheLog, progress: Progress<'_>) -> Result<(StoreLayout, Saved), Error> {
         let source = self.fingerprint(log)?;
-        if source::exists(&self.to.join("reshard.json"))? {
+        if source::exists(&self.to.join(RESHARD))? {
             let directory = self.to.clone();
             return Err(Error::Resharding { directory });
         }

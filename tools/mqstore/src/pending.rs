@@ -8,6 +8,7 @@ use super::open::Store;
 use super::scan::Item;
 use super::verify::RunError;
 use engine::inspect::Metadata;
+use metadata::file_names::{CONSUMER_OFFSETS, DELAY_OFFSETS};
 use protocol::body::offset::ConsumerOffsetSerializeWrapper;
 use protocol::body::{from_slice, lenient};
 use protocol::message::delay_levels::DelayLevels;
@@ -187,7 +188,7 @@ fn progress_of(store: &Store, shard: ShardId) -> Result<Progress, RunError> {
 
 /// Reads the offsets of the transaction checks from `consumerOffset.json`, which both kinds of broker write.
 fn halves_from(root: &Path) -> Result<BTreeMap<i32, i64>, Error> {
-    let text = read_if_exists(&root.join("config/consumerOffset.json"))?;
+    let text = read_if_exists(&root.join("config").join(CONSUMER_OFFSETS))?;
     let file = text.and_then(|text| lenient::from_slice::<ConsumerOffsetSerializeWrapper>(&text).ok());
     let key = format!("{}@{TRANSACTIONS_GROUP}", topics::TRANS_HALF_TOPIC);
     Ok(file
@@ -206,12 +207,12 @@ struct DelayOffsets {
 fn apache_progress(root: &Path) -> Result<Progress, Error> {
     let mut progress = Progress::default();
     let config = root.join("config");
-    let offsets = read_if_exists(&config.join("delayOffset.json"))?;
+    let offsets = read_if_exists(&config.join(DELAY_OFFSETS))?;
     let offsets: DelayOffsets = offsets.and_then(|text| from_slice(&text).ok()).unwrap_or_default();
     for (level, next) in offsets.offset_table {
         progress.set_level(level, next);
     }
-    let checkpoint = read_if_exists(&config.join("timercheck"))?;
+    let checkpoint = read_if_exists(&config.join(migration::TIMER_CHECKPOINT_FILE))?;
     if let Some(delivered_to) = checkpoint.as_deref().and_then(<[u8]>::first_chunk) {
         progress.set_lane(0, &Done::before(i64::from_be_bytes(*delivered_to)));
     }

@@ -13,11 +13,10 @@
 //! queue that it had consumed, regardless of its own start setting, and misses none.
 
 use crate::replica::Replica;
-use crate::table_files::{
-    CONSUMER_OFFSETS, DELAY_OFFSETS, DelayOffsetsFile, GROUPS, REQUEST_MODES, TOPIC_QUEUES, TOPICS, access, folder,
-};
+use crate::table_files::{DelayOffsetsFile, access, folder};
 use auth::Account;
 use metadata::error::Error;
+use metadata::file_names::{CONSUMER_OFFSETS, DELAY_OFFSETS, GROUPS, REQUEST_MODES, TOPIC_QUEUES, TOPICS};
 use metadata::meta::Meta;
 use migration::{ACCOUNTS_FILE, COMPACTED_VALUES_FILE, QUEUE_ENDS_FILE, Refusal};
 use protocol::body::assignment::MessageRequestModes;

@@ -10,6 +10,7 @@ use super::pop_ledger::{self, GroupQueue, InFlight, Ledger};
 use crate::verify::{Queues, queue_mut};
 use bytes::{Bytes, BytesMut};
 use engine::MetaRecord;
+use metadata::file_names::{CONSUMER_OFFSETS, TOPICS};
 use protocol::body::offset::ConsumerOffsetSerializeWrapper;
 use protocol::body::topic::TopicConfig;
 use protocol::body::{lenient, to_java_json};
@@ -102,7 +103,7 @@ impl Redeliveries {
     pub(super) fn table(&self, name: &str, text: Vec<u8>) -> Result<Vec<u8>, String> {
         let unreadable = |error| format!("failed to parse {name}: {error}");
         match name {
-            "consumerOffset.json" if !self.groups.is_empty() => {
+            CONSUMER_OFFSETS if !self.groups.is_empty() => {
                 let mut file: ConsumerOffsetSerializeWrapper = lenient::from_slice(&text).map_err(unreadable)?;
                 for (topic, queues) in &self.groups {
                     for (queue_id, groups) in queues {
@@ -114,7 +115,7 @@ impl Redeliveries {
                 }
                 Ok(to_java_json(&file))
             }
-            "topics.json" if !self.retry_topics.is_empty() => {
+            TOPICS if !self.retry_topics.is_empty() => {
                 let mut file: Value = lenient::from_slice(&text).map_err(unreadable)?;
                 let table = file.get_mut("topicConfigTable").and_then(Value::as_object_mut);
                 let table = table.ok_or_else(|| format!("{name} has no topicConfigTable"))?;

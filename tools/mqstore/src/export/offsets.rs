@@ -2,7 +2,7 @@
 
 use super::Error;
 use super::renumbering::Renumbering;
-use crate::migrate::saved_tables::OFFSETS;
+use metadata::file_names::{CONSUMER_OFFSETS, LMQ_OFFSETS, TOPIC_QUEUES};
 use protocol::body::offset::ConsumerOffsetSerializeWrapper;
 use protocol::body::route::QueueMapping;
 use protocol::body::topic::DataVersion;
@@ -10,10 +10,6 @@ use protocol::body::{BodyError, lenient, to_java_json};
 use protocol::model::names::LMQ_PREFIX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-pub(super) const MAPPINGS: &str = "topicQueueMapping.json";
-/// With enableLmq, Apache's broker reads the offsets of all groups from this file only.
-const LMQ_OFFSETS: &str = "lmqConsumerOffset.json";
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -32,7 +28,7 @@ struct LmqOffsets {
 
 /// Merges the offsets of LMQ groups into the offset table. They are separate from an import until the first start.
 pub(super) fn merged(name: &str, text: Vec<u8>) -> Result<Vec<u8>, Error> {
-    if name != OFFSETS {
+    if name != CONSUMER_OFFSETS {
         return Ok(text);
     }
     let invalid = |error| Error::Tables(format!("failed to parse {name}: {error}"));
@@ -52,8 +48,8 @@ pub(super) fn files_for_apache(
 ) -> Result<Vec<(&'static str, Vec<u8>)>, Error> {
     let invalid = |error| Error::Tables(format!("failed to parse {name}: {error}"));
     Ok(match name {
-        MAPPINGS => vec![(name, renumbered_mappings(&text, renumbering).map_err(invalid)?)],
-        OFFSETS => {
+        TOPIC_QUEUES => vec![(name, renumbered_mappings(&text, renumbering).map_err(invalid)?)],
+        CONSUMER_OFFSETS => {
             let mut offsets: ConsumerOffsetSerializeWrapper = lenient::from_slice(&text).map_err(invalid)?;
             // With storeType=defaultRocksDB, the broker loads the file only if it is newer than its empty database.
             offsets.data_version.counter = offsets.data_version.counter.max(1);
@@ -107,7 +103,7 @@ mod tests {
     #[test]
     fn brokers_with_lmqs_or_rocksdb_find_the_offsets_of_all_groups() {
         let text = br#"{"offsetTable":{"%LMQ%a@%LMQ%g":{0:5},"T@g":{1:7}}}"#.to_vec();
-        let files = files_for_apache(OFFSETS, text, &Renumbering::default()).unwrap();
+        let files = files_for_apache(CONSUMER_OFFSETS, text, &Renumbering::default()).unwrap();
         let expected = br#"{"lmqOffsetTable":{"%LMQ%a@%LMQ%g":5},"offsetTable":{"T@g":{1:7}}}"#.to_vec();
         assert_eq!(files[1], (LMQ_OFFSETS, expected));
         let offsets: ConsumerOffsetSerializeWrapper = lenient::from_slice(&files[0].1).unwrap();

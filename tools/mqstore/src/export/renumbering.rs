@@ -2,6 +2,7 @@
 //! every message after a gap gets a lower offset. Records and consumer offsets are adjusted to match.
 
 use super::pending::is_moved;
+use metadata::file_names::{CONSUMER_OFFSETS, DELAY_OFFSETS};
 use protocol::body::lenient;
 use protocol::body::offset::ConsumerOffsetSerializeWrapper;
 use protocol::body::to_java_json;
@@ -66,7 +67,7 @@ impl Renumbering {
             changed |= new != std::mem::replace(offset, new);
         };
         let renumbered = match name {
-            "consumerOffset.json" => {
+            CONSUMER_OFFSETS => {
                 let mut file: ConsumerOffsetSerializeWrapper = lenient::from_slice(&text).map_err(unreadable)?;
                 let before = file.offset_table.len();
                 // Pending messages have moved to new queues, which must be read from the start.
@@ -82,7 +83,7 @@ impl Renumbering {
                 changed |= forgotten;
                 to_java_json(&file)
             }
-            "delayOffset.json" => {
+            DELAY_OFFSETS => {
                 let mut file: DelayOffsets = lenient::from_slice(&text).map_err(unreadable)?;
                 for (level, offset) in &mut file.offset_table {
                     renumber(SCHEDULE_TOPIC, level.saturating_sub(1), offset);

@@ -7,6 +7,7 @@ use super::queues::SourceQueues;
 use super::{ConfigFiles, Error, io_error, source, tables};
 use crate::migrate::inventory::Tables;
 use bytes::Bytes;
+use metadata::file_names::TOPICS;
 use migration::{COMPACTED_VALUES_FILE, Loss, Plan, listed};
 use protocol::body::to_java_json;
 use protocol::body::topic::TopicConfigAndMappingSerializeWrapper;
@@ -41,7 +42,7 @@ impl Compacted {
         if logs.is_empty() {
             return Ok(Compacted(queues));
         }
-        let topics: TopicConfigAndMappingSerializeWrapper = tables::parsed(files, tables::TOPICS)?;
+        let topics: TopicConfigAndMappingSerializeWrapper = tables::parsed(files, TOPICS)?;
         let topics = topics.topic_config_table;
         for (topic, directory) in logs {
             if topics.is_empty() || topics.get(&topic).is_some_and(migration::is_compacted) {

@@ -8,6 +8,7 @@ use super::source::{self, ApacheLog};
 use super::{CHUNK_SIZE, ConfigFiles, Error, Import, Progress, converted, next_record, tables, view_of};
 use crate::apache_store::ApacheStore;
 use crate::migrate::inventory::{KnownFiles, MessageCounts, Tables};
+use metadata::file_names::{CONSUMER_OFFSETS, DELAY_OFFSETS, GROUPS, LMQ_OFFSETS, REQUEST_MODES, TOPIC_QUEUES, TOPICS};
 use migration::{DELAY_LEVELS_FILE, Loss, Plan, SourceDelays, Unrecognized};
 use protocol::message::record::RecordView;
 use protocol::model::names;
@@ -41,21 +42,21 @@ const KNOWN: KnownFiles<'_> = KnownFiles {
         "acls",
         "broker.properties",
         "consumerFilter.json",
-        "consumerOffset.json",
+        CONSUMER_OFFSETS,
         "consumerOffsets",
         "consumerOrderInfo.json",
-        "delayOffset.json",
-        "lmqConsumerOffset.json",
-        "messageRequestMode.json",
+        DELAY_OFFSETS,
+        LMQ_OFFSETS,
+        REQUEST_MODES,
         "metadata",
         "rdb",
-        "subscriptionGroup.json",
+        GROUPS,
         "subscriptionGroups",
         "timercheck",
         "timermetrics",
-        "topicQueueMapping.json",
+        TOPIC_QUEUES,
         "topics",
-        "topics.json",
+        TOPICS,
         "transactionMetrics",
         "users",
     ],
@@ -220,13 +221,10 @@ fn check_tables(tables: &Tables, queues: &SourceQueues, has_queues: bool, has_ru
         .each()
         .any(|(topic, _id, queue)| topic == names::SCHEDULE_TOPIC && queue.digest.messages > 0);
     let missing = [
-        ("topics.json", has_queues && tables.topics.is_none()),
-        (
-            "subscriptionGroup.json",
-            has_run && has_groups && tables.groups.is_none(),
-        ),
-        ("consumerOffset.json", has_run && tables.offsets.is_none()),
-        ("delayOffset.json", has_run && has_delays && tables.delays.is_none()),
+        (TOPICS, has_queues && tables.topics.is_none()),
+        (GROUPS, has_run && has_groups && tables.groups.is_none()),
+        (CONSUMER_OFFSETS, has_run && tables.offsets.is_none()),
+        (DELAY_OFFSETS, has_run && has_delays && tables.delays.is_none()),
     ];
     let missing = migration::listed(missing.iter().filter(|table| table.1).map(|table| table.0));
     let is_explained = plan.losses().contains(&Loss::RocksDbMetadata);

@@ -2,6 +2,7 @@
 //! only counted here. The broker takes them over from the imported log at its first start.
 
 use super::{ConfigFiles, Error, source};
+use metadata::file_names::CONSUMER_OFFSETS;
 use migration::{Loss, ORDER_INFO_FILE, PendingCounter, Plan, TIMER_CHECKPOINT_FILE};
 use protocol::body::lenient;
 use protocol::message::record::RecordView;
@@ -25,7 +26,7 @@ pub(super) struct Pending {
 impl Pending {
     /// `files` are the tables that will be imported.
     pub(super) fn new(root: &Path, files: &ConfigFiles) -> Result<Pending, Error> {
-        let offsets = files.iter().find(|(name, _text)| name == "consumerOffset.json");
+        let offsets = files.iter().find(|(name, _text)| name == CONSUMER_OFFSETS);
         let offsets = offsets.map(|(_name, text)| lenient::from_slice::<OffsetsFile>(text));
         let offsets = offsets.transpose().map_err(|error| Error::Offsets(error.to_string()))?;
         let timer_checkpoint = source::table(&root.join("config"), TIMER_CHECKPOINT_FILE)?;

@@ -4,11 +4,10 @@
 //! `mqstore save-tables` wrote before the broker stopped.
 
 use super::{ConfigFiles, Error, io_error, source};
-use crate::migrate::saved_tables::{
-    self, GROUPS, MANIFEST, Manifest, Names, OFFSETS, QueueEnd, REQUEST_MODES, plan_accounts,
-};
+use crate::migrate::saved_tables::{self, MANIFEST, Manifest, Names, QueueEnd, plan_accounts};
 use auth::Account;
-use migration::{ACCESS_FILE, ACCOUNTS_FILE, Access, Loss, Plan, Protection, QUEUE_ENDS_FILE};
+use metadata::file_names::{CONSUMER_OFFSETS, GROUPS, LMQ_OFFSETS, REQUEST_MODES, TABLES, TOPIC_QUEUES, TOPICS};
+use migration::{ACCESS_FILE, ACCOUNTS_FILE, Access, Loss, Plan, Protection, QUEUE_ENDS_FILE, TIMER_CHECKPOINT_FILE};
 use mqadmin::output::counted;
 use protocol::body::{lenient, to_java_json};
 use protocol::message::properties::names as properties;
@@ -19,15 +18,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-pub(super) use saved_tables::TOPICS;
-
 /// The advice for an import without saved tables.
 pub(super) const ACCESS_UNKNOWN: &str =
     "a store does not show aclEnable or TLS; use the same settings and ACL 1.0 files on the new broker";
 
-const MAPPINGS: &str = "topicQueueMapping.json";
-/// With enableLmq, an Apache broker stores the offsets of all groups in this file and ignores `consumerOffset.json`.
-const LMQ_OFFSETS: &str = "lmqConsumerOffset.json";
 /// The RocksDB databases that hold topics, groups and offsets, relative to the store.
 const DATABASES: [&str; 5] = [
     "config/rdb",
@@ -49,14 +43,14 @@ pub(super) fn read(root: &Path, saved: Option<&Path>, plan: &mut Plan) -> Result
     let manifest = manifest.transpose()?;
     let saved = saved.zip(manifest.as_ref());
     let (config, mut files) = (root.join("config"), ConfigFiles::new());
-    for name in [TOPICS, MAPPINGS, GROUPS, OFFSETS, "delayOffset.json", REQUEST_MODES] {
+    for name in TABLES.into_iter().chain([REQUEST_MODES]) {
         let text = match saved {
             Some((saved, manifest))
-                if manifest.settings.rocksdb_metadata && [TOPICS, GROUPS, OFFSETS].contains(&name) =>
+                if manifest.settings.rocksdb_metadata && [TOPICS, GROUPS, CONSUMER_OFFSETS].contains(&name) =>
             {
                 Some(read_saved(saved, name)?)
             }
-            _ if name == OFFSETS => offsets(&config)?,
+            _ if name == CONSUMER_OFFSETS => offsets(&config)?,
             _ => source::table(&config, name)?,
         };
         files.extend(text.map(|text| (name.to_owned(), text)));
@@ -94,7 +88,7 @@ pub(super) fn read(root: &Path, saved: Option<&Path>, plan: &mut Plan) -> Result
         ));
     }
     saved_tables::plan_request_modes(&parsed(&files, REQUEST_MODES)?, plan);
-    let mappings = parsed::<Names>(&files, MAPPINGS)?.topic_queue_mapping_info_map;
+    let mappings = parsed::<Names>(&files, TOPIC_QUEUES)?.topic_queue_mapping_info_map;
     plan.migrates("static-topics", Some(mappings.len() as u64), "");
     let freshness = Freshness::new(manifest, &files)?;
     Ok((files, freshness))
@@ -163,12 +157,12 @@ fn offsets(config: &Path) -> Result<Option<Vec<u8>>, Error> {
         time => time.map(Some).map_err(io_error("inspect", &config.join(name))),
     };
     let usage = |name: &str| Ok::<_, Error>((written(&format!("{name}.bak"))?.is_some(), written(name)?));
-    if usage(LMQ_OFFSETS)? >= usage(OFFSETS)?
+    if usage(LMQ_OFFSETS)? >= usage(CONSUMER_OFFSETS)?
         && let Some(text) = source::table(config, LMQ_OFFSETS)?
     {
         return Ok(Some(text));
     }
-    Ok(source::table(config, OFFSETS)?)
+    Ok(source::table(config, CONSUMER_OFFSETS)?)
 }
 
 fn read_saved(directory: &Path, name: &str) -> Result<Vec<u8>, Error> {
@@ -242,7 +236,7 @@ impl Freshness {
     pub(super) fn finish(self, root: &Path, plan: &mut Plan) -> Result<(), Error> {
         let Some(manifest) = self.manifest else { return Ok(()) };
         // The timer checkpoint starts with the time up to which the broker has run its timers.
-        let timers = source::table(&root.join("config"), "timercheck")?;
+        let timers = source::table(&root.join("config"), TIMER_CHECKPOINT_FILE)?;
         let timers_ms = timers.and_then(|text| text.first_chunk().copied().map(i64::from_be_bytes));
         let age_ms = self
             .running_ms

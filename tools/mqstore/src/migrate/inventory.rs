@@ -2,6 +2,7 @@
 //! files.
 
 use crate::files::Error;
+use metadata::file_names::{CONSUMER_OFFSETS, DELAY_OFFSETS, GROUPS, TOPIC_QUEUES, TOPICS};
 use migration::{Loss, Plan, REVIVE_TOPIC_PREFIX, Unrecognized, listed};
 use mqadmin::output::counted;
 use protocol::body::group::SubscriptionGroupWrapper;
@@ -61,15 +62,6 @@ pub(crate) struct DelayOffsets {
 }
 
 impl Tables {
-    /// The files in `config/` that [`Tables::parse`] reads.
-    pub(crate) const FILES: [&str; 5] = [
-        "topics.json",
-        "topicQueueMapping.json",
-        "subscriptionGroup.json",
-        "consumerOffset.json",
-        "delayOffset.json",
-    ];
-
     /// Parses the files of `config/`, given by name.
     pub(crate) fn parse(files: &[(String, Vec<u8>)]) -> Result<Tables, InvalidTable> {
         fn one<T: DeserializeOwned>(
@@ -80,12 +72,12 @@ impl Tables {
             let parsed = file.map(|(_name, text)| lenient::from_slice(text)).transpose();
             parsed.map_err(|cause| InvalidTable { name, cause })
         }
-        one::<BTreeMap<String, IgnoredAny>>(files, "topicQueueMapping.json")?;
+        one::<BTreeMap<String, IgnoredAny>>(files, TOPIC_QUEUES)?;
         Ok(Tables {
-            topics: one(files, "topics.json")?,
-            groups: one(files, "subscriptionGroup.json")?,
-            offsets: one(files, "consumerOffset.json")?,
-            delays: one(files, "delayOffset.json")?,
+            topics: one(files, TOPICS)?,
+            groups: one(files, GROUPS)?,
+            offsets: one(files, CONSUMER_OFFSETS)?,
+            delays: one(files, DELAY_OFFSETS)?,
         })
     }
 
@@ -212,7 +204,7 @@ impl MessageCounts {
 
 /// Whether a topic holds a broker's own records, which no consumer receives.
 fn is_internal(topic: &str) -> bool {
-    const TOPICS: [&str; 7] = [
+    const REWRITTEN: [&str; 7] = [
         IN_FLIGHT_TOPIC,
         names::SCHEDULE_TOPIC,
         names::TIMER_TOPIC,
@@ -221,7 +213,7 @@ fn is_internal(topic: &str) -> bool {
         names::ROCKSDB_TRANS_HALF_TOPIC,
         names::ROCKSDB_TRANS_OP_HALF_TOPIC,
     ];
-    TOPICS.contains(&topic) || topic.starts_with(REVIVE_TOPIC_PREFIX)
+    REWRITTEN.contains(&topic) || topic.starts_with(REVIVE_TOPIC_PREFIX)
 }
 
 /// The entries that a kind of store may have. A name that ends with `*` is a prefix. Backups and temporary files of

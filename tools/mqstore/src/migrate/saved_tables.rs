@@ -9,6 +9,7 @@ use auth::Account;
 use bytes::Bytes;
 use clap::Args;
 use client::{Admin, Client};
+use metadata::file_names::{CONSUMER_OFFSETS, GROUPS, REQUEST_MODES, TOPICS};
 use migration::{ACCOUNTS_FILE, Access, Plan, TableSettings, listed};
 use mqadmin::output::counted;
 use protocol::body::assignment::MessageRequestModes;
@@ -28,10 +29,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub(crate) const MANIFEST: &str = "savedTables.json";
-pub(crate) const TOPICS: &str = "topics.json";
-pub(crate) const GROUPS: &str = "subscriptionGroup.json";
-pub(crate) const OFFSETS: &str = "consumerOffset.json";
-pub(crate) const REQUEST_MODES: &str = "messageRequestMode.json";
 /// A large table takes the broker a while to serialize.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -247,7 +244,7 @@ impl<'a> Broker<'a> {
         let files = [
             (TOPICS, topics),
             (GROUPS, groups),
-            (OFFSETS, offsets),
+            (CONSUMER_OFFSETS, offsets),
             (REQUEST_MODES, self.request_modes().await?),
             (migration::QUEUE_ENDS_FILE, to_java_json(&ends)),
             (ACCOUNTS_FILE, to_java_json(&accounts)),

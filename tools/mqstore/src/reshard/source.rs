@@ -5,6 +5,7 @@ use crate::files::{self, StoreFiles, exists, read_if_exists};
 use crate::overlap::check_separate;
 use engine::StoreState;
 use engine::store_files::{self, Handling, KEY_INDEX, LOCK, REPLICA_STATE, STORE_JSON};
+use metadata::file_names::CONSUMER_OFFSETS;
 use protocol::body::offset::ConsumerOffsetSerializeWrapper;
 use protocol::body::{from_slice, to_java_json};
 use protocol::model::{ShardId, names as topics};
@@ -14,7 +15,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 const OVERRIDES: &str = "config-overrides.properties";
-const CONSUMER_OFFSETS: &str = "consumerOffset.json";
 
 /// The source store. No broker can start on it while this value exists.
 #[derive(Debug)]

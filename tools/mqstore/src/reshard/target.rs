@@ -10,7 +10,7 @@ use super::survey::Survey;
 use super::{Error, Reshard};
 use crate::files::{self, exists, read_if_exists};
 use bytes::Bytes;
-use engine::store_files::{LOCK, STORE_JSON, UNFINISHED};
+use engine::store_files::{LOCK, RESHARD, STORE_JSON, UNFINISHED};
 use engine::{Hooks, ImportWriter, MetaRecord, ResourceLimits, StoreLayout, StoreOptions};
 use protocol::message::delay_levels::DelayLevels;
 use protocol::message::waiting::tag_hash_field;
@@ -20,9 +20,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-const MARKER: &str = "reshard.json";
-/// The prefixes of the files that a run may leave before it has written [`MARKER`].
-const BEFORE_MARKER: [&str; 5] = ["lost+found", LOCK, UNFINISHED, STORE_JSON, MARKER];
+/// The prefixes of the files that a run may leave before it has written [`RESHARD`].
+const BEFORE_MARKER: [&str; 5] = ["lost+found", LOCK, UNFINISHED, STORE_JSON, RESHARD];
 /// The bytes of records per append.
 const CHUNK_SIZE: usize = 256 << 10;
 /// An upper bound on the space that the engine reserves with a record.
@@ -67,7 +66,7 @@ impl Marker {
     pub(super) fn is_complete(&self, reshard: &Reshard) -> Result<bool, Error> {
         let directory = reshard.to.clone();
         let is_unfinished = exists(&directory.join(UNFINISHED))?;
-        if let Some(text) = read_if_exists(&directory.join(MARKER))? {
+        if let Some(text) = read_if_exists(&directory.join(RESHARD))? {
             return match serde_json::from_slice::<Marker>(&text) {
                 Ok(found) if found == *self => Ok(!is_unfinished),
                 _ if is_unfinished => Err(Error::OtherRun { directory }),
@@ -131,7 +130,7 @@ impl Target {
             let directory = reshard.to.clone();
             return Err(Error::OtherRun { directory });
         }
-        let path = reshard.to.join(MARKER);
+        let path = reshard.to.join(RESHARD);
         let text = serde_json::to_vec_pretty(marker).expect("the marker has only strings and numbers");
         let written = runtime::file::replace(&path, text).await;
         written.map_err(files::Error::io("write", &path))?;

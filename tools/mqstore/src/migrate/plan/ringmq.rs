@@ -9,6 +9,7 @@ use crate::scan::Item;
 use crate::verify::{Queues, RunError, queue_mut};
 use engine::inspect::{Metadata, deletion_of};
 use engine::{Incomplete, MetaRecord, StoreState, store_files};
+use metadata::file_names::{TABLES, TOPIC_QUEUES};
 use migration::{Loss, Plan, Unrecognized};
 use protocol::body::lenient;
 use protocol::body::topic::TopicConfigAndMappingSerializeWrapper;
@@ -139,7 +140,7 @@ fn final_metadata(root: &Path) -> Result<Option<Vec<Vec<MetaRecord>>>, files::Er
 }
 
 fn static_topics(root: &Path) -> Result<Option<u64>, import::Error> {
-    let Some(text) = source::table(&root.join("config"), "topicQueueMapping.json")? else {
+    let Some(text) = source::table(&root.join("config"), TOPIC_QUEUES)? else {
         return Ok(Some(0));
     };
     let file = lenient::from_slice::<TopicConfigAndMappingSerializeWrapper>(&text).ok();
@@ -149,7 +150,7 @@ fn static_topics(root: &Path) -> Result<Option<u64>, import::Error> {
 /// Reads the tables in `config/` of a store of either kind.
 pub(crate) fn tables(root: &Path) -> Result<Tables, import::Error> {
     let mut files = Vec::new();
-    for name in Tables::FILES {
+    for name in TABLES {
         files.extend(source::table(&root.join("config"), name)?.map(|text| (name.to_owned(), text)));
     }
     Ok(Tables::parse(&files)?)
