@@ -7,6 +7,7 @@ use engine::inspect::{Checkpoint, Description};
 use engine::store_files::{self, CHECKPOINT, PREVIOUS_CHECKPOINT, QUEUE_FLOORS, STORE_JSON, shard_directory};
 use protocol::model::ShardId;
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -386,11 +387,6 @@ impl LogFiles {
         self.bases.range(position..).next().map(|(&base, _)| base)
     }
 
-    /// Returns the start position of each segment.
-    pub fn bases(&self) -> impl Iterator<Item = u64> {
-        self.bases.keys().copied()
-    }
-
     /// Returns the start of the segment containing `position`.
     #[must_use]
     pub fn base_of(&self, position: u64) -> u64 {
@@ -544,23 +540,24 @@ impl LogFiles {
     }
 }
 
+/// Returns the sorted names in a directory; none if it does not exist.
+pub(crate) fn entry_names(directory: &Path) -> Result<Vec<OsString>, Error> {
+    let names = std::fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
+    let mut names: Vec<OsString> = match names {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        names => names.map_err(Error::io("list", directory))?,
+    };
+    names.sort();
+    Ok(names)
+}
+
 /// Returns the sorted numbers of the files with 20-digit names; empty if the directory does not exist.
 ///
 /// # Errors
 /// [`Error::Io`]
 pub fn numbered_files(directory: &Path) -> Result<Vec<u64>, Error> {
-    let list = match std::fs::read_dir(directory) {
-        Ok(list) => list,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(Error::io("list", directory)(error)),
-    };
-    let mut numbers = Vec::new();
-    for entry in list {
-        let name = entry.map_err(Error::io("list", directory))?.file_name();
-        numbers.extend(name.to_str().and_then(twenty_digits));
-    }
-    numbers.sort_unstable();
-    Ok(numbers)
+    let names = entry_names(directory)?;
+    Ok(names.iter().filter_map(|name| twenty_digits(name.to_str()?)).collect())
 }
 
 /// Parses a name of exactly 20 decimal digits.

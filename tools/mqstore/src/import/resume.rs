@@ -3,7 +3,7 @@
 
 use super::queues::SourceQueues;
 use super::{Error, io_error};
-use crate::files::read_if_exists;
+use crate::files::{entry_names, read_if_exists};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt as _;
@@ -60,7 +60,7 @@ impl Fingerprint {
         let mut directories = vec![PathBuf::new()];
         while let Some(relative) = directories.pop() {
             let path = directory.join(&relative);
-            for name in crate::migrate::inventory::entry_names(&path)? {
+            for name in entry_names(&path)? {
                 let path = path.join(&name);
                 let file = std::fs::metadata(&path).map_err(io_error("inspect", &path))?;
                 if file.is_dir() {

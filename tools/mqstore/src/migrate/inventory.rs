@@ -1,7 +1,7 @@
 //! The parts of a migration plan that Apache and RingMQ stores have in common: tables, message counts and unknown
 //! files.
 
-use crate::files::Error;
+use crate::files::{Error, entry_names};
 use metadata::file_names::{CONSUMER_OFFSETS, DELAY_OFFSETS, GROUPS, TOPIC_QUEUES, TOPICS};
 use migration::{Loss, Plan, REVIVE_TOPIC_PREFIX, Unrecognized, listed};
 use mqadmin::output::counted;
@@ -13,8 +13,6 @@ use protocol::model::names;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsString;
-use std::io;
 use std::path::{Path, PathBuf};
 
 /// A table cannot be parsed.
@@ -271,15 +269,4 @@ fn is_known(known: &[&str], name: &str) -> bool {
 /// Whether a path is an empty directory, which cannot hold state.
 fn is_empty(path: &Path) -> bool {
     std::fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none())
-}
-
-/// Returns the sorted names in a directory; none if it does not exist.
-pub(crate) fn entry_names(directory: &Path) -> Result<Vec<OsString>, Error> {
-    let names = std::fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
-    let mut names: Vec<OsString> = match names {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        names => names.map_err(Error::io("list", directory))?,
-    };
-    names.sort();
-    Ok(names)
 }

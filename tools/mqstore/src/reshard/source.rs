@@ -170,13 +170,6 @@ fn lock(root: &Path) -> Result<Option<File>, files::Error> {
 
 /// The sorted names in a directory; empty if it does not exist.
 pub(super) fn names_in(directory: &Path) -> Result<Vec<String>, files::Error> {
-    let entries = match fs::read_dir(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(files::Error::io("list", directory))?,
-    };
-    let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
-    let names: io::Result<Vec<String>> = names.collect();
-    let mut names = names.map_err(files::Error::io("list", directory))?;
-    names.sort_unstable();
-    Ok(names)
+    let names = files::entry_names(directory)?;
+    Ok(names.iter().map(|name| name.to_string_lossy().into_owned()).collect())
 }
