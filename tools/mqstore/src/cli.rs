@@ -12,6 +12,7 @@ mod tables;
 use super::diff;
 use super::dump::{Dump, Form};
 use super::extract::extract;
+use super::files::{Error, create_private};
 use super::filter::Filter;
 use super::migrate;
 use super::open::Store;
@@ -166,12 +167,7 @@ fn find(arguments: &FindArgs, out: &mut dyn Write) -> Result<bool, RunError> {
 /// Returns whether no corruption was found.
 fn extract_to(arguments: &ExtractArgs, out: &mut dyn Write) -> Result<bool, RunError> {
     let (store, shards) = open(&arguments.place)?;
-    let cannot = |source| super::files::Error::Io {
-        action: "create",
-        path: arguments.to.clone(),
-        source,
-    };
-    let file = crate::files::create_private(&arguments.to).map_err(cannot)?;
+    let file = create_private(&arguments.to).map_err(Error::io("create", &arguments.to))?;
     let mut file = io::BufWriter::with_capacity(1 << 20, file);
     let bar = progress_bar(arguments.quiet);
     let extracted = extract(
@@ -228,14 +224,14 @@ fn compare(arguments: &DiffArgs, out: &mut dyn Write) -> Result<bool, RunError> 
             let (one, other) = (&one.description, &other.description);
             if one.store_id != other.store_id {
                 let found = (one.store_id, other.store_id);
-                return Err(super::files::Error::NotReplicas { found }.into());
+                return Err(Error::NotReplicas { found }.into());
             }
             one.segment_size
         }
         (Store::Apache(one), Store::Apache(_)) => one.log()?.segment_size(),
         (one, other) => {
             let found = (one.kind(), other.kind());
-            return Err(super::files::Error::KindsDiffer { found }.into());
+            return Err(Error::KindsDiffer { found }.into());
         }
     };
     let bar = progress_bar(arguments.quiet);
@@ -260,7 +256,7 @@ fn run_repair(arguments: &RepairArgs, out: &mut dyn Write) -> Result<bool, RunEr
     let (store, shards) = open(&arguments.place)?;
     let Store::RingMq(files) = &store else {
         let directory = arguments.place.directory.clone();
-        return Err(super::files::Error::NotRingMq { directory }.into());
+        return Err(Error::NotRingMq { directory }.into());
     };
     // Lock before planning, so that no broker can change the store after the plan is made.
     let lock = arguments.apply.then(|| repair::lock(files.root())).transpose()?;

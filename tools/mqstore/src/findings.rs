@@ -137,3 +137,18 @@ pub struct Counts {
     pub quarantined: u64,
     pub findings: u64,
 }
+
+impl Counts {
+    /// Counts a finding in this shard, and returns it.
+    pub(crate) fn add_finding(&mut self, part: Part, range: Option<(u64, u64)>, reason: String) -> Finding {
+        self.findings += 1;
+        let (from, to) = range.unzip();
+        Finding {
+            shard: self.shard,
+            part,
+            from,
+            to,
+            reason,
+        }
+    }
+}

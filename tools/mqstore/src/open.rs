@@ -34,8 +34,8 @@ impl Store {
         }
         match &stores_below(root)[..] {
             // A `ringmq up` directory with a single broker's store.
-            [only] if commitlogs.is_empty() => Store::find(only, commitlogs),
-            [] | [_] => Err(Error::NoStore {
+            [only] => Store::find(only, commitlogs),
+            [] => Err(Error::NoStore {
                 directory: root.to_owned(),
                 reason: why_not_a_store(root),
             }),

@@ -4,6 +4,7 @@
 //! RingMQ records that progress in the log, and Apache in separate files.
 
 use super::files::{Error, read_if_exists};
+use super::migrate::inventory::DelayOffsets;
 use super::open::Store;
 use super::scan::Item;
 use super::verify::RunError;
@@ -16,7 +17,7 @@ use protocol::message::properties::names;
 use protocol::message::record::RecordView;
 use protocol::message::waiting::{Done, Progress, TRANSACTIONS_GROUP, Turn, ended_halves, key_of};
 use protocol::model::{ShardId, names as topics};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -194,12 +195,6 @@ fn halves_from(root: &Path) -> Result<BTreeMap<i32, i64>, Error> {
     Ok(file
         .and_then(|mut file| file.offset_table.remove(&key))
         .unwrap_or_default())
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct DelayOffsets {
-    offset_table: BTreeMap<i32, i64>,
 }
 
 /// Reads an Apache broker's delivery progress from `delayOffset.json` and `timercheck`. The first field of `timercheck`

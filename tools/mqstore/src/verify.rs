@@ -148,14 +148,7 @@ struct Verify<'a> {
 
 impl Verify<'_> {
     fn found(&mut self, part: Part, range: Option<(u64, u64)>, reason: String) -> Result<(), RunError> {
-        self.counts.findings += 1;
-        let finding = Finding {
-            shard: self.shard.get(),
-            part,
-            from: range.map(|(from, _)| from),
-            to: range.map(|(_, to)| to),
-            reason,
-        };
+        let finding = self.counts.add_finding(part, range, reason);
         Ok(self.watcher.on_finding(&finding)?)
     }
 

@@ -14,7 +14,7 @@ mod queues;
 mod tests;
 
 use super::entry_sums::EntrySums;
-use super::findings::{Counts, Finding, Part};
+use super::findings::{Counts, Part};
 use super::intervals::Intervals;
 use super::verify::{Queues, RunError, Watcher, queue_mut, tag_hash_for_sum};
 use super::walk::{CorruptRange, LogEnd};
@@ -85,14 +85,7 @@ struct Verify<'a> {
 
 impl Verify<'_> {
     fn found(&mut self, part: Part, range: Option<(u64, u64)>, reason: String) -> Result<(), RunError> {
-        self.counts.findings += 1;
-        let finding = Finding {
-            shard: 0,
-            part,
-            from: range.map(|(from, _)| from),
-            to: range.map(|(_, to)| to),
-            reason,
-        };
+        let finding = self.counts.add_finding(part, range, reason);
         Ok(self.watcher.on_finding(&finding)?)
     }
 

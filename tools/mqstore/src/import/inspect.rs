@@ -4,7 +4,7 @@
 use super::compacted::Compacted;
 use super::pending::Pending;
 use super::queues::{Comparison, Evidence, SourceQueues};
-use super::source::{self, ApacheLog};
+use super::source::ApacheLog;
 use super::{CHUNK_SIZE, ConfigFiles, Error, Import, Progress, converted, next_record, tables, view_of};
 use crate::apache_store::ApacheStore;
 use crate::migrate::inventory::{KnownFiles, MessageCounts, Tables};
@@ -12,7 +12,6 @@ use metadata::file_names::{CONSUMER_OFFSETS, DELAY_OFFSETS, GROUPS, LMQ_OFFSETS,
 use migration::{DELAY_LEVELS_FILE, Loss, Plan, SourceDelays, Unrecognized};
 use protocol::message::record::RecordView;
 use protocol::model::names;
-use std::path::Path;
 
 /// The entries that Apache RocketMQ 4.9 to 5.5 create in a store.
 const KNOWN: KnownFiles<'_> = KnownFiles {
@@ -61,8 +60,6 @@ const KNOWN: KnownFiles<'_> = KnownFiles {
         "users",
     ],
 };
-/// The directories that RocksDB consume queues can be in.
-const QUEUE_DATABASES: [&str; 3] = ["consumequeue", "consumequeue_r", "consumequeue_rocksdb"];
 
 /// The result of an inspection.
 #[derive(Debug)]
@@ -122,7 +119,7 @@ pub(super) fn inspect(import: &Import, log: &ApacheLog, progress: Progress<'_>) 
     let topics = parsed.topic_names();
     let evidence = Evidence {
         topics: topics.as_ref(),
-        has_database: has_queue_database(root)?,
+        has_database: !tables::databases(root, &tables::QUEUE_DATABASES)?.is_empty(),
         after_crash: import.after_crash,
     };
     let has_run = checkpoint.is_some() && !import.after_crash;
@@ -196,15 +193,6 @@ impl Records {
             plan.loses(Loss::CorruptMessages, Some(self.corrupt), found);
         }
     }
-}
-
-fn has_queue_database(root: &Path) -> Result<bool, Error> {
-    for directory in QUEUE_DATABASES {
-        if source::exists(&root.join(directory).join("CURRENT"))? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// Returns whether the store has the tables that its broker must have written: topics once it has queues, a group

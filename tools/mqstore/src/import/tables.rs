@@ -30,7 +30,8 @@ const DATABASES: [&str; 5] = [
     "config/subscriptionGroups",
     "config/consumerOffsets",
 ];
-const QUEUE_DATABASES: [&str; 3] = ["consumequeue", "consumequeue_r", "consumequeue_rocksdb"];
+/// The directories that RocksDB consume queues can be in.
+pub(super) const QUEUE_DATABASES: [&str; 3] = ["consumequeue", "consumequeue_r", "consumequeue_rocksdb"];
 const USER_DATABASES: [&str; 2] = ["config/users", "config/acls"];
 /// How long the broker may run after its tables were saved.
 const SAVED_AGE_MAX_MS: i64 = 10 * 60_000;
@@ -139,7 +140,7 @@ fn without_saved_tables(root: &Path, plan: &mut Plan) -> Result<(Vec<Account>, A
     ))
 }
 
-fn databases(root: &Path, directories: &[&'static str]) -> Result<Vec<&'static str>, Error> {
+pub(super) fn databases(root: &Path, directories: &[&'static str]) -> Result<Vec<&'static str>, Error> {
     let mut found = Vec::new();
     for directory in directories {
         if source::exists(&root.join(directory).join("CURRENT"))? {

@@ -202,7 +202,7 @@ impl MessageCounts {
 
 /// Whether a topic holds a broker's own records, which no consumer receives.
 fn is_internal(topic: &str) -> bool {
-    const REWRITTEN: [&str; 7] = [
+    const INTERNAL: [&str; 7] = [
         IN_FLIGHT_TOPIC,
         names::SCHEDULE_TOPIC,
         names::TIMER_TOPIC,
@@ -211,7 +211,7 @@ fn is_internal(topic: &str) -> bool {
         names::ROCKSDB_TRANS_HALF_TOPIC,
         names::ROCKSDB_TRANS_OP_HALF_TOPIC,
     ];
-    REWRITTEN.contains(&topic) || topic.starts_with(REVIVE_TOPIC_PREFIX)
+    INTERNAL.contains(&topic) || topic.starts_with(REVIVE_TOPIC_PREFIX)
 }
 
 /// The entries that a kind of store may have. A name that ends with `*` is a prefix. Backups and temporary files of
