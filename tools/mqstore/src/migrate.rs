@@ -17,6 +17,7 @@ use migration::Loss;
 use mqadmin::output::{Format, counted, json_line};
 use progress::Reporter;
 use protocol::message::delay_levels::{self, DelayLevels};
+use runtime::probe::{IoPath, Refusal};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -296,4 +297,10 @@ fn print_export_summary(summary: &export::Summary, arguments: &ExportArgs, out: 
         arguments.to.display(),
         arguments.file_size
     )
+}
+
+/// Runs the requests of a command to a cluster, on an event loop in the current thread.
+pub(crate) fn run_requests<T>(work: impl Future<Output = Result<T, RunError>>) -> Result<T, RunError> {
+    let result = runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), work);
+    result.map_err(|error| RunError::Cluster(format!("failed to create an event loop: {error}")))?
 }

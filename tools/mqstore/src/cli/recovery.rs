@@ -3,12 +3,12 @@
 use super::arguments::{CutsArgs, ReadArgs, ResendArgs};
 use crate::dump::{Dump, Form};
 use crate::files::Error;
+use crate::migrate::run_requests;
 use crate::open::Store;
 use crate::record_file::{self, RecordFile};
 use crate::resend::{self, Destination};
 use crate::verify::RunError;
 use mqadmin::output::{Format, counted, json_line};
-use runtime::probe::{IoPath, Refusal};
 use std::io::{self, Write};
 
 pub(super) fn cuts(arguments: &CutsArgs, out: &mut dyn Write) -> Result<bool, RunError> {
@@ -70,7 +70,7 @@ pub(super) fn read(arguments: &ReadArgs, out: &mut dyn Write) -> Result<bool, Ru
 
 pub(super) fn resend(arguments: &ResendArgs, out: &mut dyn Write) -> Result<bool, RunError> {
     let (file, filter) = (RecordFile::open(&arguments.file)?, arguments.filter.filter());
-    let work = async {
+    let summary = run_requests(async {
         let name_servers = arguments
             .name_servers
             .as_deref()
@@ -81,10 +81,8 @@ pub(super) fn resend(arguments: &ResendArgs, out: &mut dyn Write) -> Result<bool
         };
         let broker_name = arguments.broker_name.as_deref();
         let destination = client.as_ref().map(|client| Destination { client, broker_name });
-        Ok::<_, RunError>(resend::resend(&file, &filter, destination.as_ref()).await?)
-    };
-    let summary = runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), work);
-    let summary = summary.map_err(|error| RunError::Cluster(format!("failed to create an event loop: {error}")))??;
+        Ok(resend::resend(&file, &filter, destination.as_ref()).await?)
+    })?;
     if arguments.output == Format::Json {
         json_line(out, &summary)?;
     } else {

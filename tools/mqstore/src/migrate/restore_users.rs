@@ -1,13 +1,13 @@
 //! `mqstore restore-users`: creates the users and ACLs of an exported store on a running Apache broker, which keeps
 //! them in RocksDB.
 
+use crate::migrate::run_requests;
 use crate::verify::RunError;
 use auth::Account;
 use clap::Args;
 use client::Admin;
 use migration::ACCOUNTS_FILE;
 use mqadmin::output::counted;
-use runtime::probe::{IoPath, Refusal};
 use std::io::Write;
 use std::path::PathBuf;
 
@@ -35,7 +35,7 @@ pub fn restore_users(arguments: &RestoreUsersArgs, out: &mut dyn Write) -> Resul
     })?;
     // Restoring the super user that signs these requests may change its password.
     accounts.sort_by_key(|account| account.is_super);
-    let work = async {
+    run_requests(async {
         let client = mqadmin::signed_client(&arguments.broker)
             .await
             .map_err(RunError::Cluster)?;
@@ -61,9 +61,7 @@ pub fn restore_users(arguments: &RestoreUsersArgs, out: &mut dyn Write) -> Resul
         }
         writeln!(out, "restored {restored} of {}", counted(accounts.len(), "user"))?;
         Ok(restored == accounts.len())
-    };
-    let done = runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), work);
-    done.map_err(|error| RunError::Cluster(format!("failed to create an event loop: {error}")))?
+    })
 }
 
 /// Creates or updates a user, and replaces its rules. All rules are set in one request, so a failure grants none.

@@ -4,6 +4,7 @@
 //! broker is the only reader of these databases that a migration needs. The tables get the names and formats of
 //! Apache's JSON files. The [`Manifest`] is written last, so a directory without it is incomplete.
 
+use crate::migrate::run_requests;
 use crate::verify::RunError;
 use auth::Account;
 use bytes::Bytes;
@@ -19,7 +20,6 @@ use protocol::model::names::LMQ_PREFIX;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::{NoRequests, RpcClient};
-use runtime::probe::{IoPath, Refusal};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -87,15 +87,13 @@ pub struct SaveTablesArgs {
 /// # Errors
 /// A request or a write fails.
 pub fn save_tables(arguments: &SaveTablesArgs, out: &mut dyn Write) -> Result<bool, RunError> {
-    let work = async {
+    let saved = run_requests(async {
         let client = mqadmin::signed_client(&arguments.broker)
             .await
             .map_err(RunError::Cluster)?;
         let saved = Broker::new(&client, &arguments.broker).save(&arguments.to).await;
         saved.map_err(|error| RunError::Cluster(error.to_string()))
-    };
-    let saved = runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), work);
-    let saved = saved.map_err(|error| RunError::Cluster(format!("failed to create an event loop: {error}")))??;
+    })?;
     writeln!(out, "saved {saved}")?;
     writeln!(
         out,
@@ -375,6 +373,7 @@ async fn write<const N: usize>(directory: &Path, files: [(&str, Vec<u8>); N]) ->
 mod tests {
     use super::*;
     use protocol::frame::{FRAME_LENGTH_MAX, split_frame};
+    use runtime::probe::{IoPath, Refusal};
     use std::io::Read as _;
     use std::net::TcpListener;
 

@@ -1,6 +1,7 @@
 //! The plan of a live migration, from read-only requests to the running Apache master.
 
 use crate::migrate::inventory::{MessageCounts, Tables};
+use crate::migrate::run_requests;
 use crate::verify::RunError;
 use client::{Admin, Client, NoFields};
 use migration::{HaMode, Plan, REVIVE_TOPIC_PREFIX, Unrecognized};
@@ -8,7 +9,6 @@ use mqadmin::output::counted;
 use protocol::model::names;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use runtime::probe::{IoPath, Refusal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -64,16 +64,14 @@ pub(crate) fn with_client<T>(
     address: &str,
     work: impl AsyncFnOnce(&Client) -> Result<T, Error>,
 ) -> Result<T, RunError> {
-    let work = async {
+    run_requests(async {
         // No request goes to a name server, but a client needs an address for one.
         let client = mqadmin::signed_client(address).await.map_err(RunError::Cluster)?;
         client.set_request_limit(REQUEST_TIMEOUT);
         work(&client)
             .await
             .map_err(|error| RunError::Cluster(error.to_string()))
-    };
-    let result = runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), work);
-    result.map_err(|error| RunError::Cluster(format!("failed to create an event loop: {error}")))?
+    })
 }
 
 /// Fetches the runtime info of a broker that must be an Apache broker.
