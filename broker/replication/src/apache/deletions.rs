@@ -5,10 +5,9 @@
 //! poll. Every message below these positions is older than the deletion. A topic with a later message keeps
 //! the queues that have one. Usually [`super::recreated`] has deleted the old queues before.
 
-use crate::apache::{Error, empty_queues, request};
+use crate::apache::{Error, config_path, empty_queues, request};
 use crate::replica::Replica;
 use crate::state_files;
-use crate::table_files::folder;
 use metadata::meta::Meta;
 use protocol::body::topic::TopicConfig;
 use protocol::header_writer::HeaderWriter;
@@ -23,7 +22,6 @@ use shard::core_shard::CoreShard;
 use shard::deletion;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::PathBuf;
 
 const FILE: &str = "apacheDeletions.json";
 
@@ -34,10 +32,6 @@ pub(super) struct Deletions {
     groups: BTreeSet<String>,
     /// The committed position of each shard, at a time when the master did not have the topics.
     positions: BTreeMap<u8, u64>,
-}
-
-fn path(replica: &Replica) -> PathBuf {
-    folder(&replica.settings().config.store_path_root_dir).join(FILE)
 }
 
 /// Returns the committed position of each shard.
@@ -135,7 +129,10 @@ impl Deletions {
             self.positions = positions;
         }
         if saved.as_ref() != Some(self) {
-            let (path, text) = (path(replica), serde_json::to_vec(self).map_err(io::Error::other));
+            let (path, text) = (
+                config_path(replica, FILE),
+                serde_json::to_vec(self).map_err(io::Error::other),
+            );
             let written = async { file::replace(&path, text?).await }.await;
             written.map_err(|source| Error::File { path, source })?;
             *saved = Some(self.clone());
@@ -146,7 +143,7 @@ impl Deletions {
 
 /// Applies the recorded deletions. If interrupted, it runs again.
 pub(super) async fn apply(replica: &Replica, control: &Control) -> Result<(), Error> {
-    let path = path(replica);
+    let path = config_path(replica, FILE);
     let failed = |source| Error::File {
         path: path.clone(),
         source,

@@ -7,9 +7,8 @@
 
 use crate::apache::commitlog::{Acknowledged, Bounds};
 use crate::apache::pages::Pages;
-use crate::apache::{Error, REQUEST_TIMEOUT};
+use crate::apache::{Error, request};
 use crate::replica::Replica;
-use bytes::Bytes;
 use protocol::body::lenient;
 use protocol::body::topic::{TopicConfigAndMappingSerializeWrapper, TopicStatsTable};
 use protocol::header::Header;
@@ -87,27 +86,23 @@ pub(super) async fn stats_of(rpc: &RpcClient, master: &str, topic: &str) -> Resu
     };
     let fill = |out: &mut HeaderWriter<'_>| header.encode(out);
     let code = RequestCode::GET_TOPIC_STATS_INFO;
-    let response = rpc.invoke(master, code, fill, Bytes::new(), REQUEST_TIMEOUT).await;
-    let response = response.map_err(|source| Error::NoResponse {
-        master: master.to_owned(),
-        code,
-        source,
-    })?;
-    match response.response_code() {
-        ResponseCode::SUCCESS => {
-            lenient::from_slice(response.body())
-                .map(Some)
-                .map_err(|source| Error::InvalidTopicStats {
-                    topic: topic.to_owned(),
-                    source,
-                })
-        }
-        ResponseCode::TOPIC_NOT_EXIST => Ok(None),
-        response_code => Err(Error::TopicStatsRejected {
+    match request(rpc, master, code, fill).await {
+        Ok(response) => lenient::from_slice(response.body())
+            .map(Some)
+            .map_err(|source| Error::InvalidTopicStats {
+                topic: topic.to_owned(),
+                source,
+            }),
+        Err(Error::Rejected {
+            response_code: ResponseCode::TOPIC_NOT_EXIST,
+            ..
+        }) => Ok(None),
+        Err(Error::Rejected { response_code, .. }) => Err(Error::TopicStatsRejected {
             master: master.to_owned(),
             topic: topic.to_owned(),
             response_code,
         }),
+        Err(error) => Err(error),
     }
 }
 

@@ -85,7 +85,7 @@ pub(super) async fn save_timer_checkpoint(replica: &Replica, checkpoint: &[u8]) 
 
 /// Reads a file of the Apache broker in `config/`. A missing file is empty.
 async fn config_file(replica: &Replica, name: &str) -> Result<Vec<u8>, Error> {
-    let path = folder(&replica.settings().config.store_path_root_dir).join(name);
+    let path = super::config_path(replica, name);
     match file::read(&path).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         read => read.map_err(|error| Error::store(&format!("reading {}", path.display()), &error)),
