@@ -4,6 +4,7 @@ use super::context::{Context, request_all};
 use super::error::Error;
 use super::gaps::{Gap, Warning};
 use super::registry::{Entry, Run};
+use super::runtime_info;
 use clap::Args;
 use protocol::body::route::ClusterInfo;
 use protocol::response_code::ResponseCode;
@@ -136,8 +137,9 @@ impl Row {
 
     /// Returns the first value of a rate statistic, which covers the shortest window.
     fn rate(&self, name: &str) -> f64 {
-        let first = self.text(name).split(' ').next();
-        first.and_then(|first| first.parse().ok()).unwrap_or_default()
+        self.statistics
+            .as_ref()
+            .map_or(0.0, |all| runtime_info::rate(all, name))
     }
 
     /// Age of the oldest message, in hours.

@@ -5,6 +5,7 @@ use super::context::{Context, Target};
 use super::error::Error;
 use super::files;
 use super::registry::{Entry, Run};
+use super::runtime_info;
 use super::targets::Broker;
 use super::topology::Topology;
 use super::version_text::version_name;
@@ -219,20 +220,9 @@ impl Run for ExportMetrics {
         };
         let outcomes = context.targets(&target).await?.on_masters(read).await;
         for (master, (statistics, topics, groups, clients)) in outcomes.required(NOT_EXPORTED)? {
-            let first = |name: &str| {
-                let text = statistics.get(name).map_or("", String::as_str);
-                text.split(' ')
-                    .next()
-                    .and_then(|rate| rate.parse::<f64>().ok())
-                    .unwrap_or(0.0)
-            };
-            let number = |name: &str| {
-                statistics
-                    .get(name)
-                    .and_then(|text| text.parse::<i64>().ok())
-                    .unwrap_or(0)
-            };
-            let (in_tps, out_tps) = (first("putTps"), first("getTransferredTps"));
+            let rate = |name: &str| runtime_info::rate(&statistics, name);
+            let number = |name: &str| runtime_info::number(&statistics, name);
+            let (in_tps, out_tps) = (rate("putTps"), rate("getTransferredTps"));
             (total_in, total_out) = (total_in + in_tps, total_out + out_tps);
             let broker = json!({
                 "runtimeQuota": {

@@ -11,7 +11,7 @@ use super::paging::{Paging, SortKey};
 use super::permitted::unless_denied;
 use super::registry::{Entry, Run};
 use super::selection::name_filter;
-use super::time_text::local;
+use super::time_text::local_or;
 use crate::output::counted;
 use clap::{Args, ValueEnum};
 use protocol::body::offset::ConsumeStats;
@@ -248,11 +248,7 @@ impl Run for GroupSummary {
         )?;
         for row in &rows {
             let (group, lag, in_flight) = (&row.consumer_group, row.diff_total, row.inflight_total);
-            let last = if row.last_timestamp > 0 {
-                local(row.last_timestamp)
-            } else {
-                "N/A".to_owned()
-            };
+            let last = local_or(row.last_timestamp, "N/A");
             writeln!(
                 out,
                 "{group:<64}  {lag:>14}  {in_flight:>10}  {:>7}  {}{last}",

@@ -61,6 +61,7 @@ mod rates;
 mod registry;
 mod replica_groups;
 mod replica_state;
+mod runtime_info;
 mod selection;
 mod settings;
 mod spelling;

@@ -6,7 +6,7 @@ use super::error::Error;
 use super::outcomes::by_address;
 use super::registry::{Entry, Run};
 use super::targets::Broker;
-use super::time_text::local;
+use super::time_text::local_or;
 use clap::Args;
 use protocol::body::lite::LiteLagInfo;
 use protocol::header::lite::{GetLiteClientInfoRequest, GetLiteGroupInfoRequest};
@@ -15,7 +15,6 @@ use protocol::user_text::one_line;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<OfBroker>(
@@ -65,10 +64,6 @@ async fn read<T>(
         .await
         .partial(context)?;
     Ok(all.into_iter().map(|(broker, value)| (broker.name, value)).collect())
-}
-
-fn time(time_ms: i64, none: &str) -> String {
-    if time_ms > 0 { local(time_ms) } else { none.to_owned() }
 }
 
 #[derive(Debug, Args)]
@@ -211,7 +206,7 @@ impl Run for Topic {
                 "{name:<50} {:<14} {:<14} {:<30} {:<12} {:<18}",
                 offsets.min_offset,
                 offsets.max_offset,
-                time(offsets.last_update_timestamp, "-"),
+                local_or(offsets.last_update_timestamp, "-"),
                 info.sharding_to_broker,
                 info.subscriber.len()
             )?;
@@ -274,7 +269,10 @@ impl Run for Client {
                 ..=0 => "N/A".to_owned(),
                 count => count.to_string(),
             };
-            let (last_access, last_consume) = (time(info.last_access_time, "N/A"), time(info.last_consume_time, "N/A"));
+            let (last_access, last_consume) = (
+                local_or(info.last_access_time, "N/A"),
+                local_or(info.last_consume_time, "N/A"),
+            );
             writeln!(out, "{name:<30} {count:<20} {last_access:<30} {last_consume:<30}")?;
             if self.show_detail || context.is_wide() {
                 let names: Vec<&str> = info.lite_topic_set.iter().map(String::as_str).collect();
@@ -339,7 +337,7 @@ impl Run for Group {
                     place.broker_offset,
                     place.consumer_offset,
                     place.broker_offset - place.consumer_offset,
-                    time(place.last_timestamp, "-")
+                    local_or(place.last_timestamp, "-")
                 )?;
             }
         }
@@ -348,11 +346,7 @@ impl Run for Group {
         let waits = all.values().map(|info| info.earliest_unconsumed_timestamp);
         match waits.filter(|&since_ms| since_ms > 0).min() {
             Some(since_ms) => {
-                let now_ms = SystemTime::now()
-                    .duration_since(UNIX_EPOCH)
-                    .unwrap_or_default()
-                    .as_millis();
-                let ago = (i64::try_from(now_ms).unwrap_or(i64::MAX) - since_ms) / 1000;
+                let ago = (runtime::wall_clock_ms() - since_ms) / 1000;
                 writeln!(out, "Min Unconsumed Timestamp: {since_ms} ({ago} s ago)\n")?;
             }
             None => writeln!(out, "Min Unconsumed Timestamp: -\n")?,
@@ -378,7 +372,7 @@ fn print(lags: &[&LiteLagInfo], out: &mut dyn Write) -> Result<(), Error> {
         "NO", "Lite Topic", "Lag Count", "UnconsumedTimestamp"
     )?;
     for (number, lag) in (1..).zip(lags) {
-        let since = time(lag.earliest_unconsumed_timestamp, "-");
+        let since = local_or(lag.earliest_unconsumed_timestamp, "-");
         writeln!(
             out,
             "{number:<6} {:<40} {:<12} {since:<30}",

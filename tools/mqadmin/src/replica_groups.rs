@@ -1,7 +1,7 @@
 //! The replica groups of a cluster and their topics, for the commands that add or retire a group.
 
 use super::context::Context;
-use super::error::Error;
+use super::error::{Error, is_unsupported};
 use bytes::Bytes;
 use protocol::body::route::{BrokerData, ClusterInfo};
 use protocol::body::topic::TopicConfig;
@@ -10,7 +10,6 @@ use protocol::header::Header;
 use protocol::message::sys_flag::perm;
 use protocol::model::names;
 use protocol::request_code::RequestCode;
-use protocol::response_code::ResponseCode;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of names that a message lists.
@@ -104,7 +103,7 @@ pub(super) async fn invoke_extension(
     body: Bytes,
 ) -> Result<Frame, Error> {
     match context.client.invoke(broker, request, header, body).await {
-        Err(error) if error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => Err(Error::other(
+        Err(error) if is_unsupported(&error) => Err(Error::other(
             format!("the broker at {broker} is too old for this command"),
             "upgrade all brokers of its replica group",
         )),

@@ -26,10 +26,6 @@ pub(super) struct Replicas {}
 /// The replication status of each registered broker, by address.
 type Statuses = BTreeMap<String, Result<HaRuntimeInfo, String>>;
 
-fn cause(error: &Error) -> String {
-    error.to_string().lines().next().unwrap_or_default().to_owned()
-}
-
 /// Returns the brokers' statuses, and the controllers that they are configured with.
 async fn poll_brokers(context: &Context, addresses: Vec<String>) -> Result<(Statuses, BTreeSet<String>), Error> {
     let results = request_all(addresses.clone(), |address| {
@@ -48,7 +44,7 @@ async fn poll_brokers(context: &Context, addresses: Vec<String>) -> Result<(Stat
                 Ok(status)
             }
             Err(error) if error.code() == Some(ResponseCode::NO_PERMISSION) => return Err(error),
-            Err(error) => Err(cause(&error)),
+            Err(error) => Err(error.summary()),
         };
         statuses.insert(address, status);
     }
@@ -131,7 +127,7 @@ impl Run for Replicas {
             let state = result.map(|found| controlled.extend(found.replicas_info_table));
             controllers.insert(leader, state.map(|()| true).map_err(Error::from));
         }
-        let row = |(address, state): (&String, &Result<bool, Error>)| json!({"address": address, "leader": matches!(state, Ok(true)), "error": state.as_ref().err().map(cause)});
+        let row = |(address, state): (&String, &Result<bool, Error>)| json!({"address": address, "leader": matches!(state, Ok(true)), "error": state.as_ref().err().map(Error::summary)});
         let controllers: Vec<Value> = controllers.iter().map(row).collect();
         let groups: Vec<Value> = groups
             .iter()

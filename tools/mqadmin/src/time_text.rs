@@ -9,6 +9,11 @@ pub(super) fn local(millis: i64) -> String {
     format(millis, "%Y-%m-%d %H:%M:%S", &TimeZone::system())
 }
 
+/// Like [`local`], but returns `unset` for a time that is not positive.
+pub(super) fn local_or(millis: i64, unset: &str) -> String {
+    if millis > 0 { local(millis) } else { unset.to_owned() }
+}
+
 /// Formats as `yyyy-MM-dd HH:mm:ss,SSS`.
 pub(super) fn local_with_millis(millis: i64) -> String {
     format(millis, "%Y-%m-%d %H:%M:%S,%3f", &TimeZone::system())

@@ -8,7 +8,7 @@ use super::paging::{Paging, SortKey};
 use super::permitted::unless_denied;
 use super::registry::{Entry, Run};
 use super::selection::name_filter;
-use super::time_text::local;
+use super::time_text::local_or;
 use crate::output::counted;
 use crate::topic_stats::TopicStats;
 use clap::{ArgAction, Args, ValueEnum};
@@ -174,9 +174,7 @@ impl Run for TopicSummary {
                 continue;
             };
             let (queues, messages, rate) = (totals.queue_count, totals.message_count, totals.put_tps);
-            let last = Some(totals.last_update_timestamp)
-                .filter(|&time| time > 0)
-                .map_or_else(|| "N/A".to_owned(), local);
+            let last = local_or(totals.last_update_timestamp, "N/A");
             writeln!(out, "{topic:<64}  {queues:>7}  {messages:>14}  {rate:>11.2}  {last}")?;
         }
         Ok(writeln!(

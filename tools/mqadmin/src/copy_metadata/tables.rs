@@ -1,7 +1,7 @@
 //! The metadata of a broker or of an exported file.
 
 use crate::context::Context;
-use crate::error::Error;
+use crate::error::{Error, is_unsupported};
 use crate::replica_groups::{UserTopics, is_user_topic};
 use bytes::Bytes;
 use client::NoFields;
@@ -14,7 +14,6 @@ use protocol::message::sys_flag::perm;
 use protocol::model::names::PREDEFINED_GROUPS;
 use protocol::quota::Quota;
 use protocol::request_code::RequestCode;
-use protocol::response_code::ResponseCode;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -77,7 +76,7 @@ impl Tables {
         }
         let quotas = match context.admin.quotas(broker).await {
             // Such a broker has no quotas.
-            Err(error) if error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => Vec::new(),
+            Err(error) if is_unsupported(&error) => Vec::new(),
             listed => listed?,
         };
         for quota in quotas.into_iter().map(|status| status.quota) {

@@ -52,7 +52,7 @@ fn name_servers(snapshot: &Snapshot) -> Vec<Finding> {
             Ok(routes) => routes,
             Err(failure) => {
                 let fix = "start it, or remove it from namesrvAddr on brokers and clients";
-                let finding = error("name_server_unreachable", about, first_line(failure), fix);
+                let finding = error("name_server_unreachable", about, failure.summary(), fix);
                 findings.push(unless_denied(finding, failure));
                 continue;
             }
@@ -96,7 +96,7 @@ fn name_servers(snapshot: &Snapshot) -> Vec<Finding> {
 }
 
 fn unchecked(about: &str, failure: &crate::error::Error) -> Finding {
-    let reason = first_line(failure);
+    let reason = failure.summary();
     let cause = format!("it responds, but its topics and groups were not fully checked: {reason}");
     let fix = "run doctor again, with a longer --timeout";
     unless_denied(warning("tables_unchecked", about, cause, fix), failure)
@@ -108,17 +108,13 @@ pub(super) fn is_denied(failure: &crate::error::Error) -> bool {
 
 /// Returns `finding` about a failed request, unless the request was denied, which says nothing about the server.
 pub(super) fn unless_denied(finding: Finding, failure: &crate::error::Error) -> Finding {
-    let reason = first_line(failure);
+    let reason = failure.summary();
     if !is_denied(failure) {
         return finding.with("error", reason);
     }
     let cause = format!("it was not checked: {reason}");
     let fix = "authenticate as a user with Get on the cluster, and Get and List on all topics and groups";
     warning("permission_denied", finding.about, cause, fix).with("error", reason)
-}
-
-pub(super) fn first_line(failure: &crate::error::Error) -> String {
-    failure.to_string().lines().next().unwrap_or_default().to_owned()
 }
 
 /// Lists the first few names, and counts the others.
@@ -161,7 +157,7 @@ fn check_broker(broker: &Broker, limits: &ServerLimits) -> Vec<Finding> {
         Err(failure) => {
             let fix =
                 "check that it is running and that its registered address (brokerIP1 and listenPort) is reachable";
-            let finding = error("broker_unreachable", about, first_line(failure), fix);
+            let finding = error("broker_unreachable", about, failure.summary(), fix);
             return vec![unless_denied(finding, failure)];
         }
     };

@@ -1,6 +1,6 @@
 //! Queries and checks the controllers that the brokers are configured with.
 
-use super::checks::{first_line, is_denied, unless_denied};
+use super::checks::{is_denied, unless_denied};
 use super::collect::Broker;
 use super::{Finding, error, warning};
 use crate::context::request_all;
@@ -98,11 +98,11 @@ pub(super) async fn query(admin: &Admin, brokers: &[Broker], names: Vec<String>)
 
 pub(super) fn findings(controllers: &Controllers) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let failed = |address: &str, failure| {
+    let failed = |address: &str, failure: &Error| {
         let fix = "start it, and check that this machine can reach it; `mqadmin controller set-peers` replaces it";
         let about = format!("controller {address}");
         unless_denied(
-            warning("controller_unreachable", about, first_line(failure), fix),
+            warning("controller_unreachable", about, failure.summary(), fix),
             failure,
         )
     };

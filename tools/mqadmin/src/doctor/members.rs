@@ -1,6 +1,6 @@
 //! Compares the registered brokers with those that name servers and controllers expect.
 
-use super::checks::{first_line, is_denied, name_of, unless_denied};
+use super::checks::{is_denied, name_of, unless_denied};
 use super::collect::{Broker, Snapshot};
 use super::{Finding, error, info, warning};
 use protocol::body::controller::ReplicasInfo;
@@ -199,7 +199,7 @@ fn lists(snapshot: &Snapshot) -> Vec<Finding> {
         let problem = match response {
             Ok(list) => list.problem.clone(),
             Err(failure) if failure.code() != Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => {
-                let cause = format!("its list of expected brokers was not read: {}", first_line(failure));
+                let cause = format!("its list of expected brokers was not read: {}", failure.summary());
                 let finding = warning("expected_brokers_unknown", about, cause, "retry, and check its log");
                 findings.push(unless_denied(finding, failure));
                 continue;

@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::gaps::{Gap, Warning};
 use crate::message_read::replicas;
 use crate::outcomes::addresses;
+use crate::runtime_info;
 use crate::targets;
 use crate::topic_stats::TopicStats;
 use crate::topology::Topology;
@@ -107,7 +108,7 @@ impl Model {
     pub(super) async fn refresh(&mut self, context: &Context, state: &State) {
         self.failure = None;
         if let Err(error) = self.fetch(context, state).await {
-            self.failure = error.to_string().lines().next().map(str::to_owned);
+            self.failure = Some(error.summary());
         }
         self.polled_ms = runtime::wall_clock_ms();
     }
@@ -137,21 +138,10 @@ impl Model {
         self.set_sources(addresses(&outcomes.available(context)));
         let mut brokers = Vec::new();
         for ((cluster, name, id, address), response) in places.into_iter().zip(response) {
-            let failure = response
-                .as_ref()
-                .err()
-                .and_then(|error| error.to_string().lines().next().map(str::to_owned));
+            let failure = response.as_ref().err().map(Error::summary);
             let statistics = response.unwrap_or_default();
-            let number = |key: &str| {
-                statistics
-                    .get(key)
-                    .and_then(|text| text.parse::<i64>().ok())
-                    .unwrap_or(0)
-            };
-            let reported = |key: &str| {
-                let text = statistics.get(key).map_or("", String::as_str);
-                text.split(' ').next().and_then(|text| text.parse().ok()).unwrap_or(0.0)
-            };
+            let number = |key: &str| runtime_info::number(&statistics, key);
+            let reported = |key: &str| runtime_info::rate(&statistics, key);
             let (puts, gets) = (number("msgPutTotalTodayNow"), number("msgGetTotalTodayNow"));
             let in_rate = self.rate('p', &address, puts, reported("putTps"));
             let out_rate = self.rate('g', &address, gets, reported("getTransferredTps"));
@@ -325,7 +315,7 @@ impl Model {
         };
         self.warnings = context.gaps.take();
         if let Err(error) = fetched {
-            self.failure = error.to_string().lines().next().map(str::to_owned);
+            self.failure = Some(error.summary());
         }
     }
 

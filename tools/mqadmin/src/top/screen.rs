@@ -5,7 +5,7 @@ use super::state::{State, View};
 use crate::consumer::diff;
 use crate::message_text;
 use crate::output::counted;
-use crate::time_text::{local, local_with_millis};
+use crate::time_text::{local, local_or, local_with_millis};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Modifier, Style};
@@ -225,11 +225,7 @@ pub(super) fn topics<'a>(model: &'a Model, state: &State) -> Vec<&'a Topic> {
 fn topics_view(frame: &mut Frame<'_>, area: Rect, model: &Model, state: &mut State) {
     let topics = topics(model, state);
     let rows = topics.iter().map(|topic| {
-        let updated = if topic.updated_ms > 0 {
-            local(topic.updated_ms)
-        } else {
-            String::new()
-        };
+        let updated = local_or(topic.updated_ms, "");
         Row::new([
             Line::from(topic.name.clone()),
             right(rate(topic.in_rate)),
@@ -334,11 +330,7 @@ fn queues_view(frame: &mut Frame<'_>, area: Rect, model: &Model, state: &mut Sta
     let rows = queues.iter().map(|(queue, offset)| {
         // The bar shows the lag relative to the largest lag.
         let length = usize::try_from(diff(offset).max(0).saturating_mul(10) / most).unwrap_or(0);
-        let last = if offset.last_timestamp > 0 {
-            local(offset.last_timestamp)
-        } else {
-            String::new()
-        };
+        let last = local_or(offset.last_timestamp, "");
         Row::new([
             Line::from(queue.topic.clone()),
             Line::from(queue.broker_name.clone()),
