@@ -57,7 +57,24 @@ pub(super) struct BrokerStatus {
 
 impl Run for BrokerStatus {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        status(context, &self.of.target()?, out).await
+        let target = self.of.target()?;
+        let targets = context.targets(&target).await?;
+        let outcomes = targets
+            .on_all_brokers(async |broker| context.admin.runtime_info(&broker.address).await)
+            .await;
+        let all = by_address(outcomes.partial(context)?);
+        if context.wants_document() {
+            return context.keyed_document(out, &all);
+        }
+        for (address, statistics) in all {
+            for (name, value) in statistics {
+                match target {
+                    Target::Broker(_) => writeln!(out, "{name:<32}: {value}")?,
+                    _ => writeln!(out, "{address:<24} {name:<32}: {value}")?,
+                }
+            }
+        }
+        Ok(())
     }
 }
 
@@ -69,7 +86,29 @@ pub(super) struct BrokerConfig {
 
 impl Run for BrokerConfig {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        config(context, &self.of.target()?, out).await
+        let target = self.of.target()?;
+        let targets = context.targets(&target).await?;
+        let outcomes = targets
+            .on_all_brokers(async |broker| context.admin.broker_config(&broker.address).await)
+            .await;
+        let all = outcomes.partial(context)?;
+        if context.wants_document() {
+            return context.keyed_document(out, &by_address(all));
+        }
+        for (Broker { name, id, address, .. }, config) in &all {
+            let master = all.iter().find(|(other, _config)| other.name == *name && other.id == 0);
+            let master = master.map_or("NO_MASTER", |(master, _config)| &master.address);
+            match (&target, id) {
+                (Target::Broker(_), _) => writeln!(out, "============{address}============")?,
+                (_, 0) => writeln!(out, "============Master: {address}============")?,
+                _ => writeln!(out, "============My Master: {master}=====Slave: {address}============")?,
+            }
+            for (key, value) in config {
+                writeln!(out, "{key:<50}=  {value}")?;
+            }
+            writeln!(out)?;
+        }
+        Ok(())
     }
 }
 
@@ -172,49 +211,4 @@ async fn run_maintenance(
         return context.document(out, &json!({ "cleaned": brokers }));
     }
     Ok(writeln!(out, "success")?)
-}
-
-async fn status(context: &Context, target: &Target, out: &mut dyn Write) -> Result<(), Error> {
-    let targets = context.targets(target).await?;
-    let outcomes = targets
-        .on_all_brokers(async |broker| context.admin.runtime_info(&broker.address).await)
-        .await;
-    let all = by_address(outcomes.partial(context)?);
-    if context.wants_document() {
-        return context.keyed_document(out, &all);
-    }
-    for (address, statistics) in all {
-        for (name, value) in statistics {
-            match target {
-                Target::Broker(_) => writeln!(out, "{name:<32}: {value}")?,
-                _ => writeln!(out, "{address:<24} {name:<32}: {value}")?,
-            }
-        }
-    }
-    Ok(())
-}
-
-async fn config(context: &Context, target: &Target, out: &mut dyn Write) -> Result<(), Error> {
-    let targets = context.targets(target).await?;
-    let outcomes = targets
-        .on_all_brokers(async |broker| context.admin.broker_config(&broker.address).await)
-        .await;
-    let all = outcomes.partial(context)?;
-    if context.wants_document() {
-        return context.keyed_document(out, &by_address(all));
-    }
-    for (Broker { name, id, address, .. }, config) in &all {
-        let master = all.iter().find(|(other, _config)| other.name == *name && other.id == 0);
-        let master = master.map_or("NO_MASTER", |(master, _config)| &master.address);
-        match (target, id) {
-            (Target::Broker(_), _) => writeln!(out, "============{address}============")?,
-            (_, 0) => writeln!(out, "============Master: {address}============")?,
-            _ => writeln!(out, "============My Master: {master}=====Slave: {address}============")?,
-        }
-        for (key, value) in config {
-            writeln!(out, "{key:<50}=  {value}")?;
-        }
-        writeln!(out)?;
-    }
-    Ok(())
 }

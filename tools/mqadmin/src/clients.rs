@@ -179,7 +179,16 @@ impl Run for ConsumerStatus {
         .await;
         let mut known = BTreeMap::new();
         let mut failure = None;
-        heading_of_clients(context, out)?;
+        if !context.wants_document() {
+            heading!(
+                context,
+                out,
+                "{:<10} {:<40} {:<20} #ConsumerRunningInfoFile",
+                "#Index",
+                "#ClientId",
+                "#Version"
+            )?;
+        }
         for (client, info) in connection.connection_set.iter().zip(infos) {
             match info {
                 Ok(info) => drop(known.insert(client.client_id.clone(), info)),
@@ -212,20 +221,6 @@ impl Run for ConsumerStatus {
         }
         failure.map_or(Ok(()), Err)
     }
-}
-
-fn heading_of_clients(context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-    if context.wants_document() {
-        return Ok(());
-    }
-    Ok(heading!(
-        context,
-        out,
-        "{:<10} {:<40} {:<20} #ConsumerRunningInfoFile",
-        "#Index",
-        "#ClientId",
-        "#Version"
-    )?)
 }
 
 /// Whether all consumers of a group have the same subscriptions.

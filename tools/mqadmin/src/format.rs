@@ -18,8 +18,7 @@ pub(super) enum Format {
 
 /// Writes a document as block-style YAML. Strings that could be misread use JSON quoting, which is valid YAML.
 pub(super) fn yaml(out: &mut dyn Write, value: &Value) -> io::Result<()> {
-    block(out, value, 0, false)?;
-    Ok(())
+    block(out, value, 0, false)
 }
 
 fn block(out: &mut dyn Write, value: &Value, depth: usize, begun: bool) -> io::Result<()> {

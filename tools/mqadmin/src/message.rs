@@ -57,43 +57,32 @@ impl Run for SendMessage {
         if let Some(keys) = &self.key {
             message = message.keys(java_trim(keys));
         }
-        let place = self.broker.as_ref().map(|broker_name| Place {
-            broker_name: broker_name.trim().to_owned(),
-            queue_id: self.qid,
-        });
-        send(context, &message, place.as_ref(), out).await
+        let producer = Producer::new(&context.client, &runtime::wall_clock_ms().to_string());
+        let result = match &self.broker {
+            None => producer.send(&message).await?,
+            Some(broker_name) => {
+                let queue = find_queue(&producer, &message.topic, broker_name.trim(), self.qid).await?;
+                producer.send_to(&queue, &message).await?
+            }
+        };
+        print_result(context, &result, out)
     }
 }
 
-/// An explicit destination for a message.
-#[derive(Clone, Debug)]
-struct Place {
-    broker_name: String,
+async fn find_queue(
+    producer: &Producer,
+    topic: &str,
+    broker_name: &str,
     queue_id: Option<i32>,
-}
-
-async fn send(context: &Context, message: &Message, place: Option<&Place>, out: &mut dyn Write) -> Result<(), Error> {
-    let producer = Producer::new(&context.client, &runtime::wall_clock_ms().to_string());
-    let result = match place {
-        None => producer.send(message).await?,
-        Some(place) => {
-            let queue = find_queue(&producer, &message.topic, place).await?;
-            producer.send_to(&queue, message).await?
-        }
-    };
-    print_result(context, &result, out)
-}
-
-async fn find_queue(producer: &Producer, topic: &str, place: &Place) -> Result<RouteQueue, Error> {
+) -> Result<RouteQueue, Error> {
     let mut queues = producer.queues(topic).await?;
-    queues.retain(|queue| *queue.broker_name == *place.broker_name);
+    queues.retain(|queue| *queue.broker_name == *broker_name);
     let queue_count = queues.len();
     let wanted = queues
         .into_iter()
-        .find(|queue| place.queue_id.is_none_or(|queue_id| queue_id == queue.queue_id));
+        .find(|queue| queue_id.is_none_or(|queue_id| queue_id == queue.queue_id));
     wanted.ok_or_else(|| {
-        let broker_name = &place.broker_name;
-        let cause = match place.queue_id {
+        let cause = match queue_id {
             Some(queue_id) if queue_count > 0 => format!(
                 "topic {topic} has no queue {queue_id} on {broker_name}, which has {queue_count} writable queues, numbered from 0"
             ),

@@ -72,14 +72,9 @@ pub(super) fn waiting(message: &ReceivedMessage) -> Option<&'static str> {
     }
 }
 
-fn property_list(message: &ReceivedMessage) -> Vec<(&str, &str)> {
-    properties::iter(&message.properties).collect()
-}
-
 /// Formats everything except the body as Java's `toString` does.
 pub(super) fn java_text(message: &ReceivedMessage, broker_name: &str) -> String {
-    let properties = property_list(message)
-        .iter()
+    let properties = properties::iter(&message.properties)
         .map(|(name, value)| format!("{name}={value}"))
         .collect::<Vec<_>>();
     format!(
@@ -129,8 +124,7 @@ fn describe(message: &ReceivedMessage, body: &Body<'_>) -> Value {
         Some(_) => body.stop.is_none().then_some(body.bytes.len()),
     };
     let is_text = body.stop.is_none() && std::str::from_utf8(&body.bytes).is_ok();
-    let properties: serde_json::Map<_, _> = property_list(message)
-        .into_iter()
+    let properties: serde_json::Map<_, _> = properties::iter(&message.properties)
         .map(|(name, value)| (name.to_owned(), Value::from(value)))
         .collect();
     json!({
@@ -170,9 +164,7 @@ pub(super) fn lines(
 ) -> io::Result<()> {
     let mut line = |name: &str, value: &str| writeln!(out, "{name:<20} {value}");
     let in_brackets = |text: Option<&str>| format!("[{}]", text.unwrap_or("null"));
-    let own = property_list(message)
-        .into_iter()
-        .map(|(name, value)| format!("{name}={value}"));
+    let own = properties::iter(&message.properties).map(|(name, value)| format!("{name}={value}"));
     let properties: Vec<String> = own
         .chain(more.iter().map(|(name, value)| format!("{name}={value}")))
         .collect();

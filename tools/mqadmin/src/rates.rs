@@ -6,7 +6,6 @@ use super::registry::{Entry, Run};
 use super::targets::Broker;
 use super::time_text::local;
 use clap::Args;
-use client::{Admin, Client};
 use protocol::header::admin::ViewBrokerStatsDataRequest;
 use protocol::request_code::RequestCode;
 use serde::Deserialize;
@@ -19,7 +18,7 @@ pub(super) const COMMANDS: &[Entry] = &[Entry::new::<Rates>(
     &["", "--topic Orders --range day", "--group Billing -o json"],
 )];
 
-#[derive(Clone, Debug, Args)]
+#[derive(Debug, Args)]
 pub(super) struct Rates {
     /// Only this topic
     #[arg(short, long)]
@@ -43,16 +42,16 @@ struct History {
 
 impl Rates {
     /// Returns one broker's series of stored messages and of delivered messages.
-    async fn of_broker(self, client: Client, broker: String, cluster: String) -> Result<[Vec<Series>; 2], Error> {
-        let admin = Admin::new(&client);
+    async fn of_broker(&self, context: &Context, broker: &Broker) -> Result<[Vec<Series>; 2], Error> {
+        let Context { admin, client, .. } = context;
         let (stored, delivered, keys): (_, _, [Vec<String>; 2]) = match (&self.topic, &self.group) {
             (Some(topic), _) => {
-                let groups = admin.groups_of_topic(&broker, topic).await?;
+                let groups = admin.groups_of_topic(&broker.address, topic).await?;
                 let reads = groups.iter().map(|group| format!("{topic}@{group}")).collect();
                 ("TOPIC_PUT_NUMS", "GROUP_GET_NUMS", [vec![topic.clone()], reads])
             }
             (None, Some(group)) => {
-                let topics = admin.topics_of_group(&broker, group).await?;
+                let topics = admin.topics_of_group(&broker.address, group).await?;
                 let reads = topics.iter().map(|topic| format!("{topic}@{group}")).collect();
                 (
                     "TOPIC_PUT_NUMS",
@@ -63,7 +62,7 @@ impl Rates {
             (None, None) => (
                 "BROKER_PUT_NUMS_WITHOUT_SYSTEM_TOPIC",
                 "BROKER_GET_NUMS_WITHOUT_SYSTEM_TOPIC",
-                [vec![cluster.clone()], vec![cluster]],
+                [vec![broker.cluster.clone()], vec![broker.cluster.clone()]],
             ),
         };
         let mut found = [Vec::new(), Vec::new()];
@@ -74,7 +73,7 @@ impl Rates {
                     stats_key,
                 };
                 let history: History = client
-                    .invoke_for_body(&broker, RequestCode::GET_RATE_HISTORY, &header)
+                    .invoke_for_body(&broker.address, RequestCode::GET_RATE_HISTORY, &header)
                     .await?;
                 found.push(if self.range == "day" { history.day } else { history.hour });
             }
@@ -93,11 +92,7 @@ fn rate_at(all: &[Series], age_ms: i64) -> Option<f64> {
 
 impl Run for Rates {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        let read = async |broker: &Broker| {
-            self.clone()
-                .of_broker(context.client.clone(), broker.address.clone(), broker.cluster.clone())
-                .await
-        };
+        let read = async |broker: &Broker| self.of_broker(context, broker).await;
         let outcomes = context
             .targets(&Target::AllClusters)
             .await?

@@ -59,11 +59,17 @@ pub(super) struct TopicList {
 impl Run for TopicList {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         if self.cluster_model {
-            list_with_groups(context, &self.selection, out).await
-        } else {
-            context.warn_of_down_groups(None).await?;
-            list(context, &self.selection, out).await
+            return list_with_groups(context, &self.selection, out).await;
         }
+        context.warn_of_down_groups(None).await?;
+        let topics = self.selection.apply(super::permitted::topics(context).await?)?;
+        if context.wants_document() {
+            return context.document(out, &topics);
+        }
+        for topic in topics {
+            writeln!(out, "{topic}")?;
+        }
+        Ok(())
     }
 }
 
@@ -183,17 +189,6 @@ pub(super) async fn has_route(context: &Context, topic: &str) -> Result<bool, Er
         Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => Ok(false),
         Err(error) => Err(error.into()),
     }
-}
-
-async fn list(context: &Context, selection: &Selection, out: &mut dyn Write) -> Result<(), Error> {
-    let topics = selection.apply(super::permitted::topics(context).await?)?;
-    if context.wants_document() {
-        return context.document(out, &topics);
-    }
-    for topic in topics {
-        writeln!(out, "{topic}")?;
-    }
-    Ok(())
 }
 
 /// Lists topics with their clusters and consumer groups, excluding retry and dead letter topics.

@@ -178,7 +178,32 @@ pub(super) struct DeleteTopic {
 
 impl Run for DeleteTopic {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        delete(context, self.cluster_name.trim(), self.topic.trim(), out).await
+        let (cluster, topic) = (self.cluster_name.trim(), self.topic.trim());
+        let targets = context.targets(&Target::Cluster(cluster.to_owned())).await?;
+        let existed = super::topic::has_route(context, topic).await?;
+        // Delete it regardless, since a broker may have a topic that it has not registered.
+        delete_everywhere(context, cluster, &targets, topic).await?;
+        if context.wants_document() {
+            return context.document(
+                out,
+                &json!({"deleted": topic, "clusterName": cluster, "existed": existed}),
+            );
+        }
+        if !existed && topic.starts_with(protocol::model::names::LMQ_PREFIX) {
+            // An LMQ has no route that would show whether it existed.
+            return Ok(writeln!(
+                out,
+                "deleted the LMQ [{topic}] from cluster [{cluster}], if it existed"
+            )?);
+        }
+        if !existed {
+            return Ok(writeln!(
+                out,
+                "topic [{topic}] did not exist; `mqadmin topicList` lists the topics"
+            )?);
+        }
+        writeln!(out, "delete topic [{topic}] from cluster [{cluster}] success.")?;
+        Ok(writeln!(out, "delete topic [{topic}] from NameServer success.")?)
     }
 }
 
@@ -400,32 +425,4 @@ pub(super) async fn delete_everywhere(
     };
     let deleted = send_to_name_servers(context, RequestCode::DELETE_TOPIC_IN_NAMESRV, &header).await;
     deleted.map_err(|error| error.with_prefix("the topic is deleted on the brokers, but not on every name server"))
-}
-
-async fn delete(context: &Context, cluster: &str, topic: &str, out: &mut dyn Write) -> Result<(), Error> {
-    let targets = context.targets(&Target::Cluster(cluster.to_owned())).await?;
-    let existed = super::topic::has_route(context, topic).await?;
-    // Delete it regardless, since a broker may have a topic that it has not registered.
-    delete_everywhere(context, cluster, &targets, topic).await?;
-    if context.wants_document() {
-        return context.document(
-            out,
-            &json!({"deleted": topic, "clusterName": cluster, "existed": existed}),
-        );
-    }
-    if !existed && topic.starts_with(protocol::model::names::LMQ_PREFIX) {
-        // An LMQ has no route that would show whether it existed.
-        return Ok(writeln!(
-            out,
-            "deleted the LMQ [{topic}] from cluster [{cluster}], if it existed"
-        )?);
-    }
-    if !existed {
-        return Ok(writeln!(
-            out,
-            "topic [{topic}] did not exist; `mqadmin topicList` lists the topics"
-        )?);
-    }
-    writeln!(out, "delete topic [{topic}] from cluster [{cluster}] success.")?;
-    Ok(writeln!(out, "delete topic [{topic}] from NameServer success.")?)
 }
