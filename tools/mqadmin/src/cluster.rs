@@ -184,17 +184,13 @@ impl Row {
     }
 
     fn load_out(&self) -> String {
-        let or_n = |text: &str| {
-            if text.is_empty() {
-                "N".to_owned()
-            } else {
-                text.to_owned()
-            }
+        let or_n = |name: &str| match self.text(name) {
+            "" => "N",
+            text => text,
         };
         let [size, wait] =
             ["pullThreadPoolQueueSize", "pullThreadPoolQueueHeadWaitTimeMills"].map(|name| self.text(name));
-        let [ack_size, ack_wait] =
-            ["ackThreadPoolQueueSize", "ackThreadPoolQueueHeadWaitTimeMills"].map(|name| or_n(self.text(name)));
+        let [ack_size, ack_wait] = ["ackThreadPoolQueueSize", "ackThreadPoolQueueHeadWaitTimeMills"].map(or_n);
         let rate = self.rate("getTransferredTps");
         format!("{rate:>9.2}({size},{wait}ms|{ack_size},{ack_wait}ms)")
     }

@@ -13,6 +13,7 @@ use super::topology::Topology;
 use super::version_text::version_name;
 use clap::{ArgAction, Args};
 use protocol::body::group::ConsumerConnection;
+use protocol::body::heartbeat::ConsumeType;
 use protocol::body::offset::{ConsumeStats, OffsetWrapper};
 use protocol::body::queue::WireQueue;
 use protocol::model::names::{RETRY_PREFIX, retry_topic};
@@ -383,18 +384,18 @@ fn version(connection: &ConsumerConnection) -> String {
 }
 
 /// Returns Apache's label: `PULL` for `CONSUME_ACTIVELY`, otherwise `PUSH`.
-fn consume_type(connection: &ConsumerConnection) -> String {
-    match serde_json::to_value(connection.consume_type) {
-        _ if connection.connection_set.is_empty() => String::new(),
-        Ok(value) if value == "CONSUME_ACTIVELY" => "PULL".to_owned(),
-        _ => "PUSH".to_owned(),
+fn consume_type(connection: &ConsumerConnection) -> &'static str {
+    match connection.consume_type {
+        _ if connection.connection_set.is_empty() => "",
+        ConsumeType::Actively => "PULL",
+        _ => "PUSH",
     }
 }
 
 /// Returns the message model, which is shown only for push consumers.
-fn model(connection: &ConsumerConnection) -> String {
-    match serde_json::to_value(connection.message_model) {
-        Ok(serde_json::Value::String(model)) if consume_type(connection) == "PUSH" => model,
-        _ => String::new(),
+fn model(connection: &ConsumerConnection) -> &'static str {
+    match consume_type(connection) {
+        "PUSH" => connection.message_model.as_str(),
+        _ => "",
     }
 }

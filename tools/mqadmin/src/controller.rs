@@ -260,8 +260,8 @@ impl Run for Clean {
         // Apache's command needs no name server, so this is not a failure.
         if forgetting.await.is_err() {
             let command = format!(
-                "mqadmin broker forget --brokerName {name_word} -n NAME_SERVERS",
-                name_word = shell_word(name)
+                "mqadmin broker forget --brokerName {} -n NAME_SERVERS",
+                shell_word(name)
             );
             writeln!(out, "name servers may still expect these brokers; fix: run `{command}`")?;
         }

@@ -492,8 +492,8 @@ impl Run for Undrain {
                 return Err(Error::other(
                     format!("the drain is lifted, but name server {server} still lists {name} as read-only"),
                     format!(
-                        "set brokerPermission=6 on its brokers, or run `mqadmin addWritePerm -b {name_word}`",
-                        name_word = shell_word(name)
+                        "set brokerPermission=6 on its brokers, or run `mqadmin addWritePerm -b {}`",
+                        shell_word(name)
                     ),
                 ));
             }

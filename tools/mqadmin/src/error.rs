@@ -136,8 +136,8 @@ pub(super) fn fix(error: &ClientError) -> String {
         }
         ClientError::NoQueue { topic, .. } => {
             format!(
-                "`mqadmin topicRoute -t {topic_word}` shows its brokers and permissions; check that each replica group has a master",
-                topic_word = shell_word(topic)
+                "`mqadmin topicRoute -t {}` shows its brokers and permissions; check that each replica group has a master",
+                shell_word(topic)
             )
         }
         ClientError::NoBroker { .. } => "`mqadmin clusterList` lists the brokers".to_owned(),

@@ -88,7 +88,7 @@ async fn find_queue(
             ),
             _ => format!("topic {topic} has no writable queue on {broker_name}"),
         };
-        Error::other(cause, format!("`mqadmin topicRoute -t {topic_word}` shows its brokers and queues", topic_word = shell_word(topic)))
+        Error::other(cause, format!("`mqadmin topicRoute -t {}` shows its brokers and queues", shell_word(topic)))
     })
 }
 

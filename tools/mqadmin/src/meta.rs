@@ -37,14 +37,8 @@ pub(super) struct Commands {
 }
 
 /// Returns a command's Apache name, its RingMQ name, and its description or the reason it is unsupported.
-fn columns(entry: &Entry) -> (String, String, String) {
-    let or_dash = |name: &str| {
-        if name.is_empty() {
-            "-".to_owned()
-        } else {
-            name.to_owned()
-        }
-    };
+fn columns(entry: &Entry) -> (&'static str, &'static str, String) {
+    let or_dash = |name: &'static str| if name.is_empty() { "-" } else { name };
     let what = match entry.implementation {
         Implementation::Run { .. } => entry.about.to_owned(),
         Implementation::Missing(feature) => format!("not supported: {feature}"),
@@ -66,7 +60,10 @@ impl Run for Commands {
         if self.markdown {
             writeln!(out, "| Apache name | RingMQ name | Description |\n|---|---|---|")?;
             for (apache, modern, what) in entries().map(columns) {
-                let code = |name: String| if name == "-" { name } else { format!("`{name}`") };
+                let code = |name: &str| match name {
+                    "-" => name.to_owned(),
+                    _ => format!("`{name}`"),
+                };
                 writeln!(out, "| {} | {} | {what} |", code(apache), code(modern))?;
             }
             return Ok(());

@@ -72,10 +72,7 @@ impl Run for CloneGroupOffset {
             .complete()?;
         let copied: BTreeMap<_, _> = done.into_iter().flat_map(|(_master, offsets)| offsets).collect();
         if copied.is_empty() {
-            let fix = format!(
-                "`mqadmin consumerProgress -g {from_word}` shows its offsets",
-                from_word = shell_word(from)
-            );
+            let fix = format!("`mqadmin consumerProgress -g {}` shows its offsets", shell_word(from));
             return Err(Error::other(
                 format!("consumer group {from} has no offsets in topic {topic}"),
                 fix,

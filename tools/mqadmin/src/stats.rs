@@ -13,7 +13,7 @@ use client::Admin;
 use protocol::body::stats::BrokerStatsData;
 use protocol::model::names::{DLQ_PREFIX, RETRY_PREFIX};
 use protocol::response_code::ResponseCode;
-use serde_json::json;
+use serde::Serialize;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::rc::Rc;
@@ -37,13 +37,19 @@ pub(super) struct StatsAll {
 }
 
 /// Statistics of a topic and one of its groups, if it has any.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
 struct Row {
     topic: String,
+    #[serde(rename = "consumerGroup")]
     group: Option<String>,
+    #[serde(rename = "accumulation")]
     lag: i64,
     in_tps: f64,
     out_tps: f64,
+    #[serde(rename = "inMsg24Hour")]
     in_day: i64,
+    #[serde(rename = "outMsg24Hour")]
     out_day: i64,
 }
 
@@ -72,15 +78,12 @@ impl Run for StatsAll {
             async move { rows_of(&context, &topology, &topic).await }
         })
         .await;
-        let mut rows = found
-            .into_iter()
-            .collect::<Result<Vec<_>, _>>()?
-            .into_iter()
-            .flatten()
-            .collect::<Vec<Row>>();
+        let mut rows: Vec<Row> = Vec::new();
+        for of_topic in found {
+            rows.extend(of_topic?);
+        }
         rows.retain(|row| !self.active || row.in_day > 0 || row.out_day > 0);
         if context.wants_document() {
-            let rows: Vec<_> = rows.iter().map(Row::document).collect();
             return context.document(out, &rows);
         }
         heading!(
@@ -117,20 +120,6 @@ impl Run for StatsAll {
             }
         }
         Ok(())
-    }
-}
-
-impl Row {
-    fn document(&self) -> serde_json::Value {
-        json!({
-            "topic": self.topic,
-            "consumerGroup": self.group,
-            "accumulation": self.lag,
-            "inTps": self.in_tps,
-            "outTps": self.out_tps,
-            "inMsg24Hour": self.in_day,
-            "outMsg24Hour": self.out_day,
-        })
     }
 }
 

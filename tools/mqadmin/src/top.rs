@@ -135,20 +135,11 @@ async fn live(
 
 /// Prints one frame as text.
 fn print(model: &Model, state: &mut State, (width, height): (u16, u16), out: &mut dyn Write) -> Result<(), Error> {
-    let mut terminal = match Terminal::new(TestBackend::new(width, height)) {
-        Ok(terminal) => terminal,
-        Err(never) => match never {},
-    };
-    match terminal.draw(|frame| screen::draw(frame, model, state)) {
-        Ok(_frame) => {}
-        Err(never) => match never {},
-    }
+    let Ok(mut terminal) = Terminal::new(TestBackend::new(width, height));
+    let Ok(_frame) = terminal.draw(|frame| screen::draw(frame, model, state));
     let cells = terminal.backend().buffer().content();
-    let lines: Vec<String> = cells
-        .chunks(usize::from(width))
-        .map(|line| line.iter().map(ratatui::buffer::Cell::symbol).collect::<String>())
-        .collect();
-    for line in lines {
+    for row in cells.chunks(usize::from(width)) {
+        let line: String = row.iter().map(ratatui::buffer::Cell::symbol).collect();
         writeln!(out, "{}", line.trim_end())?;
     }
     match &model.failure {

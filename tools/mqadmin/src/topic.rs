@@ -259,29 +259,18 @@ async fn route(context: &Context, topic: &str, as_list: bool, out: &mut dyn Writ
     if !as_list {
         return Ok(writeln!(out, "{}", json_text::pretty(&document))?);
     }
-    let mut line = |cells: [&dyn std::fmt::Display; 6]| {
-        let [cluster, name, addresses, read, write, perm] = cells;
-        writeln!(
-            out,
-            "{:<45} {:<32} {:<50} {:<10} {:<11} {:<5}",
-            cluster.to_string(),
-            name.to_string(),
-            addresses.to_string(),
-            read.to_string(),
-            write.to_string(),
-            perm.to_string()
-        )
+    let line = |[cluster, name, addresses, read, write, perm]: [&str; 6]| {
+        format!("{cluster:<45} {name:<32} {addresses:<50} {read:<10} {write:<11} {perm:<5}")
     };
-    if context.headers {
-        line([
-            &"#ClusterName",
-            &"#BrokerName",
-            &"#BrokerAddrs",
-            &"#ReadQueue",
-            &"#WriteQueue",
-            &"#Perm",
-        ])?;
-    }
+    let head = line([
+        "#ClusterName",
+        "#BrokerName",
+        "#BrokerAddrs",
+        "#ReadQueue",
+        "#WriteQueue",
+        "#Perm",
+    ]);
+    heading!(context, out, "{head}")?;
     let (mut read_total, mut write_total) = (0_i64, 0_i64);
     let mut queues: Vec<_> = route.queue_datas.iter().collect();
     queues.sort_by(|one, other| one.broker_name.cmp(&other.broker_name));
@@ -295,29 +284,22 @@ async fn route(context: &Context, topic: &str, as_list: bool, out: &mut dyn Writ
             format!("{{{}}}", pairs.collect::<Vec<_>>().join(", "))
         });
         let cluster = data.map_or("", |data| &data.cluster);
-        line([
-            &cluster,
+        let row = line([
+            cluster,
             &queue.broker_name,
             &addresses.unwrap_or_default(),
-            &queue.read_queue_nums,
-            &queue.write_queue_nums,
-            &queue.perm,
-        ])?;
+            &queue.read_queue_nums.to_string(),
+            &queue.write_queue_nums.to_string(),
+            &queue.perm.to_string(),
+        ]);
+        writeln!(out, "{row}")?;
         read_total += i64::from(queue.read_queue_nums);
         write_total += i64::from(queue.write_queue_nums);
     }
     let count = queues.len();
     writeln!(out, "{}", "-".repeat(158))?;
-    let mut line = |cells: [String; 5]| {
-        let [title, count, nothing, read, write] = cells;
-        writeln!(
-            out,
-            "{title:<45} {count:<32} {nothing:<50} {read:<10} {write:<11} {:<5}",
-            ""
-        )
-    };
     let [count, read, write] = [count.to_string(), read_total.to_string(), write_total.to_string()];
-    Ok(line(["Total:".to_owned(), count, String::new(), read, write])?)
+    Ok(writeln!(out, "{}", line(["Total:", &count, "", &read, &write, ""]))?)
 }
 
 async fn status(context: &Context, topic: &str, cluster: Option<&str>, out: &mut dyn Write) -> Result<(), Error> {
@@ -383,18 +365,12 @@ async fn status(context: &Context, topic: &str, cluster: Option<&str>, out: &mut
         )?;
     }
     writeln!(out, "\nTopic Put TPS: {put_tps:?}")?;
-    for (
-        WireQueue {
-            broker_name, queue_id, ..
-        },
-        (offset, gaps),
-    ) in offsets
-    {
+    for (queue, (offset, gaps)) in offsets {
         for gap in gaps.within(offset.min_offset..offset.max_offset) {
             writeln!(
                 out,
-                "Gap: queue {queue_id} of {broker_name} skips from offset {} to {}",
-                gap.start, gap.end
+                "Gap: queue {} of {} skips from offset {} to {}",
+                queue.queue_id, queue.broker_name, gap.start, gap.end
             )?;
         }
     }

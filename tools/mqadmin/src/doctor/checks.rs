@@ -606,9 +606,9 @@ fn consumer_group(snapshot: &Snapshot, name: &str, parts: &[(&BrokerState, &Grou
         let topics = first_names(topics.into_iter());
         let cause = format!("it is {} behind ({topics})", counted(lag, "message"));
         let fix = format!(
-            "find the lagging queue and client with `mqadmin group diagnose -g {name_word}`; \
+            "find the lagging queue and client with `mqadmin group diagnose -g {}`; \
              add consumers (up to one per queue) or speed them up",
-            name_word = shell_word(name)
+            shell_word(name)
         );
         let finding = warning("consumer_group_lag", format!("consumer group {name}"), cause, fix);
         findings.push(finding.with("lag", lag).with("topics", topics));

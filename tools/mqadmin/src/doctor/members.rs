@@ -106,10 +106,7 @@ pub(super) fn findings(snapshot: &Snapshot) -> Vec<Finding> {
         let Some(brokers) = registered.get(&*name) else {
             let (addresses, command) = (
                 group.missing.join(", "),
-                format!(
-                    "mqadmin broker forget --brokerName {name_word}",
-                    name_word = shell_word(&name)
-                ),
+                format!("mqadmin broker forget --brokerName {}", shell_word(&name)),
             );
             let cause = format!("none of its brokers is registered ({addresses}), so its messages are unavailable");
             let fix = format!("start its brokers; if the group was retired, run `{command}`");
@@ -118,7 +115,7 @@ pub(super) fn findings(snapshot: &Snapshot) -> Vec<Finding> {
             continue;
         };
         if snapshot.wiped.contains(&name) {
-            let command = format!("mqadmin addWritePerm -b {name_word}", name_word = shell_word(&name));
+            let command = format!("mqadmin addWritePerm -b {}", shell_word(&name));
             let cause = "its write permission is wiped, so producers avoid it";
             let fix = format!("when its maintenance is over, run `{command}`");
             findings.push(warning("write_permission_wiped", about.clone(), cause, fix).with("command", command));

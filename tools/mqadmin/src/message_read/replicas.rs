@@ -100,8 +100,8 @@ impl Replica {
 
 fn no_such_queue(topic: &str) -> Error {
     let fix = format!(
-        "`mqadmin topicRoute -t {topic_word}` shows its brokers and queues",
-        topic_word = shell_word(topic)
+        "`mqadmin topicRoute -t {}` shows its brokers and queues",
+        shell_word(topic)
     );
     Error::other(format!("topic {topic} has no such queue"), fix)
 }
