@@ -165,6 +165,32 @@ fn read_by_export(store: &Path) -> (Found, Exported, PathBuf, tempfile::TempDir)
 }
 
 #[test]
+fn an_export_syncs_every_file_and_directory() {
+    skip::unless_installed("strace");
+    let mut apache = ApacheStore::new();
+    apache.put("t", 0, 0, b"body");
+    apache.write();
+    let directory = tempfile::tempdir().unwrap();
+    let [store, to] = ["store", "export"].map(|name| directory.path().canonicalize().unwrap().join(name));
+    apache.import(&store).run(&mut |_step, _at, _end| {}).unwrap();
+    let output = Command::new("strace")
+        .args(["-f", "-y", "--trace=fsync", env!("CARGO_BIN_EXE_mqstore"), "export"])
+        .args([&store, &to])
+        .output()
+        .unwrap();
+    let calls = String::from_utf8(output.stderr).unwrap().replace(".new>", ">");
+    assert!(output.status.success(), "{calls}");
+    assert!(to.join("config/consumerOffset.json").exists());
+    let mut paths = vec![to];
+    while let Some(path) = paths.pop() {
+        assert!(calls.contains(&format!("<{}>", path.display())), "{path:?}: {calls}");
+        if path.is_dir() {
+            paths.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+        }
+    }
+}
+
+#[test]
 fn a_queue_with_a_gap_closes_up_in_an_export_and_consumer_groups_stay_where_they_are() {
     let mut apache = ApacheStore::new();
     for offset in [0, 1, 5, 6] {

@@ -11,7 +11,8 @@ use self::logged_tables::LoggedTables;
 use self::pending::Pending;
 use self::renumbering::Renumbering;
 use super::import::source::table;
-use super::reshard::{self, stopped::StoppedStore};
+use super::reshard;
+use super::reshard::stopped::StoppedStore;
 use super::verify::{Queues, queue_mut};
 use auth::Account;
 use engine::{MetaRecord, StoreState};
@@ -20,6 +21,7 @@ use metadata::meta::Meta;
 use migration::ACCOUNTS_FILE;
 use protocol::body::to_java_json;
 use protocol::message::record::{self, PHYSICAL_OFFSET_AT, QUEUE_ID_AT, QUEUE_OFFSET_AT, RecordError, RecordView};
+use runtime::file::{replace, replace_private};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -198,14 +200,16 @@ impl Export {
         let mut summary = output.summary;
         (summary.timers, summary.transactions, summary.redeliveries) = output.pending.counts();
         (summary.bytes, summary.files) = output.log.finish()?;
-        summary.tables = self.copy_tables(&output.renumbering, &output.pending)?;
         let path = runtime::probe::IoPath::Blocking(runtime::probe::Refusal::Configured);
-        let written = self.write_logged_tables(source, &mut summary);
+        let written = async {
+            summary.tables = self.copy_tables(&output.renumbering, &output.pending).await?;
+            self.write_logged_tables(source, &mut summary).await
+        };
         runtime::core::run_here(&path, written).map_err(Error::Loop)??;
         Ok(summary)
     }
 
-    fn copy_tables(&self, renumbering: &Renumbering, pending: &Pending) -> Result<Vec<String>, Error> {
+    async fn copy_tables(&self, renumbering: &Renumbering, pending: &Pending) -> Result<Vec<String>, Error> {
         let (from, to) = (self.from.join("config"), self.to.join("config"));
         create_directory(&to)?;
         let mut copied = Vec::new();
@@ -218,7 +222,7 @@ impl Export {
             let text = renumbering.table(name, text).map_err(Error::Tables)?;
             for (name, text) in offsets::files_for_apache(name, text, renumbering)? {
                 let path = to.join(name);
-                std::fs::write(&path, text).map_err(io_error("write", &path))?;
+                replace(&path, text).await.map_err(io_error("write", &path))?;
                 copied.push(name.to_owned());
             }
         }
@@ -248,10 +252,9 @@ impl Export {
                 summary.users = users
                     .map_err(|error| Error::Tables(format!("failed to parse {name}: {error}")))?
                     .len();
-                let written = runtime::file::replace_private(&path, text).await;
-                written.map_err(io_error("write", &path))?;
+                replace_private(&path, text).await.map_err(io_error("write", &path))?;
             } else {
-                std::fs::write(&path, text).map_err(io_error("write", &path))?;
+                replace(&path, text).await.map_err(io_error("write", &path))?;
             }
             summary.tables.push(name.to_owned());
         }
@@ -415,6 +418,8 @@ impl CommitlogWriter {
     /// Closes the log and returns its size in bytes and its number of files.
     fn finish(mut self) -> Result<(u64, u64), Error> {
         self.close()?;
+        let synced = File::open(&self.directory).and_then(|directory| directory.sync_all());
+        synced.map_err(io_error("sync", &self.directory))?;
         Ok((self.position, self.position.div_ceil(self.file_size)))
     }
 }
