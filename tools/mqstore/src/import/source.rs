@@ -79,15 +79,10 @@ pub(super) fn exists(path: &Path) -> Result<bool, SourceError> {
 /// Reads a metadata file. Falls back to its `.bak` copy if the file is missing or empty.
 ///
 /// # Errors
-/// [`SourceError::Io`]
+/// [`SourceError::Files`]
 pub fn table(config: &Path, name: &str) -> Result<Option<Vec<u8>>, SourceError> {
     for name in [name.to_owned(), format!("{name}.bak")] {
-        let path = config.join(name);
-        let text = read_if_exists(&path).map_err(|error| SourceError::Io {
-            action: "read",
-            path,
-            source: io::Error::other(error),
-        })?;
+        let text = read_if_exists(&config.join(name))?;
         if let Some(text) = text.filter(|text| !text.trim_ascii().is_empty()) {
             return Ok(Some(text));
         }
