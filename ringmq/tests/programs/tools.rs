@@ -4,8 +4,9 @@ use crate::MQADMIN;
 use engine::{Hooks, NewMessage, Shard, StoreOptions, prepare_store};
 use protocol::model::{QueueId, ShardId};
 use runtime::probe::{IoPath, Refusal};
+use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
 const MQSTORE: &str = env!("CARGO_BIN_EXE_mqstore");
 
@@ -386,4 +387,17 @@ fn mqadmin_exit_codes_distinguish_help_from_usage_errors() {
     ] {
         assert_eq!(run(MQADMIN, wrong).status.code(), Some(2), "{wrong:?}");
     }
+}
+
+#[test]
+fn a_repeated_cluster_list_prints_each_failure_and_continues() {
+    let mut child = Command::new(MQADMIN)
+        .args(["clusterList", "-i", "1", "-n", &loopback::private_address().to_string()])
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let lines = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let failures = lines.filter(|line| line.starts_with("error: ")).take(2).count();
+    child.kill().and_then(|()| child.wait()).unwrap();
+    assert_eq!(failures, 2);
 }

@@ -46,8 +46,10 @@ impl Run for ClusterList {
             out.flush()?;
             context.gaps.print()?;
             // Keep watching while a broker is temporarily unavailable.
-            if let Err(error @ Error::Output(_)) = done {
-                return Err(error);
+            match done {
+                Ok(()) => {}
+                Err(Error::Output(_)) => return done,
+                Err(error) => writeln!(crate::terminal::guarded(std::io::stderr().lock()), "error: {error}")?,
             }
             runtime::sleep(Duration::from_secs(interval)).await;
         }

@@ -117,6 +117,7 @@ impl Run for SyncStateSets {
             self.once(context, out).await?;
             let Some(interval) = self.interval else { return Ok(()) };
             out.flush()?;
+            context.gaps.print()?;
             runtime::sleep(std::time::Duration::from_secs(interval)).await;
         }
     }
