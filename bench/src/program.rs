@@ -8,7 +8,7 @@
 use crate::load::mix::MixOptions;
 use crate::options::apache::{ApacheOptions, translate};
 use crate::options::{Format, Options};
-use crate::report::{Findings, publish};
+use crate::report::publish;
 use crate::scenario::{self, Mode};
 use crate::{Error, self_test};
 use clap::{CommandFactory as _, Parser, Subcommand};
@@ -145,7 +145,7 @@ fn configure_tls() -> Result<(), Error> {
 fn execute(command: Command) -> Result<(String, bool), Error> {
     let measured = |mode, options: Options| {
         let findings = scenario::measure(mode, &options)?;
-        shown(&findings, &options)
+        publish(&findings, &options.output)
     };
     match command {
         Command::Produce {
@@ -158,7 +158,7 @@ fn execute(command: Command) -> Result<(String, bool), Error> {
         Command::Consume { options, from_first } => measured(Mode::Consume { from_first }, options),
         Command::E2e { options } => measured(Mode::EndToEnd, options),
         Command::Mixed { options } => measured(Mode::Mixed, options),
-        Command::Mix(mix) => shown(&scenario::mix(&mix)?, &mix.run_options()?),
+        Command::Mix(mix) => publish(&scenario::mix(&mix)?, &mix.run_options()?.output),
         Command::CatchUp { options, backlog } => measured(Mode::CatchUp { backlog }, options),
         Command::Sweep {
             options,
@@ -171,14 +171,10 @@ fn execute(command: Command) -> Result<(String, bool), Error> {
                 ));
             }
             let findings = scenario::sweep(&options, from, precision)?;
-            shown(&findings, &options)
+            publish(&findings, &options.output)
         }
         Command::SelfTest { directory, output } => Ok((self_test::measure(&directory)?.text(output), true)),
     }
-}
-
-fn shown(findings: &Findings, options: &Options) -> Result<(String, bool), Error> {
-    publish(findings, &options.output)
 }
 
 #[cfg(test)]

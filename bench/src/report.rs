@@ -30,6 +30,13 @@ pub struct Entry {
     pub measured: Measured,
 }
 
+impl Entry {
+    /// Returns the name without its round number.
+    pub(crate) fn series(&self) -> &str {
+        self.name.rsplit_once(" #").map_or(&self.name, |(name, _round)| name)
+    }
+}
+
 /// All results of one command.
 #[derive(Clone, Debug)]
 pub struct Findings {

@@ -137,7 +137,7 @@ fn spawn_watcher(shared: &Arc<Shared>, end: Receiver<()>) -> std::thread::JoinHa
         };
         let (pids, own) = (&shared.plan.options.pid, [std::process::id()]);
         let sample = || (Usage::of(pids), Usage::of(&own));
-        if wait(&end, clock.window.from) == Waited::Ended {
+        if !wait(&end, clock.window.from) {
             return (None, None);
         }
         let before = sample();
@@ -148,17 +148,9 @@ fn spawn_watcher(shared: &Arc<Shared>, end: Receiver<()>) -> std::thread::JoinHa
     })
 }
 
-#[derive(PartialEq, Eq)]
-enum Waited {
-    InTime,
-    Ended,
-}
-
-fn wait(end: &Receiver<()>, until: Instant) -> Waited {
-    match end.recv_timeout(until - Instant::now()) {
-        Err(RecvTimeoutError::Timeout) => Waited::InTime,
-        Ok(()) | Err(RecvTimeoutError::Disconnected) => Waited::Ended,
-    }
+/// Waits until `until`. Returns false if the run ends first.
+fn wait(end: &Receiver<()>, until: Instant) -> bool {
+    end.recv_timeout(until - Instant::now()) == Err(RecvTimeoutError::Timeout)
 }
 
 fn spawn_pacer(shared: &Arc<Shared>) -> std::thread::JoinHandle<()> {
@@ -206,7 +198,9 @@ async fn one_loop(shared: Arc<Shared>, index: usize, reports: Sender<Report>) ->
     if let Some(reading) = reading {
         ended.extend(reading.await);
     }
-    if let Some(Some((at, kept))) = optional(sending).await {
+    if let Some(sending) = sending
+        && let Some((at, kept)) = sending.await
+    {
         ended.push(at);
         ledger = kept;
     }
@@ -219,13 +213,6 @@ async fn one_loop(shared: Arc<Shared>, index: usize, reports: Sender<Report>) ->
         ended: ended.into_iter().max().unwrap_or(clock.window.until),
         ledger,
     })
-}
-
-async fn optional<F: Future>(work: Option<F>) -> Option<F::Output> {
-    match work {
-        Some(work) => Some(work.await),
-        None => None,
-    }
 }
 
 /// The consumers of one event loop.

@@ -217,10 +217,7 @@ impl Composer {
         let Some(run) = self.due_stamp else {
             return [Bytes::new(), self.filler.next_body(size)];
         };
-        let mut head = [0; DUE_SIZE];
-        let (run_part, due_part) = head.split_at_mut(DUE_SIZE / 2);
-        run_part.copy_from_slice(&run.to_be_bytes());
-        due_part.copy_from_slice(&context.due.as_nanos().to_be_bytes());
+        let head = context.due_stamp(run);
         [Bytes::copy_from_slice(&head), self.filler.next_body(size - DUE_SIZE)]
     }
 }

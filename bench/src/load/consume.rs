@@ -136,9 +136,7 @@ struct Reading {
 
 impl Reading {
     async fn read_queue(self, queue_index: usize) {
-        let Some(source) = self.all.queues.get(queue_index) else {
-            return;
-        };
+        let source = &self.all.queues[queue_index];
         let mut next = source.from;
         let mut end = source.until;
         while self.should_continue(source, next, &mut end).await {

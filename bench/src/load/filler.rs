@@ -11,12 +11,12 @@ const SPARE: usize = 64 * 1024;
 const RUN: usize = 64;
 /// Alignment of the start of a body in the pool.
 const STEP: usize = 64;
+const SLOTS: usize = SPARE / STEP;
 
 /// The pool of bytes from which bodies are sliced.
 #[derive(Clone, Debug)]
 pub struct Filler {
     pool: Bytes,
-    slots: usize,
     next: usize,
     /// For each start slot, the size and checksum of the last body that started there.
     checksums: Vec<(usize, u32)>,
@@ -44,9 +44,8 @@ impl Filler {
         });
         Filler {
             pool: bytes.collect(),
-            slots: SPARE / STEP,
             next: 0,
-            checksums: vec![(0, 0); SPARE / STEP],
+            checksums: vec![(0, 0); SLOTS],
         }
     }
 
@@ -54,7 +53,7 @@ impl Filler {
     pub fn next_body(&mut self, size: usize) -> Bytes {
         let from = self.next * STEP;
         // 7 is coprime to the number of slots, so every slot is used and consecutive bodies overlap less.
-        self.next = (self.next + 7) % self.slots;
+        self.next = (self.next + 7) % SLOTS;
         self.pool.slice(from..from + size)
     }
 

@@ -210,5 +210,13 @@ impl Totals {
     }
 }
 
-/// The end offset of every queue before the run, as (broker, topic, queue ID, offset).
-pub type Ends = Vec<(String, String, i32, i64)>;
+/// The end offset of every queue before the run.
+pub type Ends = Vec<(QueueName, i64)>;
+
+/// Identifies a queue with owned strings, so that it can be sent to other threads.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct QueueName {
+    pub(crate) broker: String,
+    pub(crate) topic: String,
+    pub(crate) queue_id: i32,
+}

@@ -310,9 +310,7 @@ impl SendState {
             return;
         }
         let channel_index = usize::try_from(sender).unwrap_or(0) % all.channels.len();
-        let Some(route) = all.channels.get(channel_index) else {
-            return;
-        };
+        let route = &all.channels[channel_index];
         let mut number = 0;
         loop {
             let now = Instant::now();
@@ -383,9 +381,7 @@ impl SendState {
         let keys = all.own_keys();
         let key = (keys > 0).then(|| number % keys);
         let channel_index = usize::try_from(key.unwrap_or(number)).unwrap_or(0) % all.channels.len();
-        let Some(route) = all.channels.get(channel_index) else {
-            return;
-        };
+        let route = &all.channels[channel_index];
         let context = SendContext {
             number,
             sender: all.index as u64,

@@ -18,3 +18,11 @@ pub struct SendContext {
     /// The actual send time.
     pub now: Instant,
 }
+
+impl SendContext {
+    /// Returns the body prefix that carries the scheduled send time.
+    #[inline]
+    pub(crate) fn due_stamp(self, run: u64) -> [u8; DUE_SIZE] {
+        ((u128::from(run) << 64) | u128::from(self.due.as_nanos())).to_be_bytes()
+    }
+}

@@ -6,14 +6,14 @@
 
 use crate::error::Error;
 use crate::load::channel::{self, all_queues};
-use crate::load::plan::{Ends, no_files};
+use crate::load::plan::{Ends, QueueName, no_files};
 use crate::load::send_context::{DUE_SIZE, SendContext};
 use crate::measure::verdict::Verdict;
 use crate::options::Options;
 use bytes::Bytes;
 use checker::body::{self, CrcCombiner, name_checksum};
 use checker::{Cause, History, Identity, MessageId, Outcome, Poll, QueueIndex, ReaderIndex, Target};
-use client::{PullConsumer, PullOptions, RouteQueue};
+use client::{PullConsumer, PullOptions, PullResult, RouteQueue};
 use protocol::message::record::Records;
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
@@ -28,14 +28,6 @@ const FAILURES_MAX: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(250);
 /// Maximum messages per pull.
 const PULL_MAX: i32 = 64;
-
-/// Identifies a queue with owned strings, so that it can be sent to other threads.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-struct QueueName {
-    broker: String,
-    topic: String,
-    queue_id: i32,
-}
 
 impl QueueName {
     fn of(queue: &RouteQueue) -> QueueName {
@@ -189,10 +181,7 @@ impl Stamps {
             queue: number,
             sharding_key: sharding_key.unwrap_or(NO_KEY),
         });
-        let mut due = [0; DUE_SIZE];
-        let (run_part, due_part) = due.split_at_mut(DUE_SIZE / 2);
-        run_part.copy_from_slice(&self.run.to_be_bytes());
-        due_part.copy_from_slice(&context.due.as_nanos().to_be_bytes());
+        let due = context.due_stamp(self.run);
         let mut head = [0; Stamps::SIZE_MIN];
         let (header_part, due_part) = head.split_at_mut(body::HEADER_BYTES);
         let header = match rest {
@@ -293,9 +282,7 @@ pub async fn ends(options: &Options) -> Result<Ends, Error> {
     let consumer = PullConsumer::new(&client, &options.group);
     let mut ends = Ends::new();
     for (queue, _address) in all_queues(&client, options).await? {
-        let name = QueueName::of(&queue);
-        let end = consumer.max_offset(&queue).await?;
-        ends.push((name.broker, name.topic, name.queue_id, end));
+        ends.push((QueueName::of(&queue), consumer.max_offset(&queue).await?));
     }
     Ok(ends)
 }
@@ -310,9 +297,9 @@ pub fn check(options: &Options, ledgers: Vec<Ledger>, begins: &Ends) -> Result<V
     let (mut history, unread) = read.map_err(Error::Loops)??;
     let mut proxied: BTreeMap<&str, Vec<QueueIndex>> = BTreeMap::new();
     if options.grpc.proxy.is_some() {
-        for (broker, topic, queue_id, _end) in begins {
-            let queue = history.queue(broker, topic, u32::try_from(*queue_id).unwrap_or(u32::MAX));
-            proxied.entry(topic).or_default().push(queue);
+        for (name, _end) in begins {
+            let queue = name.in_history(&mut history);
+            proxied.entry(&name.topic).or_default().push(queue);
         }
     }
     for ledger in ledgers {
@@ -340,31 +327,15 @@ async fn read_back(options: Options, begins: Ends) -> Result<(History, Vec<Strin
         reader,
         unread: RefCell::new(Vec::new()),
     });
-    let begins: BTreeMap<QueueName, i64> = begins
-        .into_iter()
-        .map(|(broker, topic, queue_id, end)| {
-            (
-                QueueName {
-                    broker,
-                    topic,
-                    queue_id,
-                },
-                end,
-            )
-        })
-        .collect();
-    let queues = all_queues(&client, &options)
-        .await?
-        .into_iter()
-        .map(|(queue, _address)| {
-            let name = QueueName::of(&queue);
-            // A queue that was created during the run starts at offset 0.
-            let begin = begins.get(&name).copied().unwrap_or(0);
-            (queue, name, begin)
-        });
-    let tasks: Vec<_> = queues
-        .map(|(queue, name, begin)| runtime::spawn(Rc::clone(&read_back_state).read_queue(queue, name, begin)))
-        .collect();
+    let begins: BTreeMap<QueueName, i64> = begins.into_iter().collect();
+    let mut tasks = Vec::new();
+    for (queue, _address) in all_queues(&client, &options).await? {
+        let name = QueueName::of(&queue);
+        // A queue that was created during the run starts at offset 0.
+        let begin = begins.get(&name).copied().unwrap_or(0);
+        let reading = Rc::clone(&read_back_state).read_queue(queue, name, begin);
+        tasks.push(runtime::spawn(reading));
+    }
     for task in tasks {
         task.await;
     }
@@ -384,7 +355,8 @@ impl ReadBack {
             .positioned(self.reader, index, start, Cause::Start);
         loop {
             match self.pull(&queue, index, next, start).await {
-                Ok(Pulled { next: after, end }) => {
+                Ok(result) => {
+                    let (after, end) = (result.next_begin_offset, result.max_offset);
                     if after >= end {
                         let end = u64::try_from(end).unwrap_or(0);
                         self.history.borrow_mut().drained(index, end);
@@ -425,7 +397,7 @@ impl ReadBack {
         index: QueueIndex,
         from: i64,
         start: u64,
-    ) -> Result<Pulled, client::Error> {
+    ) -> Result<PullResult, client::Error> {
         let options = PullOptions {
             max: PULL_MAX,
             ..PullOptions::default()
@@ -448,17 +420,8 @@ impl ReadBack {
             messages.push((offset(record.queue_offset.0), body::decode(record.body)));
         }
         self.history.borrow_mut().polled(self.reader, index, &poll, messages);
-        Ok(Pulled {
-            next: result.next_begin_offset,
-            end: result.max_offset,
-        })
+        Ok(result)
     }
-}
-
-/// The next offset and the queue's end offset, from a pull response.
-struct Pulled {
-    next: i64,
-    end: i64,
 }
 
 #[cfg(test)]

@@ -53,16 +53,7 @@ fn tag(runs: usize, name: &str, track: &str) -> String {
     if runs < 2 {
         return track.to_owned();
     }
-    let clean: String = name
-        .chars()
-        .map(|letter| {
-            if letter.is_whitespace() || letter == ',' {
-                '_'
-            } else {
-                letter
-            }
-        })
-        .collect();
+    let clean = name.replace(|letter: char| letter.is_whitespace() || letter == ',', "_");
     format!("{clean}.{track}")
 }
 

@@ -5,6 +5,7 @@ use crate::report::plot::{Axis, Chart, Line, Scale, Stroke, escape};
 use crate::report::summary::{LatencyMs, Summary};
 use crate::report::{Entry, Findings, table};
 use hdrhistogram::Histogram;
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 /// The number of distinct line colours. They repeat if there are more runs.
@@ -82,18 +83,7 @@ fn colours() -> String {
 
 /// Returns the colour index of a run. All rounds of one broker have the same colour.
 fn colour_of(entries: &[Entry], index: usize) -> usize {
-    let name = |entry: &Entry| {
-        entry
-            .name
-            .rsplit_once(" #")
-            .map_or(entry.name.clone(), |(name, _round)| name.to_owned())
-    };
-    let mut names: Vec<String> = Vec::new();
-    for entry in entries.iter().take(index + 1) {
-        if !names.contains(&name(entry)) {
-            names.push(name(entry));
-        }
-    }
+    let names: BTreeSet<&str> = entries.iter().take(index + 1).map(Entry::series).collect();
     (names.len().max(1) - 1) % COLOURS
 }
 
@@ -102,10 +92,7 @@ fn legend(page: &mut String, entries: &[Entry]) {
     let mut last = None;
     for (index, entry) in entries.iter().enumerate() {
         let colour = colour_of(entries, index);
-        let name = entry
-            .name
-            .rsplit_once(" #")
-            .map_or(entry.name.as_str(), |(name, _round)| name);
+        let name = entry.series();
         if last.replace(name) != Some(name) {
             let _item = write!(page, "<span><i class=\"b{colour}\"></i>{}</span>", escape(name));
         }
@@ -136,7 +123,12 @@ fn measurements(page: &mut String, summaries: &[Summary]) {
         |value: Option<f64>, digits: usize| value.map_or("-".to_owned(), |value| format!("{value:.digits$}"));
     for summary in summaries {
         let server = summary.server.as_ref();
-        let costs = [
+        // Only the first row of a run shows its totals.
+        let mut totals = [
+            escape(&summary.name),
+            format!("{:.0}", summary.messages_per_second),
+            format!("{:.0}", summary.megabytes_per_second),
+            summary.errors.to_string(),
             optional(server.and_then(|cost| cost.cpu_us_per_message), 2),
             optional(server.and_then(|cost| cost.messages_per_second_per_core), 0),
         ];
@@ -146,36 +138,14 @@ fn measurements(page: &mut String, summaries: &[Summary]) {
             ("delivery", &summary.delivery_ms),
             ("generator delay", &summary.generator_lag_ms),
         ];
-        for (index, (track, latency)) in tracks
-            .into_iter()
-            .chain(summary.group_latencies())
-            .filter_map(|(name, of)| Some((name, of.as_ref()?)))
-            .enumerate()
-        {
-            let run = if index == 0 {
-                escape(&summary.name)
-            } else {
-                String::new()
-            };
-            let rates = if index == 0 {
-                [summary.messages_per_second, summary.megabytes_per_second].map(|value| format!("{value:.0}"))
-            } else {
-                [String::new(), String::new()]
-            };
-            let rest = if index == 0 {
-                [summary.errors.to_string(), costs[0].clone(), costs[1].clone()]
-            } else {
-                [String::new(), String::new(), String::new()]
-            };
+        for (track, latency) in tracks.into_iter().chain(summary.group_latencies()) {
+            let Some(latency) = latency else { continue };
+            let [run, messages, megabytes, errors, cpu, per_core] = std::mem::take(&mut totals);
             let _row = write!(
                 page,
-                "<tr><td>{run}</td><td>{}</td><td>{}</td><td>{track}</td>{}<td>{}</td><td>{}</td><td>{}</td></tr>",
-                rates[0],
-                rates[1],
+                "<tr><td>{run}</td><td>{messages}</td><td>{megabytes}</td><td>{track}</td>{}\
+                 <td>{errors}</td><td>{cpu}</td><td>{per_core}</td></tr>",
                 cells(latency),
-                rest[0],
-                rest[1],
-                rest[2],
             );
         }
     }

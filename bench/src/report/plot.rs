@@ -1,6 +1,7 @@
 //! Renders line charts as SVG, so that the report needs no script.
 
 use std::fmt::Write;
+use std::iter::successors;
 
 const WIDTH: f64 = 1120.0;
 const HEIGHT: f64 = 380.0;
@@ -90,28 +91,17 @@ impl Span {
         if low > high {
             (low, high) = (0.0, 1.0);
         }
-        match scale {
-            Scale::Linear => Span {
-                scale,
-                low: 0.0,
-                // Leave a margin, so that a flat line is not drawn on the border.
-                high: if high > 0.0 { high * 1.05 } else { 1.0 },
-            },
+        let (low, high) = match scale {
+            // Leave a margin, so that a flat line is not drawn on the border.
+            Scale::Linear => (0.0, if high > 0.0 { high * 1.05 } else { 1.0 }),
             Scale::Log => {
                 let low = 10_f64.powf(low.max(1e-3).log10().floor());
                 let high = 10_f64.powf(high.max(1e-3).log10().ceil());
-                Span {
-                    scale,
-                    low,
-                    high: if high > low { high } else { low * 10.0 },
-                }
+                (low, if high > low { high } else { low * 10.0 })
             }
-            Scale::Percentile => Span {
-                scale,
-                low: 1.0,
-                high: high.max(100.0),
-            },
-        }
+            Scale::Percentile => (1.0, high.max(100.0)),
+        };
+        Span { scale, low, high }
     }
 
     /// Returns the position of a value on the axis, from 0 to 1.
@@ -126,23 +116,13 @@ impl Span {
     fn ticks(&self) -> Vec<(f64, String)> {
         match self.scale {
             Scale::Linear => self.linear_ticks(),
-            Scale::Log => self.powers().into_iter().map(|value| (value, short(value))).collect(),
-            Scale::Percentile => self
-                .powers()
-                .into_iter()
-                .map(|value| (value, percentile(value)))
-                .collect(),
+            Scale::Log => self.powers().map(|value| (value, short(value))).collect(),
+            Scale::Percentile => self.powers().map(|value| (value, percentile(value))).collect(),
         }
     }
 
-    fn powers(&self) -> Vec<f64> {
-        let mut value = self.low;
-        let mut powers = Vec::new();
-        while value <= self.high * 1.0001 {
-            powers.push(value);
-            value *= 10.0;
-        }
-        powers
+    fn powers(&self) -> impl Iterator<Item = f64> {
+        successors(Some(self.low), |value| Some(value * 10.0)).take_while(|value| *value <= self.high * 1.0001)
     }
 
     /// Returns about five ticks, spaced by 1, 2 or 5 times a power of ten.

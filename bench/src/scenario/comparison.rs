@@ -17,12 +17,10 @@ pub(super) fn rounds(mode: Mode, options: &Options) -> Result<(Vec<Entry>, Compa
     for round in 0..rounds {
         for step in 0..targets.len() {
             let index = (round + step) % targets.len();
-            let (Some(target), Some(runs)) = (targets.get(index), runs.get_mut(index)) else {
-                continue;
-            };
+            let target = &targets[index];
             let name = format!("{} #{}", target.name, round + 1);
             let entry = one(mode, &of_target(options, target), &name)?;
-            runs.push(entry.measured.clone());
+            runs[index].push(entry.measured.clone());
             entries.push(entry);
         }
     }
@@ -42,10 +40,7 @@ pub(super) fn rounds(mode: Mode, options: &Options) -> Result<(Vec<Entry>, Compa
         }
     }
     // Group the runs by broker for tables and plots.
-    entries.sort_by_key(|entry| {
-        let name = entry.name.rsplit_once(" #").map_or("", |(name, _round)| name);
-        targets.iter().position(|target| target.name == name)
-    });
+    entries.sort_by_key(|entry| targets.iter().position(|target| target.name == entry.series()));
     Ok((entries, Comparison { rounds, contenders }))
 }
 

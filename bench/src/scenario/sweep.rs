@@ -5,11 +5,11 @@
 
 use super::{Mode, one};
 use crate::error::Error;
-use crate::measure::{number, percentile_ms};
+use crate::measure::percentile_ms;
 use crate::options::Options;
 use crate::options::slo::{Metric, Slo};
 use crate::report::Entry;
-use crate::report::summary::{LAG_MAX_MS, value};
+use crate::report::summary::{LAG_MAX_MS, LatencyMs, value};
 use crate::report::sweep::{Step, Sweep};
 use std::time::{Duration, Instant};
 
@@ -143,16 +143,13 @@ fn step(entry: &Entry, objectives: &[Slo]) -> Step {
     } else {
         measured.excess_lag()
     };
-    let at = |histogram, percentile| {
-        let value = percentile_ms(histogram, percentile);
-        if value.is_nan() { number(0) } else { value }
-    };
+    let latency = LatencyMs::of(measured.primary_latency(total));
     Step {
         rate,
         answered,
-        p50_ms: at(measured.primary_latency(total), 50.0),
-        p99_ms: at(measured.primary_latency(total), 99.0),
-        generator_lag_p99_ms: at(&total.lag, 99.0),
+        p50_ms: latency.p50,
+        p99_ms: latency.p99,
+        generator_lag_p99_ms: LatencyMs::of(&total.lag).p99,
         server_cpu_us_per_message: measured.server_cpu_us_per_message(),
         errors: total.errors(),
         good: why.is_none(),
