@@ -69,8 +69,6 @@ enum UpstreamError {
 /// Handles the client connections of the remoting port.
 pub(crate) struct RemotingPort {
     proxy: Weak<Proxy>,
-    /// Host, or host and port, advertised in routes. Defaults to the address that the client connected to.
-    name: Option<String>,
     peers: RefCell<HashMap<ConnectionId, Rc<Peer>>>,
     /// Routes and groups, shared by all connections.
     known: Rc<RefCell<RouteCache>>,
@@ -82,7 +80,6 @@ impl RemotingPort {
     pub(crate) fn new(proxy: &Rc<Proxy>, grpc: Option<Box<GrpcService>>) -> RemotingPort {
         RemotingPort {
             proxy: Rc::downgrade(proxy),
-            name: proxy.options.remoting_name.clone(),
             grpc,
             peers: RefCell::new(hash_map()),
             known: Rc::default(),
@@ -119,7 +116,7 @@ impl Handler for RemotingPort {
             };
             return refuse(client, &request, code, "the proxy is stopping");
         }
-        let address = own_address(self.name.as_deref(), client);
+        let address = own_address(proxy.options.remoting_name.as_deref(), client);
         let destination = destination::of(&request, &self.known.borrow(), &peer.groups.borrow());
         match destination {
             Destination::Route => drop(runtime::spawn(serve_route(proxy, peer, request, address))),
@@ -148,7 +145,7 @@ pub(crate) async fn drain(clients: &Connections) {
     clients.close_all("the proxy is stopping", DRAIN_TIMEOUT).await;
 }
 
-/// Returns the address to advertise to this client.
+/// Returns the address to advertise to this client. `name` is a host, or a host and port.
 fn own_address(name: Option<&str>, client: &Connection) -> String {
     match name {
         None => client.frontend().to_string(),

@@ -20,8 +20,12 @@ impl Refusal {
         Refusal { code, text }
     }
 
+    pub(crate) fn internal(cause: impl std::fmt::Display) -> Refusal {
+        Refusal::new(Code::InternalServerError, cause.to_string())
+    }
+
     pub(crate) fn stopping() -> Refusal {
-        Refusal::new(Code::InternalServerError, "the proxy is stopping")
+        Refusal::internal("the proxy is stopping")
     }
 
     /// Maps a broker's error response to a gRPC status code.
@@ -62,7 +66,7 @@ impl From<client::Error> for Refusal {
                 error: RequestError::TimedOut { .. },
                 ..
             } => Refusal::new(Code::ProxyTimeout, error.to_string()),
-            _ => Refusal::new(Code::InternalServerError, error.to_string()),
+            _ => Refusal::internal(error),
         }
     }
 }

@@ -91,7 +91,6 @@ pub(crate) async fn pull(
         broker_name: None,
     };
     let (response, reserved) = pull_within_memory(proxy, caller, &queue.address, header, (poll, polling)).await?;
-    let internal_error = |error: String| Refusal::new(Code::InternalServerError, error);
     let status = match response.response_code() {
         ResponseCode::SUCCESS => ok().unwrap_or_default(),
         ResponseCode::PULL_NOT_FOUND | ResponseCode::PULL_RETRY_IMMEDIATELY => {
@@ -102,12 +101,12 @@ pub(crate) async fn pull(
         }
         code => return Err(Refusal::of_broker(code, &response.remark().unwrap_or_default())),
     };
-    let fields = PullResponse::decode(response.ext()).map_err(|error| internal_error(error.to_string()))?;
+    let fields = PullResponse::decode(response.ext()).map_err(Refusal::internal)?;
     let mut parts = vec![Pulled::Status(status)];
     let mut slice = runtime::TimeSlice::start();
     for record in Records::new(response.body()) {
         slice.step().await;
-        let record = record.map_err(|error| internal_error(error.to_string()))?;
+        let record = record.map_err(Refusal::internal)?;
         if !has_wanted_tag(&subscription, &record) {
             continue;
         }
@@ -251,5 +250,5 @@ pub(crate) async fn query(
 
 async fn fields<A: Header>(proxy: &Proxy, address: &str, code: RequestCode, header: &dyn Header) -> Outcome<A> {
     let response = proxy.brokers.invoke_checked(address, code, header).await?;
-    A::decode(response.ext()).map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))
+    A::decode(response.ext()).map_err(Refusal::internal)
 }

@@ -3,7 +3,7 @@
 use crate::api::messages::{Delivery, of_record};
 use crate::api::refusal::{Outcome, Refusal};
 use crate::api::subscription::has_wanted_tag;
-use crate::api::wire::{Code, Message};
+use crate::api::wire::Message;
 use crate::calls::receipts::{acknowledge_one, to_dead_letters};
 use crate::cluster::brokers::{REQUEST_TIMEOUT, put_quota_user};
 use crate::cluster::offer::Offer;
@@ -104,7 +104,7 @@ pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest, offer: Offe
     }
     let internal_error = |problem: String| {
         let text = format!("invalid pop response from broker {address}: {problem}");
-        Refusal::new(Code::InternalServerError, text)
+        Refusal::internal(text)
     };
     let all_metadata = PopMetadata::read(&response, pop_request).map_err(|error| internal_error(error.to_string()))?;
     let (mut popped, mut slice) = (Vec::with_capacity(all_metadata.count()), runtime::TimeSlice::start());

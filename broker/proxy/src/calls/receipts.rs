@@ -8,7 +8,6 @@ use crate::api::wire::{
 };
 use crate::clients::caller::Caller;
 use crate::cluster::acks;
-use crate::cluster::brokers::REQUEST_TIMEOUT;
 use crate::cluster::receipt::{Source, check_receipt_response, checked, parsed};
 use crate::cluster::scope::Scope;
 use crate::service::Proxy;
@@ -157,12 +156,9 @@ pub(crate) async fn change(
         suspend,
     };
     let code = RequestCode::CHANGE_MESSAGE_INVISIBLETIME;
-    let pending = proxy
-        .brokers
-        .invoke(&address, code, &header, Bytes::new(), REQUEST_TIMEOUT);
+    let pending = proxy.brokers.invoke(&address, code, &header, Bytes::new());
     let response = check_receipt_response(pending.await?)?;
-    let changed = ChangeInvisibleTimeResponse::decode(response.ext())
-        .map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))?;
+    let changed = ChangeInvisibleTimeResponse::decode(response.ext()).map_err(Refusal::internal)?;
     let now = ReceiptHandle {
         start_offset: receipt.queue_offset,
         pop_time: changed.pop_time,

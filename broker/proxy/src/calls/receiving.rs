@@ -10,6 +10,7 @@ use crate::api::wire::{
 };
 use crate::calls::popping::{PopHeader, PopRequest, PopResult, Popped, pop};
 use crate::calls::receipts::checked_time;
+use crate::calls::routes::LITE_BIND_TOPIC;
 use crate::calls::settings::{attempts_max, is_lite, is_push};
 use crate::calls::{lite, renewal};
 use crate::clients::caller::Caller;
@@ -42,8 +43,6 @@ const REDELIVERY_BYTES: usize = 4 << 10;
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A wait for a master ends this long before the client's deadline, which leaves time for a pop and its response.
 const FAILOVER_RESERVE: Duration = Duration::from_millis(500);
-/// Group attribute that binds a consumer group to a parent topic of lite topics.
-const LITE_BIND_TOPIC: &str = "lite.bind.topic";
 
 /// Popped messages, which count as an unread response.
 type Batch = (Vec<Popped>, Reservation);

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// Topic attribute that sets the accepted message type.
 const MESSAGE_TYPE: &str = "message.type";
 /// Group attribute that names the parent topic of the group's lite topics.
-const LITE_BIND_TOPIC: &str = "lite.bind.topic";
+pub(crate) const LITE_BIND_TOPIC: &str = "lite.bind.topic";
 
 /// How long push consumers keep polling a broker group that has disappeared.
 const ABSENT_ASSIGNMENT_MAX: Duration = Duration::from_secs(300);

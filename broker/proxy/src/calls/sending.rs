@@ -104,7 +104,7 @@ fn response_of(
     response: &Frame,
 ) -> Outcome<SendMessageResponse> {
     let stored = SendResponse::decode(response.ext())
-        .map_err(|error| Refusal::new(Code::InternalServerError, format!("broker {}: {error}", target.address)))?;
+        .map_err(|error| Refusal::internal(format!("broker {}: {error}", target.address)))?;
     let status = status_of(status);
     let entries = messages
         .iter()
@@ -155,7 +155,7 @@ pub(crate) async fn recall(
         .invoke_checked(&address, RequestCode::RECALL_MESSAGE, &header)
         .await?;
     let recalled = RecalledHeader::decode(response.ext())
-        .map_err(|error| Refusal::new(Code::InternalServerError, format!("broker {address}: {error}")))?;
+        .map_err(|error| Refusal::internal(format!("broker {address}: {error}")))?;
     Ok(RecallMessageResponse {
         status: ok(),
         message_id: recalled.msg_id,

@@ -161,19 +161,17 @@ async fn broker_name_of(proxy: &Proxy, topic: &str, broker: &Connection, request
         .map(|(member, _address)| member.name().to_owned())
         .ok_or_else(|| {
             let text = format!("broker {} is not a master of topic {topic}", broker.peer());
-            Refusal::new(Code::InternalServerError, text)
+            Refusal::internal(text)
         })
 }
 
 async fn forward_check(proxy: &Rc<Proxy>, broker: &Connection, request: &Frame) -> Outcome<()> {
-    let internal_error = |text: String| Refusal::new(Code::InternalServerError, text);
-    let header =
-        CheckTransactionStateRequest::decode(request.ext()).map_err(|error| internal_error(error.to_string()))?;
-    let record = RecordView::decode(request.body()).map_err(|error| internal_error(error.to_string()))?;
+    let header = CheckTransactionStateRequest::decode(request.ext()).map_err(Refusal::internal)?;
+    let record = RecordView::decode(request.body()).map_err(Refusal::internal)?;
     let topic = record.topic.to_owned();
     // gRPC clients are authorized by topic, and a remoting producer can name its group after any topic.
     if record.property(names::PGROUP).is_some_and(|group| group != topic) {
-        return Err(internal_error(format!(
+        return Err(Refusal::internal(format!(
             "the half message in {topic} is not from a gRPC producer"
         )));
     }
@@ -196,8 +194,8 @@ async fn forward_check(proxy: &Rc<Proxy>, broker: &Connection, request: &Frame) 
         })),
     };
     let producer = proxy.clients().pick_producer(&topic);
-    let (caller, producer) =
-        producer.ok_or_else(|| internal_error(format!("no producer of topic {topic} is connected to this proxy")))?;
+    let (caller, producer) = producer
+        .ok_or_else(|| Refusal::internal(format!("no producer of topic {topic} is connected to this proxy")))?;
     // The check contains the message, and the stream may have outlived its user's permission.
     let scope = proxy
         .admit(&caller, &Need::Topic(Action::Pub, &topic))
@@ -212,7 +210,7 @@ async fn forward_check(proxy: &Rc<Proxy>, broker: &Connection, request: &Frame) 
     proxy.brokers.check_scope(&scope, &topic, &id.broker_name).await?;
     match runtime::timeout(STREAM_TIMEOUT, producer.send(framed(&command))).await {
         Ok(Ok(())) => Ok(()),
-        _ => Err(internal_error(format!(
+        _ => Err(Refusal::internal(format!(
             "the producer of topic {topic} is not reading its stream"
         ))),
     }

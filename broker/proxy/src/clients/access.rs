@@ -113,7 +113,7 @@ impl Access {
                 // RocketMQ's proxy has one code for failed authentication and authorization.
                 Refusal::new(Code::Unauthorized, refusal.to_string())
             }
-            Denied::Unavailable(_) => Refusal::new(Code::InternalServerError, denied.to_string()),
+            Denied::Unavailable(_) => Refusal::internal(denied),
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use crate::api::refusal::{Outcome, Refusal};
 use crate::api::wire::Code;
-use crate::cluster::brokers::{Brokers, REQUEST_TIMEOUT};
+use crate::cluster::brokers::Brokers;
 use crate::cluster::cache::Observed;
 use crate::cluster::receipt::{Source, check_receipt_response, parsed, receipt_refusal};
 use crate::cluster::scope::Scope;
@@ -130,22 +130,13 @@ async fn send_first(sender: &Acks, acks: &[Ack]) -> Outcome<Vec<Outcome<()>>> {
             consumer_group: group.to_owned(),
             topic: topic.to_owned(),
         };
-        let pending = sender.brokers.invoke(
-            &address,
-            RequestCode::ACK_RECEIPTS,
-            &header,
-            body_of(acks),
-            REQUEST_TIMEOUT,
-        );
+        let pending = sender
+            .brokers
+            .invoke(&address, RequestCode::ACK_RECEIPTS, &header, body_of(acks));
         let response = pending.await?;
         match (response.response_code(), connection()) {
             (ResponseCode::SUCCESS, _) => {
-                let invalid = || {
-                    Refusal::new(
-                        Code::InternalServerError,
-                        format!("invalid acknowledgement response from broker {address}"),
-                    )
-                };
+                let invalid = || Refusal::internal(format!("invalid acknowledgement response from broker {address}"));
                 return outcomes_in(response.body(), acks.len()).ok_or_else(invalid);
             }
             (ResponseCode::REQUEST_CODE_NOT_SUPPORTED, Some(connection)) => {
@@ -189,12 +180,8 @@ async fn send_single(sender: &Acks, address: &str, ack: &Ack) -> Outcome<()> {
         offset: receipt.queue_offset,
         lite_topic: source.lite_topic(),
     };
-    let pending = sender.brokers.invoke(
-        address,
-        RequestCode::ACK_MESSAGE,
-        &header,
-        Bytes::new(),
-        REQUEST_TIMEOUT,
-    );
+    let pending = sender
+        .brokers
+        .invoke(address, RequestCode::ACK_MESSAGE, &header, Bytes::new());
     check_receipt_response(pending.await?).map(drop)
 }

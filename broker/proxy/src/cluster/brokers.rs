@@ -114,7 +114,7 @@ impl Brokers {
         let member = member_in(scope, &route, topic, broker_name)?;
         member.master().map(str::to_owned).ok_or_else(|| {
             let text = format!("broker {broker_name} currently has no master for topic {topic}");
-            Refusal::new(Code::InternalServerError, text)
+            Refusal::internal(text)
         })
     }
 
@@ -138,9 +138,8 @@ impl Brokers {
         code: RequestCode,
         header: &dyn Header,
         body: Bytes,
-        limit: Duration,
     ) -> Outcome<Box<Frame>> {
-        self.invoke_with(address, code, |out| header.encode(out), body, limit)
+        self.invoke_with(address, code, |out| header.encode(out), body, REQUEST_TIMEOUT)
             .await
     }
 
@@ -164,10 +163,7 @@ impl Brokers {
         code: RequestCode,
         header: &dyn Header,
     ) -> Outcome<Box<Frame>> {
-        check_success(
-            self.invoke(address, code, header, Bytes::new(), REQUEST_TIMEOUT)
-                .await?,
-        )
+        check_success(self.invoke(address, code, header, Bytes::new()).await?)
     }
 
     /// Returns the configuration of a topic, from the cache or from one of its brokers.
@@ -263,10 +259,7 @@ async fn fetch_masters(cluster: Rc<Cluster>) -> Outcome<Vec<UserHost>> {
     masters.retain(|broker| !broker.is_slave);
     if masters.is_empty() {
         // A name server that has just restarted knows no broker yet.
-        return Err(Refusal::new(
-            Code::InternalServerError,
-            "no master is registered with the name server",
-        ));
+        return Err(Refusal::internal("no master is registered with the name server"));
     }
     Ok(masters)
 }
@@ -357,8 +350,7 @@ pub(crate) async fn fetch_config<T: DeserializeOwned>(
 ) -> Outcome<T> {
     let response = request(cluster, address, code, |out| header.encode(out), Bytes::new(), limit).await;
     let response = check_success(response.map_err(|error| no_response(address, &error))?)?;
-    protocol::body::from_slice(response.body())
-        .map_err(|error| Refusal::new(Code::InternalServerError, format!("broker {address}: {error}")))
+    protocol::body::from_slice(response.body()).map_err(|error| Refusal::internal(format!("broker {address}: {error}")))
 }
 
 /// Fetches configuration from the first master of `topic` that has it, trying suspect brokers last.
@@ -384,12 +376,7 @@ async fn look_up<T: DeserializeOwned>(
     }
     // The object is known to be absent only if every master reported that.
     let failure = failures.into_iter().min_by_key(is_absence);
-    Err(failure.unwrap_or_else(|| {
-        Refusal::new(
-            Code::InternalServerError,
-            format!("no master is available for topic {topic}"),
-        )
-    }))
+    Err(failure.unwrap_or_else(|| Refusal::internal(format!("no master is available for topic {topic}"))))
 }
 
 impl UserSource for Brokers {

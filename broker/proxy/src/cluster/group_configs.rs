@@ -56,7 +56,7 @@ impl GroupConfigs {
         let masters = candidates(brokers, scope, topic).await?;
         if masters.is_empty() {
             let text = format!("no master is available to read the configuration of group {group}");
-            return Err(Refusal::new(Code::InternalServerError, text));
+            return Err(Refusal::internal(text));
         }
         let mut outcome = Ok(None);
         for address in masters {

@@ -8,7 +8,6 @@
 //! message group to different queues.
 
 use crate::api::refusal::{Outcome, Refusal};
-use crate::api::wire::Code;
 use crate::cluster::cache::{Cache, is_absence};
 use crate::cluster::scope::Scope;
 use crate::cluster::topic_route::{Member, TopicRoute, are_keys_moved};
@@ -250,7 +249,7 @@ impl Cluster {
         let address = self.own_broker.as_ref()?;
         matches!(self.probe(address, topic).await, None | Some(ResponseCode::SUCCESS)).then(|| {
             let text = format!("the route of topic {topic} is unknown until broker {address} has registered");
-            Refusal::new(Code::InternalServerError, text)
+            Refusal::internal(text)
         })
     }
 

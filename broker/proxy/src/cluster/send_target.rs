@@ -148,7 +148,7 @@ impl Placement<'_> {
                 format!("no writable queue of topic {topic}"),
             ))
         };
-        let wait = |text: String| Obstacle::Temporary(Refusal::new(Code::InternalServerError, text));
+        let wait = |text: String| Obstacle::Temporary(Refusal::internal(text));
         if !route.members.iter().any(Member::may_be_writable) {
             return Err(no_queue());
         }
