@@ -38,7 +38,7 @@ impl UserSource for NameServer {
     }
 
     async fn brokers(&self) -> Result<Vec<UserHost>, Infallible> {
-        Ok(UserHost::all_of(self.routes().borrow().cluster_info()))
+        Ok(UserHost::all_of(self.routes.borrow().cluster_info()))
     }
 }
 

@@ -11,10 +11,10 @@ use std::time::Duration;
 pub(crate) async fn watch(server: Rc<NameServer>) {
     loop {
         let mut slice = TimeSlice::start();
-        while !server.routes().borrow_mut().collect_garbage(|| slice.is_over()) {
+        while !server.routes.borrow_mut().collect_garbage(|| slice.is_over()) {
             slice.next().await;
         }
-        let next = server.routes().borrow().next_expiry();
+        let next = server.routes.borrow().next_expiry();
         let Some(next) = next else {
             server.until_brokers_change().await;
             continue;
@@ -25,7 +25,7 @@ pub(crate) async fn watch(server: Rc<NameServer>) {
             Duration::from_millis(1),
         );
         runtime::sleep((next - Instant::now()).clamp(Duration::from_millis(10), longest)).await;
-        let changes = server.routes().borrow_mut().expire(Instant::now());
+        let changes = server.routes.borrow_mut().expire(Instant::now());
         changes
             .into_iter()
             .for_each(|change| server.notify_min_id_change(Some(change)));

@@ -53,7 +53,7 @@ async fn disconnect_clients(server: &NameServer) {
     let mut clients = connected(server);
     while begin.elapsed() < DISCONNECT_PERIOD && !server.is_with_majority() {
         // Keep broker connections open: closing one would remove its registration.
-        let brokers = server.routes().borrow().sources();
+        let brokers = server.routes.borrow().sources();
         clients.retain(|id| !brokers.contains(&Source::from(*id)));
         for client in clients.iter().filter_map(|id| server.connections.get(*id)) {
             client.close_after_output(CloseReason::Ours("another name server may have newer routes"));

@@ -44,8 +44,8 @@ pub struct NameServer {
     kv_file: PathBuf,
     /// Serializes writes of the KV config file.
     writing: Semaphore,
-    kv: RefCell<KvConfig>,
-    routes: RefCell<RouteTable>,
+    pub(crate) kv: RefCell<KvConfig>,
+    pub(crate) routes: RefCell<RouteTable>,
     pub(crate) deleted_topics: RefCell<DeletedTopics>,
     pub(crate) expected_brokers: BrokerList,
     /// Held for a large registration and for a topic list, so that only one of each occupies memory at a time.
@@ -198,14 +198,6 @@ impl NameServer {
         rules(&self.settings())
     }
 
-    pub(crate) fn routes(&self) -> &RefCell<RouteTable> {
-        &self.routes
-    }
-
-    pub(crate) fn kv(&self) -> &RefCell<KvConfig> {
-        &self.kv
-    }
-
     /// Whether route queries are served. With needWaitForService, they are rejected at startup to give brokers time to
     /// register.
     pub(crate) fn is_ready(&self) -> bool {
@@ -256,7 +248,10 @@ impl NameServer {
         // The semaphore is never closed, so acquiring it cannot fail.
         let _permit = self.writing.acquire().await;
         let bytes = self.kv.borrow().to_bytes();
-        save(&self.kv_file, bytes).await
+        write_file(&self.kv_file, bytes).await.map_err(|error| Refusal::Save {
+            path: self.kv_file.display().to_string(),
+            error,
+        })
     }
 }
 
@@ -325,13 +320,6 @@ pub(crate) async fn write_file(path: &Path, bytes: Vec<u8>) -> std::io::Result<(
         file::create_directory(folder).await?;
     }
     file::replace(path, bytes).await
-}
-
-async fn save(path: &Path, bytes: Vec<u8>) -> Result<(), Refusal> {
-    write_file(path, bytes).await.map_err(|error| Refusal::Save {
-        path: path.display().to_string(),
-        error,
-    })
 }
 
 /// Handles the requests of all connections.

@@ -314,7 +314,7 @@ fn the_kv_config_outlives_a_restart() {
         let again = NameServer::start(settings(&world.folder, ""), None, |_name| None)
             .await
             .unwrap();
-        assert_eq!(again.kv().borrow().get("ORDER_TOPIC_CONFIG", "T"), Some("b:4"));
+        assert_eq!(again.kv.borrow().get("ORDER_TOPIC_CONFIG", "T"), Some("b:4"));
         again.stop().await;
         std::fs::write(world.folder.join("kv.json"), "{ rubbish").unwrap();
         let refused = NameServer::start(settings(&world.folder, ""), None, |_name| None)

@@ -13,7 +13,7 @@ use remoting::config_table::{ConfigTable, Origin, Settings};
 use remoting::environment;
 use remoting::published::Published;
 use runtime::mounts::{self, Unmounted};
-use runtime::output::Priority;
+use runtime::output::{Priority, print};
 use runtime::probe::{IoPath, Refusal};
 use runtime::sync::{Either, race};
 use std::ffi::OsString;
@@ -313,10 +313,6 @@ impl Server {
             Server::Controller(controller) => controller.stop().await,
         }
     }
-}
-
-fn print(text: &str) {
-    runtime::output::print(text);
 }
 
 impl Program {

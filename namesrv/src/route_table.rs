@@ -44,6 +44,11 @@ const NAME_LENGTH_MAX: usize = 255;
 /// Maximum numbers of topics and brokers. They limit the memory that unauthenticated clients can consume.
 const TOPICS_MAX: usize = 2_000_000;
 const BROKERS_MAX: usize = 100_000;
+/// The response to a registration that is ignored, or whose broker has no master to replicate.
+pub(crate) const NO_MASTER: RegisterBrokerResponse = RegisterBrokerResponse {
+    ha_server_addr: None,
+    master_addr: None,
+};
 /// Routes of topics with this prefix never show an acting master.
 const SYNC_BROKER_MEMBER_GROUP_PREFIX: &str = protocol::model::names::SYNC_BROKER_MEMBER_GROUP_PREFIX;
 
@@ -254,7 +259,7 @@ impl RouteTable {
         let update = self.begin_update(&mut new, rules, !id_known);
         let (broker_name, broker_id, ha_address) = (new.broker_name.clone(), new.broker_id, new.ha_address.clone());
         self.record_registration(new, now);
-        let response = self.master_for(&broker_name, broker_id);
+        let response = self.master_for(&broker_name, broker_id).unwrap_or(NO_MASTER);
         let change = if min_id_fell {
             self.min_id_change(&broker_name, None, Some(ha_address))
         } else {
@@ -408,25 +413,16 @@ impl RouteTable {
         }
     }
 
-    fn master_for(&self, broker_name: &str, broker_id: i64) -> RegisterBrokerResponse {
-        let mut response = RegisterBrokerResponse {
-            ha_server_addr: None,
-            master_addr: None,
+    fn master_for(&self, broker_name: &str, broker_id: i64) -> Option<RegisterBrokerResponse> {
+        let group = self.groups.get(broker_name).filter(|_group| broker_id != MASTER_ID)?;
+        let master = BrokerAddress {
+            cluster: group.cluster.clone(),
+            address: group.addresses.get(&MASTER_ID)?.clone(),
         };
-        let Some(group) = self.groups.get(broker_name).filter(|_group| broker_id != MASTER_ID) else {
-            return response;
-        };
-        if let Some(address) = group.addresses.get(&MASTER_ID) {
-            let master = BrokerAddress {
-                cluster: group.cluster.clone(),
-                address: address.clone(),
-            };
-            if let Some(live) = self.live.get(&master) {
-                response.ha_server_addr = Some(live.ha_address.clone());
-                response.master_addr = Some(master.address);
-            }
-        }
-        response
+        Some(RegisterBrokerResponse {
+            ha_server_addr: Some(self.live.get(&master)?.ha_address.clone()),
+            master_addr: Some(master.address),
+        })
     }
 
     fn min_id_change(&self, broker_name: &str, offline: Option<String>, ha: Option<String>) -> Option<MinIdChange> {

@@ -48,7 +48,7 @@ impl Status {
         let unready = reasons.into_iter().filter(|(applies, _reason)| *applies);
         Status {
             names: names.map(|names| NameServerStatus {
-                brokers: names.routes().borrow().broker_count(),
+                brokers: names.routes.borrow().broker_count(),
                 connections: names.connections.statistics(),
             }),
             controller: metrics,

@@ -19,7 +19,7 @@ pub(crate) fn cluster_info(server: &NameServer, request: &Frame) -> Response {
     if request.ext().get("withExpected").is_some() {
         return super::members::topology(server);
     }
-    Response::body(to_java_json(&server.routes().borrow().cluster_info()))
+    Response::body(to_java_json(&server.routes.borrow().cluster_info()))
 }
 
 pub(crate) async fn wipe_write_perm(
@@ -28,10 +28,10 @@ pub(crate) async fn wipe_write_perm(
     request: &Frame,
 ) -> Result<Response, Refusal> {
     let header = WipeWritePermOfBrokerRequest::decode(request.ext())?;
-    let topics = server.routes().borrow().topic_count(&header.broker_name);
+    let topics = server.routes.borrow().topic_count(&header.broker_name);
     // A mistyped name must not affect a group that is created later.
     if topics > 0 {
-        wiped_groups::insert(&mut server.kv().borrow_mut(), &header.broker_name)?;
+        wiped_groups::insert(&mut server.kv.borrow_mut(), &header.broker_name)?;
         server.save_kv().await?;
     }
     tracing::info!(broker_name = header.broker_name, topics, peer = %connection.peer(), "write permission wiped");
@@ -46,17 +46,17 @@ pub(crate) async fn add_write_perm(
     request: &Frame,
 ) -> Result<Response, Refusal> {
     let header = AddWritePermOfBrokerRequest::decode(request.ext())?;
-    let was_wiped = wiped_groups::remove(&mut server.kv().borrow_mut(), &header.broker_name);
+    let was_wiped = wiped_groups::remove(&mut server.kv.borrow_mut(), &header.broker_name);
     // Lifting a wipe restores the registered permissions, so read-only topics and a drain of the brokers stay.
     let topics = if was_wiped {
         if let Err(unsaved) = server.save_kv().await {
             // A retry must find the wipe again. Otherwise it would report success, and a restart would undo that.
-            wiped_groups::insert(&mut server.kv().borrow_mut(), &header.broker_name)?;
+            wiped_groups::insert(&mut server.kv.borrow_mut(), &header.broker_name)?;
             return Err(unsaved);
         }
-        server.routes().borrow().topic_count(&header.broker_name)
+        server.routes.borrow().topic_count(&header.broker_name)
     } else {
-        server.routes().borrow_mut().add_write_perm(&header.broker_name)
+        server.routes.borrow_mut().add_write_perm(&header.broker_name)
     };
     tracing::info!(broker_name = header.broker_name, topics, peer = %connection.peer(), "write permission added");
     Ok(Response::header(AddWritePermOfBrokerResponse {
@@ -69,7 +69,7 @@ fn count(topics: usize) -> i32 {
 }
 
 pub(crate) fn system_topics(server: &NameServer) -> Response {
-    Response::body(to_java_json(&server.routes().borrow().system_topics()))
+    Response::body(to_java_json(&server.routes.borrow().system_topics()))
 }
 
 pub(crate) fn delete_topic(server: &NameServer, connection: &Connection, request: &Frame) -> Result<Response, Refusal> {
@@ -85,7 +85,7 @@ pub(crate) fn delete_topic(server: &NameServer, connection: &Connection, request
         ));
     }
     let cluster = header.cluster_name.as_deref().filter(|cluster| !cluster.is_empty());
-    server.routes().borrow_mut().delete_topic(&header.topic, cluster);
+    server.routes.borrow_mut().delete_topic(&header.topic, cluster);
     server
         .deleted_topics
         .borrow_mut()

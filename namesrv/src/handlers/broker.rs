@@ -5,7 +5,7 @@ use crate::dispatch::Response;
 use crate::error::Refusal;
 use crate::kv_config::ORDER_TOPIC_CONFIG;
 use crate::name_server::NameServer;
-use crate::route_table::{BrokerAddress, CheckedRegistration, Registered, Registration, Source};
+use crate::route_table::{BrokerAddress, CheckedRegistration, NO_MASTER, Registered, Registration, Source};
 use protocol::body::lenient::{ElementLimits, from_request};
 use protocol::body::register::{PARTIAL_MARKER, RegisterBrokerBody, body_crc32};
 use protocol::body::route::{GetBrokerMemberGroupResponseBody, TopicRouteData};
@@ -15,7 +15,7 @@ use protocol::frame::Frame;
 use protocol::header::Header;
 use protocol::header::name_server::{
     BrokerHeartbeatRequest, GetBrokerMemberGroupRequest, PartialRegistrationRequest, QueryDataVersionRequest,
-    QueryDataVersionResponse, RegisterBrokerRequest, RegisterBrokerResponse, RegisterTopicRequest, RegistrationOutcome,
+    QueryDataVersionResponse, RegisterBrokerRequest, RegisterTopicRequest, RegistrationOutcome,
     UnregisterBrokerRequest,
 };
 use protocol::response_code::ResponseCode;
@@ -28,12 +28,6 @@ use std::time::Duration;
 
 /// Ext field of a registration: the zone of the broker.
 const ZONE_NAME: &str = "__ZONE_NAME";
-
-/// The response to an ignored registration.
-const NO_MASTER: RegisterBrokerResponse = RegisterBrokerResponse {
-    ha_server_addr: None,
-    master_addr: None,
-};
 
 /// The largest registration body that is decoded on the core, which takes less than 1 ms. A compressed body of any size
 /// may expand to many megabytes.
@@ -65,7 +59,7 @@ pub(crate) async fn register(
         return Err(Refusal::rule(ResponseCode::SYSTEM_ERROR, "the connection is closed"));
     }
     let (result, update) = server
-        .routes()
+        .routes
         .borrow_mut()
         .register(registration, server.rules(), Instant::now())?;
     let applied = Some(matches!(result, Registered::Accepted { .. }));
@@ -75,7 +69,7 @@ pub(crate) async fn register(
             super::members::record(server, &broker_name);
             if let Some(mut update) = update {
                 let mut slice = TimeSlice::start();
-                while !server.routes().borrow_mut().apply(&mut update, || slice.is_over()) {
+                while !server.routes.borrow_mut().apply(&mut update, || slice.is_over()) {
                     slice.next().await;
                 }
             }
@@ -106,7 +100,7 @@ pub(crate) async fn register(
     if is_partial || !server.settings().bool("returnOrderTopicConfigToBroker") {
         return Ok(response);
     }
-    let order = server.kv().borrow().list(ORDER_TOPIC_CONFIG);
+    let order = server.kv.borrow().list(ORDER_TOPIC_CONFIG);
     Ok(match order {
         Some(table) => response.with_body(to_java_json(&table)),
         None => response,
@@ -183,7 +177,7 @@ pub(crate) async fn unregister(
     };
     let (removed, change) =
         server
-            .routes()
+            .routes
             .borrow_mut()
             .unregister(&broker, &header.broker_name, Source::from(connection.id()));
     if !removed {
@@ -201,7 +195,7 @@ pub(crate) fn heartbeat(server: &NameServer, connection: &Connection, request: &
         address: header.broker_addr,
     };
     server
-        .routes()
+        .routes
         .borrow_mut()
         .heartbeat(&broker, Source::from(connection.id()), Instant::now());
     Ok(Response::default())
@@ -218,7 +212,7 @@ pub(crate) fn query_data_version(
         cluster: header.cluster_name,
         address: header.broker_addr,
     };
-    let mut routes = server.routes().borrow_mut();
+    let mut routes = server.routes.borrow_mut();
     let known = routes.data_version(&broker);
     routes.heartbeat(&broker, Source::from(connection.id()), Instant::now());
     let response = Response::header(QueryDataVersionResponse {
@@ -233,7 +227,7 @@ pub(crate) fn query_data_version(
 pub(crate) fn member_group(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {
     let header = GetBrokerMemberGroupRequest::decode(request.ext())?;
     let group = server
-        .routes()
+        .routes
         .borrow()
         .member_group(&header.cluster_name, &header.broker_name);
     Ok(Response::body(to_java_json(&GetBrokerMemberGroupResponseBody {
@@ -246,7 +240,7 @@ pub(crate) fn register_topic(server: &NameServer, request: &Frame) -> Result<Res
     let route: TopicRouteData = from_request(request.body())?;
     if !route.queue_datas.is_empty() {
         server
-            .routes()
+            .routes
             .borrow_mut()
             .register_topic(&header.topic, &route.queue_datas)?;
     }

@@ -14,7 +14,7 @@ use protocol::response_code::ResponseCode;
 pub(crate) async fn put(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {
     let header = PutKvConfigRequest::decode(request.ext())?;
     server
-        .kv()
+        .kv
         .borrow_mut()
         .put(&header.namespace, &header.key, &header.value)?;
     tracing::info!(namespace = header.namespace, key = header.key, "KV config set");
@@ -24,7 +24,7 @@ pub(crate) async fn put(server: &NameServer, request: &Frame) -> Result<Response
 
 pub(crate) async fn delete(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {
     let header = DeleteKvConfigRequest::decode(request.ext())?;
-    server.kv().borrow_mut().delete(&header.namespace, &header.key);
+    server.kv.borrow_mut().delete(&header.namespace, &header.key);
     tracing::info!(namespace = header.namespace, key = header.key, "KV config deleted");
     server.save_kv().await?;
     Ok(Response::default())
@@ -32,7 +32,7 @@ pub(crate) async fn delete(server: &NameServer, request: &Frame) -> Result<Respo
 
 pub(crate) fn get(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {
     let header = GetKvConfigRequest::decode(request.ext())?;
-    match server.kv().borrow().get(&header.namespace, &header.key) {
+    match server.kv.borrow().get(&header.namespace, &header.key) {
         Some(value) => Ok(Response::header(GetKvConfigResponse {
             value: Some(value.to_owned()),
         })),
@@ -45,7 +45,7 @@ pub(crate) fn get(server: &NameServer, request: &Frame) -> Result<Response, Refu
 
 pub(crate) fn list(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {
     let header = GetKvListByNamespaceRequest::decode(request.ext())?;
-    match server.kv().borrow().list(&header.namespace) {
+    match server.kv.borrow().list(&header.namespace) {
         Some(table) => Ok(Response::body(to_java_json(&table))),
         None => {
             let remark = format!("No config item, Namespace: {}", header.namespace);

@@ -23,7 +23,7 @@ struct Topology {
 
 /// The response to `GET_BROKER_CLUSTER_INFO` with `withExpected`, which mqadmin sends.
 pub(crate) fn topology(server: &NameServer) -> Response {
-    let registered = server.routes().borrow().cluster_info();
+    let registered = server.routes.borrow().cluster_info();
     let (groups, clusters) = (
         server.expected_brokers.report().groups,
         server.expected_brokers.clusters(),
@@ -41,9 +41,9 @@ pub(crate) fn list(server: &NameServer) -> Response {
 
 /// Records the registered brokers of a group as expected.
 pub(crate) fn record(server: &NameServer, broker_name: &str) {
-    let group = server.routes().borrow().member_group("", broker_name);
+    let group = server.routes.borrow().member_group("", broker_name);
     server.expected_brokers.record(broker_name, &group.broker_addrs);
-    if let Some(cluster) = server.routes().borrow().cluster_of(broker_name) {
+    if let Some(cluster) = server.routes.borrow().cluster_of(broker_name) {
         server.expected_brokers.record_cluster(broker_name, cluster);
     }
 }
@@ -56,7 +56,7 @@ pub(crate) async fn forget(server: &NameServer, request: &Frame) -> Result<Respo
         error,
     };
     list.sync().await.map_err(unsaved)?;
-    let registered = server.routes().borrow().member_group("", &broker_name).broker_addrs;
+    let registered = server.routes.borrow().member_group("", &broker_name).broker_addrs;
     let forgotten = list.forget(&broker_name, |known| {
         address.as_deref().is_none_or(|address| address == known) && registered.values().all(|live| live != known)
     });

@@ -19,15 +19,15 @@ pub(crate) fn get_route(server: &NameServer, request: &Frame) -> Result<Response
     if !server.is_ready() {
         return Err(Refusal::rule(ResponseCode::SYSTEM_ERROR, "name server not ready"));
     }
-    let Some(mut route) = server.routes().borrow().route(&header.topic, server.rules()) else {
+    let Some(mut route) = server.routes.borrow().route(&header.topic, server.rules()) else {
         let remark = format!("No topic route info in name server for the topic: {}", header.topic);
         return Err(Refusal::rule(ResponseCode::TOPIC_NOT_EXIST, remark));
     };
     server.mark_route_found();
-    wiped_groups::apply(&server.kv().borrow(), &mut route);
+    wiped_groups::apply(&server.kv.borrow(), &mut route);
     if server.settings().bool("orderMessageEnable") {
         route.order_topic_conf = server
-            .kv()
+            .kv
             .borrow()
             .get(ORDER_TOPIC_CONFIG, &header.topic)
             .map(str::to_owned);

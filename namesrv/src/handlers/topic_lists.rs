@@ -90,7 +90,7 @@ struct Page {
 impl Page {
     /// Adds topics for one time slice. Returns whether the page is finished.
     fn fill(&mut self, server: &NameServer, filter: &TopicFilter, slice: &mut TimeSlice) -> Result<bool, Refusal> {
-        let routes = server.routes().borrow();
+        let routes = server.routes.borrow();
         for (topic, is_selected) in routes.scan_topics(filter, &self.after) {
             if is_selected {
                 if self.topics.len() == self.size {
