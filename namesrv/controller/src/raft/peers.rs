@@ -190,7 +190,7 @@ impl Peers {
     /// The port that this controller listens on.
     #[must_use]
     pub fn own_port(&self) -> u16 {
-        let port = self.get(self.own).and_then(|own| own.address.rsplit_once(':'));
+        let port = self.own().address.rsplit_once(':');
         port.and_then(|(_host, port)| port.parse().ok()).unwrap_or(0)
     }
 }

@@ -129,9 +129,7 @@ impl rand::RngCore for Rng {
     fn fill_bytes(&mut self, out: &mut [u8]) {
         for part in out.chunks_mut(8) {
             let bytes = self.next_u64().to_le_bytes();
-            for (to, from) in part.iter_mut().zip(bytes) {
-                *to = from;
-            }
+            part.copy_from_slice(&bytes[..part.len()]);
         }
     }
 

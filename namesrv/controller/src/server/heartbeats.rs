@@ -5,13 +5,12 @@ use crate::rules::groups::{Command, Group, Refused, not_registered};
 use crate::rules::incarnation::{DLEDGER_GROUP, DUPLICATE, INCARNATION, NOT_ADMITTED, Report};
 use crate::rules::liveness::{Conflict, Heartbeat};
 use crate::rules::succession::{self, Ruling, Succession};
-use crate::server::requests::with_group;
+use crate::server::requests::{invalid_request, with_group};
 use crate::state::controller::Controller;
 use protocol::frame::Frame;
 use protocol::header::Header;
 use protocol::header::controller::{ControllerHeartbeat, RegisterBrokerToControllerRequest};
 use protocol::header::name_server::BrokerHeartbeatRequest;
-use protocol::response_code::ResponseCode;
 use remoting::Connection;
 use runtime::Instant;
 use std::time::Duration;
@@ -142,13 +141,10 @@ impl Controller {
         self.await_current_state().await?;
         let machine = self.machine();
         match machine.groups.iter().find(|(_name, group)| !group.members.is_empty()) {
-            Some((other, _group)) if machine.groups.get(name).is_none() => Err(Refused::new(
-                ResponseCode::CONTROLLER_INVALID_REQUEST,
-                format!(
-                    "brokerName={name} differs from brokerName={other} of another broker in dLegerGroup={dledger_group}, and a \
-                     DLedger group replicates one log; fix: set brokerName={other} on all brokers of dLegerPeers"
-                ),
-            )),
+            Some((other, _group)) if machine.groups.get(name).is_none() => Err(invalid_request(format!(
+                "brokerName={name} differs from brokerName={other} of another broker in dLegerGroup={dledger_group}, and a \
+                 DLedger group replicates one log; fix: set brokerName={other} on all brokers of dLegerPeers"
+            ))),
             _ => Ok(Some(permit)),
         }
     }
@@ -162,7 +158,7 @@ fn heartbeat(
 ) -> Result<Heartbeat, Refused> {
     let report = Report::decode(request).map_err(|field| {
         let remark = format!("the heartbeat's field {field} is missing or invalid");
-        Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, remark)
+        invalid_request(remark)
     })?;
     let millis = header
         .heartbeat_timeout_mills

@@ -74,7 +74,7 @@ impl Response {
 
 impl From<HeaderError> for Refused {
     fn from(error: HeaderError) -> Refused {
-        Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, error.to_string())
+        invalid_request(error)
     }
 }
 
@@ -151,8 +151,7 @@ async fn handle_admitted(
         Rpc::APPEND | Rpc::VOTE | Rpc::SNAPSHOT | Rpc::HAS_BEGUN | Rpc::STATUS | Rpc::CONSENT => {
             peer_requests::check_recipient(controller, request)?;
             let response = peer_requests::handle_request(controller, request).await;
-            let body =
-                response.map_err(|error| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, error.to_string()))?;
+            let body = response.map_err(invalid_request)?;
             return Ok(Response::default()
                 .with_body(body)
                 .with_field(raft::releases::FIELD, true.to_string()));
@@ -182,7 +181,7 @@ async fn handle_admitted(
         let peers = controller.options.peers.borrow();
         let leader = controller.leader().and_then(|id| peers.get(id));
         let remark = match leader {
-            Some(leader) if Some(leader) != peers.get(peers.own_id()) => {
+            Some(leader) if leader != peers.own() => {
                 format!("this controller is not the leader; the leader is {}", leader.address)
             }
             _ => "the controllers have no leader; a majority of controllerDLegerPeers must be running".to_owned(),
@@ -197,7 +196,7 @@ async fn handle_admitted(
         }
         RequestCode::CONTROLLER_SET_PEERS => {
             let changed = reconfigure::set_peers(controller, &String::from_utf8_lossy(request.body())).await;
-            changed.map_err(|error| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, error.to_string()))?;
+            changed.map_err(invalid_request)?;
             Ok(Response::default())
         }
         RequestCode::CONTROLLER_REGISTER_BROKER => register(controller, request).await,
@@ -227,8 +226,7 @@ async fn update_config(options: &Options, text: &str) -> Result<Option<String>, 
                 return Err(UpdateError::from(ConfigError::Protected { key: options.peers_key }).into());
             }
             let moved = options.peers.borrow().moved(&entry.value);
-            let moved =
-                moved.map_err(|error| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, error.to_string()))?;
+            let moved = moved.map_err(invalid_request)?;
             options.settings.set(options.peers_key, &moved.text()).await?;
             options.peers.replace(moved);
             Ok(None)
@@ -315,7 +313,7 @@ async fn apply_id(controller: &Controller, request: &Frame) -> Result<Response, 
 
 async fn change_in_sync(controller: &Controller, request: &Frame) -> Result<Response, Refused> {
     let header = AlterSyncStateSetRequest::decode(request.ext())?;
-    let body: SyncStateSet = read(request)?;
+    let body: SyncStateSet = from_request(request.body()).map_err(invalid_request)?;
     let command = Command::ChangeInSync {
         master: header.master_broker_id,
         master_epoch: header.master_epoch,
@@ -332,13 +330,12 @@ async fn change_in_sync(controller: &Controller, request: &Frame) -> Result<Resp
     })
 }
 
-fn read<T: serde::de::DeserializeOwned>(request: &Frame) -> Result<T, Refused> {
-    from_request(request.body())
-        .map_err(|error| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, error.to_string()))
+pub(crate) fn invalid_request(cause: impl std::fmt::Display) -> Refused {
+    Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, cause.to_string())
 }
 
 fn replicas(controller: &Controller, request: &Frame) -> Result<Response, Refused> {
-    let names: Vec<String> = read(request)?;
+    let names: Vec<String> = from_request(request.body()).map_err(invalid_request)?;
     let (machine, liveness, now) = (controller.machine(), controller.liveness.borrow(), Instant::now());
     let mut info = BrokerReplicasInfo::default();
     for name in names {

@@ -263,8 +263,7 @@ impl Controller {
         match obstacles.get(name) {
             Some((known, since)) if *known == obstacle => {
                 let peers = self.options.peers.borrow();
-                let own = peers.get(peers.own_id()).map_or("CONTROLLER", |peer| &peer.address);
-                let text = obstacle.explain(name, &group.cluster, own);
+                let text = obstacle.explain(name, &group.cluster, &peers.own().address);
                 if now - *since >= REPORT_AFTER && liveness.set_obstacle(name, Some(text.clone())) {
                     self.counters.borrow_mut().record_election(name, false);
                     tracing::error!(broker_name = name, "cannot elect a master: {text}");
