@@ -61,11 +61,7 @@ pub const TOPIC_ATTRIBUTES: &[Attribute] = &[
         changeable: false,
         values: Values::Words(&["DELETE", "COMPACTION"]),
     },
-    Attribute {
-        key: LITE_EXPIRATION,
-        changeable: true,
-        values: Values::Numbers(-1, 30 * 24 * 60),
-    },
+    changeable(LITE_EXPIRATION, Values::Numbers(-1, 30 * 24 * 60)),
     changeable(RESERVE_TIME, Values::Numbers(-1, i64::MAX)),
 ];
 /// Hours for which tiered storage keeps a topic's messages. 0 and -1 mean `tieredStoreFileReservedTime`.
@@ -165,33 +161,22 @@ pub fn edited(known: &[Attribute], current: Option<&Attributes>, edits: &Attribu
 
 impl Attribute {
     fn check(&self, value: &str) -> Result<(), Error> {
-        let words = match self.values {
-            Values::Words(words) => words,
-            Values::Numbers(min, max) => {
-                let is_one = value.parse().is_ok_and(|number| (min..=max).contains(&number));
-                let problem = || {
-                    refused(
-                        self.key,
-                        &format!("has the value {value:?}; it must be from {min} to {max}"),
-                    )
-                };
-                return is_one.then_some(()).ok_or_else(problem);
-            }
-            Values::Topic => {
-                return check_new_topic(value)
-                    .map_err(|error| refused(self.key, &format!("is not a valid topic name: {error}")));
-            }
-        };
-        if words.contains(&value) {
-            return Ok(());
-        }
-        Err(refused(
-            self.key,
-            &format!(
+        let problem = match self.values {
+            Values::Words(words) if words.contains(&value) => return Ok(()),
+            Values::Words(words) => format!(
                 "has the value {value:?}, which is unknown; valid values: [{}]",
                 words.join(", ")
             ),
-        ))
+            Values::Numbers(min, max) => match value.parse::<i64>() {
+                Ok(number) if (min..=max).contains(&number) => return Ok(()),
+                _ => format!("has the value {value:?}; it must be from {min} to {max}"),
+            },
+            Values::Topic => match check_new_topic(value) {
+                Ok(()) => return Ok(()),
+                Err(error) => format!("is not a valid topic name: {error}"),
+            },
+        };
+        Err(refused(self.key, &problem))
     }
 }
 

@@ -6,12 +6,12 @@
 use crate::split_map::SplitMap;
 use crate::static_topics::StaticTopic;
 use auth::{AclTable, CompiledAccount};
-use config::settings::{PERM_READ, PERM_WRITE};
 use filter::Filter;
 use protocol::body::subscription::SubscriptionData;
 use protocol::lite_topic;
+use protocol::message::sys_flag::perm;
 use protocol::model::{QueueId, check_topic, names};
-use runtime::collections::{HashMap, HashSet, hash_map};
+use runtime::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 /// The topic settings that sends and pulls need.
@@ -20,7 +20,7 @@ pub struct Topic {
     pub name: Arc<str>,
     pub write_queues: u32,
     pub read_queues: u32,
-    /// A combination of [`PERM_READ`] and [`PERM_WRITE`].
+    /// A combination of [`perm::READ`] and [`perm::WRITE`].
     pub perm: i32,
     /// Whether the order configuration binds the topic's queues to brokers.
     pub order: bool,
@@ -50,7 +50,7 @@ impl Topic {
             name: name.into(),
             write_queues: 1,
             read_queues: 1,
-            perm: PERM_READ | PERM_WRITE,
+            perm: perm::READ | perm::WRITE,
             order: false,
             sys_flag: 0,
             by_priority: false,
@@ -63,13 +63,13 @@ impl Topic {
     /// Whether clients may send to the topic.
     #[must_use]
     pub fn writable(&self) -> bool {
-        self.perm & PERM_WRITE != 0
+        self.perm & perm::WRITE != 0
     }
 
     /// Whether clients may pull from the topic.
     #[must_use]
     pub fn readable(&self) -> bool {
-        self.perm & PERM_READ != 0
+        self.perm & perm::READ != 0
     }
 }
 
@@ -175,7 +175,7 @@ pub enum TableUpdate {
 }
 
 /// A core's copy of the control tables.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct TableCopies {
     topics: SplitMap<Arc<str>, Arc<Topic>>,
     compacted_topics: HashSet<Arc<str>>,
@@ -190,23 +190,6 @@ pub struct TableCopies {
     pub acl: AclTable,
     /// enableLmq: an LMQ exists implicitly as soon as a request refers to it.
     pub lmq_enabled: bool,
-}
-
-impl Default for TableCopies {
-    fn default() -> Self {
-        TableCopies {
-            topics: SplitMap::default(),
-            compacted_topics: HashSet::default(),
-            former_queues: hash_map(),
-            static_topics: hash_map(),
-            groups: SplitMap::default(),
-            subscriptions: SplitMap::default(),
-            forbidden: hash_map(),
-            cold_read_limits: hash_map(),
-            acl: AclTable::default(),
-            lmq_enabled: false,
-        }
-    }
 }
 
 impl TableCopies {

@@ -334,14 +334,11 @@ impl Topics {
             return Ok(Needed::Created(self.put(created, now_ms)));
         }
         if is_retry {
-            let created = config(hint.topic.to_owned(), 1, perm::READ | perm::WRITE);
-            return Ok(Needed::Created(self.put(
-                TopicConfig {
-                    topic_sys_flag: sys_flag,
-                    ..created
-                },
-                now_ms,
-            )));
+            let created = TopicConfig {
+                topic_sys_flag: sys_flag,
+                ..config(hint.topic.to_owned(), 1, perm::READ | perm::WRITE)
+            };
+            return Ok(Needed::Created(self.put(created, now_ms)));
         }
         Err(Error::TopicNotExist(hint.topic.to_owned()))
     }
@@ -386,8 +383,7 @@ impl Topics {
     /// # Errors
     /// The topic is a system topic, or the name, a numeric setting or an attribute edit is invalid.
     pub fn update(&mut self, wanted: TopicConfig, now_ms: i64) -> Result<Option<TopicChange>, Error> {
-        self.check_queues_of_static(&wanted)?;
-        let after = self.updated(wanted)?;
+        let after = self.validate(wanted)?;
         self.check_room(&after)?;
         Ok(after.map(|after| self.put(after, now_ms)))
     }
@@ -399,14 +395,6 @@ impl Topics {
     pub fn validate(&self, wanted: TopicConfig) -> Result<Option<TopicConfig>, Error> {
         self.check_queues_of_static(&wanted)?;
         self.updated(wanted)
-    }
-
-    /// Checks that the results of [`Topics::validate`] fit into the table together.
-    ///
-    /// # Errors
-    /// The limit on topics or queues would be exceeded.
-    pub fn check_limits(&self, validated: &[TopicConfig]) -> Result<(), Error> {
-        self.check_room(validated)
     }
 
     /// Creates or updates several topics atomically.
@@ -589,7 +577,10 @@ impl Topics {
     }
 
     /// Checks that the table stays within its limits, or at least does not grow, if these topics are put into it.
-    fn check_room<'a>(&self, wanted: impl IntoIterator<Item = &'a TopicConfig>) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// The limit on topics or queues would be exceeded.
+    pub fn check_room<'a>(&self, wanted: impl IntoIterator<Item = &'a TopicConfig>) -> Result<(), Error> {
         let wanted = wanted.into_iter().map(|config| (config.topic_name.as_str(), config));
         let wanted: BTreeMap<&str, &TopicConfig> = wanted.collect();
         let before = total_usage(wanted.keys().filter_map(|name| self.table.get(*name)).map(Arc::as_ref));
@@ -715,9 +706,7 @@ impl Topics {
             .collect();
         Ok(changed.into_iter().map(|config| self.put(config, now_ms)).collect())
     }
-}
 
-impl Topics {
     /// Imports static topic mappings from a `topicQueueMapping.json` or a master's response. Unknown topics are
     /// skipped.
     ///

@@ -82,7 +82,7 @@ pub(crate) async fn update_all(
         validated.extend(control.topics.borrow().validate(wanted.clone())?);
         by_name.insert(wanted.topic_name.clone(), wanted);
     }
-    control.topics.borrow().check_limits(&validated)?;
+    control.topics.borrow().check_room(&validated)?;
     let (mut remaining, mut last, mut grown) = (by_name.into_values(), None, Vec::new());
     while remaining.len() > 0 {
         slice.step().await;

@@ -36,7 +36,7 @@ pub struct ConsumerGroups<C = Channel> {
     closed: ClosedChannels<C>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Group {
     name: Arc<str>,
     consume_type: ConsumeType,
@@ -342,13 +342,7 @@ impl Group {
     fn new(name: Arc<str>) -> Self {
         Group {
             name,
-            consume_type: ConsumeType::default(),
-            message_model: MessageModel::default(),
-            consume_from_where: ConsumeFromWhere::default(),
-            subscriptions: BTreeMap::new(),
-            has_subscribed: false,
-            fingerprint: 0,
-            notify: false,
+            ..Group::default()
         }
     }
 
