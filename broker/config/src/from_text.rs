@@ -17,23 +17,11 @@ macro_rules! impl_with_parse {
         }
     )* };
 }
-impl_with_parse!(bool, u16, u32, i32, u64, i64, usize, f64);
-
-impl FromText for String {
-    fn from_text(text: &str) -> Option<String> {
-        Some(text.to_owned())
-    }
-}
+impl_with_parse!(bool, u16, u32, i32, u64, i64, usize, f64, String, PathBuf);
 
 impl FromText for Option<String> {
     fn from_text(text: &str) -> Option<Option<String>> {
         Some((!text.is_empty()).then(|| text.to_owned()))
-    }
-}
-
-impl FromText for PathBuf {
-    fn from_text(text: &str) -> Option<PathBuf> {
-        Some(PathBuf::from(text))
     }
 }
 

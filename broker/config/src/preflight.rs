@@ -7,7 +7,6 @@
 use crate::error::Error;
 use crate::resources::{Host, ResourcePlan, StoreShape};
 use crate::{BrokerConfig, BrokerRole, Finding, Severity, plain_acl};
-use remoting::config_table::Origin;
 use runtime::machine::{self, DirectoryState};
 use std::fmt::Display;
 use std::io;
@@ -294,7 +293,7 @@ fn check_space(config: &BrokerConfig, facts: &Facts, plan: &ResourcePlan, found:
 fn check_address(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>) {
     let fix = "set brokerIP1 to the address that clients use to reach this host";
     let mut warn = |what: String| found.push(about(config, Severity::Warning, "brokerIP1", what, fix));
-    let chosen = *config.settings.origin("brokerIP1") != Origin::Default;
+    let chosen = config.is_set("brokerIP1");
     match &facts.advertised {
         Advertised::Unknown(error) => {
             let what = format_args!("cannot be resolved: {error}; the broker does not start until it can");

@@ -8,7 +8,6 @@ use crate::memory::{MemoryPlan, shard_bytes};
 use crate::{BrokerConfig, Finding, Severity, plan};
 use engine::store_files::STORE_JSON;
 use engine::{ResourceLimits, StoreOptions};
-use remoting::config_table::Origin;
 use runtime::descriptors::{Peers, Reserve};
 use runtime::file::{self, DiskSpace};
 use runtime::machine::{self, DirectoryState};
@@ -389,7 +388,8 @@ fn misfit(config: &BrokerConfig, key: Option<&str>, problem: &str, fix: &str) ->
 }
 
 fn explicit_segment_size(config: &BrokerConfig) -> Option<u64> {
-    (*config.settings.origin("mappedFileSizeCommitLog") != Origin::Default)
+    config
+        .is_set("mappedFileSizeCommitLog")
         .then_some(config.mapped_file_size_commit_log)
 }
 

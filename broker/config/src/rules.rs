@@ -8,7 +8,6 @@ use crate::{access, dledger};
 use engine::store_files::{LOCK, SHARD_PREFIX, STORE_JSON};
 use protocol::message::delay_levels::DelayLevels;
 use protocol::model::{GROUP_LENGTH_MAX, check_new_topic};
-use remoting::config_table::Origin;
 use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
 
@@ -86,8 +85,7 @@ impl Findings<'_> {
                 "to keep it, set a number of hours, or tieredStoreDeleteFileEnable=false",
             );
         }
-        let is_set =
-            |key: &&str| *config.settings.origin(key) != Origin::Default && !config.settings.text(key).is_empty();
+        let is_set = |key: &&str| config.is_set(key) && !config.settings.text(key).is_empty();
         if let Some(key) = ["objectStoreBucket", "tieredStoreFilePath"]
             .into_iter()
             .find(is_set)
@@ -183,8 +181,7 @@ impl Findings<'_> {
     /// Reports keys that are set, but have no effect in this configuration.
     fn companions(&mut self) {
         let config = self.config;
-        let is_set = |key| *config.settings.origin(key) != Origin::Default;
-        if config.enable_controller_mode && !config.all_ack_in_sync_state_set && is_set("allAckInSyncStateSet") {
+        if config.enable_controller_mode && !config.all_ack_in_sync_state_set && config.is_set("allAckInSyncStateSet") {
             self.found.push(Finding::about(
                 &config.settings,
                 Severity::Notice,
@@ -270,7 +267,7 @@ impl Findings<'_> {
     fn addresses(&mut self) {
         let config = self.config;
         for (key, host) in [("brokerIP1", &config.broker_ip1), ("brokerIP2", &config.broker_ip2)] {
-            if *self.config.settings.origin(key) == Origin::Default && key == "brokerIP2" {
+            if !config.is_set(key) && key == "brokerIP2" {
                 // The default is brokerIP1, which has already been checked.
                 continue;
             }

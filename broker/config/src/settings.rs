@@ -5,14 +5,9 @@ use crate::{BrokerConfig, BrokerRole, access};
 use auth::{Account, Credentials, Guard};
 use protocol::message::delay_levels::DelayLevels;
 use protocol::message::properties::{self, names};
+use protocol::message::sys_flag::perm;
 use std::net::SocketAddr;
 use std::time::Duration;
-
-/// The read bit of a topic's or broker's permission (RocketMQ's `PermName`).
-pub const PERM_READ: i32 = 4;
-
-/// The write bit of a topic's or broker's permission.
-pub const PERM_WRITE: i32 = 2;
 
 /// Values derived from the configuration, for request handlers.
 #[derive(Clone, Debug)]
@@ -154,13 +149,13 @@ impl Settings {
     /// Whether brokerPermission allows sends.
     #[must_use]
     pub fn writable(&self) -> bool {
-        self.permission & PERM_WRITE != 0
+        self.permission & perm::WRITE != 0
     }
 
     /// Whether brokerPermission allows reads.
     #[must_use]
     pub fn readable(&self) -> bool {
-        self.permission & PERM_READ != 0
+        self.permission & perm::READ != 0
     }
 
     /// Returns haMasterAddress, if it is set. It is ignored with controllers, which choose the master.

@@ -3,7 +3,6 @@
 use super::about;
 use crate::{BrokerConfig, Finding, Severity};
 use engine::store_files::{LOCK, SHARD_PREFIX, STORE_JSON};
-use remoting::config_table::Origin;
 use runtime::machine;
 use runtime::mounts::{self, Unmounted};
 use std::net::IpAddr;
@@ -42,7 +41,7 @@ fn missing_address(config: &BrokerConfig) -> Option<Finding> {
     let is_internal = |address: IpAddr| {
         address.is_loopback() || machine::interface_of(address).is_some_and(|name| machine::is_container_bridge(&name))
     };
-    let is_fallback = *config.settings.origin("brokerIP1") == Origin::Default
+    let is_fallback = !config.is_set("brokerIP1")
         && config.broker_ip1.parse().is_ok_and(is_internal)
         && config.bind_address != config.broker_ip1;
     let mut servers = config.name_servers();

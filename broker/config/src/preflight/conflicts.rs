@@ -87,7 +87,7 @@ impl Pair<'_> {
     }
 
     fn directories(&self, found: &mut Vec<Finding>) {
-        let mut shown: Vec<(&str, PathBuf)> = Vec::new();
+        let mut shown: Vec<PathBuf> = Vec::new();
         for (taken_by, taken) in directories(self.first) {
             for (key, wanted) in directories(self.second) {
                 let what = if wanted == taken {
@@ -100,11 +100,11 @@ impl Pair<'_> {
                     continue;
                 };
                 // A commitlog inside a root that was already reported would repeat the finding.
-                if shown.iter().any(|(_key, path)| wanted.starts_with(path)) {
+                if shown.iter().any(|path| wanted.starts_with(path)) {
                     continue;
                 }
                 found.push(self.stop(key, what, "use separate directories for each broker"));
-                shown.push((key, wanted));
+                shown.push(wanted);
             }
         }
     }
