@@ -21,7 +21,7 @@ const LATENCY_PERIOD: Duration = Duration::from_secs(60);
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
 /// The statistics of all cores combined.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct BrokerStats {
     cluster: String,
     boot_ms: i64,
@@ -84,22 +84,11 @@ impl BrokerStats {
         BrokerStats {
             cluster: cluster.to_owned(),
             boot_ms,
-            totals: Totals::default(),
-            put_time_max_ms: 0,
-            get_time_max_ms: 0,
-            samples: VecDeque::new(),
-            latency_now: Latencies::default(),
-            latency_shown: None,
-            stages_now: Stages::default(),
-            stages_shown: None,
-            stages: Stages::default(),
-            latency_since: None,
             days: Days {
                 utc_offset_ms,
                 ..Days::default()
             },
-            items: StatItems::default(),
-            counters: Counters::default(),
+            ..BrokerStats::default()
         }
     }
 

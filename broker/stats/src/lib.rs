@@ -73,8 +73,6 @@ impl Default for SamplingInterval {
 /// One core's counts since they were last collected.
 #[derive(Debug, Default)]
 pub struct CoreStats {
-    /// Requests rejected because another core's mailbox was full. Never reset.
-    pub mailbox_full: Cell<u64>,
     puts: Cell<u64>,
     put_bytes: Cell<u64>,
     puts_failed: Cell<u64>,
@@ -371,7 +369,8 @@ impl StatsDelta {
 }
 
 /// There can be an LMQ and an LMQ group for each device, so as in RocketMQ they all share the name `%LMQ%`.
-fn shared_name(name: &str) -> &str {
+#[must_use]
+pub fn shared_name(name: &str) -> &str {
     if name.starts_with(LMQ_PREFIX) { LMQ_PREFIX } else { name }
 }
 

@@ -3,7 +3,7 @@
 
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use runtime::collections::{HashMap, hash_map};
+use runtime::collections::HashMap;
 use runtime::histogram::Histogram;
 use std::time::Duration;
 
@@ -28,14 +28,8 @@ pub struct ResponseKind {
 }
 
 /// The latency histograms of one core.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ResponseLatencies(HashMap<ResponseKind, Histogram<16>>);
-
-impl Default for ResponseLatencies {
-    fn default() -> Self {
-        ResponseLatencies(hash_map())
-    }
-}
 
 impl ResponseLatencies {
     /// Records one response. Beyond `KINDS_MAX`, new kinds are counted under request code 0.
