@@ -29,16 +29,13 @@ pub(crate) async fn limit(_core: Rc<Core>, control: Rc<Control>, call: Call<Noth
                 "invalid limit {consumer_group}={bytes}; use a positive number of bytes per five seconds"
             ))
         })?;
-        limits.push(ColdReadLimit {
-            consumer_group,
-            bytes: limit,
-        });
+        limits.push((consumer_group, limit));
     }
     if limits.is_empty() {
         return Err(Error::InvalidParameter("no consumer group specified".to_owned()));
     }
-    for limit in limits {
-        set(&control, limit).await?;
+    for (consumer_group, bytes) in limits {
+        set(&control, consumer_group, bytes).await?;
     }
     Ok(Response::success())
 }
@@ -46,22 +43,14 @@ pub(crate) async fn limit(_core: Rc<Core>, control: Rc<Control>, call: Call<Noth
 /// REMOVE_COLD_DATA_FLOW_CTR_CONFIG: removes a group-specific cold read limit.
 pub(crate) async fn remove_limit(_core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
     let consumer_group = text_of(&call)?.trim().to_owned();
-    if !control.cold_read_limits.borrow().contains_key(&consumer_group) {
-        return Ok(Response::success());
+    if control.cold_read_limits.borrow().contains_key(&consumer_group) {
+        set(&control, consumer_group, 0).await?;
     }
-    set(
-        &control,
-        ColdReadLimit {
-            consumer_group,
-            bytes: 0,
-        },
-    )
-    .await?;
     Ok(Response::success())
 }
 
-async fn set(control: &Control, limit: ColdReadLimit) -> Result<(), Error> {
-    let change = Meta::ColdReadLimit(limit);
+async fn set(control: &Control, consumer_group: String, bytes: u64) -> Result<(), Error> {
+    let change = Meta::ColdReadLimit(ColdReadLimit { consumer_group, bytes });
     control.apply_change(change.clone());
     control.record_and_wait(&change).await
 }

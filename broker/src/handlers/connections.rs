@@ -138,8 +138,7 @@ pub(crate) async fn running_info(core: Rc<Core>, call: Call<GetConsumerRunningIn
         return Ok(Response::body(to_java_json(&info)));
     }
     let client = client_of(&core, &header.consumer_group, &header.client_id)?;
-    let fields = header.clone();
-    let fill = move |out: &mut HeaderWriter<'_>| fields.encode(out);
+    let fill = move |out: &mut HeaderWriter<'_>| header.encode(out);
     relay_to_client(
         &core,
         &client,
@@ -257,8 +256,7 @@ pub(crate) async fn consume_directly(core: Rc<Core>, call: Call<ConsumeMessageDi
             "the user of consumer <{client_id}> has no Sub permission on the topic of this message"
         )));
     }
-    let fields = header.clone();
-    let fill = move |out: &mut HeaderWriter<'_>| fields.encode(out);
+    let fill = move |out: &mut HeaderWriter<'_>| header.encode(out);
     relay_to_client(&core, &client, RequestCode::CONSUME_MESSAGE_DIRECTLY, fill, record).await
 }
 

@@ -39,13 +39,12 @@ pub(crate) async fn set(core: Rc<Core>, control: Rc<Control>, call: Call<Nothing
     let since_ms = control
         .drain()
         .map_or_else(runtime::wall_clock_ms, |drain| drain.since_ms);
-    let field = call.request.frame.ext().get(MOVE_KEYS_FIELD);
     // A repeated drain must not move the keys back.
     let have_moved = control.drain().is_some_and(|drain| drain.moves_keys);
     let drain = drained.then_some(Drain {
         since_ms,
         permission_of: None,
-        moves_keys: have_moved || field.is_some_and(|value| value.to_cow() == "true"),
+        moves_keys: have_moved || call.request.has_flag(MOVE_KEYS_FIELD),
     });
     record(&control, drain).await?;
     Ok(Response::success())

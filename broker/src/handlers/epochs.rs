@@ -2,6 +2,7 @@
 //! positions are summed over all shards, as they are for the controllers.
 
 use crate::core::Core;
+use crate::handlers::ha::to_i64;
 use engine::EpochStart;
 use protocol::body::ha::{EpochEntry, EpochEntryCache};
 use protocol::body::to_java_json;
@@ -56,10 +57,6 @@ fn summed(shards: &[ShardEpochs]) -> Vec<EpochEntry> {
         end_offset,
     };
     epochs.iter().zip(ends).map(entry).collect()
-}
-
-fn to_i64(bytes: u64) -> i64 {
-    i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use replication::tail_recovery::fixed_roles;
 use runtime::Instant;
 use shard::context::PerCore;
 use shard::control::Control;
+use shard::core_shard::CoreShard;
 use shard::requests::{Call, Nothing};
 use shard::response::{Outcome, Response};
 use std::collections::BTreeMap;
@@ -28,7 +29,7 @@ struct Slave {
     bytes_per_second: u64,
 }
 
-/// The replication state of one core's shards, or the sum over several cores.
+/// The replication state of one shard, or the sum over several shards.
 #[derive(Clone, Debug, Default)]
 struct HaStats {
     /// The locally committed position.
@@ -50,50 +51,38 @@ struct HaStats {
 }
 
 impl HaStats {
-    fn of(core: &Core) -> HaStats {
+    fn of(shard: &CoreShard) -> HaStats {
+        let (end, replication) = (shard.engine.committed_position(), &shard.slave_state);
         let mut stats = HaStats {
-            connected: true,
-            ..HaStats::default()
+            end,
+            slaves: BTreeMap::new(),
+            master_end: replication.master_end.get().max(end),
+            source_position: shard.engine.source_position(),
+            connected: replication.connected.get(),
+            conflicts: replication.conflicts.get(),
+            last_read_ms: replication.last_read_ms.get(),
+            silence_ms: match replication.last_read_ms.get() {
+                ..=0 => 0,
+                read_ms => runtime::wall_clock_ms() - read_ms,
+            },
+            last_write_ms: replication.last_write_ms.get(),
+            bytes_per_second: replication.throughput.borrow().per_second(Instant::now()),
         };
-        for shard in core.own_shards() {
-            let end = shard.engine.committed_position();
-            stats.end += end;
-            stats.add_source_position(shard.engine.source_position());
-            for connection in shard.slaves.list() {
-                let slave = stats.slaves.entry(connection.broker_id).or_insert(Slave {
-                    peer: connection.peer,
-                    shards: 0,
-                    acknowledged: 0,
-                    sent: 0,
-                    bytes_per_second: 0,
-                });
-                slave.shards += 1;
-                slave.acknowledged += connection.progress.committed;
-                slave.sent += connection.sent;
-                slave.bytes_per_second += connection.bytes_per_second();
-            }
-            let replication = &shard.slave_state;
-            stats.master_end += replication.master_end.get().max(end);
-            stats.conflicts |= replication.conflicts.get();
-            stats.connected &= replication.connected.get();
-            stats.last_read_ms = stats.last_read_ms.max(replication.last_read_ms.get());
-            if replication.last_read_ms.get() > 0 {
-                stats.silence_ms = stats
-                    .silence_ms
-                    .max(runtime::wall_clock_ms() - replication.last_read_ms.get());
-            }
-            stats.last_write_ms = stats.last_write_ms.max(replication.last_write_ms.get());
-            stats.bytes_per_second += replication.throughput.borrow().per_second(Instant::now());
+        for connection in shard.slaves.list() {
+            let slave = Slave {
+                peer: connection.peer,
+                shards: 1,
+                acknowledged: connection.progress.committed,
+                sent: connection.sent,
+                bytes_per_second: connection.bytes_per_second(),
+            };
+            stats.add_slave(connection.broker_id, slave);
         }
         stats
     }
 
-    fn add_source_position(&mut self, position: Option<u64>) {
-        self.source_position = self.source_position.into_iter().chain(position).min();
-    }
-
     fn add(&mut self, other: HaStats) {
-        self.add_source_position(other.source_position);
+        self.source_position = self.source_position.into_iter().chain(other.source_position).min();
         self.end += other.end;
         self.master_end += other.master_end;
         self.conflicts |= other.conflicts;
@@ -103,14 +92,18 @@ impl HaStats {
         self.last_write_ms = self.last_write_ms.max(other.last_write_ms);
         self.bytes_per_second += other.bytes_per_second;
         for (broker_id, more) in other.slaves {
-            match self.slaves.get_mut(&broker_id) {
-                None => drop(self.slaves.insert(broker_id, more)),
-                Some(slave) => {
-                    slave.shards += more.shards;
-                    slave.acknowledged += more.acknowledged;
-                    slave.sent += more.sent;
-                    slave.bytes_per_second += more.bytes_per_second;
-                }
+            self.add_slave(broker_id, more);
+        }
+    }
+
+    fn add_slave(&mut self, broker_id: u32, more: Slave) {
+        match self.slaves.get_mut(&broker_id) {
+            None => drop(self.slaves.insert(broker_id, more)),
+            Some(slave) => {
+                slave.shards += more.shards;
+                slave.acknowledged += more.acknowledged;
+                slave.sent += more.sent;
+                slave.bytes_per_second += more.bytes_per_second;
             }
         }
     }
@@ -121,13 +114,14 @@ async fn gather(core: &Core) -> HaStats {
         connected: true,
         ..HaStats::default()
     };
-    for stats in core.call_all(|core| async move { HaStats::of(&core) }).await {
+    let of_shards = |core: Rc<Core>| async move { Vec::from_iter(core.own_shards().map(|shard| HaStats::of(shard))) };
+    for stats in core.call_all(of_shards).await.into_iter().flatten() {
         sum.add(stats);
     }
     sum
 }
 
-fn to_i64(bytes: u64) -> i64 {
+pub(super) fn to_i64(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 

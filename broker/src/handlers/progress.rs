@@ -7,6 +7,7 @@ use crate::core::Core;
 use crate::handlers::listing;
 use auth::Need;
 use delivery::pop::PopShard;
+use engine::QueueSlot;
 use metadata::error::Error;
 use metadata::topic_gaps::{self, OffsetGaps, TopicGaps};
 use protocol::access::Action;
@@ -212,12 +213,12 @@ pub(crate) async fn all_consume_stats(
     control: Rc<Control>,
     call: Call<protocol::header::admin::GetConsumeStatsInBrokerRequest>,
 ) -> Outcome {
-    let ext = || call.request.frame.ext();
-    let skips_times = ext().get("skipTimes").is_some_and(|value| value.to_cow() == "true");
+    let skips_times = call.request.has_flag("skipTimes");
     let times = if skips_times { Times::Skipped } else { Times::Read };
     let after = listing::after_name(&call.request);
+    let requested = call.request.frame.ext().number("maxGroupNum");
     let (mut groups_left, queues_max) = match after {
-        Some(_) => (super::page_size(&core, ext().number("maxGroupNum")), PAGE_QUEUES),
+        Some(_) => (super::page_size(&core, requested), PAGE_QUEUES),
         None => (usize::MAX, usize::MAX),
     };
     let (what, fix) = (
@@ -356,20 +357,7 @@ pub(crate) async fn groups_of_topic(
         .subscribers(&header.topic)
         .map(|group| group.to_string())
         .collect();
-    let topic: Arc<str> = header.topic.as_str().into();
-    let offline = core
-        .call_all(move |core| {
-            let topic = Arc::clone(&topic);
-            async move {
-                let mut groups: BTreeSet<String> = BTreeSet::new();
-                for shard in core.own_shards() {
-                    groups.extend(shard.consumer_offsets.borrow().groups_of(&topic).map(str::to_owned));
-                }
-                groups
-            }
-        })
-        .await;
-    groups.extend(offline.into_iter().flatten());
+    groups.extend(core.groups_with_offsets(&header.topic).await);
     if is_redelivery_position(&header.topic, TOOLS_GROUP) {
         groups.remove(TOOLS_GROUP);
     }
@@ -451,8 +439,7 @@ async fn stored_ms(
         if queue_offset >= max {
             return Ok(None);
         }
-        let time = shard.engine.approximate_store_time_of(queue, queue_offset).await;
-        time.map_err(|error| Error::store("reading a queue", &error))
+        store_time(&shard, queue, queue_offset).await
     });
     pending.await.unwrap_or_else(|| Err(Error::stopping()))
 }
@@ -699,13 +686,7 @@ async fn queue_state(shard: &CoreShard, topic: &str, queue_id: QueueId) -> Resul
     let (min, max) = shard.engine.bounds(queue);
     let mut newest_ms = 0;
     if max > min {
-        let time = shard
-            .engine
-            .approximate_store_time_of(queue, QueueOffset(max.0 - 1))
-            .await;
-        newest_ms = time
-            .map_err(|error| Error::store("reading a queue", &error))?
-            .unwrap_or(0);
+        newest_ms = store_time(shard, queue, QueueOffset(max.0 - 1)).await?.unwrap_or(0);
     }
     Ok(QueueState {
         queue_id,
@@ -744,13 +725,8 @@ async fn group_state(shard: &PopShard, pair: &Pair, queue_id: QueueId, times: Ti
     if let Some(queue) = queue.filter(|_queue| times == Times::Read)
         && let Some(consumer_offset) = consumer_offset.filter(|&offset| offset > min.0)
     {
-        let time = shard
-            .engine
-            .approximate_store_time_of(queue, QueueOffset(consumer_offset - 1))
-            .await;
-        consumed_ms = time
-            .map_err(|error| Error::store("reading a queue", &error))?
-            .unwrap_or(0);
+        let consumed = QueueOffset(consumer_offset - 1);
+        consumed_ms = store_time(shard, queue, consumed).await?.unwrap_or(0);
     }
     let mut ends = [max.0, pull_offset];
     if let Some(queue) = queue {
@@ -772,7 +748,12 @@ async fn group_state(shard: &PopShard, pair: &Pair, queue_id: QueueId, times: Ti
     })
 }
 
-fn wire_queue(broker_name: &str, topic: &str, queue_id: QueueId) -> WireQueue {
+async fn store_time(shard: &CoreShard, queue: QueueSlot, queue_offset: QueueOffset) -> Result<Option<i64>, Error> {
+    let time = shard.engine.approximate_store_time_of(queue, queue_offset).await;
+    time.map_err(|error| Error::store("reading a queue", &error))
+}
+
+pub(super) fn wire_queue(broker_name: &str, topic: &str, queue_id: QueueId) -> WireQueue {
     WireQueue {
         broker_name: broker_name.to_owned(),
         queue_id: queue_id.to_wire(),

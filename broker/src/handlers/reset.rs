@@ -16,7 +16,6 @@ use metadata::error::Error;
 use protocol::body::heartbeat::{ConsumeType, MessageModel};
 use protocol::body::json::to_java_json;
 use protocol::body::offset::{ResetOffsetBody, ResetOffsetBodyForC};
-use protocol::body::queue::WireQueue;
 use protocol::header::Header;
 use protocol::header::offset::ResetOffsetRequest;
 use protocol::header_writer::HeaderWriter;
@@ -83,12 +82,7 @@ pub(crate) async fn reset(core: Rc<Core>, control: Rc<Control>, call: Call<Reset
             let committed = committed_offset(&core, Arc::clone(&group), Arc::clone(&topic), queue_id).await?;
             offset = committed.map_or(offset, |committed| committed.min(offset));
         }
-        let broker_name = core.settings().config.broker_name.clone();
-        let queue = WireQueue {
-            broker_name,
-            queue_id: queue_id.to_wire(),
-            topic: topic.to_string(),
-        };
+        let queue = super::progress::wire_queue(&core.settings().config.broker_name, &topic, queue_id);
         body.offset_table.insert(queue, offset);
     }
     let mut missed = Vec::new();

@@ -53,13 +53,18 @@ struct StaticQueue {
     logical: bool,
 }
 
+/// The names of the header fields for the topic, the queue ID and the broker name.
+fn field_names(code: Code) -> (&'static str, &'static str, &'static str) {
+    match code {
+        Code::SEND_MESSAGE_V2 | Code::SEND_BATCH_MESSAGE => ("b", "e", "n"),
+        _ => ("topic", "queueId", "bname"),
+    }
+}
+
 impl StaticQueue {
     fn of(core: &Core, request: &Request) -> Option<StaticQueue> {
         let field = |name| request.frame.ext().get(name);
-        let (topic, queue, broker) = match request.code() {
-            Code::SEND_MESSAGE_V2 | Code::SEND_BATCH_MESSAGE => ("b", "e", "n"),
-            _ => ("topic", "queueId", "bname"),
-        };
+        let (topic, queue, broker) = field_names(request.code());
         let topic = core.tables.borrow().static_topic(&field(topic)?.to_cow())?;
         let logical = match field("lo") {
             Some(value) => value.to_cow().eq_ignore_ascii_case("true"),
@@ -171,13 +176,7 @@ fn route_send(core: &Rc<Core>, mut request: Request, target: &StaticQueue) -> Re
     let index = parts.len() - 1;
     let last = &parts[index];
     if last.bname != mapping.bname {
-        forward(
-            core,
-            request,
-            last.bname.clone(),
-            queue,
-            core.settings().forward_timeout(),
-        )?;
+        forward(core, request, last.bname.clone(), queue)?;
         return Ok(None);
     }
     request.chosen_queue = QueueId::from_wire(last.queue_id);
@@ -202,22 +201,21 @@ fn any_queue(topic: &StaticTopic) -> Option<i32> {
 }
 
 /// Forwards a request to the queue's current broker and relays the response.
-fn forward(core: &Rc<Core>, request: Request, broker: String, queue: i32, limit: Duration) -> Result<(), Error> {
+fn forward(core: &Rc<Core>, request: Request, broker: String, queue: i32) -> Result<(), Error> {
     let hops = request.frame.ext().number::<i32>(HOPS).unwrap_or(0);
     if hops >= HOPS_MAX {
         return Err(Error::NotLeader(format!(
             "the brokers disagree on the owner of queue {queue}: the request was forwarded {hops} times; run remappingStaticTopic again"
         )));
     }
+    let limit = match request.code() {
+        Code::PULL_MESSAGE | Code::LITE_PULL_MESSAGE => HELD_TIMEOUT,
+        _ => core.settings().forward_timeout(),
+    };
     let core = Rc::clone(core);
     runtime::spawn(async move {
         let (to, code, frame) = (request.reply_to(), request.code(), &request.frame);
-        let short = matches!(code, Code::SEND_MESSAGE_V2 | Code::SEND_BATCH_MESSAGE);
-        let (topic, queue_id, broker_name) = if short {
-            ("b", "e", "n")
-        } else {
-            ("topic", "queueId", "bname")
-        };
+        let (topic, queue_id, broker_name) = field_names(code);
         let topic = frame.ext().get(topic).map(|topic| topic.to_cow().into_owned());
         let fill = |header: &mut HeaderWriter<'_>| {
             relay::relay_fields(&request, header, &[queue_id, broker_name, "lo", HOPS]);
@@ -244,7 +242,7 @@ fn route_pull(core: &Rc<Core>, mut request: Request, target: &StaticQueue) -> Re
     let parts = target.parts()?;
     let last = parts.len() - 1;
     if parts[last].bname != mapping.bname {
-        forward(core, request, parts[last].bname.clone(), target.queue, HELD_TIMEOUT)?;
+        forward(core, request, parts[last].bname.clone(), target.queue)?;
         return Ok(None);
     }
     let header = PullHeader::decode(request.frame.ext())?;
@@ -322,6 +320,18 @@ fn with_numbers(frame: &Frame, fields: &[(&str, i64)], broker: &str) -> Result<F
     into_frame(out, frame.body())
 }
 
+/// Sends a request without a body to another broker. `destination` is the broker's name and the topic.
+async fn request_remote(
+    core: &Core,
+    destination: (&str, &str),
+    code: Code,
+    fill: impl FnOnce(&mut HeaderWriter<'_>),
+) -> Result<Frame, Error> {
+    let limit = core.settings().forward_timeout();
+    let response = core.other_brokers.request(destination, code, fill, Bytes::new(), limit);
+    response.await
+}
+
 fn finish(header: HeaderWriter<'_>, body: &Bytes) -> Result<(), Error> {
     header
         .finish(body.len())
@@ -342,16 +352,7 @@ async fn pull_remote_part(core: &Rc<Core>, request: &Request, part: &LogicQueueI
     let (topic, from) = (header.topic.to_string(), header.queue_offset);
     let fill = |out: &mut HeaderWriter<'_>| copy_fields(frame, out, &[]);
     let destination = (&*part.bname, &*topic);
-    let response = core
-        .other_brokers
-        .request(
-            destination,
-            Code::PULL_MESSAGE,
-            fill,
-            Bytes::new(),
-            core.settings().forward_timeout(),
-        )
-        .await?;
+    let response = request_remote(core, destination, Code::PULL_MESSAGE, fill).await?;
     let code = response.response_code();
     let Ok(pulled) = PullResponse::decode(response.ext()) else {
         relay::relay_response(core, &request.reply_to(), &response);
@@ -370,16 +371,7 @@ async fn pull_remote_part(core: &Rc<Core>, request: &Request, part: &LogicQueueI
             out.put_bool("lo", false);
             out.put("bname", &part.bname);
         };
-        let response = core
-            .other_brokers
-            .request(
-                destination,
-                Code::GET_MAX_OFFSET,
-                fill,
-                Bytes::new(),
-                core.settings().forward_timeout(),
-            )
-            .await?;
+        let response = request_remote(core, destination, Code::GET_MAX_OFFSET, fill).await?;
         at_end = GetMaxOffsetResponse::decode(response.ext()).is_ok_and(|end| from >= end.offset);
     }
     let read = Read {
@@ -408,13 +400,7 @@ fn route_offset_request(core: &Rc<Core>, request: Request, target: StaticQueue) 
     if let Some(last) = parts.last()
         && last.bname != target.topic.mapping.bname
     {
-        forward(
-            core,
-            request,
-            last.bname.clone(),
-            target.queue,
-            core.settings().forward_timeout(),
-        )?;
+        forward(core, request, last.bname.clone(), target.queue)?;
         return Ok(None);
     }
     let core = Rc::clone(core);

@@ -3,10 +3,10 @@
 use crate::core::Core;
 use metadata::backlog::Loss;
 use protocol::lite_topic;
-use protocol::model::names::LMQ_PREFIX;
 use runtime::TimeSlice;
 use shard::context::PerCore;
 use shard::core_shard::unread_losses::reported;
+use stats::shared_name;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,12 +16,7 @@ pub(crate) async fn all(core: &Rc<Core>) -> BTreeMap<(String, String), Loss> {
     let of_cores = core.call_all(|core| async move {
         let (mut sums, mut slice) = (BTreeMap::new(), TimeSlice::start());
         for record in core.own_shards().flat_map(|shard| shard.loss_records()) {
-            let is_lmq_group = record.consumer_group.starts_with(LMQ_PREFIX);
-            let group = if is_lmq_group {
-                LMQ_PREFIX.to_owned()
-            } else {
-                record.consumer_group
-            };
+            let group = shared_name(&record.consumer_group).to_owned();
             if let Some(loss) = reported(record.loss) {
                 sums.entry((group, reported_name(&record.topic)))
                     .or_insert(Loss::NONE)
@@ -50,13 +45,8 @@ pub(super) async fn of_group(core: &Rc<Core>, group: Arc<str>) -> BTreeMap<Strin
 
 /// There can be millions of LMQs, so they are summed by their parent topic.
 fn reported_name(topic: &str) -> String {
-    let own = if topic.starts_with(LMQ_PREFIX) {
-        LMQ_PREFIX
-    } else {
-        topic
-    };
     lite_topic::of_light_queue(topic)
-        .map_or(own, |(parent, _name)| parent)
+        .map_or(shared_name(topic), |(parent, _name)| parent)
         .to_owned()
 }
 

@@ -3,7 +3,7 @@
 
 use crate::core::Core;
 use crate::handlers::offset;
-use crate::handlers::static_topics::{finish, into_frame};
+use crate::handlers::static_topics::{finish, into_frame, request_remote};
 use auth::Principal;
 use bytes::{Bytes, BytesMut};
 use metadata::error::Error;
@@ -85,17 +85,7 @@ impl OffsetRequest {
         };
         if part.bname != self.topic.mapping.bname {
             let destination = (&*part.bname, &**topic);
-            return self
-                .core
-                .other_brokers
-                .request(
-                    destination,
-                    code,
-                    fill,
-                    Bytes::new(),
-                    self.core.settings().forward_timeout(),
-                )
-                .await;
+            return request_remote(&self.core, destination, code, fill).await;
         }
         let mut out = BytesMut::new();
         let mut writer = HeaderWriter::request(&mut out, Serialize::Binary, code, 0, 0);
@@ -141,12 +131,11 @@ impl OffsetRequest {
 
     /// The minimum offset of the first part that has messages.
     async fn min(&self, header: &GetMinOffsetRequest) -> Outcome {
-        let parts = self.parts();
         let mut offset = 0;
-        for (index, part) in parts.iter().enumerate() {
+        for part in self.parts() {
             let (min, max) = self.bounds(part, &header.topic).await?;
             offset = part.to_logical(min);
-            if min < max || index + 1 == parts.len() {
+            if min < max {
                 break;
             }
         }
