@@ -356,12 +356,8 @@ impl Snapshot {
     }
 
     fn transactions(&self, page: &mut Page<'_>) {
-        let each_topic = |put: &mut dyn FnMut(&str, &Histogram<6>, u64)| {
-            for (topic, counters) in &self.counters {
-                let ended = &counters.transactions;
-                put(topic, &ended.committed, ended.rolled_back);
-            }
-        };
+        let by_topic = || self.counters.iter().map(|(topic, all)| (&**topic, &all.transactions));
+        let with_commits = || by_topic().filter(|(_topic, ended)| ended.committed.count() > 0);
         page.gauge(
             "rocketmq_half_messages",
             "Open transactions",
@@ -372,11 +368,9 @@ impl Snapshot {
             Kind::Counter,
             "Transactions committed",
             |series| {
-                each_topic(&mut |topic, committed, _| {
-                    if committed.count() > 0 {
-                        series.put(&[("topic", topic)], committed.count());
-                    }
-                });
+                for (topic, ended) in with_commits() {
+                    series.put(&[("topic", topic)], ended.committed.count());
+                }
             },
         );
         page.metric(
@@ -384,11 +378,9 @@ impl Snapshot {
             Kind::Counter,
             "Transactions rolled back",
             |series| {
-                each_topic(&mut |topic, _, rolled_back| {
-                    if rolled_back > 0 {
-                        series.put(&[("topic", topic)], rolled_back);
-                    }
-                });
+                for (topic, ended) in by_topic().filter(|(_topic, ended)| ended.rolled_back > 0) {
+                    series.put(&[("topic", topic)], ended.rolled_back);
+                }
             },
         );
         // As in RocketMQ, the values are seconds although the name ends in milliseconds.
@@ -398,11 +390,9 @@ impl Snapshot {
             Kind::Histogram,
             help,
             |series| {
-                each_topic(&mut |topic, committed, _| {
-                    if committed.count() > 0 {
-                        series.histogram(&[("topic", topic)], &COMMIT_BOUNDS_S, 1.0, committed);
-                    }
-                });
+                for (topic, ended) in with_commits() {
+                    series.histogram(&[("topic", topic)], &COMMIT_BOUNDS_S, 1.0, &ended.committed);
+                }
             },
         );
     }
@@ -443,6 +433,9 @@ impl Snapshot {
         let age = store
             .earliest_ms
             .map(|earliest| u64::try_from(self.now_ms - earliest).unwrap_or(0));
+        let late = store
+            .next_due_ms
+            .map_or(0, |due| self.now_ms.saturating_sub(due).max(0).unsigned_abs());
         for (name, help, value) in [
             ("rocketmq_storage_size_bytes", "Bytes used on the commitlog disk", used),
             (
@@ -460,6 +453,16 @@ impl Snapshot {
                 "Age of the oldest message",
                 age,
             ),
+            (
+                "rocketmq_timing_messages",
+                "Pending timer messages that are loaded in memory",
+                Some(store.timers as u64),
+            ),
+            (
+                "rocketmq_timer_dequeue_latency_milliseconds",
+                "Time by which the next timer message is overdue",
+                Some(late),
+            ),
         ] {
             page.metric(name, Kind::Gauge, help, |series| {
                 if let Some(value) = value {
@@ -467,25 +470,6 @@ impl Snapshot {
                 }
             });
         }
-        let late = store
-            .next_due_ms
-            .map_or(0, |due| self.now_ms.saturating_sub(due).max(0));
-        page.metric(
-            "rocketmq_timing_messages",
-            Kind::Gauge,
-            "Pending timer messages that are loaded in memory",
-            |series| {
-                series.put(&LOCAL, store.timers);
-            },
-        );
-        page.metric(
-            "rocketmq_timer_dequeue_latency_milliseconds",
-            Kind::Gauge,
-            "Time by which the next timer message is overdue",
-            |series| {
-                series.put(&LOCAL, late);
-            },
-        );
         let received = self.counters.iter().find(|(topic, _)| &**topic == TIMER_TOPIC);
         page.metric(
             "rocketmq_timer_enqueue_total",
@@ -517,21 +501,15 @@ impl Snapshot {
             "Records in the broker's own caches, which grow into free memory",
             store.cache_bytes,
         );
-        page.metric(
+        page.counter(
             "ringmq_messages_lost_total",
-            Kind::Counter,
             "Requested messages that could not be read",
-            |series| {
-                series.put(&[], store.lost);
-            },
+            store.lost,
         );
-        page.metric(
+        page.counter(
             "ringmq_pop_messages_expired_total",
-            Kind::Counter,
             "Popped messages that were neither acknowledged nor fetched again within the retention period",
-            |series| {
-                series.put(&[], store.expired_pops);
-            },
+            store.expired_pops,
         );
         page.gauge(
             "ringmq_is_master",
@@ -539,17 +517,15 @@ impl Snapshot {
             i64::from(self.is_master),
         );
         page.gauge("ringmq_connections", "Open connections", store.connections);
-        page.metric(
+        page.counter(
             "ringmq_connections_refused_total",
-            Kind::Counter,
             "Connections closed to keep file descriptors for the store and replication",
-            |series| series.put(&[], runtime::descriptors::refused_connections()),
+            runtime::descriptors::refused_connections(),
         );
-        page.metric(
+        page.counter(
             "ringmq_log_lines_dropped_total",
-            Kind::Counter,
             "Log lines dropped because standard error was full or closed",
-            |series| series.put(&[], runtime::output::dropped_log_lines()),
+            runtime::output::dropped_log_lines(),
         );
         page.metric(
             "ringmq_slave_behind_bytes",
@@ -568,9 +544,7 @@ impl Snapshot {
         );
         let stalls = runtime::stalls::summary();
         let help = "Times that one task used a serving thread for more than 10 ms of CPU time";
-        page.metric("ringmq_stalls_total", Kind::Counter, help, |series| {
-            series.put(&[], stalls.stalls)
-        });
+        page.counter("ringmq_stalls_total", help, stalls.stalls);
         let help = "Duration of stalls: used by one task (cpu), or descheduled or blocked (off_cpu)";
         page.metric("ringmq_stall_seconds_total", Kind::Counter, help, |series| {
             series.put(&[("state", "cpu")], stalls.stalled.as_secs_f64());

@@ -281,8 +281,10 @@ impl Requests {
     fn reserve_series(&mut self) {
         if self.points == self.points_max {
             let next = self.metrics.last().map(|metric| Metric {
+                name: metric.name.clone(),
+                description: metric.description.clone(),
+                unit: metric.unit.clone(),
                 data: metric.data.as_ref().map(Data::emptied),
-                ..metric.clone_head()
             });
             self.metrics.pop_if(|metric| metric.is_empty());
             self.close();
@@ -379,15 +381,6 @@ impl Metric {
     /// Returns the key that identifies this metric's series with the given labels.
     fn series(&self, labels: &[Label<'_>]) -> String {
         format!("{}{labels:?}", self.name)
-    }
-
-    fn clone_head(&self) -> Metric {
-        Metric {
-            name: self.name.clone(),
-            description: self.description.clone(),
-            unit: self.unit.clone(),
-            data: None,
-        }
     }
 
     fn is_empty(&self) -> bool {

@@ -157,6 +157,11 @@ impl<'a> Page<'a> {
         std::mem::take(&mut self.truncated)
     }
 
+    /// Writes a counter with a single series.
+    pub fn counter(&mut self, name: &str, help: &str, value: impl Into<Number>) {
+        self.metric(name, Kind::Counter, help, |series| series.put(&[], value));
+    }
+
     /// Writes a gauge with a single series.
     pub fn gauge(&mut self, name: &str, help: &str, value: impl Into<Number>) {
         self.metric(name, Kind::Gauge, help, |series| series.put(&[], value));

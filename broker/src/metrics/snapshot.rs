@@ -357,8 +357,7 @@ impl StoreStats {
         self.connections += other.connections;
         self.timers += other.timers;
         self.open_transactions += other.open_transactions;
-        let first = |one: Option<i64>, two: Option<i64>| one.into_iter().chain(two).min();
-        self.earliest_ms = first(self.earliest_ms, other.earliest_ms);
-        self.next_due_ms = first(self.next_due_ms, other.next_due_ms);
+        self.earliest_ms = lag::earlier(self.earliest_ms, other.earliest_ms);
+        self.next_due_ms = lag::earlier(self.next_due_ms, other.next_due_ms);
     }
 }

@@ -4,7 +4,7 @@ use crate::metrics::page::{Buckets, Encoder, Kind, Label, Number};
 use std::fmt::{Display, Write as _};
 
 /// Encodes a page as text.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Text {
     out: String,
     /// The formatted labels that every series has.
@@ -21,18 +21,11 @@ impl Text {
     /// Creates an empty encoder that adds the `common` labels to every series.
     #[must_use]
     pub fn new(common: &[(String, String)]) -> Text {
-        let mut text = String::new();
+        let mut text = Text::default();
         for (name, value) in common {
-            push_label(&mut text, name, value);
+            push_label(&mut text.common, name, value);
         }
-        Text {
-            out: String::new(),
-            common: text,
-            name: String::new(),
-            start: 0,
-            first: 0,
-            bounds: Default::default(),
-        }
+        text
     }
 
     #[must_use]

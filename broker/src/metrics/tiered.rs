@@ -103,30 +103,26 @@ fn write_state(page: &mut Page<'_>, report: &Report) {
 
 fn write_counters(page: &mut Page<'_>, report: &Report) {
     let counters = &report.counters;
-    for (name, help, value) in [
-        (
-            "ringmq_tiered_dropped_bytes_total",
-            "Bytes of the log that were deleted without an upload",
-            report.dropped_bytes,
-        ),
-        (
-            "rocketmq_tiered_store_read_ahead_cache_access_total",
-            "Reads of blocks",
-            counters.cache_accesses,
-        ),
-        (
-            "rocketmq_tiered_store_read_ahead_cache_hit_total",
-            "Reads of blocks that the cache had",
-            counters.cache_hits,
-        ),
-        (
-            "rocketmq_tiered_store_get_message_fallback_total",
-            "Failed reads from the bucket of messages that the local log also has",
-            counters.fallbacks,
-        ),
-    ] {
-        page.metric(name, Kind::Counter, help, |series| series.put(&[], value));
-    }
+    page.counter(
+        "ringmq_tiered_dropped_bytes_total",
+        "Bytes of the log that were deleted without an upload",
+        report.dropped_bytes,
+    );
+    page.counter(
+        "rocketmq_tiered_store_read_ahead_cache_access_total",
+        "Reads of blocks",
+        counters.cache_accesses,
+    );
+    page.counter(
+        "rocketmq_tiered_store_read_ahead_cache_hit_total",
+        "Reads of blocks that the cache had",
+        counters.cache_hits,
+    );
+    page.counter(
+        "rocketmq_tiered_store_get_message_fallback_total",
+        "Failed reads from the bucket of messages that the local log also has",
+        counters.fallbacks,
+    );
     let families: [TopicFamily; 3] = [
         (
             "rocketmq_tiered_store_dispatch_behind",
