@@ -26,7 +26,7 @@ pub use clients::{Client, Report, build_maven};
 pub use clusters::{Cluster, FlushMode, Proxy, Separate, Setup, Up};
 pub use config::Config;
 pub use java_load::{JavaLoad, assert_nothing_lost};
-pub use paths::{binary, clients_dir, lock, workspace, write};
+pub use paths::{binary, clients_dir, lock, profile_dir, workspace, write};
 pub use ports::PortBlock;
 pub use process::{Process, anonymous_bytes, counter, resident_bytes};
 pub use releases::Release;

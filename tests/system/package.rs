@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
-use tests::harness::{Process, binary, boot};
+use tests::harness::{Process, binary, boot, profile_dir};
 
 const LIMIT: Duration = Duration::from_secs(300);
 const OPEN_FILES: usize = 1024;
@@ -87,7 +87,8 @@ impl Machine {
 }
 
 pub(crate) fn build_package(target: &Path) -> PathBuf {
-    let mut command = Command::new(binary("xtask"));
+    // `RINGMQ_BIN_DIR` has only the programs that are shipped.
+    let mut command = Command::new(profile_dir().join("xtask"));
     command.args([
         "dist",
         "--only",

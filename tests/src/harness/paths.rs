@@ -13,7 +13,7 @@ pub fn workspace() -> PathBuf {
 }
 
 /// The directory of the profile that this test was built with, such as `target/release`.
-fn profile_dir() -> PathBuf {
+pub fn profile_dir() -> PathBuf {
     let test = env::current_exe().expect("a running test has a path");
     // target/PROFILE/deps/test-hash, or target/PROFILE/program
     let folder = test.parent().expect("a program has a parent directory");
