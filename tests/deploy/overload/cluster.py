@@ -129,6 +129,10 @@ class Cluster:
         return Remoting(self.master.port, TLS if self.cell.transport == "tls" else None)
 
     async def election(self) -> Election:
+        # The loads can delay this event loop until the controller closes the new connection as silent.
+        return await asyncio.to_thread(lambda: asyncio.run(self._read_election()))
+
+    async def _read_election(self) -> Election:
         async with Remoting(CONTROLLER) as controller:
             fields, body = await controller.call(GET_REPLICA_INFO, brokerName=BROKER_NAME)
         in_sync = json.loads(body)["syncStateSet"]
