@@ -12,6 +12,8 @@ use std::time::Duration;
 use tests::harness::{Process, binary, boot, profile_dir};
 
 const LIMIT: Duration = Duration::from_secs(300);
+/// The programs in the tested package.
+pub(crate) const PROGRAMS: [&str; 5] = ["mqbroker", "mqnamesrv", "mqadmin", "mqproxy", "mqcontroller"];
 const OPEN_FILES: usize = 1024;
 
 /// Arguments: a scratch directory and the package. A private /run hides the machine's systemd from the maintainer
@@ -89,12 +91,7 @@ impl Machine {
 pub(crate) fn build_package(target: &Path) -> PathBuf {
     // `RINGMQ_BIN_DIR` has only the programs that are shipped.
     let mut command = Command::new(profile_dir().join("xtask"));
-    command.args([
-        "dist",
-        "--only",
-        "mqbroker,mqnamesrv,mqadmin,mqproxy,mqcontroller",
-        "--programs",
-    ]);
+    command.args(["dist", "--only", &PROGRAMS.join(","), "--programs"]);
     command.arg(binary("mqbroker").parent().unwrap());
     // Compressing debug programs would take minutes.
     command.envs([("DPKG_DEB_COMPRESSOR_TYPE", "none"), ("GZIP", "-1")]);

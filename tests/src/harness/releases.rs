@@ -28,20 +28,24 @@ impl Release {
 
     /// The path of one of its programs.
     pub fn program(self, name: &str) -> PathBuf {
-        let home = clients_dir().join(format!("release-{}", self.0));
-        let _one_at_a_time = lock("releases");
         assert!(
             self.programs().contains(&name),
             "tests do not install {name} of {self:?}"
         );
-        let path = home.join(name);
-        if !path.exists() {
-            self.install(&home);
-        }
-        path
+        self.directory_with(self.programs()).join(name)
     }
 
-    /// The programs that tests run from it.
+    /// A directory that has these of its programs.
+    pub fn directory_with(self, names: &[&str]) -> PathBuf {
+        let home = clients_dir().join(format!("release-{}", self.0));
+        let _one_at_a_time = lock("releases");
+        if !names.iter().all(|name| home.join(name).exists()) {
+            self.install(&home, names);
+        }
+        home
+    }
+
+    /// The programs that most tests run from it.
     fn programs(self) -> &'static [&'static str] {
         match self {
             Release::FIRST | Release::SECOND => &["mqbroker", "mqnamesrv"],
@@ -50,7 +54,7 @@ impl Release {
     }
 
     /// Each program is renamed into place, so an interrupted installation leaves no partial file.
-    fn install(self, home: &Path) {
+    fn install(self, home: &Path, names: &[&str]) {
         let work = tempfile::tempdir_in(clients_dir()).expect("a temporary directory can be created");
         let programs = match std::env::var_os("RINGMQ_RELEASED") {
             Some(archives) => {
@@ -58,16 +62,16 @@ impl Release {
                 unpack(&archive, work.path());
                 work.path().join("bin")
             }
-            None => self.build(work.path()),
+            None => self.build(work.path(), names),
         };
         fs::create_dir_all(home).expect("the programs can be installed");
-        for name in self.programs() {
+        for name in names {
             let moved = fs::rename(programs.join(name), home.join(name));
             moved.unwrap_or_else(|error| panic!("release {} has no {name}: {error}", self.0));
         }
     }
 
-    fn build(self, work: &Path) -> PathBuf {
+    fn build(self, work: &Path, names: &[&str]) -> PathBuf {
         let source = work.join("source.tar");
         let mut git = Command::new("git");
         git.current_dir(workspace())
@@ -85,7 +89,7 @@ impl Release {
             .current_dir(work)
             // In the first two releases, most programs are outside the default member.
             .args(["build", "--quiet", "--locked", "--workspace"])
-            .args(self.programs().iter().flat_map(|program| ["--bin", program]))
+            .args(names.iter().flat_map(|program| ["--bin", program]))
             .env("CARGO_INCREMENTAL", "0")
             // CI compiles with clippy, whose findings in an earlier release are not test failures.
             .env_remove("RUSTC_WORKSPACE_WRAPPER")

@@ -39,9 +39,10 @@ fn a_master_and_its_slave_agree_after_a_kill_on_debians_kernel() {
 fn the_package_survives_an_upgrade_a_late_boot_and_a_power_cut_under_systemd() {
     super::require_root();
     skip::unless_installed("debootstrap");
-    let (target, released) = (tempfile::tempdir().unwrap(), Release::FOURTH.program("mqbroker"));
+    let released = Release::FOURTH.directory_with(&crate::package::PROGRAMS);
+    let target = tempfile::tempdir().unwrap();
     let package = crate::package::build_package(target.path());
-    run_on_debians_kernel("hosts/systemd.sh", &[&package, released.parent().unwrap()]);
+    run_on_debians_kernel("hosts/systemd.sh", &[&package, &released]);
 }
 
 #[test]
