@@ -48,8 +48,7 @@ class Trial:
         for broker in self.cluster.brokers:
             broker.configure(list(settings))
         for server in self.cluster.servers:
-            # The test harness installs no proxy of earlier releases.
-            if released and (server is not self.cluster.proxy or (released / server.name).exists()):
+            if released:
                 server.programs = released
         await self.cluster.start()
         await self._create_topic_and_groups()

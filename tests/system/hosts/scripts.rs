@@ -82,11 +82,11 @@ fn running_consumers_receive_every_stored_message() {
         skip::unless_installed(program);
     }
     let _built = [Client::defaults(), Client::java_grpc(), Client::go()];
-    let released = Release::FOURTH.program("mqbroker");
+    let released = Release::FOURTH.directory_with(&["mqbroker", "mqnamesrv", "mqproxy"]);
     let mut command = Command::new("python3");
     command.arg("-B").arg(workspace().join("tests/deploy/delivery/main.py"));
     command.arg(binary("mqbroker").parent().unwrap());
-    command.arg("--released").arg(released.parent().unwrap());
+    command.arg("--released").arg(released);
     assert_succeeds(command.arg("--clients").arg(clients_dir()));
 }
 
