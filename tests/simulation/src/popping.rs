@@ -14,6 +14,7 @@ use std::time::Duration;
 
 const GROUP: &str = "poppers";
 const CONSUMERS: usize = 3;
+const HOLD: Duration = Duration::from_millis(500);
 /// Upper bound of the random part of an invisible time.
 const INVISIBLE_MAX_MS: u64 = 2_000;
 
@@ -78,7 +79,9 @@ pub async fn finish(recorder: Shared, broker: String, limit: Duration) -> Vec<Pl
             return missing;
         }
         // Acknowledging thousands is slow, so they stay in flight until the broker may lack the memory for more.
-        let popped = popper.pop(32, limit * 10).await;
+        // A held pop would then wait for these acknowledgements.
+        let hold = if in_flight.is_empty() { HOLD } else { Duration::ZERO };
+        let popped = popper.pop(32, limit * 10, hold).await;
         if popped.is_empty() {
             for batch in std::mem::take(&mut in_flight).chunks(32) {
                 join_all(batch.iter().map(|one| popper.acknowledge(one))).await;
@@ -109,7 +112,8 @@ impl Popper {
         while !self.recorder.stopping.get() {
             let invisible = Duration::from_millis(200 + random_below(INVISIBLE_MAX_MS));
             let max = 1 + i32::try_from(random_below(16)).unwrap_or(0);
-            for mut popped in self.pop(max, invisible).await {
+            let hold = if random_below(2) == 1 { HOLD } else { Duration::ZERO };
+            for mut popped in self.pop(max, invisible, hold).await {
                 match random_below(8) {
                     0 => {}
                     1 => {
@@ -127,12 +131,8 @@ impl Popper {
         }
     }
 
-    async fn pop(&self, max: i32, invisible: Duration) -> Vec<Popped> {
-        let options = PopOptions {
-            max,
-            invisible,
-            hold: Duration::from_millis(random_below(2) * 500),
-        };
+    async fn pop(&self, max: i32, invisible: Duration, hold: Duration) -> Vec<Popped> {
+        let options = PopOptions { max, invisible, hold };
         let requested = now();
         match self.consumer.pop(&self.queue, &options).await {
             Ok(mut popped) => {

@@ -73,6 +73,10 @@ seeds! {
     #[ignore = "ci: a regression seed"]
     default_317495: TestBug;
 
+    /// The final pops waited for memory that only their own acknowledgements could release.
+    #[ignore = "ci: a regression seed"]
+    waiting_elected_tiny_memory_8800012: TestBug;
+
     /// After a kill, corruption in a batch not yet proven durable is truncated as a torn write, and its offsets are
     /// reused.
     #[ignore = "ci: a regression seed"]
@@ -273,6 +277,7 @@ seeds! {
 fn parse(name: &str) -> (u64, Options, String) {
     let (mode, seed) = name.rsplit_once('_').expect("a name is MODE_SEED");
     let (mut options, mut command) = (Options::default(), format!("cargo xtask sim --from {seed} --seeds 1"));
+    let mode = mode.replace("tiny_memory", "tiny-memory");
     for flag in mode.split('_').filter(|flag| *flag != "default") {
         match flag {
             "replicated" => options.replicated = true,
@@ -281,6 +286,7 @@ fn parse(name: &str) -> (u64, Options, String) {
             "operator" => options.operator = true,
             "transient" => options.transient = true,
             "correlated" => options.correlated = true,
+            "tiny-memory" => options.tiny_memory = true,
             "tiered" => options.tiered = true,
             _ => panic!("{name}: the simulator has no option --{flag}"),
         }
