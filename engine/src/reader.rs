@@ -9,6 +9,7 @@ pub(crate) mod cold;
 mod coverage;
 mod exact;
 mod gathering;
+mod iteration_budget;
 mod lookup;
 mod ranges;
 mod read_ahead;
@@ -31,6 +32,7 @@ use cold::size::Rereads;
 use coverage::Coverage;
 use exact::Wanted;
 use gathering::{Gathering, Limits};
+use iteration_budget::IterationBudget;
 use protocol::message::record::RecordView;
 use protocol::model::QueueOffset;
 use ranges::Route;
@@ -56,6 +58,7 @@ pub(crate) struct Reader {
     block_read: Notify,
     rereads: Rereads,
     coverage: RefCell<Coverage>,
+    budget: IterationBudget,
     /// The number of bytes that a lookup reads before it knows the size of its record.
     lookup_size: Cell<usize>,
     /// Bounds the memory of the lookups that are reading a large record.
@@ -91,6 +94,7 @@ impl Reader {
             block_read: Notify::new(),
             rereads: Rereads::default(),
             coverage: RefCell::default(),
+            budget: IterationBudget::new(),
             lookup_size: Cell::default(),
             large_lookups: Semaphore::new(exact::LARGE_LOOKUP_BYTES),
             hot_entries: RefCell::default(),

@@ -3,7 +3,7 @@
 //! A send takes two or three iterations of its core's event loop, and a consumer that is catching up would fill each
 //! iteration with pulls for all its queues. While the log grows, an iteration therefore starts one cold read, and
 //! further ones only for half the duration of the previous iteration, so that busy producers do not starve the consumer
-//! either. Without sends, all reads start at once and their responses share a write.
+//! either. Without sends, reads start together and their responses share a write.
 
 use runtime::Instant;
 use runtime::sync::Semaphore;

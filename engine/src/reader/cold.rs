@@ -129,6 +129,7 @@ impl Reader {
         position: u64,
         size: usize,
     ) -> Result<Option<(Bytes, Range<usize>)>, ReadError> {
+        self.budget.spend(&[(position, size)]).await;
         let end = position.saturating_add(size as u64);
         let Some(mut blocks) = self.readable_blocks(position, end).await? else {
             return Ok(None);

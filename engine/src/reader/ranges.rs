@@ -29,6 +29,7 @@ impl Reader {
     pub(super) async fn read_ranges(&self, ranges: &[(u64, usize)], route: Route) -> Option<Bytes> {
         let (&(start, _), &(last, last_size)) = (ranges.first()?, ranges.last()?);
         let end = last + last_size as u64;
+        self.budget.spend(ranges).await;
         let segment = self.log.segments().get(start)?;
         let is_readable = start >= self.log.min() && end <= self.log.confirmed().min(self.log.end_of(start));
         if !is_readable {
@@ -56,7 +57,12 @@ impl Reader {
 
     /// Reads ranges that are on the disk unless they were read ahead.
     async fn read_backlog(&self, segment: &Segment, ranges: &[(u64, usize)]) -> io::Result<Bytes> {
-        self.await_read_ahead(ranges).await;
+        let mut has_waited = false;
+        noting_wait(self.await_read_ahead(ranges), || has_waited = true).await;
+        // All readers of a block resume in the same iteration.
+        if has_waited {
+            self.budget.spend(ranges).await;
+        }
         if self.log.segments().is_direct() {
             return self.read_direct(segment, ranges).await;
         }

@@ -184,3 +184,37 @@ fn a_corrupt_record_is_never_served_and_its_intact_neighbours_are() {
     };
     runtime::core::run_here(&runtime::probe::probe(), test).unwrap();
 }
+
+/// The core's other tasks include the heartbeats, whose delay causes a failover.
+#[test]
+fn many_readers_of_the_page_cache_let_other_tasks_run() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = uncached(directory.path(), FlushMode::Async);
+    let test = async {
+        let (shard, _) = open(&options).await;
+        let large = send(&shard, "large", 0, &vec![7; 1 << 20]).await.physical_offset;
+        interleave(&shard, 1).await;
+        for kind in ["large", "t", "lookup"] {
+            let read = |shard: Shard| async move {
+                for _repetition in 0..4 {
+                    match kind {
+                        "lookup" => assert!(shard.record_at(large).await.unwrap().is_some()),
+                        topic => assert!(shard.read(&request(&shard, topic, 0, 0)).await.unwrap().count > 0),
+                    }
+                }
+            };
+            let count = if kind == "t" { 1_000 } else { 32 };
+            let readers: Vec<_> = (0..count).map(|_| runtime::spawn(read(shard.clone()))).collect();
+            let mut between_runs = Vec::new();
+            faults::BYTES_READ.set(0);
+            while !readers.iter().all(runtime::JoinHandle::is_finished) {
+                runtime::spawn(runtime::yield_now()).await;
+                between_runs.push(faults::BYTES_READ.replace(0));
+            }
+            runtime::sync::join_all(readers).await;
+            assert!(between_runs.iter().sum::<u64>() > 100 << 20, "{kind}: {between_runs:?}");
+            assert!(between_runs.iter().all(|bytes| *bytes < 32 << 20), "{kind}: {between_runs:?}");
+        }
+    };
+    runtime::core::run_here(&runtime::probe::probe(), test).unwrap();
+}
