@@ -39,8 +39,10 @@ impl Release {
     pub fn directory_with(self, names: &[&str]) -> PathBuf {
         let home = clients_dir().join(format!("release-{}", self.0));
         let _one_at_a_time = lock("releases");
-        if !names.iter().all(|name| home.join(name).exists()) {
-            self.install(&home, names);
+        let mut missing = names.to_vec();
+        missing.retain(|name| !home.join(name).exists());
+        if !missing.is_empty() {
+            self.install(&home, &missing);
         }
         home
     }
