@@ -23,9 +23,9 @@ use bytes::{Bytes, BytesMut};
 use protocol::frame::{FLAG_ONEWAY, Frame, FrameError, Serialize};
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
-use runtime::TcpStream;
 use runtime::memory::{Reservation, Share};
 use runtime::sync::Notify;
+use runtime::{Instant, TcpStream};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::fmt;
 use std::future::Future;
@@ -209,8 +209,8 @@ pub struct Connection {
     output: RefCell<Output>,
     /// Whether the connection is in the flusher task's list.
     dirty: Cell<bool>,
-    /// A task is waiting for the socket to become writable, so the flusher skips this connection.
-    draining: Cell<bool>,
+    /// Set while the socket has not accepted all output: when the peer last made progress, and the bytes written since.
+    draining: Cell<Option<(Instant, usize)>>,
     /// If set, the connection closes as soon as its output is written.
     closing: RefCell<Option<CloseReason>>,
     closed: RefCell<Option<CloseReason>>,
@@ -269,7 +269,7 @@ impl Connection {
             core: Rc::downgrade(core),
             output: RefCell::default(),
             dirty: Cell::new(false),
-            draining: Cell::new(false),
+            draining: Cell::new(None),
             closing: RefCell::new(None),
             closed: RefCell::new(None),
             pending: RefCell::default(),
@@ -477,7 +477,7 @@ impl Connection {
         output.extend(parts);
         let queued = output.size();
         drop(output);
-        if self.draining.get() || queued > writing::UNCOUNTED_MAX {
+        if self.draining.get().is_some() || queued > writing::UNCOUNTED_MAX {
             self.count_output();
         }
         let Some(core) = self.core.upgrade() else { return };
@@ -486,7 +486,7 @@ impl Connection {
         }
         if queued > self.limits.output_max && self.unreserved() > self.limits.output_max {
             self.close(CloseReason::SlowReader { queued });
-        } else if !self.draining.get() && !self.dirty.replace(true) {
+        } else if self.draining.get().is_none() && !self.dirty.replace(true) {
             core.mark_dirty(Rc::clone(self));
         }
     }

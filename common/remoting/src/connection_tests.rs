@@ -872,3 +872,30 @@ fn unauthenticated_peers_have_a_separate_large_frame_budget() {
         assert_eq!(*response.body(), body);
     });
 }
+
+#[test]
+fn large_output_of_many_connections_lets_other_tasks_and_small_output_pass() {
+    run(async {
+        let server = start(Limits::default());
+        let mut peers = Vec::new();
+        for count in 1..=65 {
+            peers.push(TcpStream::connect(server.address).await.unwrap());
+            until("the peer is accepted", || server.connections.count() == count).await;
+        }
+        let connections = server.connections.all();
+        let large = Bytes::from(vec![7; 2 << 20]);
+        let body = |number| large.slice(..if number < 64 { large.len() } else { 1 });
+        for (number, connection) in connections.iter().enumerate() {
+            connection.send_parts(|out| write_reply(out, 1, body(number).len()), [body(number)]);
+        }
+        // The flusher is ahead of this task.
+        let queued = spawn(async move { connections.iter().map(|peer| peer.queued()).collect::<Vec<_>>() });
+        let queued = queued.await.unwrap();
+        assert!(queued[8..64].iter().all(|bytes| *bytes > large.len()), "{queued:?}");
+        assert_eq!(queued[64], 0);
+        for (number, peer) in peers.iter().enumerate().rev() {
+            let response = read_frame(peer, &mut BytesMut::new()).await.unwrap();
+            assert!(response.into_body() == body(number), "peer {number}");
+        }
+    });
+}

@@ -21,6 +21,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+/// After this many bytes in one iteration, large output waits for the next. Thousands of large responses would
+/// otherwise delay all other tasks for seconds, including the heartbeats of a master.
+const FLUSH_BYTES_MAX: usize = 4 << 20;
+
 /// Limits per connection and per core.
 #[derive(Clone, Debug)]
 pub struct Limits {
@@ -392,19 +396,30 @@ impl Drop for Owner {
 /// The flusher task: writes the output queued in each loop iteration.
 async fn flush(core: Rc<Core>) {
     let mut batch = Vec::new();
-    std::future::poll_fn(|cx: &mut Context<'_>| {
+    let mut until_limit = |cx: &mut Context<'_>| {
         let mut flusher = core.flusher.borrow_mut();
         if flusher.as_ref().is_none_or(|waker| !waker.will_wake(cx.waker())) {
             *flusher = Some(cx.waker().clone());
         }
         drop(flusher);
         std::mem::swap(&mut batch, &mut *core.dirty.borrow_mut());
+        let mut copied = 0;
         for connection in batch.drain(..) {
-            connection.flush(core.tick.get());
+            if copied >= FLUSH_BYTES_MAX && connection.has_large_output() {
+                core.dirty.borrow_mut().push(connection);
+            } else {
+                copied += connection.flush(core.tick.get());
+            }
         }
-        Poll::<()>::Pending
-    })
-    .await;
+        match copied >= FLUSH_BYTES_MAX {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        }
+    };
+    loop {
+        std::future::poll_fn(&mut until_limit).await;
+        runtime::yield_now().await;
+    }
 }
 
 /// The sweeper task: scans every connection once per period.

@@ -30,21 +30,43 @@ impl Connection {
         });
     }
 
-    /// Writes the queued output. Called by the flusher once per loop iteration.
-    pub(crate) fn flush(self: &Rc<Self>, tick: u32) {
-        self.dirty.set(false);
-        if !self.draining.get() && !self.is_closed() && self.write(tick) != Written::All {
-            runtime::spawn(drain(Rc::clone(self)));
-        }
+    /// Whether the output is so large that it may have to wait for the next loop iteration.
+    pub(crate) fn has_large_output(&self) -> bool {
+        self.queued() > UNCOUNTED_MAX
     }
 
-    fn write(&self, tick: u32) -> Written {
+    /// Writes the queued output, and returns about how many bytes that has copied. Called by the flusher.
+    pub(crate) fn flush(self: &Rc<Self>, tick: u32) -> usize {
+        self.dirty.set(false);
+        if self.is_closed() {
+            return 0;
+        }
+        let (queued, was_draining) = (self.queued(), self.draining.get().is_some());
+        self.write(tick);
+        let Some((since, _written)) = self.draining.get() else {
+            return queued;
+        };
+        // The first write also detaches the rest.
+        let copied = if was_draining { queued - self.queued() } else { queued };
+        if since.elapsed() >= self.limits.stall_under_pressure && self.holds_scarce_memory() {
+            self.close(CloseReason::SlowReader { queued: self.queued() });
+        } else {
+            runtime::spawn(flush_when_writable(Rc::clone(self)));
+        }
+        copied
+    }
+
+    fn write(&self, tick: u32) {
         let written = self.output.borrow_mut().write_to(&self.stream);
         let written = written.unwrap_or_else(|error| {
             self.close(error.into());
             Written::All
         });
-        self.draining.set(written != Written::All);
+        self.draining.update(|before| match (written, before) {
+            (Written::All, _) => None,
+            (Written::Some(count), Some((since, sum))) if sum + count < PROGRESS_MIN => Some((since, sum + count)),
+            (Written::Some(_), _) => Some((Instant::now(), 0)),
+        });
         self.count_output();
         if self.paused.get() && !self.is_output_backlogged() {
             self.paused.set(false);
@@ -62,7 +84,6 @@ impl Connection {
                 self.close(reason);
             }
         }
-        written
     }
 
     /// Adjusts the reservations to the queued output.
@@ -71,7 +92,7 @@ impl Connection {
         let (mut output, mut reserved) = (self.output.borrow_mut(), self.reserved_output.borrow_mut());
         reserved.shrink_to(output.held());
         let mut other = output.held() - reserved.bytes();
-        if self.draining.get() && !self.is_closed() {
+        if self.draining.get().is_some() && !self.is_closed() {
             output.detach();
             other += self.limits.memory.unsent_max() as usize + (PACKET_MAX << u8::from(self.stream.is_encrypted()));
         }
@@ -102,31 +123,20 @@ impl Connection {
     }
 }
 
-/// Keeps writing whenever the socket becomes writable, until the output is empty or the peer has stalled.
-async fn drain(connection: Rc<Connection>) {
-    let patience = connection.limits.stall_under_pressure;
-    let (mut progress_at, mut written) = (Instant::now(), 0);
-    while !connection.is_closed() {
-        let mut writable = pin!(connection.stream.writable());
-        let ready = std::future::poll_fn(|cx: &mut Context<'_>| {
-            if connection.is_closed() {
-                return Poll::Ready(Ok(()));
-            }
-            connection.drainer.listen(cx.waker());
-            writable.as_mut().poll(cx)
-        });
-        if let Ok(Err(error)) = runtime::timeout(patience / 4, ready).await {
-            return connection.close(error.into());
+/// Returns a connection to the flusher when its socket is writable, or in time to notice that the peer has stalled.
+async fn flush_when_writable(connection: Rc<Connection>) {
+    let mut writable = pin!(connection.stream.writable());
+    let ready = std::future::poll_fn(|cx: &mut Context<'_>| {
+        if connection.is_closed() {
+            return Poll::Ready(Ok(()));
         }
-        match connection.write(connection.tick()) {
-            Written::All => return,
-            Written::Some(count) => written += count,
-        }
-        if written >= PROGRESS_MIN {
-            (progress_at, written) = (Instant::now(), 0);
-        } else if progress_at.elapsed() >= patience && connection.holds_scarce_memory() {
-            let queued = connection.queued();
-            connection.close(CloseReason::SlowReader { queued });
-        }
+        connection.drainer.listen(cx.waker());
+        writable.as_mut().poll(cx)
+    });
+    if let Ok(Err(error)) = runtime::timeout(connection.limits.stall_under_pressure / 4, ready).await {
+        connection.close(error.into());
+    } else if let Some(core) = connection.core.upgrade() {
+        connection.dirty.set(true);
+        core.mark_dirty(Rc::clone(&connection));
     }
 }
