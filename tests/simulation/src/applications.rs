@@ -7,7 +7,7 @@
 //! - A failed message has one dead letter, and at most one more for each request whose outcome was unknown.
 //! - Only a broker that may have lost data skips offsets.
 
-use crate::consumers::identify;
+use crate::consumers::{FINAL_GROUP, identify};
 use crate::producers::{TOPIC, new_client, queues_of};
 use crate::recorder::Shared;
 use checker::{INTENDED_GAP_MIN, MessageId, QueueIndex};
@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-const GROUP: &str = "applications";
+pub(crate) const GROUP: &str = "applications";
 /// As in the Java client. Producers are therefore often back first.
 const ERROR_PAUSE: Duration = Duration::from_secs(3);
 const FAILS_ONE_IN: u64 = 100;
@@ -183,7 +183,7 @@ fn dead_letters(broker: &str) -> RouteQueue {
 /// Reports the messages that have more dead letters than their failures explain.
 pub async fn check_copies(recorder: Shared, brokers: Vec<String>) {
     let (consumer, mut copies) = (
-        PullConsumer::new(&new_client(), "drain"),
+        PullConsumer::new(&new_client(), FINAL_GROUP),
         BTreeMap::<String, usize>::new(),
     );
     for queue in brokers.iter().map(|broker| dead_letters(broker)) {

@@ -23,6 +23,9 @@ struct QueueReader {
     compares: bool,
 }
 
+/// The group of all reads after the faults.
+pub(crate) const FINAL_GROUP: &str = "drain";
+
 /// A consumer group and its identity in the history.
 struct Group {
     client: Client,
@@ -233,7 +236,7 @@ pub async fn drain(recorder: Shared, brokers: Vec<(String, bool)>, limit: Durati
         for queue in queues_of(&broker, TOPIC) {
             let reader = QueueReader {
                 compares,
-                ..Group::new(&client, &recorder, "drain", true).of(&recorder, queue)
+                ..Group::new(&client, &recorder, FINAL_GROUP, true).of(&recorder, queue)
             };
             if let Err(failure) = reader.read_everything(corrupt, limit).await {
                 failures.push(format!("{:?}: {failure}", reader.queue));

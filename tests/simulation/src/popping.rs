@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-const GROUP: &str = "poppers";
+pub(crate) const GROUP: &str = "poppers";
 const CONSUMERS: usize = 3;
 const HOLD: Duration = Duration::from_millis(500);
 /// Upper bound of the random part of an invisible time.

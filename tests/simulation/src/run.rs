@@ -3,10 +3,11 @@
 use crate::cluster::Cluster;
 use crate::nemesis::Nemesis;
 use crate::plan::{Options, Plan};
-use crate::producers::{QUEUES, TOPIC, new_client, topic_config};
+use crate::producers::{self, QUEUES, TOPIC, new_client, topic_config};
 use crate::recorder::{Recorder, Shared};
-use crate::{consumers, popping, producers, verify, waiting};
+use crate::{consumers, popping, verify, waiting};
 use client::Admin;
+use protocol::body::group::SubscriptionGroupConfig;
 use runtime::sim::Report as WorldReport;
 use std::rc::Rc;
 use std::time::Duration;
@@ -108,11 +109,22 @@ fn set_up(cluster: &Cluster, plan: &Plan, recorder: &Shared) -> Result<(), Strin
         .map_err(|stopped| format!("the cluster failed to start: {stopped}"))?;
     let addresses: Vec<String> = cluster.brokers.iter().map(|broker| broker.address.clone()).collect();
     let waits = plan.waiting;
+    // Topics whose deletion failed can fill tiny tables, and a broker then rightly refuses new groups.
+    let groups = plan
+        .tiny_memory
+        .then_some([consumers::FINAL_GROUP, crate::applications::GROUP, popping::GROUP]);
     let creating = async move {
         let admin = Admin::new(&new_client());
         for address in addresses {
             for topic in [Some(TOPIC), waits.then_some(waiting::TOPIC)].into_iter().flatten() {
                 admin.create_topic(&address, &topic_config(topic)).await?;
+            }
+            for group in groups.into_iter().flatten() {
+                let config = SubscriptionGroupConfig {
+                    group_name: group.to_owned(),
+                    ..SubscriptionGroupConfig::default()
+                };
+                admin.create_group(&address, &config).await?;
             }
         }
         Ok::<(), client::Error>(())

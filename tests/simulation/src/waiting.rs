@@ -2,6 +2,7 @@
 //! acknowledged message must be delivered once, and a rolled-back message never.
 
 use crate::cluster::NAME_SERVERS;
+use crate::consumers::FINAL_GROUP;
 use crate::producers::{REQUEST_LIMIT, new_client, queues_of};
 use crate::recorder::{Recorder, Shared, now};
 use bytes::Bytes;
@@ -192,7 +193,7 @@ impl Sender {
 /// Reads the topic on these brokers until all required messages have arrived. Returns the violations.
 pub async fn finish(recorder: Shared, brokers: Vec<String>, limit: Duration) -> Vec<String> {
     let client = new_client();
-    let consumer = PullConsumer::new(&client, "waiters");
+    let consumer = PullConsumer::new(&client, FINAL_GROUP);
     let deadline = now().saturating_add(u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX));
     let mut places: Vec<(RouteQueue, i64)> = brokers
         .iter()

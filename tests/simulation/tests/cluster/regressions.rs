@@ -77,6 +77,10 @@ seeds! {
     #[ignore = "ci: a regression seed"]
     waiting_elected_tiny_memory_8800012: TestBug;
 
+    /// The final read needed a new group, but topics had filled the tables.
+    #[ignore = "ci: a regression seed"]
+    waiting_elected_tiny_memory_731200076: TestBug;
+
     /// After a kill, corruption in a batch not yet proven durable is truncated as a torn write, and its offsets are
     /// reused.
     #[ignore = "ci: a regression seed"]
