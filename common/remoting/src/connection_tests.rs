@@ -886,7 +886,10 @@ fn large_output_of_many_connections_lets_other_tasks_and_small_output_pass() {
         let large = Bytes::from(vec![7; 2 << 20]);
         let body = |number| large.slice(..if number < 64 { large.len() } else { 1 });
         for (number, connection) in connections.iter().enumerate() {
-            connection.send_parts(|out| write_reply(out, 1, body(number).len()), [body(number)]);
+            // Parts of this size are copied, however much the socket accepts.
+            let body = body(number);
+            let parts = body.chunks(64 << 10).map(|part| body.slice_ref(part));
+            connection.send_parts(|out| write_reply(out, 1, body.len()), parts);
         }
         // The flusher is ahead of this task.
         let queued = spawn(async move { connections.iter().map(|peer| peer.queued()).collect::<Vec<_>>() });

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// After this many bytes in one iteration, large output waits for the next. Thousands of large responses would
 /// otherwise delay all other tasks for seconds, including the heartbeats of a master.
-const FLUSH_BYTES_MAX: usize = 4 << 20;
+const FLUSH_BYTES_MAX: usize = 8 << 20;
 
 /// Limits per connection and per core.
 #[derive(Clone, Debug)]

@@ -58,6 +58,15 @@ impl Output {
         self.detached = self.parts.len();
     }
 
+    /// The size of the parts that [`Output::detach`] copies.
+    pub(crate) fn detached_size(&self) -> usize {
+        self.parts
+            .iter()
+            .map(Bytes::len)
+            .filter(|size| *size < SHARED_MIN)
+            .sum()
+    }
+
     /// The buffer for encoding small frames. Callers must only append to it.
     pub(crate) fn tail(&mut self) -> &mut BytesMut {
         &mut self.tail

@@ -6,8 +6,9 @@
 use runtime::sync::Semaphore;
 use std::cell::Cell;
 
-/// Copying and verifying this much takes a few milliseconds.
-const BYTES_MAX: usize = 4 << 20;
+/// Copying and verifying this much takes a few milliseconds. It is a quarter of what connections write in an iteration.
+/// Otherwise the responses of backlogs would accumulate, and those of other consumers would wait behind them.
+const BYTES_MAX: usize = 2 << 20;
 
 /// An iteration admits up to [`BYTES_MAX`] at once, and as much for the reads that have waited.
 pub(super) struct IterationBudget {

@@ -47,7 +47,12 @@ impl Connection {
             return queued;
         };
         // The first write also detaches the rest.
-        let copied = if was_draining { queued - self.queued() } else { queued };
+        let detached = if was_draining {
+            0
+        } else {
+            self.output.borrow().detached_size()
+        };
+        let copied = queued - self.queued() + detached;
         if since.elapsed() >= self.limits.stall_under_pressure && self.holds_scarce_memory() {
             self.close(CloseReason::SlowReader { queued: self.queued() });
         } else {
