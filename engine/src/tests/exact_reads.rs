@@ -213,7 +213,10 @@ fn many_readers_of_the_page_cache_let_other_tasks_run() {
             }
             runtime::sync::join_all(readers).await;
             assert!(between_runs.iter().sum::<u64>() > 100 << 20, "{kind}: {between_runs:?}");
-            assert!(between_runs.iter().all(|bytes| *bytes < 32 << 20), "{kind}: {between_runs:?}");
+            assert!(
+                between_runs.iter().all(|bytes| *bytes < 32 << 20),
+                "{kind}: {between_runs:?}"
+            );
         }
     };
     runtime::core::run_here(&runtime::probe::probe(), test).unwrap();
