@@ -134,6 +134,11 @@ impl ControllerClient {
         client
     }
 
+    /// The addresses of all controllers, in the order in which they are tried.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        self.dns.expand(self.known.all())
+    }
+
     async fn look_up(&self) {
         if !self.dns_names.is_empty() && self.last_lookup.get().is_none_or(|at| at.elapsed() >= LOOKUP_INTERVAL) {
             self.last_lookup.set(Some(Instant::now()));
@@ -177,7 +182,7 @@ impl ControllerClient {
         {
             runtime::sleep(COPY_INTERVAL).await;
         }
-        let addresses = self.dns.expand(self.known.all());
+        let addresses = self.addresses();
         let senders = addresses.iter().map(async |address| {
             loop {
                 let next = Instant::now() + COPY_INTERVAL;
@@ -271,7 +276,7 @@ impl ControllerClient {
     /// The next controller to try.
     fn next(&self, tried: &[String]) -> Option<String> {
         let first = self.leader.borrow().clone();
-        let mut all = first.into_iter().chain(self.dns.expand(self.known.all()));
+        let mut all = first.into_iter().chain(self.addresses());
         all.find(|address| !tried.contains(address))
     }
 

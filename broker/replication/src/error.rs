@@ -5,6 +5,7 @@ use crate::controller_client::ControllerError;
 use crate::registration::RegistrationError;
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// A failure to set up replication.
 #[derive(Debug, thiserror::Error)]
@@ -17,6 +18,8 @@ pub enum Error {
     MasterUnknown { name_server: String },
     #[error("name server {address}: {source}")]
     NameServer { address: String, source: RegistrationError },
+    #[error("no master was found within {limit:?}")]
+    MasterLookupTimedOut { limit: Duration },
     /// The handshake on the master's HA port failed.
     #[error(transparent)]
     Handshake(io::Error),

@@ -1,9 +1,10 @@
-//! Finds a slave's master, through haMasterAddress, the name servers or the controllers, and identifies its store.
+//! Waits for a new slave's master, and identifies its store.
 
 use crate::connection::{connect, exchange_handshake};
-use crate::controller_client::{ControllerClient, GroupState};
+use crate::controller_client::ControllerClient;
+use crate::registration::Master;
 use crate::wire::{Handshake, HandshakeStatus, Purpose};
-use crate::{Error, apache, heartbeat, registration};
+use crate::{Error, apache, heartbeat, master_lookup};
 use config::settings::Settings;
 use engine::{LogPosition, StoreIdentity};
 use remoting::{Connections, Limits, NoRequests, RpcClient};
@@ -62,14 +63,20 @@ async fn find_source(settings: &Settings, rpc: &RpcClient) -> Result<Replication
     if settings.assigned_identity.is_some() {
         return elected_source(settings, rpc).await;
     }
-    let found = find_master(settings, rpc).await?;
-    if let Some(broker) = found.broker
-        && apache::is_apache(rpc, &broker).await?
+    let registered = master_lookup::registered_master(settings, rpc).await;
+    if let Ok(Master {
+        broker: Some(broker), ..
+    }) = &registered
+        && apache::is_apache(rpc, broker).await?
     {
-        apache::ha_mode(rpc, &broker).await?;
+        apache::ha_mode(rpc, broker).await?;
         return Ok(ReplicationSource::Apache);
     }
-    let described = describe(&found.ha, settings).await;
+    let ha = match settings.configured_master() {
+        Some(configured) => configured,
+        None => registered?.ha,
+    };
+    let described = describe(&ha, settings).await;
     described.map(ReplicationSource::Store).map_err(Error::Handshake)
 }
 
@@ -84,76 +91,6 @@ async fn elected_source(settings: &Settings, rpc: &RpcClient) -> Result<Replicat
             described.map(ReplicationSource::Store).map_err(Error::Handshake)
         }
         None => Err(Error::NoMasterElected),
-    }
-}
-
-/// The addresses of a master.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MasterLocation {
-    /// The address of its HA port.
-    pub ha: String,
-    /// The address of its client port, if a name server or the controllers reported it.
-    pub broker: Option<String>,
-    /// Its replica group, in controller mode.
-    pub group: Option<GroupState>,
-}
-
-/// Looks up the current master in the configuration, or queries the name servers or controllers.
-///
-/// # Errors
-/// No master is known, or the lookup fails.
-#[runtime::boxed(?Send)]
-pub async fn find_master(settings: &Settings, rpc: &RpcClient) -> Result<MasterLocation, Error> {
-    if settings.assigned_identity.is_some() {
-        let config = &settings.config;
-        let controllers = ControllerClient::new(config, rpc.clone()).await;
-        let group = controllers
-            .group(&config.broker_cluster_name, &config.broker_name)
-            .await?;
-        return match group.master {
-            Some(id) if id != settings.broker_id() => Ok(MasterLocation {
-                ha: group.master_ha_address.clone(),
-                broker: Some(group.master_address.clone()),
-                group: Some(group),
-            }),
-            _ => Err(Error::NoOtherMaster),
-        };
-    }
-    let configured = settings.configured_master();
-    if let Some(ha) = &configured
-        && settings.config.name_servers().is_empty()
-    {
-        return Ok(MasterLocation {
-            ha: ha.clone(),
-            broker: None,
-            group: None,
-        });
-    }
-    let mut problem = match settings.config.address_server() {
-        Some(_) => Error::NameServersUnknown,
-        None => Error::MasterNotConfigured,
-    };
-    for address in settings.config.name_servers() {
-        let registered = registration::lookup_master(settings, rpc, &address).await;
-        match registered {
-            Ok(Some(master)) => {
-                return Ok(MasterLocation {
-                    ha: configured.unwrap_or(master.ha),
-                    broker: master.broker,
-                    group: None,
-                });
-            }
-            Ok(None) => problem = Error::MasterUnknown { name_server: address },
-            Err(source) => problem = Error::NameServer { address, source },
-        }
-    }
-    match configured {
-        Some(ha) => Ok(MasterLocation {
-            ha,
-            broker: None,
-            group: None,
-        }),
-        None => Err(problem),
     }
 }
 

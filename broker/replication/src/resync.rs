@@ -12,7 +12,7 @@
 
 use crate::persisted_sync_state::PersistedSyncState;
 use crate::replica::Replica;
-use crate::{join, state_files};
+use crate::{find_master, join, state_files};
 use config::settings::Settings;
 use engine::store_files::{LOCK, REPLICA_STATE, RESYNC as MARKER, SHARD_PREFIX, STORE_JSON};
 use remoting::{Connections, Limits, NoRequests, RpcClient};
@@ -25,7 +25,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::time::Duration;
 
 /// The part of a master's rejection that identifies this case. Every release sends it.
 pub(crate) const REMARK: &str = "the range between them was deleted";
@@ -33,7 +32,6 @@ pub(crate) const REMARK: &str = "the range between them was deleted";
 pub(crate) const STALE_PREFIX: &str = "stale-";
 /// A file in a stale directory that allows deleting it.
 pub(crate) const DISPOSABLE: &str = "disposable";
-const MASTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -143,11 +141,10 @@ pub async fn move_logs_aside(settings: &Settings) -> io::Result<()> {
 pub(crate) async fn has_master(settings: &Settings) -> bool {
     let connections = Connections::new(Limits::default()).signing(settings.credentials.clone());
     let rpc = RpcClient::new(connections, Rc::new(NoRequests));
-    let described = async {
-        let master = join::find_master(settings, &rpc).await.ok()?;
-        join::describe(&master.ha, settings).await.ok()
-    };
-    matches!(runtime::timeout(MASTER_TIMEOUT, described).await, Ok(Some(_store)))
+    match find_master(settings, &rpc).await {
+        Ok(master) => join::describe(&master.ha, settings).await.is_ok(),
+        Err(_unknown) => false,
+    }
 }
 
 /// The directories that contain shard directories. The root is last.

@@ -47,8 +47,6 @@ use std::time::Duration;
 const MAILBOX_CAPACITY: usize = 65_536;
 /// Host memory required per connection, for its state and its read buffer.
 const HOST_MEMORY_PER_CONNECTION: usize = 32 << 10;
-/// Timeout for comparing a slave's log with its master's during startup.
-const COMPARE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long deliveries may take to complete, and connections to flush their last responses, at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a core that failed to start waits for the others to fail too.
@@ -596,23 +594,20 @@ impl Broker {
             };
             comparison.truncation_point(shard).await
         };
-        match runtime::timeout(COMPARE_TIMEOUT, compare).await {
-            Ok(Ok(at)) => at.map_or(Compared::Prefix, Compared::Diverged),
-            Ok(Err(refusal @ NotTruncated::Conflict(_))) => {
+        // Only each request has a timeout. A slave that gave up on a slow master would restart and compare again.
+        match compare.await {
+            Ok(at) => at.map_or(Compared::Prefix, Compared::Diverged),
+            Err(refusal @ NotTruncated::Conflict(_)) => {
                 runtime::mark!("truncation refused");
                 tracing::error!(shard = shard.id().get(), "{refusal}");
                 self.conflicts.store(true, Ordering::Release);
                 Compared::Conflict
             }
-            Ok(Err(NotTruncated::Unavailable(problem))) => {
+            Err(NotTruncated::Unavailable(problem)) => {
                 tracing::info!(
                     shard = shard.id().get(), error = %problem,
                     "failed to compare the log with the master's; will retry"
                 );
-                Compared::Unknown
-            }
-            Err(_elapsed) => {
-                self.master_unreachable.store(true, Ordering::Release);
                 Compared::Unknown
             }
         }

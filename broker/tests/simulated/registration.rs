@@ -110,7 +110,7 @@ fn with_apache(lines: &str, topics: usize) -> (World, Rc<Apache>) {
 }
 
 /// Starts our name server, with deleteTopicWithBrokerRegistration=true.
-fn start_name_server(world: &World) -> NodeId {
+pub(crate) fn start_name_server(world: &World) -> NodeId {
     let node = world.simulation.node("namesrv", IpAddr::from([10, 0, 1, 1]));
     world.simulation.start(node, || async {
         let mut settings = namesrv::config::TABLE.defaults();

@@ -322,10 +322,13 @@ fn a_synchronous_master_that_lost_power_waits_some_seconds_for_its_slave() {
     assert!((10..15).contains(&waited.as_secs()), "{waited:?}");
 }
 
-/// A master whose disk was rolled back to before some messages that its slave has, and that has stored others since.
 fn diverged(flush_interval_ms: u32) -> World {
     let lines = format!("writePath=buffered\nflushIntervalCommitLog={flush_interval_ms}\n");
-    let world = World::with_slave(&lines, "");
+    diverge(World::with_slave(&lines, ""))
+}
+
+/// Rolls the master's disk back to before some messages that its slave has, and stores others on it.
+pub(crate) fn diverge(world: World) -> World {
     for _message in 0..5 {
         send_until_ok(&world, "T");
     }

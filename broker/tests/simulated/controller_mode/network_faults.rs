@@ -81,3 +81,27 @@ fn a_broker_finds_its_controller_although_each_lookup_outlasts_the_request() {
         group.await_master(broker);
     }
 }
+
+#[test]
+fn a_former_master_truncates_its_log_although_each_lookup_outlasts_the_request() {
+    let (group, lines) = (Group::new(), "controllerAddr=controllers.test:9878");
+    group
+        .simulation
+        .set_host("controllers.test", &[IpAddr::from([10, 0, 1, 1])]);
+    let master = group.add(1, lines, None);
+    group.await_master(master);
+    let slave = group.add(2, lines, None);
+    group.await_that("the slave is in sync", || group.state().in_sync == 2);
+    group.send_ok(master, 1);
+    for other in [group.controller, slave.node] {
+        group.simulation.partition(other, master.node);
+    }
+    assert_eq!(group.send(master), Some(ResponseCode::FLUSH_SLAVE_TIMEOUT));
+    group.await_master(slave);
+    group.simulation.kill(master.node);
+    group.simulation.heal_all();
+    group.simulation.set_lookup_delay(master.node, Duration::from_secs(5));
+    group.simulation.restart(master.node);
+    group.await_that("the former master is in sync", || group.state().in_sync == 2);
+    assert!(group.has_truncated(master));
+}

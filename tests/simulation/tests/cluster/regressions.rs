@@ -275,6 +275,10 @@ seeds! {
     /// A former master forwarded a send over a connection that an earlier power cut had left half open.
     #[ignore = "ci: a regression seed"]
     correlated_700671: Test("broker/tests/simulated/controller_mode/mixed_routes.rs::a_send_on_the_old_route_reaches_a_new_master_that_once_lost_power");
+
+    /// A starting slave gave up on the controllers before their names were resolved, so it never truncated its log.
+    #[ignore = "ci: a regression seed"]
+    correlated_731201088: Test("broker/tests/simulated/controller_mode/network_faults.rs::a_former_master_truncates_its_log_although_each_lookup_outlasts_the_request");
 }
 
 /// Returns the seed, the options and the command that a test's name stands for.

@@ -1,0 +1,107 @@
+//! Finds the master of a starting slave, through the controllers, haMasterAddress or the name servers.
+//!
+//! A running slave restarts to truncate or resynchronize its log, and does either only if it finds the master again.
+//! This lookup must therefore tolerate the same faults as a running slave, or the restarts repeat while they last.
+
+use crate::Error;
+use crate::controller_client::{ControllerClient, GroupState};
+use crate::dns_lookup::DnsLookup;
+use crate::registration::{self, Master};
+use config::settings::Settings;
+use remoting::RpcClient;
+use remoting::address::resolve;
+use runtime::sync::{Either, join_all, mpsc, race};
+use std::time::Duration;
+
+/// A slave that has not found its master by then starts without it, and serves what it has.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay before the next name server is queried too. A query registers a slave that does not listen yet.
+const NAME_SERVER_DELAY: Duration = Duration::from_millis(100);
+/// How long one name that is slow to resolve may delay the others.
+const EXPANSION_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MasterLocation {
+    /// The address of the master's HA port.
+    pub ha: String,
+    /// Its replica group, in controller mode.
+    pub group: Option<GroupState>,
+}
+
+/// Looks up the current master.
+///
+/// # Errors
+/// No master is known, or the lookup fails or times out.
+#[runtime::boxed(?Send)]
+pub async fn find_master(settings: &Settings, rpc: &RpcClient) -> Result<MasterLocation, Error> {
+    let lookup = async {
+        if settings.assigned_identity.is_some() {
+            return elected_master(settings, rpc).await;
+        }
+        let ha = match settings.configured_master() {
+            Some(configured) => configured,
+            None => registered_master(settings, rpc).await?.ha,
+        };
+        Ok(MasterLocation { ha, group: None })
+    };
+    let found = runtime::timeout(TIMEOUT, lookup).await;
+    found.unwrap_or(Err(Error::MasterLookupTimedOut { limit: TIMEOUT }))
+}
+
+async fn elected_master(settings: &Settings, rpc: &RpcClient) -> Result<MasterLocation, Error> {
+    let config = &settings.config;
+    let controllers = ControllerClient::new(config, rpc.clone()).await;
+    await_dns(&controllers.addresses()).await;
+    let group = controllers
+        .group(&config.broker_cluster_name, &config.broker_name)
+        .await?;
+    match group.master {
+        Some(id) if id != settings.broker_id() => Ok(MasterLocation {
+            ha: group.master_ha_address.clone(),
+            group: Some(group),
+        }),
+        _ => Err(Error::NoOtherMaster),
+    }
+}
+
+/// Returns the first master that a name server reports.
+pub(crate) async fn registered_master(settings: &Settings, rpc: &RpcClient) -> Result<Master, Error> {
+    let (names, dns) = (settings.config.name_servers(), DnsLookup::default());
+    await_dns(&names).await;
+    if settings.config.fetch_namesrv_addr_by_dns_lookup {
+        let _elapsed = runtime::timeout(EXPANSION_TIMEOUT, dns.refresh(&names)).await;
+    }
+    let queries = (0..).zip(dns.expand(names)).map(async |(index, address)| {
+        runtime::sleep(NAME_SERVER_DELAY * index).await;
+        match registration::lookup_master(settings, rpc, &address).await {
+            Ok(master) => master.ok_or(Error::MasterUnknown { name_server: address }),
+            Err(source) => Err(Error::NameServer { address, source }),
+        }
+    });
+    let without_name_servers = match settings.config.address_server() {
+        Some(_) => Error::NameServersUnknown,
+        None => Error::MasterNotConfigured,
+    };
+    first_success(queries).await.unwrap_or(Err(without_name_servers))
+}
+
+/// Waits until one of the addresses resolves. A process's first lookup of a name may outlast the timeout of a request.
+async fn await_dns(addresses: &[String]) {
+    let _reported_by_the_request = first_success(addresses.iter().map(|address| resolve(address))).await;
+}
+
+/// Runs the attempts concurrently. If all fail, returns the error of the last in the list.
+async fn first_success<T, E>(attempts: impl Iterator<Item: Future<Output = Result<T, E>>>) -> Option<Result<T, E>> {
+    let (sender, mut successes) = mpsc::channel(1);
+    let errors = join_all(attempts.map(async |attempt| match attempt.await {
+        Ok(value) => {
+            let _not_the_first = sender.try_send(value);
+            std::future::pending().await
+        }
+        Err(error) => error,
+    }));
+    match race(errors, successes.recv()).await {
+        Either::First(mut errors) => errors.pop().map(Err),
+        Either::Second(value) => value.map(Ok),
+    }
+}
