@@ -1,14 +1,12 @@
 //! Waits for a new slave's master, and identifies its store.
 
-use crate::connection::{connect, exchange_handshake};
 use crate::controller_client::ControllerClient;
+use crate::master_lookup::{describe, registered_master};
 use crate::registration::Master;
-use crate::wire::{Handshake, HandshakeStatus, Purpose};
-use crate::{Error, apache, heartbeat, master_lookup};
+use crate::{Error, apache, heartbeat};
 use config::settings::Settings;
-use engine::{LogPosition, StoreIdentity};
+use engine::StoreIdentity;
 use remoting::{Connections, Limits, NoRequests, RpcClient};
-use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -63,7 +61,8 @@ async fn find_source(settings: &Settings, rpc: &RpcClient) -> Result<Replication
     if settings.assigned_identity.is_some() {
         return elected_source(settings, rpc).await;
     }
-    let registered = master_lookup::registered_master(settings, rpc).await;
+    // The HA port of an Apache master has another protocol.
+    let registered = registered_master(settings, rpc, async |_ha| Ok(())).await;
     if let Ok(Master {
         broker: Some(broker), ..
     }) = &registered
@@ -91,27 +90,5 @@ async fn elected_source(settings: &Settings, rpc: &RpcClient) -> Result<Replicat
             described.map(ReplicationSource::Store).map_err(Error::Handshake)
         }
         None => Err(Error::NoMasterElected),
-    }
-}
-
-pub(crate) async fn describe(address: &str, settings: &Settings) -> io::Result<StoreIdentity> {
-    let mut conn = connect(address, settings).await?;
-    let handshake = Handshake {
-        store_format: StoreIdentity::FORMAT,
-        purpose: Purpose::Describe,
-        shard: 0,
-        store_id: 0,
-        end: LogPosition::default(),
-        broker_id: 0,
-        ha_port: 0,
-        learner: false,
-        accepts_unverified: false,
-    };
-    let response = exchange_handshake(&mut conn, &handshake).await?;
-    match response.status {
-        HandshakeStatus::Accepted => Ok(response.store),
-        HandshakeStatus::Rejected | HandshakeStatus::Diverged | HandshakeStatus::AuthRequired => {
-            Err(io::Error::other(response.remark))
-        }
     }
 }

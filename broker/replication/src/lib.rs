@@ -57,4 +57,4 @@ pub use controller_client::ControllerError;
 pub use error::Error;
 pub use identity::register_identity;
 pub use join::{ReplicationSource, join};
-pub use master_lookup::find_master;
+pub use master_lookup::{MasterLocation, find_master};

@@ -4,13 +4,17 @@
 //! This lookup must therefore tolerate the same faults as a running slave, or the restarts repeat while they last.
 
 use crate::Error;
+use crate::connection::{connect, exchange_handshake};
 use crate::controller_client::{ControllerClient, GroupState};
 use crate::dns_lookup::DnsLookup;
 use crate::registration::{self, Master};
+use crate::wire::{Handshake, HandshakeStatus, Purpose};
 use config::settings::Settings;
+use engine::{LogPosition, StoreIdentity};
 use remoting::RpcClient;
 use remoting::address::resolve;
 use runtime::sync::{Either, join_all, mpsc, race};
+use std::io;
 use std::time::Duration;
 
 /// A slave that has not found its master by then starts without it, and serves what it has.
@@ -38,9 +42,11 @@ pub async fn find_master(settings: &Settings, rpc: &RpcClient) -> Result<MasterL
         if settings.assigned_identity.is_some() {
             return elected_master(settings, rpc).await;
         }
+        // A name server may still report a master that has been replaced.
+        let responds = async |ha: &str| describe(ha, settings).await.map(drop);
         let ha = match settings.configured_master() {
             Some(configured) => configured,
-            None => registered_master(settings, rpc).await?.ha,
+            None => registered_master(settings, rpc, responds).await?.ha,
         };
         Ok(MasterLocation { ha, group: None })
     };
@@ -64,8 +70,12 @@ async fn elected_master(settings: &Settings, rpc: &RpcClient) -> Result<MasterLo
     }
 }
 
-/// Returns the first master that a name server reports.
-pub(crate) async fn registered_master(settings: &Settings, rpc: &RpcClient) -> Result<Master, Error> {
+/// Returns the first master that a name server reports and whose HA address passes `verify`.
+pub(crate) async fn registered_master(
+    settings: &Settings,
+    rpc: &RpcClient,
+    verify: impl AsyncFn(&str) -> io::Result<()>,
+) -> Result<Master, Error> {
     let (names, dns) = (settings.config.name_servers(), DnsLookup::default());
     await_dns(&names).await;
     if settings.config.fetch_namesrv_addr_by_dns_lookup {
@@ -74,7 +84,8 @@ pub(crate) async fn registered_master(settings: &Settings, rpc: &RpcClient) -> R
     let queries = (0..).zip(dns.expand(names)).map(async |(index, address)| {
         runtime::sleep(NAME_SERVER_DELAY * index).await;
         match registration::lookup_master(settings, rpc, &address).await {
-            Ok(master) => master.ok_or(Error::MasterUnknown { name_server: address }),
+            Ok(Some(master)) => verify(&master.ha).await.map(|()| master).map_err(Error::Handshake),
+            Ok(None) => Err(Error::MasterUnknown { name_server: address }),
             Err(source) => Err(Error::NameServer { address, source }),
         }
     });
@@ -103,5 +114,28 @@ async fn first_success<T, E>(attempts: impl Iterator<Item: Future<Output = Resul
     match race(errors, successes.recv()).await {
         Either::First(mut errors) => errors.pop().map(Err),
         Either::Second(value) => value.map(Ok),
+    }
+}
+
+/// Requests the identity of the store at this HA address.
+pub(crate) async fn describe(address: &str, settings: &Settings) -> io::Result<StoreIdentity> {
+    let mut conn = connect(address, settings).await?;
+    let handshake = Handshake {
+        store_format: StoreIdentity::FORMAT,
+        purpose: Purpose::Describe,
+        shard: 0,
+        store_id: 0,
+        end: LogPosition::default(),
+        broker_id: 0,
+        ha_port: 0,
+        learner: false,
+        accepts_unverified: false,
+    };
+    let response = exchange_handshake(&mut conn, &handshake).await?;
+    match response.status {
+        HandshakeStatus::Accepted => Ok(response.store),
+        HandshakeStatus::Rejected | HandshakeStatus::Diverged | HandshakeStatus::AuthRequired => {
+            Err(io::Error::other(response.remark))
+        }
     }
 }

@@ -10,9 +10,10 @@
 //! acknowledged message. In that case [`crate::stale_logs`] deletes the old files. Otherwise they are left to the
 //! operator.
 
+use crate::master_lookup::{describe, find_master};
 use crate::persisted_sync_state::PersistedSyncState;
 use crate::replica::Replica;
-use crate::{find_master, join, state_files};
+use crate::state_files;
 use config::settings::Settings;
 use engine::store_files::{LOCK, REPLICA_STATE, RESYNC as MARKER, SHARD_PREFIX, STORE_JSON};
 use remoting::{Connections, Limits, NoRequests, RpcClient};
@@ -142,7 +143,7 @@ pub(crate) async fn has_master(settings: &Settings) -> bool {
     let connections = Connections::new(Limits::default()).signing(settings.credentials.clone());
     let rpc = RpcClient::new(connections, Rc::new(NoRequests));
     match find_master(settings, &rpc).await {
-        Ok(master) => join::describe(&master.ha, settings).await.is_ok(),
+        Ok(master) => describe(&master.ha, settings).await.is_ok(),
         Err(_unknown) => false,
     }
 }

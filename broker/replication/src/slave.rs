@@ -109,6 +109,7 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: 
                 response.remark
             )));
         }
+        HandshakeStatus::Diverged if replica.stop.is_restart() => return Ok(()),
         HandshakeStatus::Diverged => {
             drop(conn);
             let settings = replica.settings();

@@ -27,9 +27,9 @@ use replication::replica_state::{ReplicaState, flushes_async};
 use replication::stop::StopSignal;
 use replication::table_files::{self, TableFiles, import};
 use replication::tail_recovery::fixed_roles;
-use replication::{apache, controller_session, in_flight, master, registration, slave, slave_offsets};
+use replication::{MasterLocation, apache, controller_session, in_flight, master, registration, slave, slave_offsets};
 use runtime::mailbox::Mailboxes;
-use runtime::sync::Notify;
+use runtime::sync::{Notify, join_all};
 use shard::context::{Context, CoreMessage, PerCore};
 use shard::control::Control;
 use shard::core_shard::CoreShard;
@@ -70,8 +70,6 @@ pub struct Broker {
     /// A shard has acknowledged messages that the master lacks, so no shard is truncated.
     conflicts: AtomicBool,
     stop: Arc<StopSignal>,
-    /// The master was unreachable during startup, so the remaining shards skip the comparison.
-    master_unreachable: AtomicBool,
     ready: Notify,
     /// Whether any shard's log is non-empty.
     has_history: AtomicBool,
@@ -159,7 +157,6 @@ impl Broker {
             compared: Barrier::default(),
             conflicts: AtomicBool::new(false),
             stop: Arc::default(),
-            master_unreachable: AtomicBool::new(false),
             ready: Notify::new(),
             has_history: AtomicBool::new(false),
             lost_messages: AtomicBool::new(false),
@@ -450,14 +447,23 @@ impl Broker {
                 has_lost || recovered.end < replica_state.acknowledged(id),
                 Ordering::AcqRel,
             );
-            let compared = self.compare(&engine, replica_state.acknowledged(id)).await;
-            engines.push((id, opened, engine, recovered, compared));
+            engines.push((id, opened, engine, recovered));
         }
+        let logs: Vec<&Shard> = engines
+            .iter()
+            .map(|(_id, _opened, engine, _recovered)| engine)
+            .collect();
+        let master = self.master_to_compare(&logs).await;
+        let compared = join_all(
+            logs.into_iter()
+                .map(|log| self.compare(log, master.as_ref(), replica_state)),
+        )
+        .await;
         if self.origin == Origin::Master {
             // One shard's conflict shows that the master is outdated, and the others' tails may be acknowledged too.
             self.compared.wait(self.map.cores()).await;
         }
-        for (id, opened, engine, recovered, compared) in engines {
+        for ((id, opened, engine, recovered), compared) in engines.into_iter().zip(compared) {
             let (engine, mut recovered, is_compared) = match compared {
                 Compared::Diverged(at) if !self.conflicts.load(Ordering::Acquire) => {
                     drop(recovered);
@@ -571,31 +577,37 @@ impl Broker {
         Ok(())
     }
 
-    /// Compares the log of a slave with its master's.
-    async fn compare(&self, shard: &Shard, acknowledged: u64) -> Compared {
-        let unreachable = self.master_unreachable.load(Ordering::Acquire);
-        if self.origin != Origin::Master || unreachable || shard.log_end() == LogPosition::default() {
-            return Compared::Unknown;
+    /// Finds the master if this broker is a slave and one of these shards has a log.
+    async fn master_to_compare(&self, shards: &[&Shard]) -> Option<MasterLocation> {
+        if self.origin != Origin::Master || shards.iter().all(|shard| shard.log_end() == LogPosition::default()) {
+            return None;
         }
-        let compare = async {
-            let rpc = RpcClient::new(
-                Connections::new(self.limits()).signing(self.settings.credentials.clone()),
-                Rc::new(NoRequests),
-            );
-            let found = replication::find_master(&self.settings, &rpc).await;
-            let master = found.inspect_err(|_unknown| self.master_unreachable.store(true, Ordering::Release));
-            let master = master.map_err(std::io::Error::other)?;
-            let comparison = Comparison {
-                master: &master.ha,
-                store_id: self.layout.identity().store_id,
-                settings: &self.settings,
-                group: master.group.as_ref(),
-                acknowledged: acknowledged.min(shard.committed_position()),
-            };
-            comparison.truncation_point(shard).await
+        let rpc = RpcClient::new(
+            Connections::new(self.limits()).signing(self.settings.credentials.clone()),
+            Rc::new(NoRequests),
+        );
+        let found = replication::find_master(&self.settings, &rpc).await;
+        match &found {
+            Ok(master) => tracing::info!(master = master.ha, "comparing the log with the master's"),
+            Err(error) => tracing::info!(%error, "failed to compare the log with the master's; will retry"),
+        }
+        found.ok()
+    }
+
+    /// Compares the log of a slave with its master's.
+    async fn compare(&self, shard: &Shard, master: Option<&MasterLocation>, state: &ReplicaState) -> Compared {
+        let Some(master) = master.filter(|_master| shard.log_end() != LogPosition::default()) else {
+            return Compared::Unknown;
+        };
+        let comparison = Comparison {
+            master: &master.ha,
+            store_id: self.layout.identity().store_id,
+            settings: &self.settings,
+            group: master.group.as_ref(),
+            acknowledged: state.acknowledged(shard.id()).min(shard.committed_position()),
         };
         // Only each request has a timeout. A slave that gave up on a slow master would restart and compare again.
-        match compare.await {
+        match comparison.truncation_point(shard).await {
             Ok(at) => at.map_or(Compared::Prefix, Compared::Diverged),
             Err(refusal @ NotTruncated::Conflict(_)) => {
                 runtime::mark!("truncation refused");

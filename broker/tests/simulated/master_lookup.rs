@@ -1,11 +1,19 @@
 //! A slave truncates its log only at startup. It would restart forever if it gave up there on a master that it can
 //! reach once it runs.
 
+use crate::admin::ok;
 use crate::registration::start_name_server;
 use crate::replication::{await_slave, diverge};
 use crate::world::{LIMIT, World};
+use bytes::BytesMut;
+use protocol::frame::Frame;
+use protocol::header_writer::HeaderWriter;
+use protocol::response_code::ResponseCode;
+use remoting::{Connection, Connections, Handler, Limits};
+use runtime::TcpListener;
 use runtime::sim::{FaultKind, Faults, MILLION, NodeId};
 use std::net::IpAddr;
+use std::rc::Rc;
 use std::time::Duration;
 
 const MASTER: &str = "writePath=buffered\nflushIntervalCommitLog=1000000\nnamesrvAddr=10.0.1.1:9876\n";
@@ -44,17 +52,33 @@ fn assert_one_start_truncates(world: &World) {
     await_slave(world);
 }
 
+/// A name server that reports the master at this HA address, or never responds.
+struct Faulty(Option<&'static str>);
+
+impl Handler for Faulty {
+    fn on_request(&self, connection: &Rc<Connection>, request: Frame) {
+        let Some(master) = self.0 else { return };
+        connection.reply(|out: &mut BytesMut| {
+            let mut header = HeaderWriter::response(out, request.serialize(), ResponseCode::SUCCESS, request.opaque());
+            header.put("haServerAddr", master);
+            header.finish(0).unwrap();
+        });
+    }
+}
+
 #[test]
-fn a_frozen_name_server_does_not_hide_the_next_one() {
-    let (world, _name_server) = diverged("haMasterAddress=\nnamesrvAddr=first.test:9876;second.test:9876\n");
-    let address = IpAddr::from([10, 0, 1, 2]);
-    let frozen = world.simulation.node("frozen", address);
-    world.simulation.start(frozen, move || async move {
-        let _listener = runtime::TcpListener::bind((address, 9876).into(), false).unwrap();
-        std::future::pending::<()>().await;
-    });
-    world.simulation.set_host("first.test", &[address]);
-    assert_one_start_truncates(&world);
+fn a_frozen_or_outdated_name_server_does_not_hide_the_next_one() {
+    for master in [None, Some("10.0.0.9:10912")] {
+        let (world, _name_server) = diverged("haMasterAddress=\nnamesrvAddr=first.test:9876;second.test:9876\n");
+        let address = IpAddr::from([10, 0, 1, 2]);
+        let faulty = world.simulation.node("faulty", address);
+        world.simulation.start(faulty, move || async move {
+            let listener = TcpListener::bind((address, 9876).into(), false).unwrap();
+            remoting::serve(listener, Connections::new(Limits::default()), Rc::new(Faulty(master))).await;
+        });
+        world.simulation.set_host("first.test", &[address]);
+        assert_one_start_truncates(&world);
+    }
 }
 
 #[test]
@@ -88,4 +112,21 @@ fn a_comparison_continues_while_the_master_responds() {
     let slow = Faults::none().with(FaultKind::NetworkDelay, MILLION);
     world.simulation.set_all_faults(&slow);
     assert_one_start_truncates(&world);
+}
+
+#[test]
+fn the_shards_of_a_starting_slave_wait_for_a_frozen_master_together() {
+    let world = World::with_slave("shards=4\n", "");
+    for queue in 0..4 {
+        ok(world.send("T", queue, b"body"));
+    }
+    await_slave(&world);
+    world.simulation.pause(world.broker);
+    world.simulation.restart(world.slave.unwrap());
+    // The timeout of one handshake is 5 s.
+    world.run_for(6);
+    let started = world.simulation.now();
+    world.use_slave();
+    ok(world.pull("g", "T", 0, 0));
+    assert!(world.simulation.now() - started < Duration::from_secs(1));
 }
