@@ -15,7 +15,7 @@ mod succession;
 mod tiered;
 mod wiped_controllers;
 
-use crate::world::{LIMIT, Response};
+use crate::world::{LIMIT, Response, has_truncated};
 use broker::config::plan;
 use broker::config::settings::Settings;
 use broker::config::{BrokerConfig, Machine, Sources};
@@ -314,10 +314,7 @@ impl Group {
     }
 
     fn has_truncated(&self, member: Member) -> bool {
-        let files = self.simulation.disk(member.node).files();
-        files
-            .iter()
-            .any(|(path, _length)| path.to_string_lossy().contains("/cut-"))
+        has_truncated(&self.simulation, member.node)
     }
 
     /// Sends 5 messages, backs the master up, sends 5 more, kills everything at once and restores the backup.

@@ -4,7 +4,7 @@
 use crate::admin::ok;
 use crate::registration::start_name_server;
 use crate::replication::{await_slave, diverge};
-use crate::world::{LIMIT, World};
+use crate::world::{LIMIT, World, has_truncated};
 use bytes::BytesMut;
 use protocol::frame::Frame;
 use protocol::header_writer::HeaderWriter;
@@ -34,16 +34,10 @@ fn diverged(slave_lines: &str) -> (World, NodeId) {
 #[track_caller]
 fn assert_one_start_truncates(world: &World) {
     let (simulation, slave) = (&world.simulation, world.slave.unwrap());
-    let has_truncated = || {
-        let files = simulation.disk(slave).files();
-        files
-            .iter()
-            .any(|(path, _length)| path.to_string_lossy().contains("/cut-"))
-    };
-    assert!(!has_truncated());
+    assert!(!has_truncated(simulation, slave));
     simulation.restart(slave);
     let deadline = simulation.now() + LIMIT;
-    while !has_truncated() {
+    while !has_truncated(simulation, slave) {
         assert!(simulation.is_running(slave), "the slave has requested a restart");
         assert!(simulation.now() < deadline, "the slave has not truncated its log");
         world.run_for(1);

@@ -1,7 +1,7 @@
 //! Master-slave replication: what a send response guarantees, and how a slave behaves while its master is down.
 
 use crate::corruption::find;
-use crate::world::{Response, World};
+use crate::world::{Response, World, has_truncated};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use std::collections::BTreeSet;
@@ -284,14 +284,7 @@ fn assert_nothing_lost(world: &World) {
     await_slave(world);
     world.use_slave();
     assert_eq!(messages(world).len(), 8);
-    assert!(
-        !world
-            .simulation
-            .disk(world.slave.unwrap())
-            .files()
-            .iter()
-            .any(|(path, _length)| path.to_string_lossy().contains("/cut-"))
-    );
+    assert!(!has_truncated(&world.simulation, world.slave.unwrap()));
 }
 
 #[test]

@@ -160,6 +160,14 @@ pub(crate) fn assert_files_registered(simulation: &Simulation, broker: NodeId) {
     }
 }
 
+/// Whether the broker has saved the truncated end of a log.
+pub(crate) fn has_truncated(simulation: &Simulation, broker: NodeId) -> bool {
+    let files = simulation.disk(broker).files();
+    files
+        .iter()
+        .any(|(path, _length)| path.to_string_lossy().contains("/cut-"))
+}
+
 /// The state that the cores share during one run of a broker.
 #[derive(Default)]
 struct RunState {
