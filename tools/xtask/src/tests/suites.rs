@@ -22,6 +22,8 @@ const SIMULATIONS: [(&str, u64); 10] = [
     ("sim --twice", 20),
 ];
 
+const LONG_PARTS: u8 = 4;
+
 #[derive(Debug)]
 pub(super) enum Suite {
     Tests(Selection),
@@ -59,8 +61,9 @@ pub(super) enum Selection {
     Ci,
     /// The ignored tests of the engine, which need optimization.
     Engine,
-    /// All other ignored tests, with optimized programs.
-    Long,
+    /// All other ignored tests, with optimized programs. They take hours, so they run in [`LONG_PARTS`] parts, and an
+    /// interrupted run repeats only one.
+    Long { part: u8 },
 }
 
 /// `longer` multiplies the fresh seeds, which start at `seed`, and the soaks.
@@ -82,6 +85,14 @@ pub(super) fn all(seed: u32, longer: u64) -> Result<Plan, String> {
         "sim --canary --seeds 40".to_owned(),
     ];
     let simulations = SIMULATIONS.map(|(mode, seeds)| format!("{mode} --from {seed} --seeds {}", seeds * longer));
+    let long_tests = (1..=LONG_PARTS).map(|part| Suite::Tests(Selection::Long { part }));
+    let with_real_servers = [
+        // With fewer operations, unused entries of the list of accepted differences are not reported.
+        Suite::Task(format!("conformance --seed {seed} --operations {}", 20_000 * longer)),
+        Suite::Task(format!("faults --minutes {longer}")),
+        Suite::Task(format!("chaos --seed {seed} --minutes {}", 2 * longer)),
+        Suite::Task(format!("soak --minutes {}", 3 * longer)),
+    ];
     Ok(Plan {
         alone: vec![
             Suite::Tests(Selection::Regular),
@@ -90,14 +101,7 @@ pub(super) fn all(seed: u32, longer: u64) -> Result<Plan, String> {
             Suite::Tests(Selection::Engine),
             Suite::Task(format!("fuzz --seconds {}", 60 * longer)),
         ],
-        real_time: vec![
-            Suite::Tests(Selection::Long),
-            // With fewer operations, unused entries of the list of accepted differences are not reported.
-            Suite::Task(format!("conformance --seed {seed} --operations {}", 20_000 * longer)),
-            Suite::Task(format!("faults --minutes {longer}")),
-            Suite::Task(format!("chaos --seed {seed} --minutes {}", 2 * longer)),
-            Suite::Task(format!("soak --minutes {}", 3 * longer)),
-        ],
+        real_time: long_tests.chain(with_real_servers).collect(),
         simulated: checks.into_iter().chain(simulations).map(background).collect(),
     })
 }
@@ -147,12 +151,25 @@ impl Selection {
                     &[&target[..], &[IGNORED, "--ignore-default-filter", "--no-capture"]].concat(),
                 )?
             }
-            Selection::Long => {
+            Selection::Long { part } => {
+                let partition = format!("--partition=count:{part}/{LONG_PARTS}");
                 let others = "not default() and not package(engine)";
-                Nextest::new("ci", &["--workspace", IGNORED, "--ignore-default-filter", "-E", others])?
+                Nextest::new(
+                    "ci",
+                    &[
+                        "--workspace",
+                        IGNORED,
+                        "--ignore-default-filter",
+                        "-E",
+                        others,
+                        &partition,
+                    ],
+                )?
             }
         };
-        let programs = matches!(self, Selection::Long).then(programs::optimized).transpose()?;
+        let programs = matches!(self, Selection::Long { .. })
+            .then(programs::optimized)
+            .transpose()?;
         Ok(nextest.variable("RINGMQ_BIN_DIR", programs))
     }
 }
@@ -160,6 +177,7 @@ impl Selection {
 impl fmt::Display for Suite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Suite::Tests(Selection::Long { part }) => write!(f, "long tests, part {part} of {LONG_PARTS}"),
             Suite::Tests(selection) => write!(f, "{} tests", format!("{selection:?}").to_lowercase()),
             Suite::DocTests => write!(f, "doc tests"),
             Suite::Task(line) | Suite::Background { line, .. } => write!(f, "cargo xtask {line}"),
