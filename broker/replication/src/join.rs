@@ -23,6 +23,12 @@ pub enum ReplicationSource {
     Elected,
 }
 
+/// A master that a name server has reported.
+enum Registered {
+    Apache { broker: String },
+    RingMq { ha: String },
+}
+
 /// Waits for the master, and returns the source from which a new slave replicates.
 ///
 /// # Errors
@@ -62,18 +68,18 @@ async fn find_source(settings: &Settings, rpc: &RpcClient) -> Result<Replication
         return elected_source(settings, rpc).await;
     }
     // The HA port of an Apache master has another protocol.
-    let registered = registered_master(settings, rpc, async |_ha| Ok(())).await;
-    if let Ok(Master {
-        broker: Some(broker), ..
-    }) = &registered
-        && apache::is_apache(rpc, broker).await?
-    {
-        apache::ha_mode(rpc, broker).await?;
-        return Ok(ReplicationSource::Apache);
-    }
-    let ha = match settings.configured_master() {
-        Some(configured) => configured,
-        None => registered?.ha,
+    let identify = async |master: Master| match master.broker {
+        Some(broker) if apache::is_apache(rpc, &broker).await? => Ok(Registered::Apache { broker }),
+        _ => Ok(Registered::RingMq { ha: master.ha }),
+    };
+    let registered = registered_master(settings, rpc, identify).await;
+    let ha = match (registered, settings.configured_master()) {
+        (Ok(Registered::Apache { broker }), _) => {
+            apache::ha_mode(rpc, &broker).await?;
+            return Ok(ReplicationSource::Apache);
+        }
+        (Err(error @ Error::Apache(_)), _) | (Err(error), None) => return Err(error),
+        (_, Some(ha)) | (Ok(Registered::RingMq { ha }), None) => ha,
     };
     let described = describe(&ha, settings).await;
     described.map(ReplicationSource::Store).map_err(Error::Handshake)

@@ -43,10 +43,13 @@ pub async fn find_master(settings: &Settings, rpc: &RpcClient) -> Result<MasterL
             return elected_master(settings, rpc).await;
         }
         // A name server may still report a master that has been replaced.
-        let responds = async |ha: &str| describe(ha, settings).await.map(drop);
+        let responds = async |Master { ha, .. }| {
+            describe(&ha, settings).await.map_err(Error::Handshake)?;
+            Ok(ha)
+        };
         let ha = match settings.configured_master() {
             Some(configured) => configured,
-            None => registered_master(settings, rpc, responds).await?.ha,
+            None => registered_master(settings, rpc, responds).await?,
         };
         Ok(MasterLocation { ha, group: None })
     };
@@ -70,12 +73,12 @@ async fn elected_master(settings: &Settings, rpc: &RpcClient) -> Result<MasterLo
     }
 }
 
-/// Returns the first master that a name server reports and whose HA address passes `verify`.
-pub(crate) async fn registered_master(
+/// Calls `contact` with each master that a name server reports, and returns its first success.
+pub(crate) async fn registered_master<T>(
     settings: &Settings,
     rpc: &RpcClient,
-    verify: impl AsyncFn(&str) -> io::Result<()>,
-) -> Result<Master, Error> {
+    contact: impl AsyncFn(Master) -> Result<T, Error>,
+) -> Result<T, Error> {
     let (names, dns) = (settings.config.name_servers(), DnsLookup::default());
     await_dns(&names).await;
     if settings.config.fetch_namesrv_addr_by_dns_lookup {
@@ -84,7 +87,7 @@ pub(crate) async fn registered_master(
     let queries = (0..).zip(dns.expand(names)).map(async |(index, address)| {
         runtime::sleep(NAME_SERVER_DELAY * index).await;
         match registration::lookup_master(settings, rpc, &address).await {
-            Ok(Some(master)) => verify(&master.ha).await.map(|()| master).map_err(Error::Handshake),
+            Ok(Some(master)) => contact(master).await,
             Ok(None) => Err(Error::MasterUnknown { name_server: address }),
             Err(source) => Err(Error::NameServer { address, source }),
         }

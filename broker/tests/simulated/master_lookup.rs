@@ -46,7 +46,7 @@ fn assert_one_start_truncates(world: &World) {
     await_slave(world);
 }
 
-/// A name server that reports the master at this HA address, or never responds.
+/// A name server that reports the master at this IP address, or never responds.
 struct Faulty(Option<&'static str>);
 
 impl Handler for Faulty {
@@ -54,25 +54,40 @@ impl Handler for Faulty {
         let Some(master) = self.0 else { return };
         connection.reply(|out: &mut BytesMut| {
             let mut header = HeaderWriter::response(out, request.serialize(), ResponseCode::SUCCESS, request.opaque());
-            header.put("haServerAddr", master);
+            header.put("masterAddr", &format!("{master}:10911"));
+            header.put("haServerAddr", &format!("{master}:10912"));
             header.finish(0).unwrap();
         });
     }
 }
 
+/// Starts a [`Faulty`] name server as `first.test`.
+fn start_faulty(world: &World, master: Option<&'static str>) {
+    let address = IpAddr::from([10, 0, 1, 2]);
+    let faulty = world.simulation.node("faulty", address);
+    world.simulation.start(faulty, move || async move {
+        let listener = TcpListener::bind((address, 9876).into(), false).unwrap();
+        remoting::serve(listener, Connections::new(Limits::default()), Rc::new(Faulty(master))).await;
+    });
+    world.simulation.set_host("first.test", &[address]);
+}
+
 #[test]
 fn a_frozen_or_outdated_name_server_does_not_hide_the_next_one() {
-    for master in [None, Some("10.0.0.9:10912")] {
+    for master in [None, Some("10.0.0.9")] {
         let (world, _name_server) = diverged("haMasterAddress=\nnamesrvAddr=first.test:9876;second.test:9876\n");
-        let address = IpAddr::from([10, 0, 1, 2]);
-        let faulty = world.simulation.node("faulty", address);
-        world.simulation.start(faulty, move || async move {
-            let listener = TcpListener::bind((address, 9876).into(), false).unwrap();
-            remoting::serve(listener, Connections::new(Limits::default()), Rc::new(Faulty(master))).await;
-        });
-        world.simulation.set_host("first.test", &[address]);
+        start_faulty(&world, master);
         assert_one_start_truncates(&world);
     }
+}
+
+#[test]
+fn a_new_slave_skips_the_master_of_an_outdated_name_server() {
+    let world = World::with_slave(MASTER, "haMasterAddress=\nnamesrvAddr=first.test:9876;10.0.1.1:9876\n");
+    start_faulty(&world, Some("10.0.0.9"));
+    start_name_server(&world);
+    ok(world.send("T", 0, b"body"));
+    await_slave(&world);
 }
 
 #[test]
