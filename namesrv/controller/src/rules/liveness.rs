@@ -47,10 +47,6 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    fn is_alive(&self, now: Instant) -> bool {
-        now - self.received_at < self.timeout && self.broken.is_none_or(|at| now - at < RECONNECT_LIMIT)
-    }
-
     fn incarnation(&self) -> Option<i64> {
         self.report.as_ref().map(|report| report.incarnation)
     }
@@ -86,6 +82,9 @@ pub struct Conflict {
 struct Admitted {
     heartbeat: Heartbeat,
     since: Instant,
+    /// When the heartbeats on its other open connections time out. The latest to arrive may have been delayed on a
+    /// connection that the broker has abandoned, whose close then does not mean that it has exited.
+    heard_elsewhere_until: Option<Instant>,
     /// The first rejected heartbeat of each other incarnation, and whether the conflict has been logged.
     rivals: Vec<(Heartbeat, bool)>,
 }
@@ -142,8 +141,12 @@ impl Liveness {
         match state.brokers.get_mut(&id) {
             Some(admitted) if admitted.heartbeat.is_same_incarnation(&heartbeat) => {
                 // If this controller was paused or partitioned, it has missed the other brokers' heartbeats too.
-                if !admitted.heartbeat.is_alive(heartbeat.received_at) {
+                if !admitted.is_alive(heartbeat.received_at) {
                     admitted.since = heartbeat.received_at;
+                }
+                let replaced = &admitted.heartbeat;
+                if replaced.connection != heartbeat.connection && replaced.broken.is_none() {
+                    admitted.heard_elsewhere_until = Some(replaced.received_at + replaced.timeout);
                 }
                 admitted.heartbeat = heartbeat;
             }
@@ -154,6 +157,7 @@ impl Liveness {
                     Admitted {
                         heartbeat,
                         since,
+                        heard_elsewhere_until: None,
                         rivals,
                     },
                 );
@@ -251,8 +255,8 @@ impl Liveness {
     /// The latest heartbeat of a broker that is alive.
     #[must_use]
     pub fn alive(&self, name: &str, id: i64, now: Instant) -> Option<&Heartbeat> {
-        let heartbeat = &self.groups.get(name)?.brokers.get(&id)?.heartbeat;
-        heartbeat.is_alive(now).then_some(heartbeat)
+        let admitted = self.groups.get(name)?.brokers.get(&id)?;
+        admitted.is_alive(now).then_some(&admitted.heartbeat)
     }
 
     /// Returns the time since which the current incarnation has sent heartbeats without interruption.
@@ -269,7 +273,7 @@ impl Liveness {
     /// All brokers of a group that are alive.
     pub fn all_alive(&self, name: &str, now: Instant) -> impl Iterator<Item = (i64, &Heartbeat)> {
         self.heartbeats(name)
-            .filter(move |(_id, heartbeat)| heartbeat.is_alive(now))
+            .filter(move |(id, _heartbeat)| self.alive(name, *id, now).is_some())
     }
 
     /// The latest epoch that any broker in a group has reported. A heartbeat counts after its timeout too, because
@@ -300,6 +304,13 @@ impl Liveness {
 }
 
 impl Admitted {
+    fn is_alive(&self, now: Instant) -> bool {
+        let heartbeat = &self.heartbeat;
+        let is_connected = heartbeat.broken.is_none_or(|at| now - at < RECONNECT_LIMIT)
+            || self.heard_elsewhere_until.is_some_and(|until| now < until);
+        is_connected && now - heartbeat.received_at < heartbeat.timeout
+    }
+
     fn refuse(&mut self, heartbeat: Heartbeat) -> Conflict {
         let mut conflict = Conflict {
             admitted: self.heartbeat.address.clone(),

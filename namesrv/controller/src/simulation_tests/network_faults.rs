@@ -63,6 +63,46 @@ fn a_leader_that_alone_misses_a_master_resigns_instead_of_replacing_it() {
     }
 }
 
+/// To a controller, this looks like a heartbeat that arrives after the broker has given up on its connection.
+async fn send_heartbeat_and_disconnect(controller: usize, id: i64) {
+    let client = RpcClient::new(Connections::new(Limits::default()), Rc::new(NoRequests));
+    let address = format!("10.0.0.{}:9878", controller + 1);
+    let fields = |out: &mut HeaderWriter<'_>| {
+        out.put("clusterName", "c");
+        out.put("brokerName", "a");
+        out.put_i64("brokerId", id);
+        out.put("brokerAddr", "x:1");
+        out.put_i64("heartbeatTimeoutMills", 2000);
+    };
+    let response = client.invoke(&address, RequestCode::BROKER_HEARTBEAT, fields, Bytes::new(), LIMIT);
+    assert_eq!(response.await.unwrap().response_code(), ResponseCode::SUCCESS);
+    client.disconnect(&address);
+}
+
+#[test]
+fn the_close_of_an_abandoned_connection_is_not_taken_for_an_exit() {
+    let (cluster, leader) = Cluster::settled(1);
+    let (simulation, (epoch, master)) = (&cluster.simulation, cluster.master().unwrap());
+    // The rounds start at different points between two regular heartbeats.
+    for _round in 0..5 {
+        for id in [1, 2, 1, 2] {
+            let late = send_heartbeat_and_disconnect(leader, id);
+            simulation.block_on(cluster.node_of(id), late, LIMIT).unwrap();
+        }
+        simulation.run_for(Duration::from_millis(300));
+        cluster.inspect(leader, |controller| {
+            let now = runtime::Instant::now();
+            assert_eq!(controller.liveness.borrow().all_alive("a", now).count(), 2);
+            assert!(controller.hears_master("a", epoch));
+        });
+    }
+    assert_eq!(cluster.settle(), (epoch, master));
+
+    simulation.kill(cluster.node_of(master));
+    let is_replaced = || cluster.master().is_some_and(|(_epoch, id)| id != master);
+    simulation.run_until(is_replaced, Duration::from_secs(1)).unwrap();
+}
+
 #[test]
 fn a_stopping_leader_is_replaced_without_an_election_timeout() {
     for seed in 0..3 {

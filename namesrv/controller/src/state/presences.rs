@@ -15,16 +15,13 @@ pub(crate) struct Presence {
 
 #[derive(Debug)]
 pub(crate) enum State {
-    Heard {
-        connection: ConnectionId,
-        until: Instant,
-    },
+    /// When the latest heartbeat on each connection times out. One that was delayed on an abandoned connection must not
+    /// hide those on the current connection.
+    Heard(BTreeMap<ConnectionId, Instant>),
     /// This task requests consent to replace the master.
     Suspected(JoinHandle<()>),
     /// A quorum has agreed.
-    Absent {
-        until: Instant,
-    },
+    Absent { until: Instant },
 }
 
 impl Drop for Presence {

@@ -14,8 +14,9 @@ use protocol::header::Header as _;
 use protocol::header::controller::ControllerHeartbeat;
 use protocol::header::name_server::BrokerHeartbeatRequest;
 use protocol::request_code::RequestCode;
-use remoting::Connection;
+use remoting::{Connection, ConnectionId};
 use runtime::Instant;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -53,10 +54,9 @@ impl Controller {
         if request.ext().get(SENDS_COPIES).is_none() && !self.other_voters().is_empty() {
             until = until + WAIT_WITHOUT_COPIES;
         }
-        let state = State::Heard {
-            connection: connection.id(),
-            until,
-        };
+        let mut heard = self.live_connections(&header.broker_name, master_epoch);
+        heard.insert(connection.id(), until);
+        let state = State::Heard(heard);
         let mut presences = self.presences.borrow_mut();
         let is_new = presences
             .insert(header.broker_name, Presence { master_epoch, state })
@@ -69,19 +69,25 @@ impl Controller {
     }
 
     pub(crate) fn hears_master(&self, name: &str, master_epoch: i32) -> bool {
-        self.presences
-            .borrow()
-            .get(name)
-            .is_some_and(|presence| match presence.state {
-                State::Heard { connection, until } => {
-                    let is_open = self
-                        .connections
-                        .get(connection)
-                        .is_some_and(|connection| !connection.is_closed());
-                    presence.master_epoch == master_epoch && is_open && Instant::now() < until
-                }
-                State::Suspected(_) | State::Absent { .. } => false,
-            })
+        !self.live_connections(name, master_epoch).is_empty()
+    }
+
+    /// The master's open connections whose latest heartbeat has not timed out, and when it will.
+    fn live_connections(&self, name: &str, master_epoch: i32) -> BTreeMap<ConnectionId, Instant> {
+        let mut heard = match self.presences.borrow().get(name) {
+            Some(Presence {
+                master_epoch: epoch,
+                state: State::Heard(heard),
+            }) if *epoch == master_epoch => heard.clone(),
+            _ => BTreeMap::new(),
+        };
+        let is_open = |id| {
+            self.connections
+                .get(id)
+                .is_some_and(|connection| !connection.is_closed())
+        };
+        heard.retain(|id, until| is_open(*id) && Instant::now() < *until);
+        heard
     }
 
     /// Whether an automatic election may end this epoch now. If it needs consent, requests it in the background, and

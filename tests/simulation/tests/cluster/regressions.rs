@@ -279,6 +279,10 @@ seeds! {
     /// A starting slave gave up on the controllers before their names were resolved, so it never truncated its log.
     #[ignore = "ci: a regression seed"]
     correlated_731201088: Test("broker/tests/simulated/controller_mode/network_faults.rs::a_former_master_truncates_its_log_although_each_lookup_outlasts_the_request");
+
+    /// A delayed heartbeat bound a master to a connection that it had abandoned, whose close then deposed it.
+    #[ignore = "ci: a regression seed"]
+    correlated_731200535: Test("namesrv/controller/src/simulation_tests/network_faults.rs::the_close_of_an_abandoned_connection_is_not_taken_for_an_exit");
 }
 
 /// Returns the seed, the options and the command that a test's name stands for.
