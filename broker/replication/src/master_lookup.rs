@@ -96,7 +96,15 @@ pub(crate) async fn registered_master<T>(
         Some(_) => Error::NameServersUnknown,
         None => Error::MasterNotConfigured,
     };
-    first_success(queries).await.unwrap_or(Err(without_name_servers))
+    // A name server without a master must not hide the failure of the master that another one reports.
+    let is_from_master = |error: &Error| !matches!(error, Error::MasterUnknown { .. } | Error::NameServer { .. });
+    let found = first_success(queries).await;
+    found.map_err(|errors| {
+        errors
+            .into_iter()
+            .max_by_key(is_from_master)
+            .unwrap_or(without_name_servers)
+    })
 }
 
 /// Waits until one of the addresses resolves. A process's first lookup of a name may outlast the timeout of a request.
@@ -104,8 +112,8 @@ async fn await_dns(addresses: &[String]) {
     let _reported_by_the_request = first_success(addresses.iter().map(|address| resolve(address))).await;
 }
 
-/// Runs the attempts concurrently. If all fail, returns the error of the last in the list.
-async fn first_success<T, E>(attempts: impl Iterator<Item: Future<Output = Result<T, E>>>) -> Option<Result<T, E>> {
+/// Runs the attempts concurrently. If all fail, returns their errors.
+async fn first_success<T, E>(attempts: impl Iterator<Item: Future<Output = Result<T, E>>>) -> Result<T, Vec<E>> {
     let (sender, mut successes) = mpsc::channel(1);
     let errors = join_all(attempts.map(async |attempt| match attempt.await {
         Ok(value) => {
@@ -115,8 +123,8 @@ async fn first_success<T, E>(attempts: impl Iterator<Item: Future<Output = Resul
         Err(error) => error,
     }));
     match race(errors, successes.recv()).await {
-        Either::First(mut errors) => errors.pop().map(Err),
-        Either::Second(value) => value.map(Ok),
+        Either::First(errors) => Err(errors),
+        Either::Second(value) => Ok(value.expect("the sender outlives the race")),
     }
 }
 

@@ -90,6 +90,23 @@ fn a_new_slave_skips_the_master_of_an_outdated_name_server() {
     await_slave(&world);
 }
 
+/// It could be an Apache broker, whose HA port would misread the handshake.
+#[test]
+fn a_new_slave_waits_for_an_unidentified_master_although_the_last_name_server_is_down() {
+    let world = World::with_slave(MASTER, "namesrvAddr=first.test:9876;10.0.1.1:9876\n");
+    start_faulty(&world, Some("10.0.0.9"));
+    world.run_for(30);
+    let identity = || {
+        world
+            .simulation
+            .file(world.slave.unwrap(), "/store/store.json".as_ref())
+    };
+    assert!(identity().is_none());
+    start_name_server(&world);
+    await_slave(&world);
+    assert!(identity().is_some());
+}
+
 #[test]
 fn a_configured_master_needs_no_name_server() {
     let (world, name_server) = diverged("namesrvAddr=first.test:9876\n");
