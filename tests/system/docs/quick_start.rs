@@ -74,7 +74,7 @@ impl Session {
         output
     }
 
-    /// Runs the examples concurrently, because they mostly wait for their build tools.
+    /// Runs the examples concurrently. Their builds saturate a small machine, so no other test runs beside them.
     fn run_examples(&self, examples: &[&String]) {
         let running: Vec<_> = examples.iter().map(|block| (block, self.start(block))).collect();
         for (block, process) in running {
