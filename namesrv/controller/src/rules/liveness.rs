@@ -82,9 +82,9 @@ pub struct Conflict {
 struct Admitted {
     heartbeat: Heartbeat,
     since: Instant,
-    /// When the heartbeats on its other open connections time out. The latest to arrive may have been delayed on a
+    /// When the heartbeats on its other connections time out. The latest to arrive may have been delayed on a
     /// connection that the broker has abandoned, whose close then does not mean that it has exited.
-    heard_elsewhere_until: Option<Instant>,
+    other_connections: BTreeMap<ConnectionId, Instant>,
     /// The first rejected heartbeat of each other incarnation, and whether the conflict has been logged.
     rivals: Vec<(Heartbeat, bool)>,
 }
@@ -109,8 +109,8 @@ struct GroupLiveness {
 #[derive(Debug, Default)]
 pub struct Liveness {
     groups: BTreeMap<String, GroupLiveness>,
-    /// The connection, brokerName and id of each admitted heartbeat.
-    by_connection: BTreeSet<(ConnectionId, String, i64)>,
+    /// The brokerNames and ids that have been admitted on each open connection.
+    by_connection: BTreeMap<ConnectionId, BTreeSet<(String, i64)>>,
 }
 
 impl Liveness {
@@ -131,12 +131,9 @@ impl Liveness {
         if let Some(report) = heartbeat.report.as_ref().filter(|report| report.held_epoch > 0) {
             state.acknowledged = state.acknowledged.max(Some((report.held_epoch, report.acknowledged)));
         }
-        let previous = state.brokers.get(&id).map(|admitted| admitted.heartbeat.connection);
-        if previous != Some(heartbeat.connection) {
-            if let Some(previous) = previous {
-                self.by_connection.remove(&(previous, name.to_owned(), id));
-            }
-            self.by_connection.insert((heartbeat.connection, name.to_owned(), id));
+        if heartbeat.broken.is_none() {
+            let brokers = self.by_connection.entry(heartbeat.connection).or_default();
+            brokers.insert((name.to_owned(), id));
         }
         match state.brokers.get_mut(&id) {
             Some(admitted) if admitted.heartbeat.is_same_incarnation(&heartbeat) => {
@@ -144,10 +141,11 @@ impl Liveness {
                 if !admitted.is_alive(heartbeat.received_at) {
                     admitted.since = heartbeat.received_at;
                 }
-                let replaced = &admitted.heartbeat;
-                if replaced.connection != heartbeat.connection && replaced.broken.is_none() {
-                    admitted.heard_elsewhere_until = Some(replaced.received_at + replaced.timeout);
+                let (replaced, others) = (&admitted.heartbeat, &mut admitted.other_connections);
+                if replaced.broken.is_none() {
+                    others.insert(replaced.connection, replaced.received_at + replaced.timeout);
                 }
+                others.retain(|other, until| *other != heartbeat.connection && heartbeat.received_at < *until);
                 admitted.heartbeat = heartbeat;
             }
             _ => {
@@ -157,7 +155,7 @@ impl Liveness {
                     Admitted {
                         heartbeat,
                         since,
-                        heard_elsewhere_until: None,
+                        other_connections: BTreeMap::new(),
                         rivals,
                     },
                 );
@@ -241,12 +239,17 @@ impl Liveness {
 
     /// Records a lost connection. Returns the groups of the brokers that used it.
     pub fn note_broken(&mut self, connection: ConnectionId, now: Instant) -> Vec<String> {
-        let from = self.by_connection.range((connection, String::new(), i64::MIN)..);
         let mut names = Vec::new();
-        for (_connection, name, id) in from.take_while(|(other, _name, _id)| *other == connection) {
-            if let Some(admitted) = self.groups.get_mut(name).and_then(|state| state.brokers.get_mut(id)) {
+        for (name, id) in self.by_connection.remove(&connection).unwrap_or_default() {
+            let Some(admitted) = self.groups.get_mut(&name).and_then(|state| state.brokers.get_mut(&id)) else {
+                continue;
+            };
+            if admitted.heartbeat.connection == connection {
                 admitted.heartbeat.broken.get_or_insert(now);
-                names.push(name.clone());
+                names.push(name);
+            } else if let Some(until) = admitted.other_connections.get_mut(&connection) {
+                *until = (now + RECONNECT_LIMIT).min(*until);
+                names.push(name);
             }
         }
         names
@@ -291,10 +294,7 @@ impl Liveness {
 
     /// Drops the state of a group that no longer exists.
     pub fn remove(&mut self, name: &str) {
-        for (id, admitted) in self.groups.remove(name).unwrap_or_default().brokers {
-            self.by_connection
-                .remove(&(admitted.heartbeat.connection, name.to_owned(), id));
-        }
+        self.groups.remove(name);
     }
 
     /// Drops all state. Called when this controller loses leadership.
@@ -307,7 +307,7 @@ impl Admitted {
     fn is_alive(&self, now: Instant) -> bool {
         let heartbeat = &self.heartbeat;
         let is_connected = heartbeat.broken.is_none_or(|at| now - at < RECONNECT_LIMIT)
-            || self.heard_elsewhere_until.is_some_and(|until| now < until);
+            || self.other_connections.values().any(|until| now < *until);
         is_connected && now - heartbeat.received_at < heartbeat.timeout
     }
 

@@ -29,7 +29,7 @@ impl Controller {
     ) -> Result<(String, i64, Heartbeat), Refused> {
         let header = BrokerHeartbeatRequest::decode(request.ext())?;
         let more = ControllerHeartbeat::decode(request.ext())?;
-        let heartbeat = heartbeat(connection, request, &header, &more)?;
+        let mut heartbeat = heartbeat(connection, request, &header, &more)?;
         let (name, id) = (header.broker_name, header.broker_id.unwrap_or(-1));
         // Commit these before admitting the broker, so that it is never elected with an outdated address or lost tail.
         let changes = with_group(self, &name, |group| {
@@ -38,6 +38,8 @@ impl Controller {
         for command in changes {
             self.change_set(&name, command).await?;
         }
+        // The connection can close before its last request is handled, or during those commits.
+        heartbeat.broken = connection.is_closed().then(Instant::now);
         with_group(self, &name, |group| {
             let mut liveness = self.liveness.borrow_mut();
             let admitted = liveness.admit(&name, group, id, heartbeat.clone());
@@ -176,8 +178,7 @@ fn heartbeat(
         priority: header.election_priority.unwrap_or(i32::MAX),
         may_be_first: more.may_be_first,
         hands_over: more.hands_over,
-        // The connection can close before its last request is handled.
-        broken: connection.is_closed().then(Instant::now),
+        broken: None,
         report,
     })
 }

@@ -97,10 +97,21 @@ fn the_close_of_an_abandoned_connection_is_not_taken_for_an_exit() {
         });
     }
     assert_eq!(cluster.settle(), (epoch, master));
+}
 
-    simulation.kill(cluster.node_of(master));
-    let is_replaced = || cluster.master().is_some_and(|(_epoch, id)| id != master);
-    simulation.run_until(is_replaced, Duration::from_secs(1)).unwrap();
+#[test]
+fn an_exit_is_detected_without_a_timeout_after_a_delayed_heartbeat() {
+    // With the longer pause, a regular heartbeat follows the delayed one.
+    for pause_ms in [0, 510] {
+        let (cluster, leader) = Cluster::settled(1);
+        let (simulation, master) = (&cluster.simulation, cluster.master().unwrap().1);
+        let late = send_heartbeat_and_disconnect(leader, master);
+        simulation.block_on(cluster.node_of(master), late, LIMIT).unwrap();
+        simulation.run_for(Duration::from_millis(pause_ms));
+        simulation.kill(cluster.node_of(master));
+        let is_replaced = || cluster.master().is_some_and(|(_epoch, id)| id != master);
+        simulation.run_until(is_replaced, Duration::from_millis(900)).unwrap();
+    }
 }
 
 #[test]
