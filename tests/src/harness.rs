@@ -22,7 +22,7 @@ mod waits;
 
 pub use admin_table::{Row, Values, read as admin_rows, run_row};
 pub use apache::apache_jars;
-pub use clients::{Client, Report, build_maven};
+pub use clients::{Client, Report, SHORT_RUN, build_maven};
 pub use clusters::{Cluster, FlushMode, Proxy, Separate, Setup, Up};
 pub use config::Config;
 pub use java_load::{JavaLoad, assert_nothing_lost};

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tests::disks::{Ext4, Journal, Loop};
 use tests::fake_clock::FakeClock;
-use tests::harness::{Process, Programs, Server};
+use tests::harness::{Process, Programs, SHORT_RUN, Server};
 use tests::hosts::address;
 use tests::load::run_on_loop;
 use tests::samples;
@@ -213,8 +213,12 @@ impl Cluster {
             Service::NameServer(_) => ("mqnamesrv", "namesrv", self.name_server_file(host)),
             Service::Broker(name, _) => ("mqbroker", name, self.broker_file(name, host)),
         };
+        // Apache's seven JVMs share the CPUs. With the default options, a restart under load takes over a minute.
+        let is_apache = matches!(self.programs, Programs::Apache(_));
+        let jvm_options = is_apache.then(|| ("JDK_JAVA_OPTIONS", SHORT_RUN.join(" ")));
         Server::new(program, self.servers.write(host, &format!("{name}.conf"), &text))
             .using(&self.programs)
+            .variables(jvm_options)
             .variables(self.clocks.get(&host).into_iter().flat_map(FakeClock::variables))
     }
 

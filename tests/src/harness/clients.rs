@@ -26,7 +26,7 @@ const PLAYWRIGHT: &str = "playwright-core@1.64.1";
 const JDK_8: &str = "openjdk=8.0.472";
 
 /// JVM options for runs of seconds. The C1 compiler alone halves their CPU time.
-const SHORT_RUN: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
+pub const SHORT_RUN: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 
 /// The major version of `javac`. Debian's Maven comes with only a Java runtime.
 static JDK_VERSION: LazyLock<Option<u32>> = LazyLock::new(|| {
