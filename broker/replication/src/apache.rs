@@ -40,8 +40,8 @@ use bytes::Bytes;
 use engine::StoreState;
 use engine::store_files::COPIES_APACHE;
 use migration::HaMode;
-use protocol::body::lenient;
 use protocol::body::stats::KvTable;
+use protocol::body::{lenient, properties_text};
 use protocol::frame::Frame;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
@@ -78,6 +78,24 @@ pub async fn metadata_age(replica: &Replica) -> Option<Duration> {
 pub(crate) async fn is_apache(rpc: &RpcClient, master: &str) -> Result<bool, Error> {
     let info = runtime_info(rpc, master).await?;
     Ok(!info.table.contains_key(VERSION_KEY))
+}
+
+/// Checks that a reported master, Apache's or RingMQ's, belongs to this group. Its address may have been reused.
+pub(crate) async fn check_group(rpc: &RpcClient, master: &str, broker_name: &str) -> Result<(), Error> {
+    let config = fetch(rpc, master, RequestCode::GET_BROKER_CONFIG).await?;
+    let config = String::from_utf8_lossy(&config);
+    // RingMQ escapes the values, and Apache does not.
+    let is_escaped_name = || {
+        let mut entries = properties_text::parse(&config).into_iter();
+        entries.any(|entry| entry.key == "brokerName" && entry.value == broker_name)
+    };
+    match config.lines().find_map(|line| line.trim().strip_prefix("brokerName=")) {
+        Some(other) if other != broker_name && !is_escaped_name() => Err(Error::OtherGroup {
+            master: master.to_owned(),
+            broker_name: other.to_owned(),
+        }),
+        _ => Ok(()),
+    }
 }
 
 /// Fetches the replication mode of an Apache master.

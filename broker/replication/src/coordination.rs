@@ -4,6 +4,7 @@ use crate::controller_client::GroupState;
 use crate::known_slaves::KnownSlaves;
 use crate::members::Members;
 use crate::registration_status::RegistrationStatus;
+use crate::reported_masters::ReportedMasters;
 use crate::transfer_schedule::Schedule;
 use runtime::Instant;
 use runtime::sync::Notify;
@@ -24,6 +25,7 @@ pub struct Coordination {
     pub(crate) recovery_skipped: Notify,
     /// The replica group as the controllers last reported it.
     pub group: RefCell<Option<GroupState>>,
+    pub(crate) reported_masters: RefCell<ReportedMasters>,
     pub(crate) known_slaves: KnownSlaves,
     pub(crate) transfers: Schedule,
     pub(crate) members: Members,
@@ -39,6 +41,7 @@ impl Coordination {
             expected_slaves: RefCell::default(),
             recovery_skipped: Notify::new(),
             group: RefCell::default(),
+            reported_masters: RefCell::default(),
             known_slaves: KnownSlaves::new(store),
             transfers: Schedule::default(),
             members: Members::default(),

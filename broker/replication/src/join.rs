@@ -2,7 +2,7 @@
 
 use crate::controller_client::ControllerClient;
 use crate::master_lookup::{describe, registered_master};
-use crate::registration::Master;
+use crate::reported_masters::Master;
 use crate::{Error, apache, heartbeat};
 use config::settings::Settings;
 use engine::StoreIdentity;
@@ -67,10 +67,15 @@ async fn find_source(settings: &Settings, rpc: &RpcClient) -> Result<Replication
     if settings.assigned_identity.is_some() {
         return elected_source(settings, rpc).await;
     }
-    // The HA port of an Apache master has another protocol.
-    let identify = async |master: Master| match master.broker {
-        Some(broker) if apache::is_apache(rpc, &broker).await? => Ok(Registered::Apache { broker }),
-        _ => Ok(Registered::RingMq { ha: master.ha }),
+    let identify = async |Master { ha, broker }| {
+        if let Some(broker) = broker {
+            apache::check_group(rpc, &broker, &settings.config.broker_name).await?;
+            // The HA port of an Apache master has another protocol.
+            if apache::is_apache(rpc, &broker).await? {
+                return Ok(Registered::Apache { broker });
+            }
+        }
+        Ok(Registered::RingMq { ha })
     };
     let registered = registered_master(settings, rpc, identify).await;
     let ha = match (registered, settings.configured_master()) {

@@ -41,6 +41,7 @@ pub mod registration;
 pub mod registration_status;
 pub mod replica;
 pub mod replica_state;
+mod reported_masters;
 pub mod resync;
 pub mod slave;
 pub mod slave_offsets;

@@ -17,6 +17,7 @@ pub use request::RegistrationError;
 use crate::dns_lookup::DnsLookup;
 use crate::registration_status::{RegistrationStatus, State};
 use crate::replica::Replica;
+use crate::reported_masters::Master;
 use bytes::Bytes;
 use config::settings::Settings;
 use link::Link;
@@ -310,18 +311,5 @@ pub async fn lookup_master(
     );
     let (response, _outcome) =
         request::register(settings, settings.broker_id(), &connection, body, &request::NO_PART).await?;
-    let ha = response.ha_server_addr.filter(|address| !address.is_empty());
-    Ok(ha.map(|ha| Master {
-        ha,
-        broker: response.master_addr.filter(|address| !address.is_empty()),
-    }))
-}
-
-/// The addresses of a master, as a name server reports them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Master {
-    /// The address of its HA port.
-    pub ha: String,
-    /// The address of its client port.
-    pub broker: Option<String>,
+    Ok(Master::of(response))
 }

@@ -12,6 +12,7 @@
 use crate::coordination::Coordination;
 use crate::gate::Gate;
 use crate::master_client::MasterClient;
+use crate::reported_masters::Master;
 use crate::stop::StopSignal;
 use delivery::Delivery;
 use runtime::Instant;
@@ -142,6 +143,44 @@ impl Replica {
     pub(crate) fn replace_master_client(&self, address: String) {
         let client = MasterClient::new(address, &self.connections);
         self.master_client.replace(Some(Rc::new(client)));
+    }
+
+    /// On core 0: records the master that a name server reports, or that it no longer reports one.
+    pub(crate) fn record_master(&self, name_server: &str, master: Option<Master>) {
+        let is_configured = self.settings().configured_master().is_some();
+        let mut reports = self.coordination().reported_masters.borrow_mut();
+        if let Some(master) = reports.record(name_server, master, is_configured) {
+            tracing::info!(master = master.ha, "a name server reported a new master");
+            self.use_master(master, true);
+        }
+    }
+
+    /// Directs the next connections to another reported master, because the one at this HA address is unusable.
+    pub(crate) fn skip_master(&self, failed: &str) {
+        let failed = failed.to_owned();
+        self.run_on(CONTROL_CORE, move |replica| {
+            if let Some(master) = replica.coordination().reported_masters.borrow_mut().skip(&failed) {
+                tracing::info!(master = master.ha, "trying the master that another name server reports");
+                replica.use_master(master, false);
+            }
+        });
+    }
+
+    /// Unless `reconnects` is set, the shards keep their connections and their retry delay.
+    fn use_master(&self, master: Master, reconnects: bool) {
+        if let Some(address) = master.broker {
+            self.replace_master_client(address);
+        }
+        for core in 0..self.map.cores() {
+            let address = master.ha.clone();
+            self.run_on(core, move |replica| {
+                let before = replica.master_ha_address();
+                replica.set_master_ha_address(address);
+                if reconnects && replica.master_ha_address() != before {
+                    replica.master_changed.notify_waiters();
+                }
+            });
+        }
     }
 }
 

@@ -43,6 +43,8 @@ pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64
             None if replica.settings().assigned_identity.is_some() => Err(io::Error::other(
                 "the controllers have not reported a master of this brokerName yet",
             )),
+            // The first registration may still be in flight.
+            None if runtime::timeout(RETRY_DELAY, &mut moved).await.is_ok() => continue,
             None => Err(io::Error::other(
                 "no name server knows a master of this brokerName, and haMasterAddress is not set",
             )),
@@ -78,7 +80,9 @@ pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64
 
 #[runtime::boxed(?Send)]
 async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: u64, address: &str) -> io::Result<()> {
-    let mut conn = connection::connect(address, &replica.settings()).await?;
+    let skip = |_error: &io::Error| replica.skip_master(address);
+    let connected = connection::connect(address, &replica.settings()).await;
+    let mut conn = connected.inspect_err(skip)?;
     let end = shard.engine.log_end();
     let broker_id = u32::try_from(replica.settings().broker_id()).unwrap_or(u32::MAX);
     let metadata_wanted = shard.engine.lacks_metadata();
@@ -97,7 +101,11 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: 
         learner: replica.settings().is_learner(),
         accepts_unverified: shard.slave_state.rejected_at.get() != Some(end.position),
     };
-    let response = connection::exchange_handshake(&mut conn, &handshake).await?;
+    let response = connection::exchange_handshake(&mut conn, &handshake).await;
+    let response = response.inspect_err(skip)?;
+    if response.store.store_id != store_id {
+        replica.skip_master(address);
+    }
     match response.status {
         HandshakeStatus::Accepted => {}
         HandshakeStatus::Rejected if response.remark.contains(resync::REMARK) => {

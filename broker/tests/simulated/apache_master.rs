@@ -552,6 +552,22 @@ fn a_running_master_and_then_its_later_messages_prevent_the_takeover() {
 }
 
 #[test]
+fn another_group_at_the_address_of_the_master_is_not_replicated() {
+    let pair = Pair::new(10);
+    let simulation = &pair.world.simulation;
+    pair.await_replication();
+    let replicated = pair.apache.acknowledged.get();
+    simulation.kill(pair.master);
+    pair.apache.config.replace("brokerName=broker-b\n".to_owned());
+    simulation.restart(pair.master);
+    pair.put_some(10);
+    pair.world.run_for(30);
+    assert_eq!(pair.apache.acknowledged.get(), replicated);
+    pair.apache.config.replace("brokerName=broker-a\n".to_owned());
+    pair.await_replication();
+}
+
+#[test]
 fn a_copy_that_fell_behind_while_connected_does_not_take_over() {
     let pair = Pair::new(10);
     pair.await_replication();

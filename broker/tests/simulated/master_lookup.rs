@@ -1,9 +1,11 @@
+//! How a slave without controllers finds its master while a name server is frozen or outdated.
+//!
 //! A slave truncates its log only at startup. It would restart forever if it gave up there on a master that it can
 //! reach once it runs.
 
 use crate::admin::ok;
 use crate::registration::start_name_server;
-use crate::replication::{await_slave, diverge};
+use crate::replication::{await_slave, create_topic, diverge, ha_status};
 use crate::world::{LIMIT, World, has_truncated};
 use bytes::BytesMut;
 use protocol::frame::Frame;
@@ -62,7 +64,7 @@ impl Handler for Faulty {
 }
 
 /// Starts a [`Faulty`] name server as `first.test`.
-fn start_faulty(world: &World, master: Option<&'static str>) {
+fn start_faulty(world: &World, master: Option<&'static str>) -> NodeId {
     let address = IpAddr::from([10, 0, 1, 2]);
     let faulty = world.simulation.node("faulty", address);
     world.simulation.start(faulty, move || async move {
@@ -70,6 +72,7 @@ fn start_faulty(world: &World, master: Option<&'static str>) {
         remoting::serve(listener, Connections::new(Limits::default()), Rc::new(Faulty(master))).await;
     });
     world.simulation.set_host("first.test", &[address]);
+    faulty
 }
 
 #[test]
@@ -88,6 +91,86 @@ fn a_new_slave_skips_the_master_of_an_outdated_name_server() {
     start_name_server(&world);
     ok(world.send("T", 0, b"body"));
     await_slave(&world);
+}
+
+#[test]
+fn a_slave_skips_an_outdated_master_in_either_order_of_the_reports() {
+    for outdated_is_last in [false, true] {
+        let world = World::with_slave(
+            MASTER,
+            "haMasterAddress=\nnamesrvAddr=first.test:9876;second.test:9876\n",
+        );
+        let (simulation, slave) = (&world.simulation, world.slave.unwrap());
+        let name_servers = [start_faulty(&world, Some("10.0.0.9")), start_name_server(&world)];
+        simulation.set_host("second.test", &[IpAddr::from(NAME_SERVER)]);
+        ok(world.send("T", 0, b"body"));
+        await_slave(&world);
+        // Both report while the master is unreachable.
+        let late = name_servers[usize::from(!outdated_is_last)];
+        simulation.kill(slave);
+        simulation.pause(late);
+        simulation.partition(world.broker, slave);
+        simulation.restart(slave);
+        world.run_for(12);
+        simulation.resume(late);
+        world.run_for(5);
+        simulation.heal(world.broker, slave);
+        let healed = simulation.now();
+        ok(world.send("T", 0, b"body"));
+        await_slave(&world);
+        let waited = simulation.now() - healed;
+        assert!(waited < Duration::from_secs(13), "{waited:?}");
+    }
+}
+
+#[test]
+fn a_slave_forwards_to_the_master_that_it_replicates() {
+    let world = World::with_slave(MASTER, "haMasterAddress=\nnamesrvAddr=10.0.1.1:9876;first.test:9876\n");
+    start_name_server(&world);
+    ok(world.send("T", 0, b"body"));
+    await_slave(&world);
+    start_faulty(&world, Some("10.0.0.9"));
+    world.run_for(5);
+    world.use_slave();
+    create_topic(&world, "forwarded", "1");
+}
+
+#[test]
+fn a_new_slave_does_not_copy_another_group_at_an_outdated_address() {
+    let world = World::with_slave(MASTER, "haMasterAddress=\nnamesrvAddr=first.test:9876;10.0.1.1:9876\n");
+    world.add_master(9, "brokerName=broker-b\n");
+    start_faulty(&world, Some("10.0.0.9"));
+    world.run_for(10);
+    start_name_server(&world);
+    ok(world.send("T", 0, b"body"));
+    await_slave(&world);
+}
+
+#[test]
+fn a_new_slave_recognizes_a_group_name_that_needs_escaping() {
+    const NAME: &str = "brokerName=组=a\\\\b\n";
+    let slave_lines = format!("{NAME}haMasterAddress=\nnamesrvAddr=10.0.1.1:9876\n");
+    let world = World::with_slave(&format!("{MASTER}{NAME}"), &slave_lines);
+    start_name_server(&world);
+    ok(world.send("T", 0, b"body"));
+    await_slave(&world);
+}
+
+#[test]
+fn a_slave_leaves_a_broker_that_no_name_server_reports() {
+    let world = World::with_slave(MASTER, "haMasterAddress=\nnamesrvAddr=first.test:9876;10.0.1.1:9876\n");
+    // This broker has the same log, so it accepts the slave.
+    world.add_master(9, "brokerId=2\nbrokerRole=SLAVE\nhaMasterAddress=10.0.0.1:10912\n");
+    let outdated = start_faulty(&world, Some("10.0.0.9"));
+    ok(world.send("T", 0, b"body"));
+    world.run_for(10);
+    start_name_server(&world);
+    world.run_for(10);
+    world.simulation.set_host("first.test", &[IpAddr::from(NAME_SERVER)]);
+    world.simulation.kill(outdated);
+    world.await_that("the master has both slaves", |world| {
+        ha_status(world).contains("\"inSyncSlaveNums\":2")
+    });
 }
 
 /// It could be an Apache broker, whose HA port would misread the handshake.

@@ -7,7 +7,7 @@ use protocol::response_code::ResponseCode;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-fn ha_status(world: &World) -> String {
+pub(crate) fn ha_status(world: &World) -> String {
     let response = world.request(RequestCode::GET_BROKER_HA_STATUS, &[], b"");
     assert_eq!(response.code(), ResponseCode::SUCCESS);
     String::from_utf8(response.0.body().to_vec()).unwrap()
@@ -27,7 +27,7 @@ fn send_until_ok(world: &World, topic: &str) {
     });
 }
 
-fn create_topic(world: &World, topic: &str, queues: &str) {
+pub(crate) fn create_topic(world: &World, topic: &str, queues: &str) {
     let fields = [
         ("topic", topic),
         ("defaultTopic", "TBW102"),

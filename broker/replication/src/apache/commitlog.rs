@@ -80,6 +80,8 @@ fn is_stopping(replica: &Replica) -> bool {
 async fn run_connection(replica: &Rc<Replica>, rpc: &RpcClient) -> Result<(), Error> {
     let address = replica.master_ha_address().ok_or(Error::MasterUnknown)?;
     let master = replica.master_broker_address().ok_or(Error::MasterUnknown)?;
+    let checked = super::check_group(rpc, &master, &replica.settings().config.broker_name).await;
+    checked.inspect_err(|_error| replica.skip_master(&address))?;
     // Fetch the metadata first: an operator may stop the master as soon as the log has caught up.
     if let Some(control) = replica.local::<Control>() {
         super::tables::sync_once(replica, &control, rpc, &master, &mut super::tables::Imported::default()).await?;

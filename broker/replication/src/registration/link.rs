@@ -102,6 +102,7 @@ impl Link {
         let mut session = Session::new(
             &owner.replica,
             &owner.control,
+            &self.address,
             &connection,
             identity,
             &self.version_counter,

@@ -12,16 +12,17 @@
 
 use super::request::{self, NO_PART, RegistrationError};
 use crate::replica::Replica;
+use crate::reported_masters::Master;
 use metadata::topics::{Topics, permitted};
 use protocol::body::register::{PARTIAL_MARKER, RegisterBrokerBody};
 use protocol::body::route::QueueMapping;
 use protocol::body::topic::{DataVersion, TopicConfig};
-use protocol::header::name_server::{PartialRegistrationRequest, RegisterBrokerResponse};
+use protocol::header::name_server::PartialRegistrationRequest;
 use protocol::message::sys_flag::perm;
 use protocol::message::sys_flag::topic_flag;
 use remoting::Connection;
 use runtime::Instant;
-use shard::context::{PerCore, Role};
+use shard::context::Role;
 use shard::control::Control;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -45,6 +46,7 @@ pub(super) type Cursor = Option<Arc<TopicConfig>>;
 pub(super) struct Session<'a> {
     replica: &'a Replica,
     control: &'a Control,
+    name_server: &'a str,
     connection: &'a Rc<Connection>,
     identity: Identity,
     /// The advertised address. Name servers keep a separate registration for each.
@@ -131,6 +133,7 @@ impl<'a> Session<'a> {
     pub(super) fn new(
         replica: &'a Replica,
         control: &'a Control,
+        name_server: &'a str,
         connection: &'a Rc<Connection>,
         identity: Identity,
         counter: &'a Cell<i64>,
@@ -138,6 +141,7 @@ impl<'a> Session<'a> {
         Session {
             replica,
             control,
+            name_server,
             connection,
             identity,
             address: replica.settings().broker_address.clone(),
@@ -256,7 +260,7 @@ impl<'a> Session<'a> {
         self.understands_parts = outcome.applied.is_some();
         self.has_master = broker_id != 0 && response.master_addr.as_ref().is_some_and(|address| !address.is_empty());
         if self.replica.should_replicate() && settings.assigned_identity.is_none() {
-            self.record_master(response);
+            self.replica.record_master(self.name_server, Master::of(response));
         }
         // After a long stall between the two requests, the name server may have dropped this broker in the meantime.
         let expiry = Duration::from_millis(request::heartbeat_timeout_ms(&settings.config).unsigned_abs());
@@ -306,25 +310,10 @@ impl<'a> Session<'a> {
         }
         body
     }
+}
 
-    /// Records the master's addresses, and sends its HA address to every core if it has changed.
-    fn record_master(&self, response: RegisterBrokerResponse) {
-        if let Some(address) = response.master_addr.filter(|address| !address.is_empty())
-            && self.replica.master_broker_address().as_ref() != Some(&address)
-        {
-            self.replica.replace_master_client(address);
-        }
-        let Some(address) = response.ha_server_addr.filter(|address| !address.is_empty()) else {
-            return;
-        };
-        if self.replica.master_ha_address().as_ref() == Some(&address) {
-            return;
-        }
-        tracing::info!(master = address, "a name server reported a new master");
-        for replica in 0..self.replica.map.cores() {
-            let address = address.clone();
-            self.replica
-                .run_on(replica, move |replica| replica.set_master_ha_address(address));
-        }
+impl Drop for Session<'_> {
+    fn drop(&mut self) {
+        self.replica.record_master(self.name_server, None);
     }
 }
