@@ -35,18 +35,18 @@ pub mod takeover;
 
 pub use error::Error;
 
+use crate::peer::Peer;
 use crate::replica::Replica;
 use bytes::Bytes;
 use engine::StoreState;
 use engine::store_files::COPIES_APACHE;
 use migration::HaMode;
+use protocol::body::lenient;
 use protocol::body::stats::KvTable;
-use protocol::body::{lenient, properties_text};
 use protocol::frame::Frame;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use remoting::RpcClient;
 use runtime::file;
 use serde::de::DeserializeOwned;
 use shard::context::PerCore;
@@ -75,79 +75,69 @@ pub async fn metadata_age(replica: &Replica) -> Option<Duration> {
 ///
 /// # Errors
 /// The request fails, or the response is invalid.
-pub(crate) async fn is_apache(rpc: &RpcClient, master: &str) -> Result<bool, Error> {
-    let info = runtime_info(rpc, master).await?;
+pub(crate) async fn is_apache(master: &Peer) -> Result<bool, Error> {
+    let info = runtime_info(master).await?;
     Ok(!info.table.contains_key(VERSION_KEY))
-}
-
-/// Checks that a reported master, Apache's or RingMQ's, belongs to this group. Its address may have been reused.
-pub(crate) async fn check_group(rpc: &RpcClient, master: &str, broker_name: &str) -> Result<(), Error> {
-    let config = fetch(rpc, master, RequestCode::GET_BROKER_CONFIG).await?;
-    let config = String::from_utf8_lossy(&config);
-    // RingMQ escapes the values, and Apache does not.
-    let is_escaped_name = || {
-        let mut entries = properties_text::parse(&config).into_iter();
-        entries.any(|entry| entry.key == "brokerName" && entry.value == broker_name)
-    };
-    match config.lines().find_map(|line| line.trim().strip_prefix("brokerName=")) {
-        Some(other) if other != broker_name && !is_escaped_name() => Err(Error::OtherGroup {
-            master: master.to_owned(),
-            broker_name: other.to_owned(),
-        }),
-        _ => Ok(()),
-    }
 }
 
 /// Fetches the replication mode of an Apache master.
 ///
 /// # Errors
 /// The request fails, or the master uses DLedger.
-pub(crate) async fn ha_mode(rpc: &RpcClient, master: &str) -> Result<HaMode, Error> {
-    let config = fetch(rpc, master, RequestCode::GET_BROKER_CONFIG).await?;
+pub(crate) async fn ha_mode(master: &Peer) -> Result<HaMode, Error> {
+    let config = fetch(master, RequestCode::GET_BROKER_CONFIG).await?;
     match HaMode::of_config(&String::from_utf8_lossy(&config)) {
         HaMode::DLedger => Err(Error::DLedger),
         mode => Ok(mode),
     }
 }
 
-async fn runtime_info(rpc: &RpcClient, master: &str) -> Result<KvTable, Error> {
-    fetch_json(rpc, master, RequestCode::GET_BROKER_RUNTIME_INFO).await
+async fn runtime_info(master: &Peer) -> Result<KvTable, Error> {
+    fetch_json(master, RequestCode::GET_BROKER_RUNTIME_INFO).await
 }
 
 /// Like [`fetch`], but parses the body as JSON.
-async fn fetch_json<T: DeserializeOwned>(rpc: &RpcClient, master: &str, code: RequestCode) -> Result<T, Error> {
-    let body = fetch(rpc, master, code).await?;
+async fn fetch_json<T: DeserializeOwned>(master: &Peer, code: RequestCode) -> Result<T, Error> {
+    let body = fetch(master, code).await?;
     lenient::from_slice(&body).map_err(|source| Error::InvalidBody {
-        master: master.to_owned(),
+        master: master.address.clone(),
         code,
         source,
     })
 }
 
 /// Sends a request without header fields to the master, and returns the body of the response.
-async fn fetch(rpc: &RpcClient, master: &str, code: RequestCode) -> Result<Bytes, Error> {
-    Ok(request(rpc, master, code, |_none| {}).await?.body().clone())
+async fn fetch(master: &Peer, code: RequestCode) -> Result<Bytes, Error> {
+    Ok(request(master, code, |_none| {}).await?.body().clone())
 }
 
 /// Sends a request without a body to the master, and returns its response if it reports success.
-async fn request(
-    rpc: &RpcClient,
-    master: &str,
+async fn request(master: &Peer, code: RequestCode, fill: impl FnOnce(&mut HeaderWriter<'_>)) -> Result<Frame, Error> {
+    successful(master, code, invoke(master, code, fill, REQUEST_TIMEOUT).await?)
+}
+
+/// Like [`request`], but returns any response.
+async fn invoke(
+    master: &Peer,
     code: RequestCode,
     fill: impl FnOnce(&mut HeaderWriter<'_>),
+    limit: Duration,
 ) -> Result<Frame, Error> {
-    let response = rpc.invoke(master, code, fill, Bytes::new(), REQUEST_TIMEOUT).await;
-    let response = response.map_err(|source| Error::NoResponse {
-        master: master.to_owned(),
+    let response = master.invoke(code, fill, Bytes::new(), limit).await;
+    response.map_err(|source| Error::NoResponse {
+        master: master.address.clone(),
         code,
         source,
-    })?;
+    })
+}
+
+fn successful(master: &Peer, code: RequestCode, response: Frame) -> Result<Frame, Error> {
     if response.response_code() == ResponseCode::SUCCESS {
         return Ok(response);
     }
     let remark = response.remark().unwrap_or_default().into_owned();
     Err(Error::Rejected {
-        master: master.to_owned(),
+        master: master.address.clone(),
         code,
         response_code: response.response_code(),
         remark,

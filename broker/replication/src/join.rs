@@ -2,6 +2,7 @@
 
 use crate::controller_client::ControllerClient;
 use crate::master_lookup::{describe, registered_master};
+use crate::peer::Peer;
 use crate::reported_masters::Master;
 use crate::{Error, apache, heartbeat};
 use config::settings::Settings;
@@ -25,7 +26,7 @@ pub enum ReplicationSource {
 
 /// A master that a name server has reported.
 enum Registered {
-    Apache { broker: String },
+    Apache { broker: Peer },
     RingMq { ha: String },
 }
 
@@ -69,9 +70,9 @@ async fn find_source(settings: &Settings, rpc: &RpcClient) -> Result<Replication
     }
     let identify = async |Master { ha, broker }| {
         if let Some(broker) = broker {
-            apache::check_group(rpc, &broker, &settings.config.broker_name).await?;
+            let broker = Peer::in_group(rpc, &broker, &settings.config.broker_name);
             // The HA port of an Apache master has another protocol.
-            if apache::is_apache(rpc, &broker).await? {
+            if apache::is_apache(&broker).await? {
                 return Ok(Registered::Apache { broker });
             }
         }
@@ -80,7 +81,7 @@ async fn find_source(settings: &Settings, rpc: &RpcClient) -> Result<Replication
     let registered = registered_master(settings, rpc, identify).await;
     let ha = match (registered, settings.configured_master()) {
         (Ok(Registered::Apache { broker }), _) => {
-            apache::ha_mode(rpc, &broker).await?;
+            apache::ha_mode(&broker).await?;
             return Ok(ReplicationSource::Apache);
         }
         (Err(error @ Error::Apache(_)), _) | (Err(error), None) => return Err(error),

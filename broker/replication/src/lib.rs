@@ -34,6 +34,7 @@ pub mod master;
 pub mod master_client;
 mod master_lookup;
 mod members;
+pub mod peer;
 mod persisted_sync_state;
 mod queue_floors;
 mod reassembly;

@@ -1,5 +1,6 @@
 //! One core's connections to the client port of a master.
 
+use crate::peer::Peer;
 use remoting::{Connections, NoRequests, RpcClient};
 use std::rc::Rc;
 
@@ -11,25 +12,25 @@ use std::rc::Rc;
 pub struct MasterClient {
     pub address: String,
     /// For the requests that a slave forwards.
-    pub forwarding: RpcClient,
-    /// For requests between a new and a former master, which must not wait behind forwarded sends.
-    pub counterpart: RpcClient,
+    pub forwarding: Peer,
+    /// For the broker's own requests, which must not wait behind forwarded sends.
+    pub counterpart: Peer,
 }
 
 impl MasterClient {
-    pub(crate) fn new(address: String, connections: &Connections) -> MasterClient {
+    pub(crate) fn new(address: String, broker_name: &str, connections: &Connections) -> MasterClient {
         let client = || RpcClient::new(connections.clone(), Rc::new(NoRequests));
         MasterClient {
+            forwarding: Peer::in_group(&client(), &address, broker_name),
+            counterpart: Peer::in_group(&client(), &address, broker_name),
             address,
-            forwarding: client(),
-            counterpart: client(),
         }
     }
 }
 
 impl Drop for MasterClient {
     fn drop(&mut self) {
-        self.forwarding.disconnect(&self.address);
-        self.counterpart.disconnect(&self.address);
+        self.forwarding.disconnect();
+        self.counterpart.disconnect();
     }
 }

@@ -128,8 +128,7 @@ impl Replica {
     }
 
     /// On core 0 of a slave: the last reported address of the master's client port.
-    #[must_use]
-    pub fn master_broker_address(&self) -> Option<String> {
+    pub(crate) fn master_broker_address(&self) -> Option<String> {
         self.master_client().map(|master| master.address.clone())
     }
 
@@ -141,7 +140,7 @@ impl Replica {
 
     /// Makes later requests use new connections, to the address that a name server or the controllers reported.
     pub(crate) fn replace_master_client(&self, address: String) {
-        let client = MasterClient::new(address, &self.connections);
+        let client = MasterClient::new(address, &self.settings().config.broker_name, &self.connections);
         self.master_client.replace(Some(Rc::new(client)));
     }
 

@@ -64,7 +64,7 @@ pub(super) async fn invoke(
             out.put(name, &value);
         }
     };
-    let response = client.counterpart.invoke(address, code, fill, body, TIMEOUT).await;
+    let response = client.counterpart.invoke(code, fill, body, TIMEOUT).await;
     let log = |error: &RequestError| tracing::debug!(address, %code, %error, "another replica did not respond; continuing without it");
     response.inspect_err(log).ok()
 }

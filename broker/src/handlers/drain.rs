@@ -15,7 +15,6 @@ use protocol::body::{lenient, to_standard_json};
 use protocol::header_writer::HeaderWriter;
 use protocol::model::{check_group, check_topic};
 use protocol::request_code::RequestCode;
-use remoting::{NoRequests, RpcClient};
 use shard::added_queues;
 use shard::context::PerCore;
 use shard::control::Control;
@@ -101,19 +100,19 @@ pub(crate) async fn lift_outdated(core: Rc<Core>, control: Rc<Control>) {
         let (settings, cause) = (core.settings(), control.drain().and_then(|drain| drain.permission_of));
         settings.writable() && cause.as_ref() == Some(&settings.broker_address)
     };
-    let rpc = RpcClient::new(core.connections.clone(), Rc::new(NoRequests));
     while is_outdated() {
         if !core.is_slave() {
             if let Err(error) = record(&control, None).await {
                 tracing::debug!(%error, "failed to lift the drain; will retry");
             }
-        } else if let Some(master) = core.replica.master_broker_address() {
+        } else if let Some(master) = core.replica.master_client() {
             let fill = |out: &mut HeaderWriter<'_>| out.put(DRAINED_FIELD, "false");
-            let sent = rpc.invoke(&master, RequestCode::SET_DRAIN, fill, Bytes::new(), LIFT_INTERVAL);
+            let sent = master
+                .counterpart
+                .invoke(RequestCode::SET_DRAIN, fill, Bytes::new(), LIFT_INTERVAL);
             if let Err(error) = sent.await {
                 tracing::debug!(%error, "failed to lift the drain; will retry");
             }
-            rpc.disconnect(&master);
         }
         runtime::sleep(LIFT_INTERVAL).await;
     }

@@ -119,7 +119,7 @@ async fn run(core: Rc<Core>) {
         }
         let connection = match &master {
             Some(master) => {
-                let connecting = master.forwarding.connection(&master.address);
+                let connecting = master.forwarding.connection(TIMEOUT);
                 match race(connecting, core.replica.master_changed.notified()).await {
                     Either::First(connection) => Some(connection),
                     Either::Second(()) => continue,

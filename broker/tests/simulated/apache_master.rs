@@ -20,7 +20,7 @@ use runtime::{TcpListener, TcpStream};
 use std::cell::{Cell, RefCell};
 use std::io::IoSlice;
 use std::net::IpAddr;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 const SLAVE: &str = "brokerRole=SLAVE\nbrokerId=1\nnamesrvAddr=10.0.0.3:10911\n";
@@ -50,6 +50,8 @@ struct Apache {
     min: Cell<usize>,
     acknowledged: Cell<u64>,
     connections: Cell<u32>,
+    /// The connection of each request.
+    clients: RefCell<Vec<Weak<Connection>>>,
     /// If not empty, the sorted names of the topics, which are served in pages instead of [`TOPICS`].
     paged_topics: RefCell<Vec<String>>,
     topic_changes: Cell<i64>,
@@ -184,6 +186,7 @@ struct Server(Rc<Apache>);
 
 impl Handler for Server {
     fn on_request(&self, connection: &Rc<Connection>, request: Frame) {
+        self.0.clients.borrow_mut().push(Rc::downgrade(connection));
         let extra = self.0.extra.borrow().as_ref().and_then(|extra| extra(&request));
         let (code, fields, body) = extra.unwrap_or_else(|| {
             let (fields, body) = self.0.respond(&request);
@@ -515,10 +518,12 @@ fn a_copy_that_has_not_caught_up_does_not_take_over() {
 #[test]
 fn a_running_master_and_then_its_later_messages_prevent_the_takeover() {
     const CLUSTER: &str = r#"{"brokerAddrTable":{"broker-a":{"brokerAddrs":{0:"10.0.0.3:10911"},"brokerName":"broker-a","cluster":"c"}},"clusterAddrTable":{}}"#;
-    for is_only_registered in [false, true] {
+    // Apache 5.0.0 does not report a default brokerName.
+    let named = "brokerName=broker-a\n";
+    for (is_only_registered, name) in [(false, named), (true, named), (false, "")] {
         let pair = Pair::new(10);
         let (world, simulation) = (&pair.world, &pair.world.simulation);
-        pair.apache.config.replace("brokerName=broker-a\n".to_owned());
+        pair.apache.config.replace(format!("{name}brokerRole=ASYNC_MASTER\n"));
         pair.await_replication();
         world.stop();
         if is_only_registered {
@@ -545,7 +550,8 @@ fn a_running_master_and_then_its_later_messages_prevent_the_takeover() {
         world.restart();
         pair.await_replication();
         // The address now belongs to another group.
-        pair.apache.config.replace("brokerName=broker-b\n".to_owned());
+        let other = "brokerName=broker-b\nbrokerRole=ASYNC_MASTER\n";
+        pair.apache.config.replace(other.to_owned());
         world.restart_with(MASTER);
         pair.assert_replicated();
     }

@@ -10,6 +10,7 @@ use crate::world::{LIMIT, World, has_truncated};
 use bytes::BytesMut;
 use protocol::frame::Frame;
 use protocol::header_writer::HeaderWriter;
+use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::{Connection, Connections, Handler, Limits};
 use runtime::TcpListener;
@@ -132,6 +133,25 @@ fn a_slave_forwards_to_the_master_that_it_replicates() {
     start_faulty(&world, Some("10.0.0.9"));
     world.run_for(5);
     world.use_slave();
+    create_topic(&world, "forwarded", "1");
+}
+
+#[test]
+fn a_slave_does_not_forward_to_another_group_at_an_outdated_address() {
+    let world = World::with_slave(MASTER, "haMasterAddress=\nnamesrvAddr=10.0.1.1:9876;first.test:9876\n");
+    start_name_server(&world);
+    ok(world.send("T", 0, b"body"));
+    await_slave(&world);
+    world.add_master(9, "brokerName=broker-b\n");
+    world.simulation.kill(world.broker);
+    start_faulty(&world, Some("10.0.0.9"));
+    world.run_for(40);
+    world.use_slave();
+    let refused = world.request(RequestCode::DELETE_TOPIC_IN_BROKER, &[("topic", "T")], b"");
+    assert_eq!(refused.code(), ResponseCode::SERVICE_NOT_AVAILABLE);
+    assert!(refused.0.remark().unwrap().contains("brokerName=broker-b"));
+    world.simulation.restart(world.broker);
+    world.run_for(40);
     create_topic(&world, "forwarded", "1");
 }
 

@@ -1,6 +1,7 @@
 //! Replicates an Apache master's users and ACLs, including their deletion.
 
 use crate::apache::{Error, fetch};
+use crate::peer::Peer;
 use crate::table_files::{access, folder};
 use auth::Account;
 use metadata::meta::Meta;
@@ -9,7 +10,6 @@ use migration::{ACCESS_FILE, Access, Plan, TableSettings};
 use protocol::body::lenient;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use remoting::RpcClient;
 use runtime::{TimeSlice, file};
 use serde::de::DeserializeOwned;
 use shard::control::Control;
@@ -22,8 +22,7 @@ use std::sync::Arc;
 /// that are omitted.
 pub(super) async fn sync(
     control: &Control,
-    rpc: &RpcClient,
-    master: &str,
+    master: &Peer,
     source: TableSettings,
     recorded: &mut Option<Access>,
 ) -> Result<Plan, Error> {
@@ -36,10 +35,10 @@ pub(super) async fn sync(
     let is_protected = access::check_accepted(&settings, &plan);
     let mut accounts = None;
     if source.has_users && is_protected.is_ok() {
-        let users = list(rpc, master, RequestCode::AUTH_LIST_USER).await?;
+        let users = list(master, RequestCode::AUTH_LIST_USER).await?;
         let mut acls = Vec::new();
         if source.has_acls {
-            acls = list(rpc, master, RequestCode::AUTH_LIST_ACL).await?;
+            acls = list(master, RequestCode::AUTH_LIST_ACL).await?;
         }
         let (converted, omitted) = runtime::task::blocking(move || migration::convert_accounts(&users, &acls)).await;
         (accounts, found.omitted_users) = (Some(converted), omitted);
@@ -63,11 +62,11 @@ pub(super) async fn sync(
     Ok(plan)
 }
 
-async fn list<T>(rpc: &RpcClient, master: &str, code: RequestCode) -> Result<Vec<T>, Error>
+async fn list<T>(master: &Peer, code: RequestCode) -> Result<Vec<T>, Error>
 where
     T: DeserializeOwned + Send + 'static,
 {
-    let body = match fetch(rpc, master, code).await {
+    let body = match fetch(master, code).await {
         // A master before 5.3 reports the settings in its file, but has no users.
         Err(Error::Rejected { response_code, .. }) if response_code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED => {
             return Ok(Vec::new());
@@ -78,7 +77,7 @@ where
     };
     let list = runtime::task::blocking(move || lenient::from_slice(&body)).await;
     list.map_err(|source| Error::InvalidBody {
-        master: master.to_owned(),
+        master: master.address.clone(),
         code,
         source,
     })

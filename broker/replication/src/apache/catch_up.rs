@@ -5,9 +5,9 @@
 
 use crate::apache::commitlog::{Bounds, positions};
 use crate::apache::{Error, config_path, record};
+use crate::peer::Peer;
 use crate::replica::Replica;
 use crate::state_files;
-use remoting::RpcClient;
 use runtime::file;
 use std::time::Duration;
 
@@ -20,12 +20,7 @@ pub(super) async fn expect(replica: &Replica, end: u64) -> Result<(), Error> {
 }
 
 /// Records each end of the master's log that the copy has not reached one interval later. Returns only on an error.
-pub(super) async fn watch(
-    replica: &Replica,
-    rpc: &RpcClient,
-    master: &str,
-    replicated: impl Fn() -> u64,
-) -> Result<(), Error> {
+pub(super) async fn watch(replica: &Replica, master: &Peer, replicated: impl Fn() -> u64) -> Result<(), Error> {
     let mut end = 0;
     loop {
         runtime::sleep(POLL_INTERVAL).await;
@@ -33,7 +28,7 @@ pub(super) async fn watch(
             expect(replica, end).await?;
         }
         // A stopping master closes its client port first, and the rest of its log must still arrive.
-        end = Bounds::of(rpc, master).await.map_or(end, |bounds| bounds.max);
+        end = Bounds::of(master).await.map_or(end, |bounds| bounds.max);
     }
 }
 

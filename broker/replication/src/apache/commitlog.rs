@@ -9,6 +9,7 @@ use crate::apache::epochs::{self, Epochs};
 use crate::apache::ha::{self, Incoming, Protocol};
 use crate::apache::{Error, confirmed, empty_queues, ha_mode, losses, recreated, runtime_info};
 use crate::connection;
+use crate::peer::Peer;
 use crate::replica::Replica;
 use bytes::Bytes;
 use engine::{AppendError, BatchId, ImportError, Imported};
@@ -80,31 +81,38 @@ fn is_stopping(replica: &Replica) -> bool {
 async fn run_connection(replica: &Rc<Replica>, rpc: &RpcClient) -> Result<(), Error> {
     let address = replica.master_ha_address().ok_or(Error::MasterUnknown)?;
     let master = replica.master_broker_address().ok_or(Error::MasterUnknown)?;
-    let checked = super::check_group(rpc, &master, &replica.settings().config.broker_name).await;
-    checked.inspect_err(|_error| replica.skip_master(&address))?;
+    let master = Peer::in_group(rpc, &master, &replica.settings().config.broker_name);
+    runtime_info(&master)
+        .await
+        .inspect_err(|_error| replica.skip_master(&address))?;
     // Fetch the metadata first: an operator may stop the master as soon as the log has caught up.
     if let Some(control) = replica.local::<Control>() {
-        super::tables::sync_once(replica, &control, rpc, &master, &mut super::tables::Imported::default()).await?;
+        super::tables::sync_once(replica, &control, &master, &mut super::tables::Imported::default()).await?;
     }
-    let bounds = Bounds::of(rpc, &master).await?;
+    let bounds = Bounds::of(&master).await?;
     let positions = positions(replica).await?;
-    let (begin, epochs) = match check_source(replica, rpc, &master, &positions, bounds).await {
+    let (begin, epochs) = match check_source(replica, &master, &positions, bounds).await {
         Err(reason @ (Error::DLedger | Error::Diverged { .. } | Error::BeforeEpochs { .. })) => {
             return Err(losses::refuse(replica, reason).await);
         }
         checked => checked?,
     };
-    losses::check_master(replica, rpc, &master).await?;
-    super::former_master::remember(replica, &master).await?;
+    losses::check_master(replica, &master).await?;
+    super::former_master::remember(replica, &master.address).await?;
     super::catch_up::expect(replica, bounds.max).await?;
     record_start(replica, &positions, begin).await?;
-    super::compacted::copy(replica, rpc, &master, bounds.min).await?;
+    super::compacted::copy(replica, &master, bounds.min).await?;
     let stream = connection::open(&address).await.map_err(Error::Connection)?;
     let protocol = match &epochs {
         Some(epochs) => ha::handshake(&stream, epochs).await.map_err(Error::Connection)?,
         None => Protocol::Classic,
     };
-    tracing::info!(master, begin, end = bounds.max, "replicating from the Apache master");
+    tracing::info!(
+        master = master.address,
+        begin,
+        end = bounds.max,
+        "replicating from the Apache master"
+    );
     let replicator = Replicator {
         replica: Rc::clone(replica),
         protocol,
@@ -122,27 +130,23 @@ async fn run_connection(replica: &Rc<Replica>, rpc: &RpcClient) -> Result<(), Er
     };
     // An idle master sends nothing.
     replicator.progress_log.borrow_mut().update(begin);
-    let working = race(
-        replicator.receive(&stream, begin, rpc, &master),
-        replicator.report(&stream),
-    );
+    let working = race(replicator.receive(&stream, begin, &master), replicator.report(&stream));
     let restore_queues = async {
         while let Err(problem) =
-            empty_queues::restore_end_offsets(replica, rpc, &master, &replicator.acknowledged, bounds.max).await
+            empty_queues::restore_end_offsets(replica, &master, &replicator.acknowledged, bounds.max).await
         {
             tracing::warn!(error = %problem, "failed to fetch the end offsets of empty queues; will retry");
             runtime::sleep(RETRY_DELAY).await;
         }
         let comparison = recreated::Comparison {
             replica,
-            rpc,
             master: &master,
             acknowledged: &replicator.acknowledged,
             appending: &replicator.appending,
         };
         comparison.run().await;
     };
-    let watch_lag = super::catch_up::watch(replica, rpc, &master, || replicator.acknowledged.position.get());
+    let watch_lag = super::catch_up::watch(replica, &master, || replicator.acknowledged.position.get());
     match race(working, race(restore_queues, watch_lag)).await {
         Either::First(Either::First(ended)) | Either::Second(Either::Second(ended)) => ended,
         Either::First(Either::Second(ended)) => ended.map_err(|source| Error::Report { address, source }),
@@ -153,18 +157,17 @@ async fn run_connection(replica: &Rc<Replica>, rpc: &RpcClient) -> Result<(), Er
 /// Returns the position at which replication starts, and the master's epochs if it runs in controller mode.
 async fn check_source(
     replica: &Replica,
-    rpc: &RpcClient,
-    master: &str,
+    master: &Peer,
     positions: &[(ShardId, Option<u64>)],
     bounds: Bounds,
 ) -> Result<(u64, Option<Epochs>), Error> {
-    if ha_mode(rpc, master).await? == HaMode::Classic {
+    if ha_mode(master).await? == HaMode::Classic {
         return Ok((start_position(positions, bounds)?, None));
     }
     // A former master has not truncated its log yet, or is about to, so its epochs prove nothing.
-    confirmed::fetch(rpc, master).await?;
+    confirmed::fetch(master).await?;
     let replicated = positions.iter().filter_map(|(_shard, at)| *at).max().unwrap_or(0);
-    let epochs = epochs::follow(replica, rpc, master, replicated).await?;
+    let epochs = epochs::follow(replica, master, replicated).await?;
     let first_epoch = epochs.first_start();
     match start_position(positions, bounds)? {
         begin if begin >= first_epoch => Ok((begin, Some(epochs))),
@@ -182,8 +185,8 @@ pub(super) struct Bounds {
 }
 
 impl Bounds {
-    pub(super) async fn of(rpc: &RpcClient, master: &str) -> Result<Bounds, Error> {
-        let info = runtime_info(rpc, master).await?;
+    pub(super) async fn of(master: &Peer) -> Result<Bounds, Error> {
+        let info = runtime_info(master).await?;
         let offset = |key| offset_in(&info, master, key);
         Ok(Bounds {
             min: offset("commitLogMinOffset")?,
@@ -193,12 +196,12 @@ impl Bounds {
 }
 
 /// Parses an offset in the master's runtime info.
-pub(super) fn offset_in(info: &KvTable, master: &str, key: &'static str) -> Result<u64, Error> {
+pub(super) fn offset_in(info: &KvTable, master: &Peer, key: &'static str) -> Result<u64, Error> {
     let text = info.table.get(key).map_or("", String::as_str);
     // An empty log may report -1.
     let number = text.parse::<i64>().map(|number| u64::try_from(number).unwrap_or(0));
     number.map_err(|_invalid| Error::InvalidOffset {
-        master: master.to_owned(),
+        master: master.address.clone(),
         key,
         value: text.to_owned(),
     })
@@ -291,12 +294,12 @@ struct Replicator {
 }
 
 impl Replicator {
-    async fn receive(&self, stream: &TcpStream, begin: u64, rpc: &RpcClient, master: &str) -> Result<(), Error> {
+    async fn receive(&self, stream: &TcpStream, begin: u64, master: &Peer) -> Result<(), Error> {
         let mut incoming = Incoming::new(self.protocol, begin);
         let mut from = begin;
         loop {
             let received = match incoming.unconfirmed() {
-                Some(position) => incoming.confirm(confirmed::after(rpc, master, position).await?),
+                Some(position) => incoming.confirm(confirmed::after(master, position).await?),
                 None => incoming.read(stream).await,
             };
             received.map_err(Error::Connection)?;

@@ -5,7 +5,8 @@
 //! values, so the newest ones always include all that an interrupted run has not stored.
 
 use crate::apache::commitlog::{Bounds, append_when_ready};
-use crate::apache::{Error, REQUEST_TIMEOUT, empty_queues, request};
+use crate::apache::{Error, REQUEST_TIMEOUT, empty_queues, invoke, request};
+use crate::peer::Peer;
 use crate::replica::Replica;
 use bytes::Bytes;
 use migration::{Loss, Plan, listed};
@@ -15,7 +16,6 @@ use protocol::message::record::{RecordView, Records};
 use protocol::model::QueueId;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use remoting::RpcClient;
 use shard::context::PerCore;
 use shard::control::Control;
 use std::collections::BTreeSet;
@@ -27,12 +27,12 @@ const WITH_SUBSCRIPTION: i64 = 4;
 const MESSAGES_PER_PULL: i64 = 1024;
 
 /// Adds a loss for the topics whose old values cannot be placed before their messages in the master's log.
-pub(super) async fn check(replica: &Replica, rpc: &RpcClient, master: &str, plan: &mut Plan) -> Result<(), Error> {
-    if Bounds::of(rpc, master).await?.min == 0 {
+pub(super) async fn check(replica: &Replica, master: &Peer, plan: &mut Plan) -> Result<(), Error> {
+    if Bounds::of(master).await?.min == 0 {
         return Ok(());
     }
     let mut topics = BTreeSet::new();
-    for queue in Queue::all(replica, rpc, master).await? {
+    for queue in Queue::all(replica, master).await? {
         if queue.is_static && queue.first > 0 || !queue.is_static && queue.has_restarted().await? {
             topics.insert(queue.topic);
         }
@@ -48,16 +48,16 @@ pub(super) async fn check(replica: &Replica, rpc: &RpcClient, master: &str, plan
 }
 
 /// Copies the values that precede the master's log, which starts at `log_min`. No append may be in flight.
-pub(super) async fn copy(replica: &Replica, rpc: &RpcClient, master: &str, log_min: u64) -> Result<(), Error> {
+pub(super) async fn copy(replica: &Replica, master: &Peer, log_min: u64) -> Result<(), Error> {
     if log_min == 0 {
         return Ok(());
     }
-    for queue in Queue::all(replica, rpc, master).await? {
+    for queue in Queue::all(replica, master).await? {
         if !queue.is_static {
             queue.copy(replica).await?;
         }
     }
-    if Bounds::of(rpc, master).await?.min == log_min {
+    if Bounds::of(master).await?.min == log_min {
         Ok(())
     } else {
         Err(Error::LogExpiring)
@@ -66,8 +66,7 @@ pub(super) async fn copy(replica: &Replica, rpc: &RpcClient, master: &str, log_m
 
 /// A queue of a compacted topic at the master.
 struct Queue<'a> {
-    rpc: &'a RpcClient,
-    master: &'a str,
+    master: &'a Peer,
     topic: String,
     id: QueueId,
     /// A pull would address a logical queue instead of this one.
@@ -87,7 +86,7 @@ struct Pulled {
 }
 
 impl<'a> Queue<'a> {
-    async fn all(replica: &Replica, rpc: &'a RpcClient, master: &'a str) -> Result<Vec<Queue<'a>>, Error> {
+    async fn all(replica: &Replica, master: &'a Peer) -> Result<Vec<Queue<'a>>, Error> {
         let control = replica.local::<Control>().ok_or(Error::WrongCore)?;
         let topics: Vec<String> = {
             let table = control.topics.borrow();
@@ -96,13 +95,12 @@ impl<'a> Queue<'a> {
         };
         let mut queues = Vec::new();
         for topic in topics {
-            let stats = empty_queues::stats_of(rpc, master, &topic).await?;
+            let stats = empty_queues::stats_of(master, &topic).await?;
             for (queue, offsets) in stats.unwrap_or_default().offset_table {
                 let Some(id) = QueueId::from_wire(queue.queue_id) else {
                     continue;
                 };
                 let mut queue = Queue {
-                    rpc,
                     master,
                     topic: topic.clone(),
                     id,
@@ -129,7 +127,7 @@ impl<'a> Queue<'a> {
 
     async fn earliest_stored_ms(&self) -> Result<i64, Error> {
         let code = RequestCode::GET_EARLIEST_MSG_STORETIME;
-        let response = request(self.rpc, self.master, code, |out| self.put_name(out)).await?;
+        let response = request(self.master, code, |out| self.put_name(out)).await?;
         // The master corrects the first offsets of its queues some time after it has deleted a commitlog file.
         let stored_ms = self.number(&response, "timestamp")?;
         if stored_ms < 0 {
@@ -143,7 +141,7 @@ impl<'a> Queue<'a> {
         let value = response.ext().get(key).map(|value| value.to_cow().into_owned());
         let value = value.unwrap_or_default();
         value.parse().map_err(|_invalid| Error::InvalidOffset {
-            master: self.master.to_owned(),
+            master: self.master.address.clone(),
             key,
             value,
         })
@@ -151,7 +149,7 @@ impl<'a> Queue<'a> {
 
     /// Pulls from the compaction log. The records are empty only at its end.
     async fn pull(&self, mut from: i64) -> Result<Pulled, Error> {
-        let (code, master) = (RequestCode::PULL_MESSAGE, self.master.to_owned());
+        let (code, master) = (RequestCode::PULL_MESSAGE, self.master.address.clone());
         loop {
             let fill = |out: &mut HeaderWriter<'_>| {
                 self.put_name(out);
@@ -165,14 +163,7 @@ impl<'a> Queue<'a> {
                     out.put_i64(unused, 0);
                 }
             };
-            let response = match self
-                .rpc
-                .invoke(self.master, code, fill, Bytes::new(), REQUEST_TIMEOUT)
-                .await
-            {
-                Ok(response) => response,
-                Err(source) => return Err(Error::NoResponse { master, code, source }),
-            };
+            let response = invoke(self.master, code, fill, REQUEST_TIMEOUT).await?;
             let response_code = response.response_code();
             if let (Ok(next), Ok(end)) = (
                 self.number(&response, "nextBeginOffset"),

@@ -5,9 +5,9 @@
 //! of the master's log, and otherwise an idle master updates it only with its next heartbeat.
 
 use crate::apache::{Error, fetch_json};
+use crate::peer::Peer;
 use protocol::body::ha::HaRuntimeInfo;
 use protocol::request_code::RequestCode;
-use remoting::RpcClient;
 use std::time::Duration;
 
 const DELAY_MIN: Duration = Duration::from_millis(2);
@@ -17,10 +17,10 @@ const DELAY_MAX: Duration = Duration::from_millis(250);
 ///
 /// # Errors
 /// The request fails, or the broker is a slave now. Its HA port would still serve its log.
-pub(super) async fn fetch(rpc: &RpcClient, master: &str) -> Result<Option<u64>, Error> {
-    let status: HaRuntimeInfo = fetch_json(rpc, master, RequestCode::GET_BROKER_HA_STATUS).await?;
+pub(super) async fn fetch(master: &Peer) -> Result<Option<u64>, Error> {
+    let status: HaRuntimeInfo = fetch_json(master, RequestCode::GET_BROKER_HA_STATUS).await?;
     if !status.master {
-        let master = master.to_owned();
+        let master = master.address.clone();
         return Err(Error::Demoted { master });
     }
     let members = || status.ha_connection_info.iter().filter(|slave| slave.in_sync);
@@ -32,12 +32,12 @@ pub(super) async fn fetch(rpc: &RpcClient, master: &str) -> Result<Option<u64>, 
 }
 
 /// Waits until the confirmed position is after `position`, and returns it.
-pub(super) async fn after(rpc: &RpcClient, master: &str, position: u64) -> Result<u64, Error> {
+pub(super) async fn after(master: &Peer, position: u64) -> Result<u64, Error> {
     let mut delay = DELAY_MIN;
     loop {
         // Waiting first gives the slaves time to acknowledge, and limits the requests that a busy master gets.
         runtime::sleep(delay).await;
-        if let Some(confirmed) = fetch(rpc, master).await?.filter(|confirmed| *confirmed > position) {
+        if let Some(confirmed) = fetch(master).await?.filter(|confirmed| *confirmed > position) {
             return Ok(confirmed);
         }
         delay = (delay * 2).min(DELAY_MAX);

@@ -6,6 +6,7 @@
 //! the queues that have one. Usually [`super::recreated`] has deleted the old queues before.
 
 use crate::apache::{Error, config_path, empty_queues, request};
+use crate::peer::Peer;
 use crate::replica::Replica;
 use crate::state_files;
 use metadata::meta::Meta;
@@ -13,7 +14,6 @@ use protocol::body::topic::TopicConfig;
 use protocol::header_writer::HeaderWriter;
 use protocol::model::names;
 use protocol::request_code::RequestCode;
-use remoting::RpcClient;
 use runtime::{TimeSlice, file};
 use serde::{Deserialize, Serialize};
 use shard::context::PerCore;
@@ -46,12 +46,12 @@ pub(super) async fn positions(replica: &Replica) -> BTreeMap<u8, u64> {
 
 /// Whether the master has neither the topic nor its queues. The absence from its table is not enough: that is read in
 /// pages, and after a failover it can lack a topic whose messages the new master has.
-async fn is_deleted(rpc: &RpcClient, master: &str, topic: &TopicConfig) -> Result<bool, Error> {
-    if empty_queues::stats_of(rpc, master, &topic.topic_name).await?.is_some() {
+async fn is_deleted(master: &Peer, topic: &TopicConfig) -> Result<bool, Error> {
+    if empty_queues::stats_of(master, &topic.topic_name).await?.is_some() {
         return Ok(false);
     }
     for queue_id in 0..topic.read_queue_nums.max(topic.write_queue_nums) {
-        if !ends_at_zero(rpc, master, &topic.topic_name, queue_id.into()).await? {
+        if !ends_at_zero(master, &topic.topic_name, queue_id.into()).await? {
             return Ok(false);
         }
     }
@@ -59,14 +59,14 @@ async fn is_deleted(rpc: &RpcClient, master: &str, topic: &TopicConfig) -> Resul
 }
 
 /// Whether the master reports that a queue has never had a message.
-pub(super) async fn ends_at_zero(rpc: &RpcClient, master: &str, topic: &str, queue_id: i64) -> Result<bool, Error> {
+pub(super) async fn ends_at_zero(master: &Peer, topic: &str, queue_id: i64) -> Result<bool, Error> {
     let fill = |out: &mut HeaderWriter<'_>| {
         out.put("topic", topic);
         out.put_i64("queueId", queue_id);
         // The queue of a static topic is addressed by its physical ID.
         out.put_bool("lo", false);
     };
-    let response = request(rpc, master, RequestCode::GET_MAX_OFFSET, fill).await?;
+    let response = request(master, RequestCode::GET_MAX_OFFSET, fill).await?;
     Ok(response.ext().get("offset").is_some_and(|end| end.to_cow() == "0"))
 }
 
@@ -75,8 +75,7 @@ impl Deletions {
     pub(super) async fn find_topics(
         &mut self,
         control: &Control,
-        rpc: &RpcClient,
-        master: &str,
+        master: &Peer,
         seen: &BTreeSet<String>,
     ) -> Result<(), Error> {
         let (mut missing, mut slice) = (BTreeSet::new(), TimeSlice::start());
@@ -86,7 +85,7 @@ impl Deletions {
             let Some(config) = &last else { break };
             let topic = &config.topic_name;
             let is_missing = !seen.contains(topic) && !control.topics.borrow().is_system(topic);
-            if is_missing && is_deleted(rpc, master, config).await? {
+            if is_missing && is_deleted(master, config).await? {
                 missing.insert(topic.clone());
             }
             slice.step().await;

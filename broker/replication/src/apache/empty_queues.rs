@@ -8,6 +8,7 @@
 use crate::apache::commitlog::{Acknowledged, Bounds};
 use crate::apache::pages::Pages;
 use crate::apache::{Error, request};
+use crate::peer::Peer;
 use crate::replica::Replica;
 use protocol::body::lenient;
 use protocol::body::topic::{TopicConfigAndMappingSerializeWrapper, TopicStatsTable};
@@ -17,7 +18,6 @@ use protocol::header_writer::HeaderWriter;
 use protocol::model::{QueueId, QueueOffset};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use remoting::RpcClient;
 use shard::context::PerCore;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -33,14 +33,13 @@ struct QueueEnd {
 /// Advances queues that are empty locally to the master's end offsets.
 pub(super) async fn restore_end_offsets(
     replica: &Rc<Replica>,
-    rpc: &RpcClient,
-    master: &str,
+    master: &Peer,
     acknowledged: &Acknowledged,
     log_end: u64,
 ) -> Result<(), Error> {
     acknowledged.reached(log_end).await;
-    let ends = queue_ends(rpc, master).await?;
-    let log_end = Bounds::of(rpc, master).await?.max;
+    let ends = queue_ends(master).await?;
+    let log_end = Bounds::of(master).await?.max;
     acknowledged.reached(log_end).await;
     let mut by_core: BTreeMap<usize, Vec<QueueEnd>> = BTreeMap::new();
     for end in ends {
@@ -54,14 +53,14 @@ pub(super) async fn restore_end_offsets(
     Ok(())
 }
 
-async fn queue_ends(rpc: &RpcClient, master: &str) -> Result<Vec<QueueEnd>, Error> {
-    let (mut pages, mut topics) = (Pages::new(rpc, master, None), BTreeSet::new());
+async fn queue_ends(master: &Peer) -> Result<Vec<QueueEnd>, Error> {
+    let (mut pages, mut topics) = (Pages::new(master, None), BTreeSet::new());
     while let Some(page) = pages.next::<TopicConfigAndMappingSerializeWrapper>().await? {
         topics.extend(page.topic_config_table.into_keys());
     }
     let mut ends = Vec::new();
     for topic in topics {
-        let Some(stats) = stats_of(rpc, master, &topic).await? else {
+        let Some(stats) = stats_of(master, &topic).await? else {
             continue;
         };
         for (queue, offsets) in stats.offset_table {
@@ -80,13 +79,13 @@ async fn queue_ends(rpc: &RpcClient, master: &str) -> Result<Vec<QueueEnd>, Erro
 }
 
 /// Fetches a topic's statistics from the master. Returns `None` if the topic has been deleted.
-pub(super) async fn stats_of(rpc: &RpcClient, master: &str, topic: &str) -> Result<Option<TopicStatsTable>, Error> {
+pub(super) async fn stats_of(master: &Peer, topic: &str) -> Result<Option<TopicStatsTable>, Error> {
     let header = GetTopicStatsInfoRequest {
         topic: topic.to_owned(),
     };
     let fill = |out: &mut HeaderWriter<'_>| header.encode(out);
     let code = RequestCode::GET_TOPIC_STATS_INFO;
-    match request(rpc, master, code, fill).await {
+    match request(master, code, fill).await {
         Ok(response) => lenient::from_slice(response.body())
             .map(Some)
             .map_err(|source| Error::InvalidTopicStats {
@@ -98,7 +97,7 @@ pub(super) async fn stats_of(rpc: &RpcClient, master: &str, topic: &str) -> Resu
             ..
         }) => Ok(None),
         Err(Error::Rejected { response_code, .. }) => Err(Error::TopicStatsRejected {
-            master: master.to_owned(),
+            master: master.address.clone(),
             topic: topic.to_owned(),
             response_code,
         }),

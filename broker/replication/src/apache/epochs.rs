@@ -5,10 +5,10 @@
 //! store cannot be truncated to a position of the master's log, so a master that differs is refused.
 
 use crate::apache::{Error, fetch_json};
+use crate::peer::Peer;
 use crate::replica::Replica;
 use protocol::body::ha::EpochEntryCache;
 use protocol::request_code::RequestCode;
-use remoting::RpcClient;
 use runtime::file;
 use std::io;
 
@@ -62,8 +62,8 @@ impl Epochs {
 }
 
 /// Fetches, checks and saves the epochs of `master`. `replicated` is the highest position of any shard.
-pub(super) async fn follow(replica: &Replica, rpc: &RpcClient, master: &str, replicated: u64) -> Result<Epochs, Error> {
-    let cache: EpochEntryCache = fetch_json(rpc, master, RequestCode::GET_BROKER_EPOCH_CACHE).await?;
+pub(super) async fn follow(replica: &Replica, master: &Peer, replicated: u64) -> Result<Epochs, Error> {
+    let cache: EpochEntryCache = fetch_json(master, RequestCode::GET_BROKER_EPOCH_CACHE).await?;
     let epochs = cache.epoch_list.iter().map(|entry| Epoch {
         number: entry.epoch,
         start: u64::try_from(entry.start_offset).unwrap_or(0),
@@ -80,7 +80,7 @@ pub(super) async fn follow(replica: &Replica, rpc: &RpcClient, master: &str, rep
         Err(error) => return Err(failed(error)),
     };
     if !epochs.continues(&known, replicated) || u64::try_from(cache.max_offset).unwrap_or(0) < replicated {
-        let master = master.to_owned();
+        let master = master.address.clone();
         return Err(Error::Diverged { master, replicated });
     }
     if epochs != known {

@@ -17,8 +17,6 @@ use std::string::FromUtf8Error;
 pub enum Error {
     #[error("no name server knows the master of this brokerName")]
     MasterUnknown,
-    #[error("a name server reports {master} as the master, but that broker has brokerName={broker_name}")]
-    OtherGroup { master: String, broker_name: String },
     #[error("the master at {master} did not respond to {code}: {source}")]
     NoResponse {
         master: String,

@@ -5,6 +5,7 @@
 
 use crate::apache::commitlog::Bounds;
 use crate::apache::{Error, catch_up, config_path, fetch, fetch_json, is_apache, record};
+use crate::peer::{Peer, other_group};
 use crate::replica::Replica;
 use crate::state_files;
 use protocol::body::route::ClusterInfo;
@@ -45,8 +46,9 @@ pub(super) async fn check_stopped(replica: &Replica) -> Result<(), Error> {
             Ok(false) => {}
             Ok(true) => {
                 // Stopping the master must not be enough if it has messages that this copy lacks.
-                if is_apache(&rpc, &master).await? {
-                    catch_up::expect(replica, Bounds::of(&rpc, &master).await?.max).await?;
+                let peer = Peer::in_group(&rpc, &master, name);
+                if is_apache(&peer).await? {
+                    catch_up::expect(replica, Bounds::of(&peer).await?.max).await?;
                 }
                 return Err(Error::MasterRunning { master });
             }
@@ -57,7 +59,8 @@ pub(super) async fn check_stopped(replica: &Replica) -> Result<(), Error> {
 }
 
 async fn registered_master(rpc: &RpcClient, name_server: &str, broker_name: &str) -> Option<String> {
-    let fetched = fetch_json::<ClusterInfo>(rpc, name_server, RequestCode::GET_BROKER_CLUSTER_INFO);
+    let name_server = Peer::unverified(rpc, name_server);
+    let fetched = fetch_json::<ClusterInfo>(&name_server, RequestCode::GET_BROKER_CLUSTER_INFO);
     let cluster = runtime::timeout(UNREACHABLE_AFTER, fetched).await.ok()?.ok()?;
     cluster
         .broker_addr_table
@@ -74,12 +77,12 @@ async fn is_master(rpc: &RpcClient, address: &str, broker_name: &str) -> Result<
     ) {
         return Ok(false);
     }
-    let config = match fetch(rpc, address, RequestCode::GET_BROKER_CONFIG).await {
+    let config = match fetch(&Peer::unverified(rpc, address), RequestCode::GET_BROKER_CONFIG).await {
         // A port forwarder without a server accepts the connection and closes it. A paused broker leaves it open.
         Err(Error::NoResponse { source, .. }) if !matches!(source, RequestError::TimedOut { .. }) => return Ok(false),
         fetched => fetched?,
     };
     let config = String::from_utf8_lossy(&config);
-    let has = |setting| config.lines().any(|line| line.trim().split_once('=') == Some(setting));
-    Ok(has(("brokerName", broker_name)) && !has(("brokerRole", "SLAVE")))
+    let role = config.lines().find_map(|line| line.trim().strip_prefix("brokerRole="));
+    Ok(role.is_some_and(|role| role != "SLAVE") && other_group(&config, broker_name).is_none())
 }

@@ -6,11 +6,11 @@
 
 use crate::apache::pages::Pages;
 use crate::apache::{Error, compacted, empty_queues, fetch, record, runtime_info};
+use crate::peer::Peer;
 use crate::replica::Replica;
 use migration::{DELAY_LEVELS_FILE, Loss, Plan, SourceDelays, Unrecognized};
 use protocol::body::topic::TopicConfigAndMappingSerializeWrapper;
 use protocol::request_code::RequestCode;
-use remoting::RpcClient;
 use runtime::file;
 use std::collections::BTreeSet;
 use std::io;
@@ -44,9 +44,9 @@ pub(super) async fn refuse(replica: &Replica, reason: Error) -> Error {
 }
 
 /// Checks a master before its log is replicated.
-pub(super) async fn check_master(replica: &Replica, rpc: &RpcClient, master: &str) -> Result<(), Error> {
+pub(super) async fn check_master(replica: &Replica, master: &Peer) -> Result<(), Error> {
     let mut plan = Plan::default();
-    let config = fetch(rpc, master, RequestCode::GET_BROKER_CONFIG).await?;
+    let config = fetch(master, RequestCode::GET_BROKER_CONFIG).await?;
     // Apache writes one unescaped `key=value` per line.
     let config = String::from_utf8_lossy(&config);
     migration::check_settings(config.lines().filter_map(|line| line.split_once('=')), &mut plan);
@@ -54,11 +54,11 @@ pub(super) async fn check_master(replica: &Replica, rpc: &RpcClient, master: &st
         delays.check(&replica.settings().delay_levels, &mut plan);
         record(replica, DELAY_LEVELS_FILE, delays.encode()).await?;
     }
-    if let Some(version) = runtime_info(rpc, master).await?.table.get("brokerVersionDesc") {
+    if let Some(version) = runtime_info(master).await?.table.get("brokerVersionDesc") {
         migration::check_version(version, &mut plan);
     }
-    check_topics(rpc, master, &mut plan).await?;
-    compacted::check(replica, rpc, master, &mut plan).await?;
+    check_topics(master, &mut plan).await?;
+    compacted::check(replica, master, &mut plan).await?;
     let checked = accepted(replica).and_then(|accepted| plan.check(&accepted, KEY).map_err(Error::WouldLoseState));
     let path = refusal_file(replica);
     let recorded = match &checked {
@@ -72,8 +72,8 @@ pub(super) async fn check_master(replica: &Replica, rpc: &RpcClient, master: &st
 }
 
 /// Adds the master's unknown system topics and topic attributes to the plan.
-async fn check_topics(rpc: &RpcClient, master: &str, plan: &mut Plan) -> Result<(), Error> {
-    let (mut pages, mut unrecognized) = (Pages::new(rpc, master, None), Unrecognized::default());
+async fn check_topics(master: &Peer, plan: &mut Plan) -> Result<(), Error> {
+    let (mut pages, mut unrecognized) = (Pages::new(master, None), Unrecognized::default());
     let mut unknown = BTreeSet::new();
     while let Some(page) = pages.next::<TopicConfigAndMappingSerializeWrapper>().await? {
         for (topic, config) in page.topic_config_table {
@@ -84,7 +84,7 @@ async fn check_topics(rpc: &RpcClient, master: &str, plan: &mut Plan) -> Result<
         }
     }
     for topic in unknown {
-        let stats = empty_queues::stats_of(rpc, master, &topic).await?;
+        let stats = empty_queues::stats_of(master, &topic).await?;
         for (_queue, offsets) in stats.into_iter().flat_map(|stats| stats.offset_table) {
             unrecognized.messages(&topic, offsets.max_offset.abs_diff(offsets.min_offset));
         }

@@ -6,12 +6,12 @@
 //! therefore returns every entry that existed throughout, and some entries twice.
 
 use crate::apache::{Error, request};
+use crate::peer::Peer;
 use protocol::body::group::SubscriptionGroupWrapper;
 use protocol::body::topic::{DataVersion, TopicConfigAndMappingSerializeWrapper};
 use protocol::body::{lenient, to_java_json};
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
-use remoting::RpcClient;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -40,8 +40,7 @@ pub(super) trait Table: Serialize + DeserializeOwned + Send + 'static {
 /// The state of one pass over a table.
 #[derive(Debug)]
 pub(super) struct Pages<'a> {
-    rpc: &'a RpcClient,
-    master: &'a str,
+    master: &'a Peer,
     /// The index of the next page, or `None` after the last one.
     next: Option<i64>,
     latest: Option<Versions>,
@@ -51,9 +50,8 @@ pub(super) struct Pages<'a> {
 
 impl<'a> Pages<'a> {
     /// Starts a pass. It returns no page if the table still has the versions `known`.
-    pub(super) fn new(rpc: &'a RpcClient, master: &'a str, known: Option<Versions>) -> Pages<'a> {
+    pub(super) fn new(master: &'a Peer, known: Option<Versions>) -> Pages<'a> {
         Pages {
-            rpc,
             master,
             next: Some(if known.is_some() { AFTER_THE_END } else { 0 }),
             latest: known,
@@ -105,14 +103,14 @@ impl<'a> Pages<'a> {
                 out.put("dataVersion", &String::from_utf8_lossy(&to_java_json(version)));
             }
         };
-        let response = request(self.rpc, self.master, T::CODE, fill).await?;
+        let response = request(self.master, T::CODE, fill).await?;
         let total = response
             .ext()
             .get(total_field)
             .and_then(|total| total.to_cow().parse().ok());
         let page = runtime::task::blocking(move || lenient::from_slice(response.body())).await;
         let page = page.map_err(|source| Error::InvalidBody {
-            master: self.master.to_owned(),
+            master: self.master.address.clone(),
             code: T::CODE,
             source,
         })?;

@@ -8,10 +8,10 @@
 use crate::apache::commitlog::{self, Acknowledged, Bounds};
 use crate::apache::pages::{Pages, Versions};
 use crate::apache::{Error, deletions, empty_queues, runtime_info};
+use crate::peer::Peer;
 use crate::replica::Replica;
 use protocol::body::topic::TopicConfigAndMappingSerializeWrapper;
 use protocol::model::names;
-use remoting::RpcClient;
 use runtime::sync::Semaphore;
 use shard::context::PerCore;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,8 +28,7 @@ type Queues = BTreeMap<String, BTreeSet<u32>>;
 /// The comparison with one master.
 pub(super) struct Comparison<'a> {
     pub(super) replica: &'a Replica,
-    pub(super) rpc: &'a RpcClient,
-    pub(super) master: &'a str,
+    pub(super) master: &'a Peer,
     pub(super) acknowledged: &'a Acknowledged,
     /// Its one permit is held while the master's records are appended.
     pub(super) appending: &'a Semaphore,
@@ -58,7 +57,7 @@ impl Comparison<'_> {
     /// Compares the queues, unless the topic table still has the versions of the last complete comparison. Returns
     /// false if it must be repeated.
     async fn compare(&self, compared: &mut Option<Versions>) -> Result<bool, Error> {
-        let (mut pages, mut topics) = (Pages::new(self.rpc, self.master, *compared), BTreeSet::new());
+        let (mut pages, mut topics) = (Pages::new(self.master, *compared), BTreeSet::new());
         let mut is_unchanged = true;
         while let Some(page) = pages.next::<TopicConfigAndMappingSerializeWrapper>().await? {
             is_unchanged = false;
@@ -69,7 +68,7 @@ impl Comparison<'_> {
         if is_unchanged {
             return Ok(true);
         }
-        let log_end = Bounds::of(self.rpc, self.master).await?.max;
+        let log_end = Bounds::of(self.master).await?.max;
         self.acknowledged.reached(log_end).await;
         let positions = deletions::positions(self.replica).await;
         let replicated = commitlog::positions(self.replica).await?;
@@ -97,7 +96,7 @@ impl Comparison<'_> {
     async fn empty_at_master(&self, queues: Queues, topics: &BTreeSet<String>) -> Result<Queues, Error> {
         let mut empty = Queues::new();
         for (topic, mut ids) in queues {
-            let stats = empty_queues::stats_of(self.rpc, self.master, &topic).await?;
+            let stats = empty_queues::stats_of(self.master, &topic).await?;
             if stats.is_some() && !topics.contains(&topic) {
                 continue;
             }
@@ -108,7 +107,7 @@ impl Comparison<'_> {
             }
             // The statistics omit the queues beyond the topic's current number.
             for id in ids {
-                if deletions::ends_at_zero(self.rpc, self.master, &topic, id.into()).await? {
+                if deletions::ends_at_zero(self.master, &topic, id.into()).await? {
                     empty.entry(topic.clone()).or_default().insert(id);
                 }
             }
@@ -118,7 +117,7 @@ impl Comparison<'_> {
 
     /// Fetches the position up to which the master has dispatched its log to its consume queues.
     async fn dispatched(&self) -> Result<u64, Error> {
-        let info = runtime_info(self.rpc, self.master).await?;
+        let info = runtime_info(self.master).await?;
         let offset = |key| commitlog::offset_in(&info, self.master, key);
         Ok(offset("commitLogMaxOffset")?.saturating_sub(offset("dispatchBehindBytes")?))
     }

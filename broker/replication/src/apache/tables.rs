@@ -10,10 +10,10 @@
 
 use crate::apache::deletions::{self, Deletions};
 use crate::apache::pages::{Pages, Table, Versions};
-use crate::apache::{Error, REQUEST_TIMEOUT, accounts, fetch, fetch_json};
+use crate::apache::{Error, REQUEST_TIMEOUT, accounts, fetch, fetch_json, invoke, successful};
+use crate::peer::Peer;
 use crate::replica::Replica;
 use crate::table_files::{DelayOffsetsFile, access, import};
-use bytes::Bytes;
 use metadata::meta::Meta;
 use metadata::walk::walk;
 use migration::{Access, TableSettings};
@@ -68,17 +68,23 @@ pub async fn poll(replica: Rc<Replica>, control: Rc<Control>) {
         deletions: Some(Deletions::default()),
         ..Imported::default()
     };
+    let mut master: Option<Peer> = None;
     loop {
         let started = runtime::Instant::now();
-        if let Some(master) = replica.master_broker_address() {
-            let synced = sync_once(&replica, &control, &rpc, &master, &mut imported).await;
+        if let Some(address) = replica.master_broker_address() {
+            if master.take_if(|master| master.address != address).is_some() {
+                imported.settings = None;
+            }
+            let master =
+                master.get_or_insert_with(|| Peer::in_group(&rpc, &address, &replica.settings().config.broker_name));
+            let synced = sync_once(&replica, &control, master, &mut imported).await;
             if synced.is_ok() {
                 replica.coordination().apache_polls.tables.set(Some(started));
             }
             match synced.map_err(|error| error.to_string()) {
                 Ok(counts) if last_logged.as_deref() != Some("") => {
                     tracing::info!(
-                        master,
+                        master = address,
                         topics = counts.topics,
                         groups = counts.groups,
                         offsets = counts.offsets,
@@ -114,38 +120,30 @@ pub(super) struct Counts {
 pub(super) async fn sync_once(
     replica: &Rc<Replica>,
     control: &Control,
-    rpc: &RpcClient,
-    master: &str,
+    master: &Peer,
     imported: &mut Imported,
 ) -> Result<Counts, Error> {
     let settings = match imported.settings.take() {
         Some(settings) => settings,
-        None => fetch_settings(rpc, master).await?,
+        None => fetch_settings(master).await?,
     };
-    let losses = accounts::sync(control, rpc, master, settings, &mut imported.access).await?;
+    let losses = accounts::sync(control, master, settings, &mut imported.access).await?;
     let positions = deletions::positions(replica).await;
-    let topics = sync_topics(control, rpc, master, imported).await?;
-    let groups = sync_groups(control, rpc, master, imported).await?;
+    let topics = sync_topics(control, master, imported).await?;
+    let groups = sync_groups(control, master, imported).await?;
     if let Some(deletions) = &mut imported.deletions {
         deletions
             .save(replica, positions, &mut imported.saved_deletions)
             .await?;
     }
-    sync_request_modes(control, rpc, master).await?;
-    let counted = sync_offsets(replica, rpc, master, &mut imported.subscriptions).await?;
-    let delays: DelayOffsetsFile = fetch_json(rpc, master, RequestCode::GET_ALL_DELAY_OFFSET).await?;
+    sync_request_modes(control, master).await?;
+    let counted = sync_offsets(replica, master, &mut imported.subscriptions).await?;
+    let delays: DelayOffsetsFile = fetch_json(master, RequestCode::GET_ALL_DELAY_OFFSET).await?;
     replica.delivery.advance_delay_levels(delays.offset_table).await;
     // A master before 5.0, or with timers disabled, responds with an error. Without any response, the progress is
     // unknown.
     let code = RequestCode::GET_TIMER_CHECK_POINT;
-    let checkpoint = rpc
-        .invoke(master, code, |_none| {}, Bytes::new(), REQUEST_TIMEOUT)
-        .await;
-    let checkpoint = checkpoint.map_err(|source| Error::NoResponse {
-        master: master.to_owned(),
-        code,
-        source,
-    })?;
+    let checkpoint = invoke(master, code, |_none| {}, REQUEST_TIMEOUT).await?;
     if checkpoint.response_code() == ResponseCode::SUCCESS
         && let Some(delivered_to) = checkpoint.body().first_chunk()
     {
@@ -161,22 +159,17 @@ pub(super) async fn sync_once(
     })
 }
 
-async fn fetch_settings(rpc: &RpcClient, master: &str) -> Result<TableSettings, Error> {
-    let config = fetch(rpc, master, RequestCode::GET_BROKER_CONFIG).await?;
+async fn fetch_settings(master: &Peer) -> Result<TableSettings, Error> {
+    let config = fetch(master, RequestCode::GET_BROKER_CONFIG).await?;
     let config = String::from_utf8_lossy(&config);
     Ok(TableSettings::of(
         config.lines().filter_map(|line| line.split_once('=')),
     ))
 }
 
-async fn sync_topics(
-    control: &Control,
-    rpc: &RpcClient,
-    master: &str,
-    imported: &mut Imported,
-) -> Result<usize, Error> {
+async fn sync_topics(control: &Control, master: &Peer, imported: &mut Imported) -> Result<usize, Error> {
     let (now_ms, mut seen) = (runtime::wall_clock_ms(), BTreeSet::new());
-    let mut pages = Pages::new(rpc, master, imported.topics);
+    let mut pages = Pages::new(master, imported.topics);
     let import = |part: TopicConfigAndMappingSerializeWrapper, text: &str, changes: &mut Vec<Meta>| {
         seen.extend(part.topic_config_table.into_keys());
         let mut table = control.topics.borrow_mut();
@@ -186,21 +179,16 @@ async fn sync_topics(
     };
     let changed = import_pages(control, &mut pages, import).await?;
     if let Some(deletions) = imported.deletions.as_mut().filter(|_deletions| !seen.is_empty()) {
-        deletions.find_topics(control, rpc, master, &seen).await?;
+        deletions.find_topics(control, master, &seen).await?;
     }
     imported.topics = pages.versions;
     runtime::task::blocking(move || drop(seen)).await;
     Ok(changed)
 }
 
-async fn sync_groups(
-    control: &Control,
-    rpc: &RpcClient,
-    master: &str,
-    imported: &mut Imported,
-) -> Result<usize, Error> {
+async fn sync_groups(control: &Control, master: &Peer, imported: &mut Imported) -> Result<usize, Error> {
     let (now_ms, mut seen, mut forbidden) = (runtime::wall_clock_ms(), BTreeSet::new(), BTreeSet::new());
-    let mut pages = Pages::new(rpc, master, imported.groups);
+    let mut pages = Pages::new(master, imported.groups);
     let import = |part: SubscriptionGroupWrapper, text: &str, changes: &mut Vec<Meta>| {
         seen.extend(part.subscription_group_table.into_keys());
         for (group, topics) in part.forbidden_table {
@@ -233,9 +221,9 @@ async fn sync_groups(
     Ok(changed)
 }
 
-async fn sync_request_modes(control: &Control, rpc: &RpcClient, master: &str) -> Result<(), Error> {
+async fn sync_request_modes(control: &Control, master: &Peer) -> Result<(), Error> {
     let code = RequestCode::GET_ALL_MESSAGE_REQUEST_MODE;
-    let body = match fetch(rpc, master, code).await {
+    let body = match fetch(master, code).await {
         // A master before 5.0 has no request modes.
         Err(Error::Rejected { response_code, .. }) if response_code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED => {
             return Ok(());
@@ -245,7 +233,7 @@ async fn sync_request_modes(control: &Control, rpc: &RpcClient, master: &str) ->
     };
     let modes = runtime::task::blocking(move || lenient::from_slice(&body)).await;
     let modes = modes.map_err(|source| Error::InvalidBody {
-        master: master.to_owned(),
+        master: master.address.clone(),
         code,
         source,
     })?;
@@ -257,33 +245,11 @@ async fn sync_request_modes(control: &Control, rpc: &RpcClient, master: &str) ->
     Ok(control.await_committed().await?)
 }
 
-async fn fetch_offsets(rpc: &RpcClient, master: &str) -> Result<Bytes, Error> {
-    let code = RequestCode::GET_ALL_CONSUMER_OFFSET;
-    let response = rpc
-        .invoke(master, code, |_none| {}, Bytes::new(), OFFSETS_TIMEOUT)
-        .await;
-    let master = master.to_owned();
-    match response {
-        Ok(response) if response.response_code() == ResponseCode::SUCCESS => Ok(response.into_body()),
-        Ok(response) => Err(Error::Rejected {
-            master,
-            code,
-            response_code: response.response_code(),
-            remark: response.remark().unwrap_or_default().into_owned(),
-        }),
-        Err(source) => Err(Error::NoResponse { master, code, source }),
-    }
-}
-
 /// Replaces the local offsets with the master's, and deletes those of the `known` subscriptions that it no longer has.
 /// A topic that is created again would otherwise keep offsets beyond its new messages. Returns the number of offsets.
-async fn sync_offsets(
-    replica: &Replica,
-    rpc: &RpcClient,
-    master: &str,
-    known: &mut Subscriptions,
-) -> Result<usize, Error> {
-    let text = fetch_offsets(rpc, master).await?;
+async fn sync_offsets(replica: &Replica, master: &Peer, known: &mut Subscriptions) -> Result<usize, Error> {
+    let code = RequestCode::GET_ALL_CONSUMER_OFFSET;
+    let text = successful(master, code, invoke(master, code, |_none| {}, OFFSETS_TIMEOUT).await?)?.into_body();
     let offsets = runtime::task::blocking(move || import::parse_offsets(&text)).await?;
     let before = std::mem::take(known);
     let compared = runtime::task::blocking(move || {

@@ -8,8 +8,9 @@ use protocol::message::record::{RecordFields, Records};
 use protocol::model::{PhysicalOffset, QueueId, QueueOffset};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
+use remoting::CloseReason;
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 /// Responses that replace those of the mock.
 #[derive(Clone, Default)]
@@ -64,6 +65,48 @@ fn metadata_age_ms(world: &World) -> Option<u64> {
 fn take_over(pair: &Pair) {
     pair.world.simulation.kill(pair.master);
     pair.world.restart_with(MASTER);
+}
+
+#[test]
+fn the_tables_of_another_group_at_the_address_of_the_master_are_not_imported() {
+    let pair = Pair::new(40);
+    let (world, apache) = (&pair.world, &pair.apache);
+    let restart_as = |name: &str, offset: u8| {
+        world.simulation.kill(pair.master);
+        apache.config.replace(format!("brokerName={name}\n"));
+        let offsets = format!(r#"{{"offsetTable":{{"T@g":{{0:{offset}}}}}}}"#);
+        apache.offsets.replace(offsets);
+        world.simulation.restart(pair.master);
+        world.run_for(10);
+        world.committed("g", "T", 0).number("offset")
+    };
+    pair.await_replication();
+    assert_eq!(restart_as("broker-a", 2), 2);
+    assert_eq!(restart_as("broker-b", 9), 2);
+    assert_eq!(restart_as("broker-a", 3), 3);
+}
+
+/// The connection to the HA port can outlive the one to the client port, for example behind a port forwarder.
+#[test]
+fn queues_are_not_compared_with_another_group_at_the_address_of_the_master() {
+    let pair = Pair::new(40);
+    let (world, apache, bodies) = (&pair.world, &pair.apache, Bodies::of(&pair.apache));
+    pair.await_replication();
+    apache.config.replace("brokerName=broker-b\n".to_owned());
+    let info = format!(
+        r#"{{"table":{{"commitLogMinOffset":"0","commitLogMaxOffset":"{}","dispatchBehindBytes":"0"}}}}"#,
+        apache.end()
+    );
+    bodies.set(RequestCode::GET_BROKER_RUNTIME_INFO, &info);
+    let changed = TOPICS.replace(r#""counter":7"#, r#""counter":8"#);
+    bodies.set(RequestCode::GET_ALL_TOPIC_CONFIG, &changed);
+    world.simulation.on(pair.master, || {
+        for client in apache.clients.take().iter().filter_map(Weak::upgrade) {
+            client.close(CloseReason::Ours("the address has moved"));
+        }
+    });
+    world.run_for(30);
+    pair.assert_replicated();
 }
 
 #[test]
