@@ -11,6 +11,7 @@ use broker::config::{BrokerConfig, BrokerRole, Severity};
 use broker::startup::program::{self, BAD_CONFIGURATION, Preflight};
 use broker::startup::start::{print_error, print_output};
 use runtime::probe::{IoPath, Refusal};
+use runtime::signal::stop_requested;
 use runtime::sync::{Either, mpsc, race};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -19,6 +20,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
 /// Time allowed from launching a service to its "boot success" line. It must cover store recovery on a slow disk.
@@ -50,15 +52,27 @@ pub(crate) fn up(layout: Layout, placement: &Placement, grpc_port: u16, detach: 
     };
     let to_start = configured(&planned, &cluster, true)?;
     cluster.name_servers = to_start.name_servers.join(";");
+    // Unless this has been polled, a signal exits the process at once and leaves the services running.
+    let mut signal = std::pin::pin!(runtime::signal::terminated());
+    if !detach {
+        let _pending = signal.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+    }
     let mut children = Vec::new();
     let started = start(&to_start.missing, placement, &mut cluster, &mut children)
         .and_then(|()| first_messages(&to_start, &cluster.name_servers, &placement.data));
+    if stop_requested() {
+        return stop(&own(&cluster, &children));
+    }
     if let Err(problem) = started {
         services::stop(&own(&cluster, &children));
         return Err(problem.into());
     }
+    let proxy_started = start_proxy(placement, grpc_port, &mut cluster, &mut children);
+    if stop_requested() {
+        return stop(&own(&cluster, &children));
+    }
     // A port that is in use is not fatal, because most users trying out RingMQ do not need gRPC.
-    if let Err(problem) = start_proxy(placement, grpc_port, &mut cluster, &mut children) {
+    if let Err(problem) = proxy_started {
         cluster.services.retain(|service| service.kind != Kind::Proxy);
         cluster.save(&placement.data)?;
         print_error(&format!(
@@ -97,9 +111,14 @@ pub(crate) fn down(options: &DownOptions) -> Result<(), Failure> {
         )
         .into());
     };
-    let still_running = services::stop(&cluster.services);
+    stop(&cluster.services)?;
+    print_output(&format!("stopped: the data is kept in {}\n", data.display()));
+    Ok(())
+}
+
+fn stop(services: &[Service]) -> Result<(), Failure> {
+    let still_running = services::stop(services);
     if still_running.is_empty() {
-        print_output(&format!("stopped: the data is kept in {}\n", data.display()));
         return Ok(());
     }
     Err(format!(
@@ -331,7 +350,7 @@ fn spawn(service: &Planned, log: &Path) -> Result<Child, String> {
 /// Waits until the service logs "boot success" after position `from` of its log.
 fn await_boot(child: &mut Child, name: &str, log: &Path, from: u64) -> Result<(), String> {
     let end = Instant::now() + BOOT_LIMIT;
-    loop {
+    while !stop_requested() {
         // Check for an exit before reading, so that the log of an exited process is complete.
         let ended = child
             .try_wait()
@@ -353,6 +372,7 @@ fn await_boot(child: &mut Child, name: &str, log: &Path, from: u64) -> Result<()
         }
         std::thread::sleep(Duration::from_millis(2));
     }
+    Err(format!("the start of {name} was interrupted"))
 }
 
 fn read_from(log: &Path, from: u64) -> io::Result<String> {
@@ -451,15 +471,7 @@ fn watch(cluster: &Cluster, children: Vec<Child>) -> Result<(), Failure> {
         }
     })?;
     drop(sender);
-    let still_running = services::stop(&own);
-    if still_running.is_empty() {
-        return Ok(());
-    }
-    Err(format!(
-        "{} did not exit within {STOP_LIMIT_S} s; check the logs",
-        still_running.join(", ")
-    )
-    .into())
+    stop(&own)
 }
 
 fn report_exit(services: &[Service], pid: u32, status: ExitStatus) {

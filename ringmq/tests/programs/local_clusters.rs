@@ -1,6 +1,6 @@
 //! What `ringmq up` keeps across restarts, and the gRPC port of its clusters.
 
-use crate::{Down, Process, path, run, status, text};
+use crate::{Down, Process, path, run, services, status, text};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -30,6 +30,29 @@ fn configuration_changes_survive_a_restart_of_a_single_broker() {
         assert!(mqadmin("getBrokerConfig -b 127.0.0.1:21745").contains("fileReservedTime=123"));
         assert!(mqadmin("getNamesrvConfig -n 127.0.0.1:21741").contains("orderMessageEnable=true"));
         assert_eq!(up.signal_and_wait("-TERM"), Some(0));
+    }
+}
+
+#[test]
+fn a_signal_during_startup_stops_the_services_that_have_started() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = path(&folder, "data");
+    let _down = Down(data.clone());
+    let options = "1m-noslave --namesrv-port 22481 --port 22485 --http-port 22487 --grpc-port 22488";
+    let arguments: Vec<&str> = ["up", "--data", &data].into_iter().chain(options.split(' ')).collect();
+    let state_file = folder.path().join("data/cluster.json");
+    for spawned in ["namesrv-1", "broker-a", "proxy"] {
+        let mut up = Process::start(&arguments);
+        let limit = Instant::now() + Duration::from_secs(60);
+        while !std::fs::read_to_string(&state_file).is_ok_and(|state| state.contains(spawned)) {
+            assert!(Instant::now() < limit, "{spawned} was not started");
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        assert_eq!(up.signal_and_wait("-INT"), Some(0));
+        let listed = services(&status(&data).1);
+        assert!(listed.iter().all(|(_name, _pid, runs)| !runs), "{listed:?}");
+        assert!(TcpStream::connect("127.0.0.1:22488").is_err());
+        std::fs::remove_file(&state_file).unwrap();
     }
 }
 
