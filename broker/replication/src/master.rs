@@ -74,8 +74,8 @@ async fn accept_slave(
         Some((HandshakeStatus::Accepted, String::new()))
     } else if handshake.store_id != store.store_id {
         let remark = format!(
-            "this master's store is {:016x}, the slave's is {:016x}: they are different logs; fix: stop the broker \
-             whose log is to be discarded, move its store aside and start it again",
+            "this master's store is {:016x}, the slave's is {:016x}: they are different logs; fix: if both have the \
+             same brokerName, stop the broker whose log is to be discarded, move its store aside and start it again",
             store.store_id, handshake.store_id
         );
         Some((HandshakeStatus::Rejected, remark))

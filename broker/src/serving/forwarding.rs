@@ -190,8 +190,7 @@ fn forward(core: &Rc<Core>, row: &Row, mut request: Request, connection: Result<
             Ok(response) => relay_response(&core, &to, &response),
             Err(error) => {
                 let address = &master.address;
-                let remark =
-                    format!("this broker is a slave now, and its master at {address} did not respond: {error}");
+                let remark = format!("this broker is a slave now, and its master at {address} is unavailable: {error}");
                 core.refuse(&to, &Error::NotAvailable(remark));
             }
         }
