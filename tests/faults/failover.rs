@@ -197,6 +197,12 @@ fn the_fourth_release_is_upgraded_then_a_slave_is_replaced_and_a_master_killed()
 }
 
 #[test]
+#[ignore = "ci: runs earlier releases"]
+fn the_previous_release_is_upgraded_then_a_slave_is_replaced_and_a_master_killed() {
+    upgrade_with_controllers(Release::previous());
+}
+
+#[test]
 #[ignore = "long: restarts every process twice, with six failovers"]
 fn masters_are_killed_during_an_upgrade_from_the_third_release_and_its_rollback() {
     upgrade_and_roll_back(Release::THIRD);
@@ -206,6 +212,12 @@ fn masters_are_killed_during_an_upgrade_from_the_third_release_and_its_rollback(
 #[ignore = "long: restarts every process twice, with six failovers"]
 fn masters_are_killed_during_an_upgrade_from_the_fourth_release_and_its_rollback() {
     upgrade_and_roll_back(Release::FOURTH);
+}
+
+#[test]
+#[ignore = "long: restarts every process twice, with six failovers"]
+fn masters_are_killed_during_an_upgrade_from_the_previous_release_and_its_rollback() {
+    upgrade_and_roll_back(Release::previous());
 }
 
 fn upgrade_and_roll_back(release: Release) {

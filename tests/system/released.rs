@@ -104,7 +104,7 @@ fn await_user(broker: &str, namesrv: &str) {
 #[test]
 #[ignore = "ci: runs earlier releases"]
 fn every_release_is_installed() {
-    for release in Release::ALL {
+    for release in Release::all() {
         for name in ["mqbroker", "mqnamesrv"] {
             let (status, lines) = Process::start(name, Command::new(release.program(name)).arg("-h")).finish(LIMIT);
             assert!(status.success(), "{release:?}: {}", lines.join("\n"));
@@ -115,7 +115,7 @@ fn every_release_is_installed() {
 #[test]
 #[ignore = "ci: runs earlier releases"]
 fn a_released_slave_replicates_a_new_store_restarts_and_is_upgraded_and_promoted() {
-    Release::ALL.into_iter().for_each(upgrade_and_promote_slave);
+    Release::all().for_each(upgrade_and_promote_slave);
 }
 
 /// The store has several shards, and records of kinds that the release does not know.
@@ -169,7 +169,7 @@ fn upgrade_and_promote_slave(release: Release) {
 #[test]
 #[ignore = "ci: runs earlier releases"]
 fn a_released_slave_replicates_a_current_master() {
-    for release in Release::ALL {
+    for release in Release::all() {
         slave_replicates_master(&Programs::Current, &Programs::Released(release));
     }
 }
@@ -177,7 +177,7 @@ fn a_released_slave_replicates_a_current_master() {
 #[test]
 #[ignore = "ci: runs earlier releases"]
 fn a_current_slave_replicates_a_released_master() {
-    for release in Release::ALL {
+    for release in Release::all() {
         slave_replicates_master(&Programs::Released(release), &Programs::Current);
     }
 }

@@ -321,7 +321,7 @@ fn register_at(programs: &Programs) {
 #[ignore = "ci: runs earlier releases"]
 fn the_name_servers_of_all_releases_accept_split_registration() {
     register_at(&Programs::Current);
-    for release in Release::ALL {
+    for release in Release::all() {
         register_at(&Programs::Released(release));
     }
 }

@@ -11,20 +11,33 @@ use std::time::Duration;
 
 const BUILD_LIMIT: Duration = Duration::from_secs(1800);
 
-/// A release, named by its commit.
+const LIST: &str = include_str!("../../releases.txt");
+
+/// A release of `tests/releases.txt`, named by its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Release(&'static str);
 
 impl Release {
     /// Store format 1, without controllers.
-    pub const FIRST: Release = Release("6702b96");
+    pub const FIRST: Release = Release("0.1.0");
     /// Store format 2.
-    pub const SECOND: Release = Release("3ae1e7b");
+    pub const SECOND: Release = Release("0.1.1");
     /// Bucket format 1 and backup format 1.
-    pub const THIRD: Release = Release("75dc918");
+    pub const THIRD: Release = Release("0.2.0");
     /// The same formats as the third.
-    pub const FOURTH: Release = Release("3295499");
-    pub const ALL: [Release; 4] = [Release::FIRST, Release::SECOND, Release::THIRD, Release::FOURTH];
+    pub const FOURTH: Release = Release("0.3.0");
+    /// The only release whose queue offsets skip ahead by default.
+    pub const FIFTH: Release = Release("0.4.0");
+
+    /// All releases, oldest first.
+    pub fn all() -> impl Iterator<Item = Release> {
+        versions_and_commits().map(|(version, _commit)| Release(version))
+    }
+
+    /// The newest release.
+    pub fn previous() -> Release {
+        Release::all().last().expect("the list has releases")
+    }
 
     /// The path of one of its programs.
     pub fn program(self, name: &str) -> PathBuf {
@@ -37,7 +50,7 @@ impl Release {
 
     /// A directory that has these of its programs.
     pub fn directory_with(self, names: &[&str]) -> PathBuf {
-        let home = clients_dir().join(format!("release-{}", self.0));
+        let home = clients_dir().join(format!("release-{}", self.commit()));
         let _one_at_a_time = lock("releases");
         let mut missing = names.to_vec();
         missing.retain(|name| !home.join(name).exists());
@@ -45,6 +58,11 @@ impl Release {
             self.install(&home, &missing);
         }
         home
+    }
+
+    fn commit(self) -> &'static str {
+        let listed = versions_and_commits().find(|(version, _commit)| *version == self.0);
+        listed.expect("every named release is in the list").1
     }
 
     /// The programs that most tests run from it.
@@ -60,7 +78,7 @@ impl Release {
         let work = tempfile::tempdir_in(clients_dir()).expect("a temporary directory can be created");
         let programs = match std::env::var_os("RINGMQ_RELEASED") {
             Some(archives) => {
-                let archive = workspace().join(archives).join(self.0).join("bin.tar.xz");
+                let archive = workspace().join(archives).join(self.commit()).join("bin.tar.xz");
                 unpack(&archive, work.path());
                 work.path().join("bin")
             }
@@ -77,12 +95,12 @@ impl Release {
         let source = work.join("source.tar");
         let mut git = Command::new("git");
         git.current_dir(workspace())
-            .args(["archive", self.0, "-o"])
+            .args(["archive", self.commit(), "-o"])
             .arg(&source);
         if !Process::start("git", &mut git).finish(BUILD_LIMIT).0.success() {
             skip::because(&format!(
                 "commit {} is not in this checkout; run `git fetch --unshallow` or set RINGMQ_RELEASED",
-                self.0
+                self.commit()
             ));
         }
         unpack(&source, work);
@@ -99,6 +117,11 @@ impl Release {
             .env("CARGO_PROFILE_DEV_DEBUG", "0"));
         target.join("debug")
     }
+}
+
+fn versions_and_commits() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let lines = LIST.lines().filter(|line| !line.starts_with('#'));
+    lines.map(|line| line.split_once(' ').expect("a line has a version and a commit"))
 }
 
 fn unpack(archive: &Path, into: &Path) {

@@ -118,6 +118,12 @@ fn a_secured_cluster_of_the_fourth_release_is_upgraded_and_its_passwords_are_rot
     upgrade_and_rotate_passwords(Release::FOURTH);
 }
 
+#[test]
+#[ignore = "ci: runs earlier releases"]
+fn a_secured_cluster_of_the_previous_release_is_upgraded_and_its_passwords_are_rotated() {
+    upgrade_and_rotate_passwords(Release::previous());
+}
+
 fn upgrade_and_rotate_passwords(release: Release) {
     let mut cluster = Cluster {
         directory: tempfile::tempdir().expect("a temporary directory"),

@@ -6,25 +6,19 @@ use crate::{requirements, run};
 use rustdoc::{AUTH, CRATES, Description, Items};
 use std::collections::BTreeSet;
 
-/// The version and commit of each release, and the breaks that are accepted for it.
-const RELEASES: [(&str, &str, &str); 4] = [
-    ("0.1.0", "6702b96", include_str!("api/conflicts-of-0.1.0.txt")),
-    ("0.1.1", "3ae1e7b", ""),
-    ("0.2.0", "75dc918", ""),
-    ("0.3.0", "3295499", ""),
-];
+const RELEASES: &str = include_str!("../../../tests/releases.txt");
 
 /// The exit code of cargo-semver-checks if it has found a break.
 const BREAKS_FOUND: i32 = 100;
 
 pub(crate) fn run() -> Result<(), String> {
-    require_commits(&RELEASES.map(|(_version, commit, _accepted)| commit))?;
+    require_commits(&releases().map(|(_version, commit)| commit).collect::<Vec<_>>())?;
     let tool = requirements::cargo_semver_checks()?;
     let current = Description::of_workspace()?;
     let mut problems = Vec::new();
-    for (version, commit, accepted) in RELEASES {
+    for (version, commit) in releases() {
         let breaks = find_breaks(&tool, [&Description::of_commit(commit)?, &current])?;
-        let unexpected = compare(&breaks, accepted);
+        let unexpected = compare(&breaks, accepted_breaks(version));
         println!(
             "{version} ({commit}): {} differences, {} unexpected",
             breaks.len(),
@@ -37,6 +31,19 @@ pub(crate) fn run() -> Result<(), String> {
     }
     println!("{}", problems.join("\n"));
     Err("the public API has changed; fix: restore and deprecate these items, and add new ones beside them".to_owned())
+}
+
+/// The version and commit of each release.
+fn releases() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let lines = RELEASES.lines().filter(|line| !line.starts_with('#'));
+    lines.map(|line| line.split_once(' ').expect("a line has a version and a commit"))
+}
+
+fn accepted_breaks(version: &str) -> &'static str {
+    match version {
+        "0.1.0" => include_str!("api/conflicts-of-0.1.0.txt"),
+        _ => "",
+    }
 }
 
 fn require_commits(commits: &[&str]) -> Result<(), String> {
@@ -173,6 +180,18 @@ mod tests {
             "pub fn auth::relay_announcement(&auth::Credentials)",
         ];
         assert_eq!(signatures.map(is_of_credentials), [true, true, false]);
+    }
+
+    #[test]
+    fn the_manual_lists_the_same_releases() {
+        let rows = include_str!("../../../docs/operating/upgrade.md").lines().rev();
+        let documented = rows.filter_map(|row| {
+            let mut cells = row.strip_prefix("| ")?.split(" | ");
+            let (version, commit) = (cells.next()?, cells.next()?);
+            let is_commit = commit.len() >= 7 && commit.bytes().all(|byte| byte.is_ascii_hexdigit());
+            is_commit.then_some((version, commit))
+        });
+        assert_eq!(documented.collect::<Vec<_>>(), releases().collect::<Vec<_>>());
     }
 
     #[test]

@@ -113,6 +113,12 @@ fn history_survives_failovers_with_the_fourth_release_and_a_rollback() {
     fail_over_and_roll_back(Release::FOURTH);
 }
 
+#[test]
+#[ignore = "ci: runs earlier releases"]
+fn history_survives_failovers_with_the_previous_release_and_a_rollback() {
+    fail_over_and_roll_back(Release::previous());
+}
+
 fn fail_over_and_roll_back(release: Release) {
     let mut site = Site::start(release);
     let (old, new) = (Programs::Released(release), Programs::Current);
@@ -138,6 +144,12 @@ fn a_bucket_of_the_fourth_release_is_restored_and_continued() {
     restore_bucket(Release::FOURTH);
 }
 
+#[test]
+#[ignore = "ci: runs earlier releases"]
+fn a_bucket_of_the_previous_release_is_restored_and_continued() {
+    restore_bucket(Release::previous());
+}
+
 fn restore_bucket(release: Release) {
     let mut site = Site::start(release);
     site.destroy();
@@ -159,6 +171,12 @@ fn a_backup_of_the_third_release_reads_its_history_and_uploads_after_a_takeover(
 #[ignore = "ci: runs earlier releases"]
 fn a_backup_of_the_fourth_release_reads_its_history_and_uploads_after_a_takeover() {
     restore_backup(Release::FOURTH);
+}
+
+#[test]
+#[ignore = "ci: runs earlier releases"]
+fn a_backup_of_the_previous_release_reads_its_history_and_uploads_after_a_takeover() {
+    restore_backup(Release::previous());
 }
 
 fn restore_backup(release: Release) {
