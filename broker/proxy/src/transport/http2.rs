@@ -105,7 +105,7 @@ impl Stream {
         (session.data_sent, session.is_sending())
     }
 
-    /// Confirms `arrival` once the client has read the whole response.
+    /// Confirms `arrival` once the client has read all data of the response.
     pub(crate) fn track(&self, arrival: Arrival) {
         self.session.borrow_mut().track(self.id, arrival);
     }

@@ -26,26 +26,20 @@ impl Arrival {
 /// The unconfirmed responses of a connection.
 #[derive(Default)]
 pub(super) struct Arrivals {
-    /// Each with the number of the first PING after it.
+    /// Each with the number of its PING.
     awaited: VecDeque<(u64, StreamId, Arrival)>,
     next_ping: u64,
 }
 
 impl Arrivals {
-    /// Call this when the last frame of a response is in the output.
-    pub(super) fn on_sent(&mut self, id: StreamId, arrival: Arrival) {
+    /// Adds a PING, which belongs between the data of a response and its trailers: nginx may stop reading at those.
+    pub(super) fn put_ping(&mut self, id: StreamId, arrival: Arrival, output: &mut BytesMut) {
         if self.awaited.len() == AWAITED_MAX {
             self.awaited.pop_front();
         }
         self.awaited.push_back((self.next_ping, id, arrival));
-    }
-
-    /// Adds one PING for all responses since the last.
-    pub(super) fn put_ping(&mut self, output: &mut BytesMut) {
-        if self.awaited.back().is_some_and(|(ping, ..)| *ping == self.next_ping) {
-            frame::put(output, frame::PING, 0, 0, &self.next_ping.to_be_bytes());
-            self.next_ping += 1;
-        }
+        frame::put(output, frame::PING, 0, 0, &self.next_ping.to_be_bytes());
+        self.next_ping += 1;
     }
 
     pub(super) fn on_acknowledged(&mut self, payload: [u8; 8]) {
@@ -71,14 +65,12 @@ mod tests {
     fn a_ping_confirms_only_earlier_responses_that_were_not_cancelled() {
         let (mut arrivals, mut output) = (Arrivals::default(), BytesMut::new());
         let all: [Arrival; 3] = Default::default();
-        arrivals.on_sent(1, all[0].clone());
-        arrivals.on_sent(3, all[1].clone());
-        arrivals.put_ping(&mut output);
-        arrivals.put_ping(&mut output);
-        arrivals.on_sent(5, all[2].clone());
+        for (id, arrival) in [1, 3, 5].into_iter().zip(&all) {
+            arrivals.put_ping(id, arrival.clone(), &mut output);
+        }
         arrivals.on_acknowledged(*b"shutdown");
         arrivals.on_cancelled(3);
-        arrivals.on_acknowledged(output[9..].try_into().unwrap());
+        arrivals.on_acknowledged(1_u64.to_be_bytes());
         assert_eq!(all.map(|one| one.is_confirmed()), [true, false, false]);
     }
 }

@@ -109,6 +109,25 @@ fn an_invalid_frame_ends_the_connection_with_its_reason() {
     assert_eq!(Frame::split(&mut BytesMut::from(&[1; 9][..])).err(), Some(FrameSize));
 }
 
+/// nginx may stop reading at the trailers.
+#[test]
+fn the_ping_of_each_tracked_response_precedes_its_trailers() {
+    let mut client = Client::new(8);
+    for id in [1, 3, 5] {
+        client.send(HEADERS, WHOLE, id, BLOCK).unwrap();
+        if id != 3 {
+            client.0.track(id, Arrival::default());
+        }
+        client.respond(id, 10);
+    }
+    let frames = Vec::from_iter(client.output().into_iter().map(|(kind, id, _size)| (kind, id)));
+    let tracked = |id| [(DATA, id), (PING, 0), (HEADERS, id)];
+    assert_eq!(
+        frames,
+        [&tracked(1)[..], &[(DATA, 3), (HEADERS, 3)], &tracked(5)].concat()
+    );
+}
+
 #[test]
 fn a_malformed_request_is_reset_and_its_connection_continues() {
     let path = (":path", "/");

@@ -52,7 +52,6 @@ impl Session {
                 self.sending.push_back(id);
             }
         }
-        self.arrivals.put_ping(&mut self.output);
         match self.phase {
             _ if !self.output.is_empty() => Poll::Ready(true),
             Phase::Draining(_) if self.streams.is_empty() && !self.awaits_receipt => Poll::Ready(false),
@@ -132,10 +131,10 @@ impl Session {
             stream.writer.wake();
             return false;
         }
-        put_block(output, frame::END_STREAM, trailers);
         if let Some(arrival) = stream.arrival.take() {
-            self.arrivals.on_sent(id, arrival);
+            self.arrivals.put_ping(id, arrival, output);
         }
+        put_block(output, frame::END_STREAM, trailers);
         match stream.has_request_ended {
             true => self.close_stream(id),
             // The client can stop sending.
