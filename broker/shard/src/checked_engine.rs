@@ -12,12 +12,13 @@ use crate::{admission, in_flight_copies};
 use auth::Permit;
 use bytes::Bytes;
 use engine::{
-    AppendError, Appended, KeyRequest, KeyResult, KeySelector, NewMessage, ReadError, ReadRequest, ReadResult,
+    AppendError, Appended, KeyRequest, KeyResult, KeySelector, NewMessage, ReadError, ReadFailure, ReadRequest,
+    ReadResult,
 };
 use metadata::error::Error;
 use protocol::access::Action;
 use protocol::message::properties::names;
-use protocol::model::{PhysicalOffset, QueueId, names as topics};
+use protocol::model::{PhysicalOffset, QueueId, QueueOffset, names as topics};
 use runtime::memory::attach;
 use std::ops::{ControlFlow, Deref};
 use std::sync::Arc;
@@ -53,6 +54,11 @@ impl Deref for CheckedEngine {
 }
 
 impl PermittedRead {
+    /// Continues at a later offset of the queue, with at most this many messages.
+    pub fn skip_to(&mut self, from: QueueOffset, messages: usize) {
+        (self.0.from, self.0.max_messages) = (from, self.0.max_messages.min(messages));
+    }
+
     /// Lowers the limits of the read. The first message is still returned, whatever its size.
     pub fn limit(&mut self, messages: usize, bytes: usize) {
         self.0.max_messages = self.0.max_messages.min(messages);
@@ -221,7 +227,27 @@ impl CheckedEngine {
     /// # Errors
     /// The store cannot be read.
     pub async fn record_at(&self, offset: PhysicalOffset) -> Result<Option<LockedRecord>, Error> {
-        let found = look_up(&self.1.lookups, async || self.0.record_at(offset).await).await;
+        self.lock_record(async || self.0.record_at(offset).await).await
+    }
+
+    /// Like [`CheckedEngine::record_at`], but a record that is corrupt for good is `None` too.
+    ///
+    /// # Errors
+    /// The store cannot be read at present.
+    pub async fn intact_record_at(&self, offset: PhysicalOffset) -> Result<Option<LockedRecord>, Error> {
+        let read = async || match self.0.record_at(offset).await.map_err(ReadError::classify) {
+            // After a failed sync a restart may still find the record intact.
+            Err(ReadFailure::Corrupt(_)) if self.0.position(offset) < self.0.synced_position() => Ok(None),
+            other => other.map_err(ReadError::from),
+        };
+        self.lock_record(read).await
+    }
+
+    async fn lock_record(
+        &self,
+        read: impl AsyncFn() -> Result<Option<Bytes>, ReadError>,
+    ) -> Result<Option<LockedRecord>, Error> {
+        let found = look_up(&self.1.lookups, read).await;
         match found.map_err(|error| Error::store("reading the message", &error))? {
             Some((record, Some(memory))) => LockedRecord::new(attach(record, memory)).map(Some),
             Some((record, None)) => LockedRecord::new(record).map(Some),
@@ -290,6 +316,12 @@ impl LockedRecord {
             topic.clone_into(&mut self.topic);
         }
         self
+    }
+
+    /// The unique ID, which shows whether a request means this message at all. It must not be revealed.
+    #[must_use]
+    pub fn unique_id(&self) -> Option<&str> {
+        decode(&self.record).ok()?.property(names::UNIQ_KEY)
     }
 
     /// The topic whose permissions apply.

@@ -67,7 +67,7 @@ pub struct ReplyTo {
     pub serialize: Serialize,
     /// Whether the client expects no response.
     pub oneway: bool,
-    /// See [`Frame::takes_errors_for_success`].
+    /// Whether the errors that [`can_pass`] get no response. See [`Frame::takes_errors_for_success`].
     pub omits_errors: bool,
     pub code: RequestCode,
     pub arrived: Instant,
@@ -86,6 +86,20 @@ impl ReplyTo {
             oneway: self.oneway,
         }
     }
+}
+
+/// Whether a send-back with this response code has failed, but may succeed when it is repeated. The code alone decides,
+/// so that a slave can apply this to its master's response. An unknown failure counts, because waiting loses nothing.
+#[must_use]
+pub fn can_pass(code: ResponseCode) -> bool {
+    !matches!(
+        code,
+        ResponseCode::SUCCESS
+            | ResponseCode::QUERY_NOT_FOUND
+            | ResponseCode::MESSAGE_ILLEGAL
+            | ResponseCode::INVALID_PARAMETER
+            | ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST
+    )
 }
 
 impl RequestData {

@@ -2,6 +2,10 @@
 //!
 //! Runs on the core of the shard that holds the message's physical offset. The retry goes through a delay level's queue
 //! to the group's retry topic or, after the last attempt, to its dead-letter queue.
+//!
+//! After an error, the Java client sends its own copy. The Go client drops the message after any response, and without
+//! one it consumes the message again. It therefore gets no response to an error that [`can_pass`]. Any other error
+//! loses the message, but would stall the consumer for ever if it were withheld.
 
 use crate::core::Core;
 use delivery::delayed_messages;
@@ -14,33 +18,96 @@ use protocol::lite_topic;
 use protocol::message::id::OffsetMessageId;
 use protocol::message::light_copies;
 use protocol::message::properties::names;
-use protocol::message::record::RecordView;
 use protocol::model::{PhysicalOffset, QueueId, names as topics};
 use protocol::version::Version;
 use shard::admission;
+use shard::context::PerCore;
 use shard::message::{OwnedMessage, decode};
-use shard::requests::{Call, Request};
+use shard::requests::{Call, Request, can_pass};
 use shard::response::{Outcome, Response};
 use std::rc::Rc;
 
 /// The delay level of the first retry if the consumer specifies none: 10 s.
 const FIRST_RETRY_LEVEL: i32 = 3;
+/// Marks a forwarded request of the Go client, because its header states the slave's language.
+pub(crate) const DROPS_MESSAGE: &str = "dropsMessage";
 
 /// Stores a copy of the message as a delayed retry or a dead letter.
 pub(crate) async fn send_back(core: Rc<Core>, call: Call<SendBackRequest>) -> Outcome {
-    let outcome = store_copy(&core, &call).await;
-    if let Err(error @ (Error::System(_) | Error::NotAvailable(_) | Error::NoPermission(_))) = &outcome {
+    let drops_message = call.request.frame.takes_errors_for_success() || call.request.has_flag(DROPS_MESSAGE);
+    let was_slave = core.is_slave();
+    let error = match store_copy(&core, &call, drops_message).await {
+        Ok(response) => return Ok(response),
+        // RocketMQ's code for a missing message.
+        Err(Error::NotFound(remark)) if !drops_message => Error::System(remark),
+        Err(error) if !drops_message || can_pass(error.response_code()) => error,
+        // The master may have the message or the group.
+        Err(error) if was_slave => Error::NotAvailable(format!("this broker is a slave: {error}")),
+        Err(error) => {
+            count_loss(&core, &call).await;
+            error
+        }
+    };
+    if let Error::System(_) | Error::NotFound(_) | Error::NotAvailable(_) | Error::NoPermission(_) = &error {
         core.group_refusals
-            .note(&call.parameters.group, RefusalKind::SendBack, error);
+            .note(&call.parameters.group, RefusalKind::SendBack, &error);
     }
-    outcome
+    Err(error)
 }
 
-async fn store_copy(core: &Rc<Core>, call: &Call<SendBackRequest>) -> Outcome {
+/// Counts a message that its consumer is about to drop.
+async fn count_loss(core: &Rc<Core>, call: &Call<SendBackRequest>) {
+    let header = &call.parameters;
+    // A client must not fill the table with invented names, or blame the topics of others.
+    let is_own = |topic: &String| {
+        let exists = core.tables.borrow().topic(topic).is_some();
+        exists && admission::allows(core, &call.request.principal, auth::Need::Topic(Action::Sub, topic))
+    };
+    let (group, retry_topic) = (header.group.clone(), topics::retry_topic(&header.group));
+    let topic = header.origin_topic.clone().filter(is_own).unwrap_or(retry_topic);
+    if is_counted_as_expired(core, header, &topic) || !core.is_group(&group).await {
+        return;
+    }
+    // The request does not name the queue.
+    let home = core.map.home(&topic, QueueId::ZERO);
+    let counted = core.call(core.map.core_of(home), move |core| async move {
+        if let Some(shard) = core.shard(home) {
+            shard.add_loss((&topic, &group, QueueId::ZERO), 1, 0);
+        }
+    });
+    counted.await;
+}
+
+/// Whether retention has deleted the message ahead of the group's offset, which counts it already.
+fn is_counted_as_expired(core: &Core, header: &SendBackRequest, topic: &str) -> bool {
+    let Some(offset) = PhysicalOffset::from_wire(header.offset) else {
+        return false;
+    };
+    let shard = core.shard_at(offset);
+    let Some(shard) = shard.filter(|shard| shard.engine.position(offset) < shard.engine.log_bounds().0) else {
+        return false;
+    };
+    let mut is_counted = false;
+    for topic in [topic, &topics::retry_topic(&header.group)] {
+        for queue in shard.engine.slots_of(topic) {
+            let queue_id = QueueId::new(shard.engine.queue_name(queue).1);
+            let next = queue_id.and_then(|id| shard.consumer_offsets.borrow().offset(topic, &header.group, id));
+            if let Some(next) = next.filter(|next| (0..shard.engine.bounds(queue).0.0).contains(next)) {
+                // The consumer may commit past the message before the next scan.
+                shard.note_expired(&header.group, queue, next);
+                is_counted = true;
+            }
+        }
+    }
+    is_counted
+}
+
+async fn store_copy(core: &Rc<Core>, call: &Call<SendBackRequest>, drops_message: bool) -> Outcome {
     let header = &call.parameters;
     admission::permit(core, &call.request, Action::Pub, topics::retry_topic(&header.group))?;
     let group = core.store.subscription_group(&header.group)?;
-    if !core.settings().writable() {
+    // Read-only settings direct a consumer's own copy to another broker. Without such a copy they would lose it.
+    if !drops_message && !core.settings().writable() {
         return Err(Error::NoPermission(format!(
             "the broker[{}] sending message is forbidden: brokerPermission is read-only",
             core.settings().store_host.ip()
@@ -50,7 +117,7 @@ async fn store_copy(core: &Rc<Core>, call: &Call<SendBackRequest>) -> Outcome {
         return Ok(Response::success());
     }
     let retry_topic = core.tables.borrow().topic(&topics::retry_topic(&header.group));
-    if let Some(topic) = retry_topic.filter(|topic| !topic.writable()) {
+    if let Some(topic) = retry_topic.filter(|topic| !drops_message && !topic.writable()) {
         return Err(Error::NoPermission(format!(
             "the topic[{}] sending message is forbidden",
             topic.name
@@ -90,23 +157,21 @@ async fn store_copy(core: &Rc<Core>, call: &Call<SendBackRequest>) -> Outcome {
 async fn read_message(core: &Rc<Core>, request: &Request, header: &SendBackRequest) -> Result<OwnedMessage, Error> {
     let physical_offset = PhysicalOffset::from_wire(header.offset)
         .ok_or_else(|| Error::InvalidParameter(format!("invalid commitlog offset {}", header.offset)))?;
-    let shard = core.shard_at(physical_offset);
-    let shard = shard.ok_or_else(|| Error::System(format!("look message by offset failed, {}", header.offset)))?;
-    let record = shard.engine.record_at(physical_offset).await?;
-    let record = record.ok_or_else(|| Error::System(format!("look message by offset failed, {}", header.offset)))?;
-    let record = record.into_original()?.unlock(core, request, Action::Sub)?;
+    let gone = |cause: &str| Error::NotFound(format!("look message by offset failed, {}{cause}", header.offset));
+    let shard = core.shard_at(physical_offset).ok_or_else(|| gone(""))?;
+    let record = shard.engine.intact_record_at(physical_offset).await?;
+    let record = record.ok_or_else(|| gone(""))?.into_original()?;
+    // This comes first, because a denial for the topic of an unrelated message would seem to be able to pass.
+    if !identifies(header.origin_msg_id.as_deref(), record.unique_id(), physical_offset) {
+        return Err(gone(": a different message is stored at that offset"));
+    }
+    let record = record.unlock(core, request, Action::Sub)?;
     let redelivered = core
         .delivery
         .of(&shard)
         .pop
         .as_redelivered(&decode(&record)?, &header.group);
     let view = decode(redelivered.as_ref().unwrap_or(&record))?;
-    if !identifies(header.origin_msg_id.as_deref(), &view, physical_offset) {
-        return Err(Error::System(format!(
-            "look message by offset failed, {}: a different message is stored at that offset",
-            header.offset
-        )));
-    }
     let mut message = OwnedMessage::of_record(&view);
     if let Some((parent, _lite_topic)) = lite_topic::of_light_queue(view.topic) {
         message.topic = parent.to_owned();
@@ -130,12 +195,15 @@ async fn read_message(core: &Rc<Core>, request: &Request, header: &SendBackReque
 /// Whether `origin_msg_id` identifies this record, by unique ID or by offset message ID. If this broker has replaced
 /// another, a consumer may send an offset from the old broker's log, which can point to a different message here. When
 /// the request is rejected, the Java client sends its own copy to the retry topic.
-fn identifies(origin_msg_id: Option<&str>, view: &RecordView<'_>, physical_offset: PhysicalOffset) -> bool {
+fn identifies(origin_msg_id: Option<&str>, unique_id: Option<&str>, physical_offset: PhysicalOffset) -> bool {
     let Some(id) = origin_msg_id.filter(|id| !id.is_empty()) else {
         return true;
     };
-    let offset_matches = OffsetMessageId::decode(id).map(|decoded| decoded.physical_offset == physical_offset);
-    match view.property(names::UNIQ_KEY) {
+    // The Lua client keeps only 32 bits of the offset in its IDs.
+    let low_half = |offset: PhysicalOffset| offset.to_wire() & i64::from(u32::MAX);
+    let offset_matches =
+        OffsetMessageId::decode(id).map(|id| low_half(id.physical_offset) == low_half(physical_offset));
+    match unique_id {
         Some(unique) => id == unique || offset_matches == Ok(true),
         None => offset_matches != Ok(false),
     }
@@ -160,36 +228,14 @@ async fn to_retry_topic(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::BytesMut;
-    use protocol::message::record::RecordFields;
-    use protocol::model::QueueOffset;
 
-    fn is_identified_by(id: Option<&str>, properties: &str) -> bool {
-        let physical_offset = PhysicalOffset::from_wire(0x70).expect("it is positive");
-        let fields = RecordFields {
-            queue_id: QueueId::ZERO,
-            flag: 0,
-            queue_offset: QueueOffset(0),
-            physical_offset,
-            sys_flag: 0,
-            born_timestamp: 0,
-            born_host: "10.0.0.1:1".parse().unwrap(),
-            store_timestamp: 0,
-            store_host: "10.0.0.2:2".parse().unwrap(),
-            reconsume_times: 0,
-            prepared_transaction_offset: 0,
-            body: b"",
-            topic: "t",
-            properties,
-        };
-        let mut out = BytesMut::new();
-        fields.encode(&mut out).unwrap();
-        identifies(id, &RecordView::decode(&out).unwrap(), physical_offset)
+    fn is_identified_by(id: Option<&str>, unique_id: Option<&str>) -> bool {
+        identifies(id, unique_id, PhysicalOffset::from_wire(0x70).expect("it is positive"))
     }
 
     #[test]
     fn a_send_back_identifies_its_message_by_unique_id_or_offset() {
-        let unique = "UNIQ_KEY\u{1}0A000001000118B4AAC20000000000AA\u{2}";
+        let unique = Some("0A000001000118B4AAC20000000000AA");
         let here = "0A000003000000090000000000000070";
         let elsewhere = "0A000003000000090000000000000071";
         for id in [None, Some(""), Some("0A000001000118B4AAC20000000000AA"), Some(here)] {
@@ -198,7 +244,7 @@ mod tests {
         for id in ["0A000001000118B4AAC20000000000AB", elsewhere, "key"] {
             assert!(!is_identified_by(Some(id), unique), "{id}");
         }
-        assert!(is_identified_by(Some(here), "") && is_identified_by(Some("key"), ""));
-        assert!(!is_identified_by(Some(elsewhere), ""));
+        assert!(is_identified_by(Some(here), None) && is_identified_by(Some("key"), None));
+        assert!(!is_identified_by(Some(elsewhere), None));
     }
 }

@@ -9,7 +9,7 @@
 use crate::core::Core;
 use crate::core::forwarder::FORWARDED;
 use crate::handlers::relay::{relay_fields, relay_response};
-use crate::handlers::{counterpart, requesters, send};
+use crate::handlers::{counterpart, requesters, send, send_back};
 use crate::serving::request_table::{Home, Row, row_of};
 use crate::serving::send_quotas;
 use metadata::error::Error;
@@ -162,6 +162,9 @@ fn write_header(request: &Request, header: &mut HeaderWriter<'_>) {
         relay_fields(request, header, &[FORWARDED]);
     }
     header.put_i64(FORWARDED, hops(request) + 1);
+    if request.frame.takes_errors_for_success() {
+        header.put_bool(send_back::DROPS_MESSAGE, true);
+    }
 }
 
 /// Writes a request to the master's connection immediately, and relays the response when it arrives.

@@ -1,7 +1,7 @@
 //! Writes responses to the connection of their request, which may belong to another core.
 
 use crate::context::{Context, CoreMessage, PerCore};
-use crate::requests::{Origin, ReplyTo};
+use crate::requests::{Origin, ReplyTo, can_pass};
 use bytes::{Bytes, BytesMut};
 use metadata::error::Error;
 use protocol::header_writer::HeaderWriter;
@@ -33,7 +33,7 @@ impl Context {
             return self.refuse_with(to, ResponseCode::SYSTEM_BUSY, remark);
         }
         self.stats.record_response(to.kind(code), to.arrived.elapsed());
-        if to.oneway || to.omits_errors && code != ResponseCode::SUCCESS {
+        if to.oneway || to.omits_errors && can_pass(code) {
             return self.finish(&to.origin);
         }
         if to.origin.core == self.index {
@@ -58,7 +58,12 @@ impl Context {
 
     /// Responds with an error.
     pub fn refuse(&self, to: &ReplyTo, error: &Error) {
-        self.refuse_with(to, error.response_code(), &error.to_string());
+        let code = match error {
+            // Its usual code does not show that a repetition would fail too.
+            Error::Header(_) if to.omits_errors => ResponseCode::INVALID_PARAMETER,
+            _ => error.response_code(),
+        };
+        self.refuse_with(to, code, &error.to_string());
     }
 
     /// Responds with an explicit error code and remark.

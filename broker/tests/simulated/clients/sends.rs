@@ -38,7 +38,7 @@ fn send_batch_with(world: &World, bodies: &[&str], properties: &str, sys_flag: &
     world.request(RequestCode::SEND_BATCH_MESSAGE, &fields, &batch)
 }
 
-fn make_read_only(world: &World, topic: &str) {
+pub(super) fn make_read_only(world: &World, topic: &str) {
     let fields = [
         ("topic", topic),
         ("defaultTopic", "TBW102"),
