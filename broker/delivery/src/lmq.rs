@@ -13,6 +13,7 @@ mod count;
 pub use count::LmqCount;
 
 use crate::added_properties;
+use crate::destination::avoid_removed_queue;
 use bytes::Bytes;
 use config::settings::Settings;
 use metadata::error::Error;
@@ -24,6 +25,8 @@ use protocol::model::{QueueId, check_topic, names as topics};
 use shard::core_shard::CoreShard;
 use shard::message::OwnedMessage;
 use shard::store::{MessageStore, Purpose, Sender};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// Maximum total size of all copies of a message, in bytes.
@@ -145,21 +148,40 @@ pub(crate) fn copies_of(settings: &Settings, message: &OwnedMessage) -> Vec<Owne
     .collect()
 }
 
-/// Adds the LMQ copies of due messages, and stores those messages that cannot share a group commit of `shard`. The
-/// caller appends the rest together with its progress, so a crash can duplicate a message but not lose it.
-pub(crate) async fn store_separate(
+/// Settles the queues of due messages, adds their LMQ copies, and stores those that cannot share a group commit of
+/// `shard`. Returns the rest, which the caller appends together with its progress, so a crash can duplicate a message
+/// but not lose it.
+///
+/// `stored_ahead` holds the source and copy number of each message stored here, so that a retry does not repeat it.
+pub(crate) async fn store_separate<Source: Copy + Ord>(
     store: &Rc<MessageStore>,
     shard: &CoreShard,
-    messages: &mut Vec<OwnedMessage>,
-) -> Result<(), Error> {
+    due: Vec<(Source, OwnedMessage)>,
+    stored_ahead: &RefCell<BTreeSet<(Source, usize)>>,
+) -> Result<Vec<OwnedMessage>, Error> {
     let settings = store.settings();
-    for index in 0..messages.len() {
-        messages.extend(copies_of(&settings, &messages[index]));
+    let (mut sources, mut messages) = (Vec::with_capacity(due.len()), Vec::with_capacity(due.len()));
+    for (source, mut message) in due {
+        avoid_removed_queue(store, &mut message);
+        let copies = copies_of(&settings, &message);
+        for (number, message) in std::iter::once(message).chain(copies).enumerate() {
+            if !stored_ahead.borrow().contains(&(source, number)) {
+                sources.push((source, number));
+                messages.push(message);
+            }
+        }
     }
-    match shard.take_separate(messages) {
-        separate if separate.is_empty() => Ok(()),
-        separate => store.store_at_home(separate).await,
+    let (indexes, separate) = shard.take_separate(&mut messages);
+    if !separate.is_empty() {
+        let (failed, outcome) = store.store_each_at_home(separate).await;
+        let mut stored_ahead = stored_ahead.borrow_mut();
+        stored_ahead.extend(indexes.iter().map(|&index| sources[index]));
+        for index in failed {
+            stored_ahead.remove(&sources[indexes[index]]);
+        }
+        outcome?;
     }
+    Ok(messages)
 }
 
 /// Whether the LMQ is the message's lite topic. Lite topics need no configuration key, because their parent topic

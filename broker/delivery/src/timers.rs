@@ -5,8 +5,9 @@
 //! lane holds the timers imported from an Apache broker. A timer is stored with `REAL_TOPIC`, `REAL_QID` and
 //! `TIMER_OUT_MS`, and its consume queue entry holds the due time.
 //!
-//! Due messages and their progress record share one group commit, so a crash keeps both or neither. Pending timers are
-//! relocated to the end of the log when retention needs their segment.
+//! Due messages and their progress record share one group commit, so a crash keeps both or neither. Only LMQ copies
+//! and the messages of removed queues can belong to other shards, and are stored first. Pending timers are relocated to
+//! the end of the log when retention needs their segment.
 
 mod imported;
 mod lane;
@@ -81,6 +82,8 @@ pub struct Timers {
     /// Whether the last delivery batch ended partway through the timers of one millisecond. Recalls for that
     /// millisecond still apply to the remaining timers.
     is_within_ms: Cell<bool>,
+    /// What a failed delivery has stored in other shards; see [`lmq::store_separate`].
+    stored_ahead: RefCell<BTreeSet<(LaneTurn, usize)>>,
     /// The end of disappearTimeAfterStart.
     held_until: runtime::Instant,
 }
@@ -101,6 +104,7 @@ impl Timers {
             wakes_at: Cell::default(),
             pause: Cell::default(),
             is_within_ms: Cell::default(),
+            stored_ahead: RefCell::default(),
             held_until: runtime::Instant::now() + store.settings().timer_start_delay(),
         })
     }
@@ -481,16 +485,16 @@ impl Timers {
         let mut messages = Vec::with_capacity(batch.len());
         let mut turns: [Vec<Turn>; LANES] = Default::default();
         for (number, turn, message) in batch {
-            messages.extend(message);
+            messages.extend(message.map(|message| ((number, turn), message)));
             if let Some(turns) = turns.get_mut(number) {
                 turns.push(turn);
             }
         }
         let now_ms = runtime::wall_clock_ms();
-        for message in &mut messages {
+        for (_source, message) in &mut messages {
             added_properties::set(message, names::TIMER_DEQUEUE_MS, now_ms);
         }
-        lmq::store_separate(&self.store, &self.shard, &mut messages).await?;
+        let messages = lmq::store_separate(&self.store, &self.shard, messages, &self.stored_ahead).await?;
         let last_ms = turns
             .iter()
             .filter_map(|turns| turns.last())
@@ -530,6 +534,8 @@ impl Timers {
                 lane.borrow_mut().remove(turns, done);
             }
         }
+        let mut stored_ahead = self.stored_ahead.borrow_mut();
+        stored_ahead.retain(|&((number, turn), _copy)| self.lanes[number].borrow().done().leaves(turn));
         self.is_within_ms.set(!over);
         Ok(())
     }
@@ -714,6 +720,7 @@ impl Feature for Timers {
             lane.borrow_mut().unload(done);
         }
         self.ahead.borrow_mut().clear();
+        self.stored_ahead.take();
         self.is_within_ms.set(false);
     }
 
@@ -750,6 +757,9 @@ impl LiveRecords for Timers {
         })
     }
 }
+
+/// Identifies a timer: its lane, and its position in delivery order.
+type LaneTurn = (usize, Turn);
 
 /// A due timer: its lane, its position in delivery order, and the message to store, if any.
 type Due = (usize, Turn, Option<OwnedMessage>);

@@ -393,19 +393,18 @@ impl Transactions {
         let Some((_position, queue_offset)) = open.filter(|&(_position, queue_offset)| !is_ending(queue_offset)) else {
             return Ok(None);
         };
-        let mut messages = Vec::with_capacity(2);
+        let mut messages = Vec::new();
         if commit {
             let checks = self.open.borrow().halves.get(&queue_offset).map(|half| half.checks);
             let mut message = committed_message(half, checks.unwrap_or(0))?;
             if let Some(due_ms) = due_ms {
                 self.timers.schedule(&mut message, due_ms);
             }
-            messages.push(message);
-            // LMQs may have other home shards, and so may the queue itself if the half message was imported.
+            // LMQs may have other home shards, and so may the queue itself after an import or a removal of queues.
             self.ending.borrow_mut().insert(queue_offset);
-            let stored = lmq::store_separate(&self.store, &self.shard, &mut messages).await;
+            let rest = lmq::store_separate(&self.store, &self.shard, vec![((), message)], &RefCell::default()).await;
             self.ending.borrow_mut().remove(&queue_offset);
-            stored?;
+            messages = rest?;
         }
         messages.push(self.end_of(queue_offset));
         let batch = self.shard.append_together(&messages, &[])?;

@@ -10,6 +10,7 @@ mod network_faults;
 mod pops;
 mod quotas;
 mod restores;
+mod retries;
 mod stale_logs;
 mod succession;
 mod tiered;

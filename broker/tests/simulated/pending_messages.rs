@@ -4,6 +4,7 @@ mod delay_levels;
 mod lookups;
 mod overdue;
 mod pauses;
+mod removed_queues;
 
 use crate::world::{Response, World};
 use protocol::message::id::OffsetMessageId;

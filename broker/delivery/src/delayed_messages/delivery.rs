@@ -1,6 +1,7 @@
 //! Stores the due messages of a delay level in their real topics, and advances the level.
 
 use super::{DELIVERED_AT_ONCE, DelayedMessages, Level, with_real_topic};
+use crate::destination::avoid_removed_queue;
 use crate::lmq;
 use engine::Entry;
 use metadata::error::Error;
@@ -65,7 +66,8 @@ impl DelayedMessages {
     }
 
     /// Adds a message and its LMQ copies, except those that an earlier attempt has stored.
-    fn add(&self, level: &Level, batch: &mut Batch, queue_offset: i64, message: OwnedMessage) {
+    fn add(&self, level: &Level, batch: &mut Batch, queue_offset: i64, mut message: OwnedMessage) {
+        avoid_removed_queue(&self.store, &mut message);
         let copies = lmq::copies_of(&self.store.settings(), &message);
         for (number, message) in (1..).zip(copies).chain([(0, message)]) {
             batch.count += 1;

@@ -81,15 +81,25 @@ impl CoreShard {
         ))
     }
 
-    /// Removes and returns the messages that must be appended separately: messages for other shards, and the LMQ copies
-    /// if they are too large. The caller stores these first, so that a crash can duplicate them but not lose them.
-    pub fn take_separate(&self, messages: &mut Vec<OwnedMessage>) -> Vec<OwnedMessage> {
+    /// Removes and returns the messages that must be appended separately, with their former indexes: messages for other
+    /// shards, and the LMQ copies if they are too large. The caller stores these first, so that a crash can duplicate
+    /// them but not lose them.
+    pub fn take_separate(&self, messages: &mut Vec<OwnedMessage>) -> (Vec<usize>, Vec<OwnedMessage>) {
         let size: usize = messages.iter().map(|message| message.size() + RECORD_OVERHEAD).sum();
         let is_too_large = size + RECORD_OVERHEAD > self.engine.together_size_max();
-        let is_separate = |message: &mut OwnedMessage| {
+        let is_separate = |message: &OwnedMessage| {
             self.context.map.home(&message.topic, message.queue_id) != self.id
                 || is_too_large && message.topic.starts_with(LMQ_PREFIX)
         };
-        messages.extract_if(.., is_separate).collect()
+        let indexes: Vec<usize> = (0..messages.len())
+            .filter(|&index| is_separate(&messages[index]))
+            .collect();
+        if indexes.is_empty() {
+            return (indexes, Vec::new());
+        }
+        (
+            indexes,
+            messages.extract_if(.., |message| is_separate(message)).collect(),
+        )
     }
 }

@@ -86,7 +86,7 @@ impl Producer {
     }
 }
 
-fn bodies(group: &Group, at: Member) -> Vec<String> {
+pub(super) fn bodies(group: &Group, at: Member) -> Vec<String> {
     let mut bodies = Vec::new();
     loop {
         let from = bodies.len();
