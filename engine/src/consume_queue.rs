@@ -37,6 +37,7 @@ pub use entry::Entry;
 pub(crate) use entry::StoredEntry;
 
 use crate::IndexError;
+use crate::OffsetGaps;
 use crate::archive::is_restore_gap;
 use maintain::Floors;
 use page::{Content, Entries, PageBuilder};
@@ -174,8 +175,8 @@ struct State {
     /// Deletion positions by topic and queue id. Records below the position belong to a deleted queue. The map is
     /// usually almost empty.
     queues_deleted_below: HashMap<(u32, u32), u64>,
-    /// By slot: the gaps that the min offset last moved across, which must not count as expired messages.
-    expired_gaps: HashMap<u32, Vec<Range<i64>>>,
+    /// By slot: the latest gaps that the min offset has moved across, which must not count as expired messages.
+    expired_gaps: HashMap<u32, OffsetGaps>,
     /// The start of the commitlog.
     log_min: u64,
     /// The initial offset of new queues.
@@ -527,7 +528,12 @@ impl ConsumeQueues {
         }
         queue.tail_first = queue_offset;
         state.push(slot, entry, &self.log);
-        if is_empty || is_restore_gap(&(next..queue_offset)) {
+        let is_gap = is_restore_gap(&(next..queue_offset));
+        // A new queue has lost nothing, and there can be millions of them.
+        if is_empty && is_gap && next > 0 {
+            state.note_expired_gaps(slot, std::iter::once(next..queue_offset));
+        }
+        if is_empty || is_gap {
             Fed::Added
         } else {
             Fed::AddedAfterGap {
@@ -873,6 +879,12 @@ impl State {
         match queue_id {
             Some(queue_id) => queues.get(queue_id).into_iter().collect(),
             None => queues.slots(),
+        }
+    }
+
+    fn note_expired_gaps(&mut self, slot: QueueSlot, gaps: impl ExactSizeIterator<Item = Range<i64>>) {
+        if gaps.len() > 0 {
+            self.expired_gaps.entry(slot.0).or_default().add_latest(gaps);
         }
     }
 

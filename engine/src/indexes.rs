@@ -15,7 +15,7 @@ use crate::log::CommitLog;
 use crate::log::health::Activity;
 use crate::log::staging::Batch;
 use crate::message::{Arrival, Hooks};
-use crate::queue_floors::QUEUES_PER_CHUNK;
+use crate::queue_floors::{CHUNK_BYTES, QUEUES_PER_CHUNK};
 use crate::role::Role;
 use crate::store_files::CONSUME_QUEUES;
 use crate::{IndexError, QueueSlot};
@@ -250,7 +250,12 @@ impl Indexes {
             }
             let mut chunk = Vec::new();
             let slots = first..first + QUEUES_PER_CHUNK;
-            self.queues.for_each_floor(slots, |floor| floor.encode(&mut chunk));
+            self.queues.for_each_floor(slots, |floor, gaps| {
+                floor.encode_with_gaps(gaps, &mut chunk);
+                if chunk.len() >= CHUNK_BYTES {
+                    chunks.push(std::mem::take(&mut chunk));
+                }
+            });
             if !chunk.is_empty() {
                 chunks.push(chunk);
             }

@@ -2,6 +2,9 @@
 
 use std::ops::Range;
 
+/// Bounds the memory of a queue's expired gaps. Only a group that has been idle across as many needs older ones.
+const LATEST_MAX: usize = 16;
+
 /// The skipped offsets of one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OffsetGaps(Vec<Range<i64>>);
@@ -20,6 +23,12 @@ impl OffsetGaps {
             joins
         });
         OffsetGaps(ranges)
+    }
+
+    /// Adds gaps, and drops the lowest ones beyond [`LATEST_MAX`].
+    pub(crate) fn add_latest(&mut self, gaps: impl Iterator<Item = Range<i64>>) {
+        let all = OffsetGaps::new(self.0.drain(..).chain(gaps).collect()).0;
+        self.0 = all[all.len().saturating_sub(LATEST_MAX)..].to_vec();
     }
 
     /// The skipped parts of these offsets, in order.

@@ -8,10 +8,14 @@
 //! magic u32 | CRC-32 of the rest u32 | store id u64 | shard u8 | log start u64 | floors until the end
 //! floor: queue offset i64 | queue id u32 | topic: length u16, bytes
 //! ```
-//! A floor is void if its queue was deleted at or after the log start. Earlier releases ignore the file.
+//! A floor is void if its queue was deleted at or after the log start. 0.1.x ignores the file.
+//!
+//! A queue's floor is followed by the start and the end of each offset gap below it, in the form of further floors. They
+//! let a restarted broker count the expired messages. Releases up to 0.4.0 ignore them, because they raise no floor.
 
 pub(crate) mod salvage;
 
+use crate::OffsetGaps;
 use crate::error::Error;
 use crate::index_file::{Reader, seal, unseal};
 use crate::log::LogIdentity;
@@ -19,11 +23,14 @@ use crate::store_files::QUEUE_FLOORS;
 use bytes::BufMut as _;
 use runtime::file;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
 const MAGIC: u32 = u32::from_be_bytes(*b"RQqf");
 /// The number of queues encoded between yields, which is also the number of queues per replicated chunk.
 pub(crate) const QUEUES_PER_CHUNK: usize = 4096;
+/// A chunk ends earlier at this size, so that the gaps cannot make it too large for a frame.
+pub(crate) const CHUNK_BYTES: usize = QUEUES_PER_CHUNK * 256;
 
 /// A queue's first offset that retention has not deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +46,30 @@ impl<'a> Floor<'a> {
         out.put_u32(self.queue_id);
         out.put_u16(u16::try_from(self.topic.len()).expect("a topic fits in an index page"));
         out.put_slice(self.topic.as_bytes());
+    }
+
+    pub(crate) fn encode_with_gaps(&self, gaps: &OffsetGaps, out: &mut Vec<u8>) {
+        self.encode(out);
+        // The format has no offset 0, and a gap that starts there needs no record.
+        for gap in gaps.within(0..self.queue_offset).filter(|gap| gap.start > 0) {
+            for queue_offset in [gap.start, gap.end] {
+                Floor { queue_offset, ..*self }.encode(out);
+            }
+        }
+    }
+
+    /// Returns the floor and the gaps of each queue.
+    pub(crate) fn with_gaps(
+        decoded: &'a [Floor<'a>],
+    ) -> impl Iterator<Item = (Floor<'a>, impl ExactSizeIterator<Item = Range<i64>>)> {
+        let queues = decoded.chunk_by(|one, next| (one.queue_id, one.topic) == (next.queue_id, next.topic));
+        queues.map(|of_queue| {
+            let (gaps, _rest) = of_queue[1..].as_chunks::<2>();
+            (
+                of_queue[0],
+                gaps.iter().map(|[start, end]| start.queue_offset..end.queue_offset),
+            )
+        })
     }
 
     pub(crate) fn decode_all(bytes: &'a [u8]) -> Option<Vec<Floor<'a>>> {

@@ -2,8 +2,8 @@
 
 use super::ConsumeQueues;
 use super::maintain::Floors;
-use crate::IndexError;
 use crate::queue_floors::Floor;
+use crate::{IndexError, OffsetGaps};
 use std::ops::Range;
 
 impl ConsumeQueues {
@@ -11,15 +11,17 @@ impl ConsumeQueues {
         self.state.borrow().queues.len()
     }
 
-    /// Visits each queue in the slot range whose min offset is not 0. `visit` must not access the consume queues.
-    pub(crate) fn for_each_floor(&self, slots: Range<usize>, mut visit: impl FnMut(Floor<'_>)) {
-        self.for_each_in(slots, |_slot, topic, queue_id, bounds| {
+    /// Visits each queue in the slot range whose min offset is not 0, with its expired gaps. `visit` must not access the
+    /// consume queues.
+    pub(crate) fn for_each_floor(&self, slots: Range<usize>, mut visit: impl FnMut(Floor<'_>, &OffsetGaps)) {
+        self.for_each_in(slots, |slot, topic, queue_id, bounds| {
             if bounds.start > 0 {
-                visit(Floor {
+                let floor = Floor {
                     topic,
                     queue_id,
                     queue_offset: bounds.start,
-                });
+                };
+                visit(floor, &self.expired_gaps(slot));
             }
         });
     }
@@ -47,13 +49,14 @@ impl ConsumeQueues {
     pub(crate) fn raise_floors(&self, floors: &[Floor<'_>], as_of: u64, log_min: u64) -> Result<usize, IndexError> {
         self.log.check_page_numbers()?;
         let mut raised = Vec::new();
-        for floor in floors {
+        for (floor, gaps) in Floor::with_gaps(floors) {
             let deleted_at = self.deleted_at(floor.topic, floor.queue_id);
             if deleted_at > 0 && deleted_at >= as_of {
                 continue;
             }
             let slot = self.queue(floor.topic, floor.queue_id)?;
             let mut state = self.state.borrow_mut();
+            state.note_expired_gaps(slot, gaps);
             let queue = state.queue_mut(slot);
             if queue.is_empty() && floor.queue_offset > queue.max() {
                 queue.raise_max(floor.queue_offset);

@@ -236,31 +236,31 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    pub(super) async fn raise_min(&self, slot: QueueSlot, log_min: u64) -> Result<(), IndexError> {
-        let (in_pages, in_tail, generation) = {
+    /// The queue offset and log position of the first entry at or above `position`, or else the end and `u64::MAX`.
+    pub(crate) async fn first_from(&self, slot: QueueSlot, position: u64) -> Result<(i64, u64), IndexError> {
+        let (in_pages, in_tail) = {
             let state = self.state.borrow();
             let queue = state.queue(slot);
-            (
-                queue.min..queue.tail_first,
-                first_in_tail(queue, log_min),
-                queue.generation,
-            )
+            (queue.min..queue.tail_first, first_in_tail(queue, position))
         };
-        let found = match self.first_at_or_above(slot, in_pages, log_min).await? {
-            Some(found) => found,
-            None => in_tail,
-        };
+        let found = self.first_at_or_above(slot, in_pages, position).await?;
+        Ok(found.unwrap_or(in_tail))
+    }
+
+    pub(super) async fn raise_min(&self, slot: QueueSlot, log_min: u64) -> Result<(), IndexError> {
+        let generation = self.state.borrow().queue(slot).generation;
+        let found = self.first_from(slot, log_min).await?;
         let expired = self.bounds(slot).start..found.0;
         let gaps = match is_restore_gap(&expired) {
-            true => Some(self.gaps(slot, expired).await?),
-            false => None,
+            true => self.gaps(slot, expired).await?,
+            false => Vec::new(),
         };
         let mut state = self.state.borrow_mut();
         let queue = state.queue_mut(slot);
         if queue.generation == generation {
             let appended_meanwhile = found.0 < queue.max() && found.1 == u64::MAX;
             queue.raise_min(found.0, if appended_meanwhile { log_min } else { found.1 });
-            state.expired_gaps.extend(gaps.map(|gaps| (slot.0, gaps)));
+            state.note_expired_gaps(slot, gaps.into_iter());
         }
         Ok(())
     }

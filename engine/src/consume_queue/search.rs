@@ -3,8 +3,8 @@
 use super::page_log::PageError;
 use super::span::{self, Place, Span};
 use super::{ConsumeQueues, Entries, Entry, Hole, QueueSlot, entries_of};
-use crate::IndexError;
 use crate::archive::{RESTORE_OFFSET_GAP, is_restore_gap};
+use crate::{IndexError, OffsetGaps};
 use std::ops::Range;
 
 /// Bounds the search for gaps in a queue with implausible offsets.
@@ -64,7 +64,7 @@ impl ConsumeQueues {
         Ok(gaps)
     }
 
-    pub(crate) fn expired_gaps(&self, slot: QueueSlot) -> Vec<Range<i64>> {
+    pub(crate) fn expired_gaps(&self, slot: QueueSlot) -> OffsetGaps {
         self.state
             .borrow()
             .expired_gaps

@@ -18,8 +18,8 @@ impl Shard {
         if self.offset_bases().may_span_gap(&offsets) {
             let gaps = self.offset_gaps(queue, offsets.clone()).await;
             (first, count) = (gaps.after_first(0, offsets.clone()), gaps.count(offsets));
-        } else if offsets.end < self.offset_bases().newest() {
-            // A consumer has read lost messages, and the queue will continue after them.
+        } else if offsets.end < self.offset_bases().newest() || is_restore_gap(&(offsets.end..offsets.start)) {
+            // A consumer has read lost messages, which the queue will skip, or which followed a lost gap.
             count = count.max(0);
         }
         Backlog { first, count }
@@ -52,8 +52,8 @@ impl Shard {
         OffsetGaps::new(gaps)
     }
 
-    /// The number of messages at these offsets, which are below the start of the queue. After a restart, it omits those
-    /// before a gap.
+    /// The number of messages at these offsets, which are below the start of the queue. It omits those before a gap
+    /// whose start is unknown.
     #[must_use]
     pub fn count_expired(&self, queue: QueueSlot, offsets: Range<i64>) -> i64 {
         OffsetGaps::new(self.expired_gaps(queue, offsets.clone()))
@@ -61,18 +61,23 @@ impl Shard {
             .max(0)
     }
 
+    /// The recorded gaps, and the others that the offsets between them must contain. A new queue begins after its gap
+    /// without a record, and earlier releases keep none.
     fn expired_gaps(&self, queue: QueueSlot, offsets: Range<i64>) -> Vec<Range<i64>> {
-        let mut gaps = self.0.indexes.queues().expired_gaps(queue);
-        let base = self.offset_bases().base_of(offsets.end).max(offsets.start);
-        let is_implausible =
-            |gaps: &[Range<i64>]| is_restore_gap(&(0..OffsetGaps::new(gaps.to_vec()).count(offsets.clone())));
-        // A queue that had no messages begins after its gap.
-        if is_implausible(&gaps) || gaps.iter().all(|gap| gap.end < base) {
-            gaps.push(offsets.start..base);
-        }
-        // A restore from a bucket adds gaps without a base, and an earlier release drops the bases.
-        if is_implausible(&gaps) {
-            gaps.push(offsets);
+        let recorded = self.0.indexes.queues().expired_gaps(queue);
+        let mut gaps: Vec<_> = recorded.within(0..i64::MAX).collect();
+        let first_end = gaps.first().map_or(i64::MAX, |gap| gap.end);
+        let (mut start, last) = (offsets.start, offsets.end..offsets.end);
+        for next in recorded.within(offsets).chain(std::iter::once(last)) {
+            // After its first gap, a queue may grow past a base that it did not skip to.
+            let is_dense = start >= first_end && !is_restore_gap(&(start..next.start));
+            let base = self.offset_bases().base_of(next.start).max(start);
+            if !is_dense {
+                // A restore from a bucket adds gaps without a base, and 0.3.0 drops the bases.
+                let has_base = !is_restore_gap(&(base..next.start));
+                gaps.push(start..if has_base { base } else { next.start });
+            }
+            start = next.end;
         }
         gaps
     }
