@@ -109,11 +109,15 @@ pub(super) async fn delete_one(
         core.own_shards()
             .for_each(|shard| shard.on_deleted(Deleted::Group(&name)));
         let deletion = clean_offsets.then(|| deletion::delete_group_progress(&core, &name));
+        let name = name.clone();
         async move {
-            match deletion {
-                Some(deletion) => deletion?.stored().await,
-                None => Ok(()),
+            if let Some(deletion) = deletion {
+                return deletion?.stored().await;
             }
+            for shard in core.own_shards() {
+                shard.forget_losses(&name).await;
+            }
+            Ok(())
         }
     });
     deleted.await.into_iter().collect::<Result<(), Error>>()?;

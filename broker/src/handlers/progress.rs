@@ -344,7 +344,8 @@ async fn stats_of(
     Ok(all)
 }
 
-/// QUERY_TOPIC_CONSUME_BY_WHO: returns the groups that consume a topic, online or not.
+/// QUERY_TOPIC_CONSUME_BY_WHO: returns the groups that consume a topic, online or not. As in Apache RocketMQ, that
+/// includes the deleted ones whose offsets remain, unless the request sets `skipDeleted=true`.
 pub(crate) async fn groups_of_topic(
     core: Rc<Core>,
     control: Rc<Control>,
@@ -357,7 +358,10 @@ pub(crate) async fn groups_of_topic(
         .subscribers(&header.topic)
         .map(|group| group.to_string())
         .collect();
-    groups.extend(core.groups_with_offsets(&header.topic).await);
+    groups.extend(match call.request.has_flag("skipDeleted") {
+        true => existing_groups(&core, &header.topic).await,
+        false => core.groups_with_offsets(&header.topic).await,
+    });
     if is_redelivery_position(&header.topic, TOOLS_GROUP) {
         groups.remove(TOOLS_GROUP);
     }
@@ -368,6 +372,19 @@ pub(crate) async fn groups_of_topic(
         group_list: groups,
     });
     Ok(Response::body(body.await?))
+}
+
+/// The groups that have offsets in a topic on any shard, except deleted ones.
+pub(super) async fn existing_groups(core: &Rc<Core>, topic: &str) -> BTreeSet<String> {
+    let topic = topic.to_owned();
+    let of_cores = core.call_all(move |core| {
+        let groups = core
+            .delivery
+            .shards()
+            .flat_map(|shard| shard.pop.existing_groups(&topic));
+        std::future::ready(Vec::from_iter(groups))
+    });
+    of_cores.await.into_iter().flatten().collect()
 }
 
 /// QUERY_TOPICS_BY_CONSUMER: returns the topics in which a group has offsets.
@@ -707,7 +724,7 @@ async fn group_state(shard: &PopShard, pair: &Pair, queue_id: QueueId, times: Ti
         .offset(topic, group, queue_id)
         .filter(|&offset| offset >= 0);
     let popped = shard.pop_progress((topic, group), queue_id);
-    let (consumer_offset, next, unfinished) = match popped.filter(|popped| !popped.is_orderly && !pair.as_stored) {
+    let (mut consumer_offset, next, unfinished) = match popped.filter(|popped| !popped.is_orderly && !pair.as_stored) {
         Some(popped) => {
             let mut shown = popped.next - popped.unfinished;
             // Apache's `cloneGroupOffset` copies this offset, and from inside a gap the copy would skip messages.
@@ -727,6 +744,13 @@ async fn group_state(shard: &PopShard, pair: &Pair, queue_id: QueueId, times: Ti
     {
         let consumed = QueueOffset(consumer_offset - 1);
         consumed_ms = store_time(shard, queue, consumed).await?.unwrap_or(0);
+    }
+    // Apache's tools subtract this offset from that of the logical queue's last part, which lies after the gaps here.
+    let moved_end = shard.context.tables.borrow().moved_queue_end(topic, queue_id);
+    if let Some((queue, end)) = queue.zip(moved_end).filter(|_moved| !pair.as_stored)
+        && let Some(shown) = consumer_offset.as_mut().filter(|_shown| next <= end)
+    {
+        *shown = end - unfinished - shard.engine.backlog(queue, next..end).await.count;
     }
     let mut ends = [max.0, pull_offset];
     if let Some(queue) = queue {

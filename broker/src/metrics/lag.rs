@@ -80,12 +80,9 @@ pub(super) async fn of_core(core: Rc<Core>, topics: Arc<Vec<Arc<TopicConfig>>>) 
 }
 
 pub(super) fn groups_of(shard: &PopShard, topic: &str) -> Vec<String> {
-    let offsets = shard.consumer_offsets.borrow();
-    offsets
-        .groups_of(topic)
-        .filter(|group| !is_redelivery_position(topic, group))
-        .map(str::to_owned)
-        .collect()
+    let mut groups = shard.existing_groups(topic);
+    groups.retain(|group| !is_redelivery_position(topic, group));
+    groups
 }
 
 pub(super) fn offsets_of(shard: &PopShard, topic: &str, group: &str) -> Vec<(QueueId, i64)> {

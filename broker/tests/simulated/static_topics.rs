@@ -2,6 +2,7 @@
 
 use crate::admin::{create_group, ok};
 use crate::live_records::{SMALL_SEGMENTS, fill};
+use crate::unread_losses::{GAPS, make_gap};
 use crate::world::{Response, World};
 use protocol::body::from_slice;
 use protocol::body::offset::ConsumeStats;
@@ -267,4 +268,28 @@ fn a_part_in_which_a_group_has_no_offset_reports_none() {
     };
     assert_eq!(offsets(TOPIC), [(1, 1), (-1, -1)]);
     assert_eq!(offsets("ordinary"), [(0, 0); 4]);
+}
+
+#[test]
+fn the_logical_lag_omits_a_gap_in_the_part_that_has_moved() {
+    let world = World::new(GAPS, &[]);
+    ok(map(&world, 1, &[(0, 0)]));
+    create_group(&world, "g");
+    send(&world, "", "a");
+    ok(world.commit("g", TOPIC, 0, 0));
+    make_gap(&world);
+    let end = send(&world, "", "b").number("queueOffset") + 1;
+    assert!(engine::archive::is_restore_gap(&(0..end)));
+    ok(map(&world, 2, &[(0, 0), (1, end + 1)]));
+    world.run_for(5);
+    for (stored, consumer_offset) in [("false", end - 2), ("true", 0)] {
+        let fields = [("consumerGroup", "g"), ("topic", TOPIC), ("storedOffsets", stored)];
+        let response = ok(world.request(RequestCode::GET_CONSUME_STATS, &fields, b""));
+        let stats: ConsumeStats = from_slice(response.0.body()).unwrap();
+        let first = stats.offset_table.into_values().next().unwrap();
+        assert_eq!(
+            (first.consumer_offset, first.broker_offset),
+            (consumer_offset, consumer_offset + 2)
+        );
+    }
 }

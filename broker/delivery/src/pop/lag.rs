@@ -4,9 +4,13 @@
 //! distance from that offset to the end of the queue is therefore not its lag.
 
 use crate::pop::PopShard;
+use crate::pop::pop_ledger::QueueLedger;
 use engine::QueueSlot;
 use engine::archive::Backlog;
+use metadata::pair_map::Pair;
+use metadata::walk::walk;
 use protocol::model::QueueId;
+use runtime::TimeSlice;
 
 /// The unconsumed messages of a pull or pop group in a queue.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +41,32 @@ pub struct PopProgress {
 }
 
 impl PopShard {
+    /// The groups that have offsets in a topic, except deleted ones.
+    #[must_use]
+    pub fn existing_groups(&self, topic: &str) -> Vec<String> {
+        let offsets = self.consumer_offsets.borrow();
+        let groups = offsets.groups_of(topic);
+        let existing = groups.filter(|group| !self.is_deleted_group(topic, group));
+        existing.map(str::to_owned).collect()
+    }
+
+    /// The number of unacknowledged messages, except those of deleted groups.
+    pub async fn awaited_in_flight(&self) -> usize {
+        let counts = walk(|last: Option<&Pair>| {
+            let ledger = self.pop_ledger.borrow();
+            let (pair, queues) = ledger.queues_after(last)?;
+            let count: usize = queues.values().map(QueueLedger::in_flight_count).sum();
+            let is_awaited = count > 0 && !self.is_deleted_group(&pair.0, &pair.1);
+            Some((pair.clone(), [if is_awaited { count } else { 0 }]))
+        });
+        let (mut sum, mut slice) = (0, TimeSlice::start());
+        for count in counts {
+            sum += count;
+            slice.step().await;
+        }
+        sum
+    }
+
     /// Returns `None` if the stored offset alone describes the group's progress.
     #[must_use]
     pub fn pop_progress(&self, (topic, group): (&str, &str), queue_id: QueueId) -> Option<PopProgress> {

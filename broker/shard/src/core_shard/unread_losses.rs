@@ -1,7 +1,7 @@
 //! Counts the messages that each group lost unread, because they were deleted or corrupt.
 //!
 //! The counts are logged, so they outlast the group's progress, a restart and a failover. They are deleted with the
-//! group's offsets.
+//! group or its offsets.
 
 use crate::core_shard::CoreShard;
 use engine::archive::is_restore_gap;
@@ -10,8 +10,8 @@ use metadata::backlog::Loss;
 use metadata::meta::{Meta, OffsetsRemoved, QueueLoss, UnreadLoss};
 use metadata::pair_map::{Pair, PairMap};
 use protocol::model::QueueId;
-use protocol::model::names::{LMQ_PREFIX, RETRY_PREFIX, TOOLS_GROUP, is_internal_topic};
-use runtime::Instant;
+use protocol::model::names::{LMQ_PREFIX, RETRY_PREFIX, SYSTEM_GROUP_PREFIX, TOOLS_GROUP, is_internal_topic};
+use runtime::{Instant, TimeSlice};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -90,7 +90,54 @@ pub fn reported(loss: QueueLoss) -> Option<Loss> {
     })
 }
 
+/// Records the deletion of a group that needs no table entry. It holds until the group commits another offset.
+fn deletion_mark(committed: i64) -> QueueLoss {
+    QueueLoss {
+        messages: 0,
+        counted_to: committed,
+        found_ms: -1,
+    }
+}
+
 impl CoreShard {
+    /// Whether a group's offsets in a topic are left over from its deletion. They are neither lag nor loss.
+    #[must_use]
+    pub fn is_deleted_group(&self, topic: &str, group: &str) -> bool {
+        if self.context.tables.borrow().group(group).is_some() {
+            return false;
+        }
+        let (offsets, losses) = (self.consumer_offsets.borrow(), self.unread_losses.borrow());
+        let is_marked = |(queue_id, committed)| losses.get(topic, group, queue_id) == deletion_mark(committed);
+        let mut queues = offsets.offsets_of(topic, group).peekable();
+        !self.needs_no_entry(group) || queues.peek().is_some() && queues.all(is_marked)
+    }
+
+    /// LMQ groups and the broker's own groups consume without an entry in the table of groups.
+    fn needs_no_entry(&self, group: &str) -> bool {
+        group.starts_with(SYSTEM_GROUP_PREFIX)
+            || group.starts_with(LMQ_PREFIX) && self.context.settings().config.enable_lmq
+    }
+
+    /// Clears the counts of a deleted group whose offsets stay, so that a new group of that name starts without them.
+    pub async fn forget_losses(&self, group: &str) {
+        let topics = Vec::from_iter(self.consumer_offsets.borrow().topics_of(group).map(str::to_owned));
+        let mut slice = TimeSlice::start();
+        for topic in topics {
+            let offsets = Vec::from_iter(self.consumer_offsets.borrow().offsets_of(&topic, group));
+            for (queue_id, committed) in offsets {
+                let before = self.unread_losses.borrow().get(&topic, group, queue_id);
+                let loss = match self.needs_no_entry(group) {
+                    true => deletion_mark(committed),
+                    false => QueueLoss { messages: 0, ..before },
+                };
+                if loss != before && self.delivers.get() {
+                    self.log_loss((&topic, group, queue_id), loss);
+                }
+            }
+            slice.step().await;
+        }
+    }
+
     /// Counts the messages between a group's next offset and the start of the queue. Returns whether any were not
     /// counted before. A slave only returns that, because its master may still have them.
     #[cold]
@@ -163,15 +210,23 @@ impl CoreShard {
         if messages > 0 && self.delivers.get() {
             self.add_loss((&topic, group, queue_id), if is_dropped { 0 } else { messages }, end);
         }
-        messages > 0 && !is_dropped
+        messages > 0 && !is_dropped && !self.is_deleted_group(&topic, group)
     }
 
-    /// Adds to a group's count, which then covers the offsets below `counted_to`.
+    /// Adds to a group's count, which then covers the offsets below `counted_to`. For a deleted group it only covers
+    /// them, so that they do not count if the group is created again.
     pub fn add_loss(&self, (topic, group, queue_id): (&str, &str, QueueId), messages: i64, counted_to: i64) {
+        let is_deleted = self.is_deleted_group(topic, group);
+        if is_deleted && self.needs_no_entry(group) {
+            // Its next commit is after these messages.
+            return;
+        }
         let mut losses = self.unread_losses.borrow_mut();
         let mut loss = losses.get(topic, group, queue_id);
-        loss.counted_to = loss.counted_to.max(counted_to);
-        if messages > 0 {
+        (loss.counted_to, loss.found_ms) = (loss.counted_to.max(counted_to), loss.found_ms.max(0));
+        if is_deleted {
+            loss.messages = 0;
+        } else if messages > 0 {
             (loss.messages, loss.found_ms) = (loss.messages.saturating_add(messages), runtime::wall_clock_ms());
             if losses.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
                 losses.logged_at = Some(Instant::now());
@@ -184,14 +239,18 @@ impl CoreShard {
                 );
             }
         }
+        drop(losses);
+        self.log_loss((topic, group, queue_id), loss);
+    }
+
+    fn log_loss(&self, (topic, group, queue_id): (&str, &str, QueueId), loss: QueueLoss) {
         let record = UnreadLoss {
             topic: topic.to_owned(),
             consumer_group: group.to_owned(),
             queue_id,
             loss,
         };
-        losses.apply(&record);
-        drop(losses);
+        self.unread_losses.borrow_mut().apply(&record);
         self.count_offsets();
         // A full disk is the usual cause, so the record may use the reserve.
         if let Err(error) = self.append_relocated(&[], &[Meta::UnreadLoss(record)]) {

@@ -15,14 +15,18 @@ use std::sync::Arc;
 pub(crate) async fn all(core: &Rc<Core>) -> BTreeMap<(String, String), Loss> {
     let of_cores = core.call_all(|core| async move {
         let (mut sums, mut slice) = (BTreeMap::new(), TimeSlice::start());
-        for record in core.own_shards().flat_map(|shard| shard.loss_records()) {
-            let group = shared_name(&record.consumer_group).to_owned();
-            if let Some(loss) = reported(record.loss) {
-                sums.entry((group, reported_name(&record.topic)))
-                    .or_insert(Loss::NONE)
-                    .merge(loss);
+        for shard in core.own_shards() {
+            for record in shard.loss_records() {
+                if let Some(loss) = reported(record.loss)
+                    && !shard.is_deleted_group(&record.topic, &record.consumer_group)
+                {
+                    let group = shared_name(&record.consumer_group).to_owned();
+                    sums.entry((group, reported_name(&record.topic)))
+                        .or_insert(Loss::NONE)
+                        .merge(loss);
+                }
+                slice.step().await;
             }
-            slice.step().await;
         }
         sums
     });
@@ -36,6 +40,7 @@ pub(super) async fn of_group(core: &Rc<Core>, group: Arc<str>) -> BTreeMap<Strin
             let losses = shard.unread_losses.borrow();
             sum(losses
                 .of_group(&group)
+                .filter(|(topic, _loss)| !shard.is_deleted_group(topic, &group))
                 .map(|(topic, loss)| (reported_name(topic), loss)))
         });
         std::future::ready(sum(of_shards))

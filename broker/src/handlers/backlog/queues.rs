@@ -187,8 +187,7 @@ pub(super) async fn lmq_lag(core: Rc<Core>) -> BTreeMap<(String, String), i64> {
         queue_scan::each_queue(&shard.engine, visit).await;
         for lmq in lmqs {
             let parent = lite_topic::of_light_queue(&lmq).map_or(LMQ_PREFIX, |(parent, _name)| parent);
-            let groups = Vec::from_iter(shard.consumer_offsets.borrow().groups_of(&lmq).map(str::to_owned));
-            for group in groups {
+            for group in shard.existing_groups(&lmq) {
                 let lag = lag_of(shard, (&lmq, &group), QueueId::ZERO).await;
                 if lag > 0 {
                     *sums.entry((group, parent.to_owned())).or_default() += lag;

@@ -1,9 +1,10 @@
 //! Counts the messages that would be lost with this broker's store.
 //!
 //! The counts are upper bounds. They ignore subscription filters, and a group without an offset in a queue has all of
-//! that queue's messages as backlog.
+//! that queue's messages as backlog. A deleted group has none.
 
 use crate::core::Core;
+use crate::handlers::progress::existing_groups;
 use metadata::drain::{GroupsByTopic, Kind, Remainder};
 use metadata::error::Error;
 use protocol::model::{QueueId, names};
@@ -12,7 +13,7 @@ use shard::context::PerCore;
 use shard::control::Control;
 use shard::core_shard::CoreShard;
 use shard::{deletion, queue_scan};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 /// The stored messages of a topic, and how many of them each group has consumed.
@@ -20,6 +21,8 @@ use std::rc::Rc;
 struct Progress {
     stored: u64,
     consumed: BTreeMap<String, u64>,
+    /// The groups that are expected to consume the rest.
+    groups: BTreeSet<String>,
 }
 
 type Topics = BTreeMap<String, Progress>;
@@ -37,6 +40,7 @@ pub(super) async fn gather(
         for (topic, part) in of_core? {
             let progress = topics.entry(topic).or_default();
             progress.stored += part.stored;
+            progress.groups.extend(part.groups);
             for (group, count) in part.consumed {
                 *progress.consumed.entry(group).or_default() += count;
             }
@@ -45,15 +49,13 @@ pub(super) async fn gather(
     }
     let mut found: BTreeMap<Kind, Remainder> = BTreeMap::new();
     for (topic, mut progress) in topics {
-        let mut groups = elsewhere.remove(&topic).unwrap_or_default();
+        let groups = &mut progress.groups;
+        groups.extend(elsewhere.remove(&topic).unwrap_or_default());
         // An LMQ has one queue, so the scan has seen all its groups.
         if !topic.starts_with(names::LMQ_PREFIX) {
-            groups.extend(core.groups_with_offsets(&topic).await);
+            groups.extend(existing_groups(core, &topic).await);
             let connected = control.consumer_groups.borrow();
             groups.extend(connected.subscribers(&topic).map(|group| group.to_string()));
-        }
-        for group in groups {
-            progress.consumed.entry(group).or_default();
         }
         classify(core, &topic, &progress, |kind, name, count| {
             if count > 0 {
@@ -76,22 +78,26 @@ pub(super) async fn gather(
 
 fn classify(core: &Core, topic: &str, progress: &Progress, mut add: impl FnMut(Kind, &str, u64)) {
     let (tables, stored) = (core.tables.borrow(), progress.stored);
+    let backlog = |group: &String| stored - progress.consumed.get(group).copied().unwrap_or(0);
+    // The deletion of a group does not make the messages that it has consumed remain again.
+    let never_consumed = stored - progress.consumed.values().max().copied().unwrap_or(0);
     if tables.static_topic(topic).is_some() {
         // Its consumer offsets are logical, and may be on other brokers.
         add(Kind::Static, topic, stored);
     } else if topic.starts_with(names::DLQ_PREFIX) || topic == names::TRANS_CHECK_MAX_TIME_TOPIC {
-        let consumed = progress.consumed.values().min().copied().unwrap_or(0);
-        add(Kind::DeadLetters, topic, stored - consumed);
+        let highest = progress.groups.iter().map(backlog).max();
+        add(Kind::DeadLetters, topic, highest.unwrap_or(never_consumed));
     } else {
         if tables.topic(topic).is_some_and(|topic| topic.is_compacted) {
             add(Kind::Compacted, topic, stored);
-        } else if progress.consumed.is_empty() && topic.starts_with(names::RETRY_PREFIX) {
+        } else if progress.groups.is_empty() && !topic.starts_with(names::RETRY_PREFIX) {
+            add(Kind::Unsubscribed, topic, never_consumed);
+        } else if progress.groups.is_empty() && progress.consumed.is_empty() {
+            // The group of this retry topic has yet to read it.
             add(Kind::Backlog, topic, stored);
-        } else if progress.consumed.is_empty() {
-            add(Kind::Unsubscribed, topic, stored);
         }
-        for (group, consumed) in &progress.consumed {
-            add(Kind::Backlog, &format!("{topic}@{group}"), stored - consumed);
+        for group in &progress.groups {
+            add(Kind::Backlog, &format!("{topic}@{group}"), backlog(group));
         }
     }
 }
@@ -110,7 +116,7 @@ async fn pending(core: &Rc<Core>) -> Result<BTreeMap<Kind, u64>, Error> {
             let (timers, has_more) = shard.timers.pending_count();
             counts.push((Kind::Timers, (timers + usize::from(has_more)) as u64));
             counts.push((Kind::Transactions, shard.transactions.count() as u64));
-            counts.push((Kind::InFlight, shard.pop.pop_ledger.borrow().in_flight_count() as u64));
+            counts.push((Kind::InFlight, shard.pop.awaited_in_flight().await as u64));
             counts.push((Kind::Delayed, shard.delayed.pending_count()));
         }
         counts
@@ -163,6 +169,9 @@ async fn scan_shard(core: &Core, shard: &CoreShard, topics: &mut Topics) {
                 None => gaps.count(min..offsets.offset(&topic, group, queue_id).unwrap_or(min).min(end)),
             };
             *progress.consumed.entry(group.to_owned()).or_default() += consumed.max(0).unsigned_abs();
+            if !shard.is_deleted_group(&topic, group) {
+                progress.groups.insert(group.to_owned());
+            }
         }
     }
 }
