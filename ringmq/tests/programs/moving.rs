@@ -197,7 +197,8 @@ fn a_queue_with_a_gap_closes_up_in_an_export_and_consumer_groups_stay_where_they
         apache.put("t", 0, offset, &offset.to_be_bytes());
     }
     apache.put_queue_end("gone", 0, 777);
-    let offsets = "{\"offsetTable\":{\"t@g\":{0:5},\"t@new\":{0:1},\"gone@g\":{0:700}}}";
+    let offsets = "{\"offsetTable\":{\"t@g\":{0:5},\"t@new\":{0:1},\"gone@g\":{0:700},\
+                   \"t@ahead\":{0:60,1:60},\"gone@ahead\":{0:800}}}";
     fs::write(apache.directory.path().join("config/consumerOffset.json"), offsets).unwrap();
     let store = tempfile::tempdir().unwrap();
     let to = store.path().join("store");
@@ -217,6 +218,9 @@ fn a_queue_with_a_gap_closes_up_in_an_export_and_consumer_groups_stay_where_they
     assert_eq!(offsets.offset_table["t@g"], [(0, 2)].into());
     assert_eq!(offsets.offset_table["t@new"], [(0, 1)].into());
     assert_eq!(offsets.offset_table["gone@g"], [(0, 0)].into());
+    // Apache's broker assigns the offsets after the end again.
+    assert_eq!(offsets.offset_table["t@ahead"], [(0, 4), (1, 0)].into());
+    assert_eq!(offsets.offset_table["gone@ahead"], [(0, 0)].into());
 }
 
 #[test]

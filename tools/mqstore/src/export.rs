@@ -13,7 +13,7 @@ use self::renumbering::Renumbering;
 use super::import::source::table;
 use super::reshard;
 use super::reshard::stopped::StoppedStore;
-use super::verify::{Queues, queue_mut};
+use super::verify::queue_mut;
 use auth::Account;
 use engine::{MetaRecord, StoreState};
 use metadata::file_names::{CONSUMER_OFFSETS, REQUEST_MODES, TABLES};
@@ -179,7 +179,6 @@ impl Export {
             log: CommitlogWriter::new(&self.to, self.file_size)?,
             pending,
             renumbering: Renumbering::default(),
-            written: Queues::new(),
             summary: Summary::default(),
         };
         for (shard, bytes) in &restored {
@@ -267,8 +266,6 @@ struct Output {
     log: CommitlogWriter,
     pending: Pending,
     renumbering: Renumbering,
-    /// The source's queue offset after the last written record of each queue.
-    written: Queues<Option<i64>>,
     summary: Summary,
 }
 
@@ -278,7 +275,7 @@ impl Output {
         if !pending::is_moved(record.topic) {
             let (topic, queue_id, offset) = (record.topic, record.queue_id.get(), record.queue_offset.0);
             // Keep the queue's first offset, which Apache's broker takes from its first record.
-            let expected = queue_mut(&mut self.written, topic, queue_id).replace(offset + 1);
+            let expected = queue_mut(&mut self.renumbering.ends, topic, queue_id).replace(offset + 1);
             match expected {
                 Some(expected) => self.renumbering.add_hole(topic, queue_id, expected..offset),
                 None => self.renumbering.note_start(topic, queue_id, offset),
@@ -300,7 +297,7 @@ impl Output {
         let mut empty = Vec::new();
         for queue in source.queues() {
             self.summary.lost += queue.lost;
-            let written = *queue_mut(&mut self.written, queue.topic, queue.queue_id);
+            let written = *queue_mut(&mut self.renumbering.ends, queue.topic, queue.queue_id);
             if written.is_none() && queue.messages == 0 {
                 empty.push(queue);
                 continue;

@@ -1,7 +1,11 @@
 //! Renumbers queues that have gaps. Apache's broker rebuilds consume queues by counting the messages in the log, so
 //! every message after a gap gets a lower offset. Records and consumer offsets are adjusted to match.
+//!
+//! An offset beyond the end of its queue refers to lost messages. It is lowered to the end, because Apache's broker
+//! assigns those offsets again, and the group would skip their messages.
 
 use super::pending::is_moved;
+use crate::verify::Queues;
 use metadata::file_names::{CONSUMER_OFFSETS, DELAY_OFFSETS};
 use protocol::body::lenient;
 use protocol::body::offset::ConsumerOffsetSerializeWrapper;
@@ -18,6 +22,8 @@ pub(super) struct Renumbering {
     holes: BTreeMap<(String, u32), Vec<Range<i64>>>,
     /// The first offsets of the queues that may begin after a gap, which Apache would count as lag.
     starts: BTreeMap<(String, u32), i64>,
+    /// The offset after the last exported message of each queue, before renumbering. Other queues restart at 0.
+    pub(super) ends: Queues<Option<i64>>,
 }
 
 /// `delayOffset.json`: the delivery offset of each delay level.
@@ -60,9 +66,10 @@ impl Renumbering {
         let mut changed = false;
         let mut renumber = |topic: &str, queue_id: i32, offset: &mut i64| {
             let queue_id = u32::try_from(queue_id).unwrap_or(u32::MAX);
+            let end = self.ends.get(topic).and_then(|queues| *queues.get(&queue_id)?);
             let new = match self.starts.get(&(topic.to_owned(), queue_id)) {
                 Some(&first) if (0..first).contains(offset) => first,
-                _ => self.new_offset(topic, queue_id, *offset),
+                _ => self.new_offset(topic, queue_id, end.unwrap_or(0).min(*offset)),
             };
             changed |= new != std::mem::replace(offset, new);
         };
@@ -99,10 +106,29 @@ impl Renumbering {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::verify::queue_mut;
+
+    fn with_ends(topic: &str, ends: &[i64]) -> Renumbering {
+        let mut renumbering = Renumbering::default();
+        for (queue_id, &end) in (0..).zip(ends) {
+            *queue_mut(&mut renumbering.ends, topic, queue_id) = Some(end);
+        }
+        renumbering
+    }
+
+    #[test]
+    fn an_offset_beyond_the_end_of_its_queue_moves_to_the_end() {
+        let mut renumbering = with_ends("t", &[10, 10, 10]);
+        renumbering.add_hole("t", 1, 2..5);
+        let text = br#"{"offsetTable":{"t@g":{0:60,1:60,2:-1,3:60}}}"#.to_vec();
+        let text = renumbering.table("consumerOffset.json", text).unwrap();
+        let file: ConsumerOffsetSerializeWrapper = lenient::from_slice(&text).unwrap();
+        assert_eq!([0, 1, 2, 3].map(|id| file.offset_table["t@g"][&id]), [10, 7, -1, 0]);
+    }
 
     #[test]
     fn a_group_before_a_leading_gap_moves_to_the_first_message() {
-        let mut renumbering = Renumbering::default();
+        let mut renumbering = with_ends("t", &[7_000_000_001, 3]);
         renumbering.note_start("t", 0, 7_000_000_000);
         let text = br#"{"offsetTable":{"t@g":{0:3,1:3}}}"#.to_vec();
         let text = renumbering.table("consumerOffset.json", text).unwrap();
@@ -112,7 +138,7 @@ mod tests {
 
     #[test]
     fn offsets_after_a_gap_shift_down_and_those_in_it_map_to_its_end() {
-        let mut renumbering = Renumbering::default();
+        let mut renumbering = with_ends("t", &[10, 10]);
         renumbering.add_hole("t", 0, 2..5);
         renumbering.add_hole("t", 0, 7..9);
         renumbering.add_hole("t", 1, 3..3);
@@ -129,7 +155,7 @@ mod tests {
 
     #[test]
     fn delay_levels_are_queues_of_their_topic() {
-        let mut renumbering = Renumbering::default();
+        let mut renumbering = with_ends(SCHEDULE_TOPIC, &[12; 4]);
         renumbering.add_hole(SCHEDULE_TOPIC, 2, 0..10);
         let moved = renumbering
             .table("delayOffset.json", b"{\"offsetTable\":{3:12,4:12}}".to_vec())
