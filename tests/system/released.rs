@@ -1,6 +1,7 @@
 //! Masters and slaves of different versions replicate each other, for every earlier release.
 
 mod backup;
+mod offset_gaps;
 mod reshard;
 
 use std::path::Path;

@@ -15,6 +15,7 @@ use crate::output::counted;
 use clap::{ArgAction, Args};
 use client::ReceivedMessage;
 use counts::{Count, CountDeadLetters, DeadQueue};
+use metadata::topic_gaps::OffsetGaps;
 use protocol::model::names::{TOOLS_GROUP, dlq_topic};
 use sender::Sender;
 use serde_json::{Value, json};
@@ -140,7 +141,13 @@ impl Redeliver {
         let mut planned = Vec::new();
         for master in masters(run.context, group).await? {
             let mut queues = counts::queues(&run.context.client, &master.address, group).await?;
-            queues.iter_mut().for_each(|queue| self.select(queue));
+            for queue in &mut queues {
+                // Only the replica has the gaps that a broker does not list. `--limit` could never pass them.
+                if queue.gaps == OffsetGaps::default() {
+                    queue.gaps = master.skipped.of(queue.id.queue_id);
+                }
+                self.select(queue);
+            }
             run.remaining = run.remaining.saturating_add(Count::default().with(&queues).pending);
             planned.extend(queues.into_iter().map(|queue| (Rc::clone(&master), queue)));
         }

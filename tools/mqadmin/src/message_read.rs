@@ -2,6 +2,7 @@
 
 mod body_search;
 mod export;
+mod gap_search;
 mod merge;
 pub(super) mod replicas;
 mod scan;

@@ -23,6 +23,8 @@ use std::time::Duration;
 const BATCH_MAX: i32 = 32;
 /// Under a quota, only a long poll waits in line with the consumers. Brokers let it wait for at most this long.
 const HOLD_MAX: Duration = Duration::from_secs(10);
+/// An offset after the end of any queue.
+const BEYOND_END: i64 = 1 << 62;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A position in a queue. The pulls commit no offset.
@@ -36,6 +38,8 @@ pub(crate) struct Scan<'a> {
     pub(super) group: &'a str,
     /// A tag expression.
     pub(super) tags: &'a str,
+    /// Whether offsets without a message are expected, and so are no failure.
+    pub(super) is_probe: bool,
 }
 
 impl Replica {
@@ -47,12 +51,14 @@ impl Replica {
             oldest_wanted: None,
             group: TOOLS_GROUP,
             tags: subscription::ALL,
+            is_probe: false,
         }
     }
 
-    /// The retained offsets of a queue, which the response to any pull has.
+    /// The retained offsets of a queue. The max offset in a pull's response omits the gaps ahead, so this pull has none.
     pub(super) async fn pull_bounds(&self, queue_id: i32) -> Result<Range<i64>, Error> {
-        let result = PullConsumer::result(&self.address, self.scan(queue_id, 0..1).pull(Duration::ZERO).await?)?;
+        let scan = self.scan(queue_id, BEYOND_END..BEYOND_END + 1);
+        let result = PullConsumer::result(&self.address, scan.pull(Duration::ZERO).await?)?;
         Ok(result.min_offset..result.max_offset)
     }
 
@@ -114,18 +120,20 @@ impl Scan<'_> {
         let response = self.pull(self.replica.context.scan_patience.min(HOLD_MAX)).await?;
         let is_unreadable = response.remark().is_some_and(|remark| remark == "MESSAGE_WAS_REMOVING");
         let result = PullConsumer::result(&self.replica.address, response)?;
-        if result.max_offset <= self.unread.start && result.status != PullStatus::Found {
+        let next = next_offset(&result);
+        if next.max(result.max_offset) <= self.unread.start && result.status != PullStatus::Found {
             let cause = format!(
                 "the queue now ends at {}, so it was recreated or truncated",
                 result.max_offset
             );
             return Err(Error::other(cause, "repeat the command to read the current messages"));
         }
-        let next = next_offset(&result);
         if next <= self.unread.start {
             return Ok(None);
         }
-        if is_unreadable && !is_restore_gap(&(self.unread.start..next)) || result.status == PullStatus::OffsetIllegal {
+        let passed = self.unread.start..next;
+        let is_gap = || is_restore_gap(&passed) || self.replica.skipped.of(self.queue_id).count(passed.clone()) == 0;
+        if !self.is_probe && (is_unreadable && !is_gap() || result.status == PullStatus::OffsetIllegal) {
             let detail = format!(
                 "{}: they have just expired, or are corrupt",
                 self.describe(self.unread.start, next)

@@ -12,6 +12,7 @@ use crate::targets;
 use crate::topic_stats::TopicStats;
 use crate::topology::Topology;
 use client::{ReceivedMessage, RouteQueue};
+use metadata::topic_gaps::is_restore_gap;
 use protocol::body::offset::{ConsumeStats, OffsetWrapper};
 use protocol::body::queue::WireQueue;
 use runtime::Instant;
@@ -97,7 +98,8 @@ impl Model {
         let now = Instant::now();
         let before = self.counters.insert((kind, name.to_owned()), (now, count));
         match before {
-            Some((when, before)) if when.elapsed().as_secs_f64() > 0.05 => {
+            // A consumer offset may have crossed a gap.
+            Some((when, before)) if when.elapsed().as_secs_f64() > 0.05 && !is_restore_gap(&(before..count)) => {
                 count.saturating_sub(before).max(0) as f64 / when.elapsed().as_secs_f64()
             }
             _ => otherwise,
