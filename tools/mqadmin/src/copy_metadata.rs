@@ -12,6 +12,7 @@ use super::context::{Context, request_all};
 use super::error::Error;
 use super::registry::{Entry, Run};
 use super::replica_groups::{find, invoke_extension, master_of, some_of};
+use super::topic_groups::existing_groups;
 use bytes::Bytes;
 use clap::Args;
 use client::NoFields;
@@ -282,8 +283,8 @@ impl Masters {
             .flat_map(|topic| self.hosts(&topic.topic_name).map(move |host| (topic, host)));
         let hosted: Vec<(&TopicConfig, &Master)> = hosted.collect();
         let responses = request_all(&hosted, |(topic, host)| {
-            let (admin, address, topic) = (context.admin.clone(), host.address.clone(), topic.topic_name.clone());
-            async move { Ok(admin.groups_of_topic(&address, &topic).await?) }
+            let (client, address, topic) = (context.client.clone(), host.address.clone(), topic.topic_name.clone());
+            async move { Ok(existing_groups(&client, &address, &topic).await?) }
         });
         let mut consumers = Vec::new();
         for ((topic, _host), groups) in hosted.iter().zip(responses.await) {

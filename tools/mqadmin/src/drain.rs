@@ -5,6 +5,7 @@ use super::error::Error;
 use super::gaps::{Gap, Warning};
 use super::registry::{Entry, Run};
 use super::replica_groups::{UserTopics, find, invoke_extension, is_ordered, is_writable, master_of, some_of};
+use super::topic_groups::existing_groups;
 use bytes::Bytes;
 use clap::Args;
 use client::NoFields;
@@ -211,8 +212,8 @@ impl Elsewhere {
         for (master, hosted) in &self.masters {
             let shared = || hosted.iter().filter(|topic| topics.configs.contains_key(*topic));
             let responses = request_all(shared(), |topic: &String| {
-                let (admin, master, topic) = (context.admin.clone(), master.clone(), topic.clone());
-                async move { Ok(admin.groups_of_topic(&master, &topic).await?) }
+                let (client, master, topic) = (context.client.clone(), master.clone(), topic.clone());
+                async move { Ok(existing_groups(&client, &master, &topic).await?) }
             });
             for (topic, groups) in shared().zip(responses.await) {
                 consumers.entry(topic.clone()).or_default().extend(groups?);

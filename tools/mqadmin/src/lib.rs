@@ -72,6 +72,7 @@ pub mod terminal;
 mod time_text;
 mod top;
 mod topic;
+mod topic_groups;
 mod topic_settings;
 mod topic_stats;
 mod topic_summary;

@@ -7,6 +7,7 @@ use super::message::send_result_text;
 use super::message_read::replicas;
 use super::message_text;
 use super::registry::{Entry, Run};
+use super::topic_groups::existing_groups;
 use clap::{ArgAction, Args};
 use client::{Admin, KeyQuery, Message, Producer, ReceivedMessage};
 use protocol::body::heartbeat::{ConsumeType, MessageModel};
@@ -440,7 +441,7 @@ async fn tracks(context: &Context, message: &ReceivedMessage) -> Result<Vec<Trac
     };
     let targets = context.targets_of_topic(&message.topic).await?;
     let outcomes = targets
-        .read(async |broker| context.admin.groups_of_topic(&broker.address, &message.topic).await)
+        .read(async |broker| existing_groups(&context.client, &broker.address, &message.topic).await)
         .await;
     let found = outcomes.permitted()?.available(context).into_iter();
     let groups: std::collections::BTreeSet<String> = found.flat_map(|(_broker, groups)| groups).collect();

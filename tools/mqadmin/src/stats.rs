@@ -7,6 +7,7 @@ use super::registry::{Entry, Run};
 use super::selection::Selection;
 use super::targets::Broker;
 use super::topic::has_route;
+use super::topic_groups::existing_groups;
 use super::topology::Topology;
 use clap::Args;
 use client::Admin;
@@ -130,7 +131,7 @@ async fn rows_of(context: &Context, topology: &Topology, topic: &str) -> Result<
     };
     let admin = &context.admin;
     let outcomes = targets
-        .read(async |broker| admin.groups_of_topic(&broker.address, topic).await)
+        .read(async |broker| existing_groups(&context.client, &broker.address, topic).await)
         .await;
     let brokers = outcomes.permitted()?.row(context);
     let mut groups = BTreeSet::new();
