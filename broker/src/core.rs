@@ -10,6 +10,7 @@ use delivery::incoming::Incoming;
 use delivery::long_polling::HeldPull;
 use forwarder::Forwarder;
 use metadata::clients::producer_groups::ProducerGroups;
+use remoting::ConnectionId;
 use replication::replica::Replica;
 use replication::stop::StopSignal;
 use shard::context::{Context, PerCore};
@@ -41,6 +42,8 @@ pub(crate) struct Core {
     pub(crate) changed_groups: RefCell<BTreeSet<Arc<str>>>,
     /// Producers that are known from their request messages instead of a heartbeat. Used only on core 0.
     pub(crate) requesters: RefCell<ProducerGroups>,
+    /// This core's connections that have requested a group's progress, as admin tools do before they change it.
+    pub(crate) tool_connections: RefCell<BTreeSet<ConnectionId>>,
     pub(crate) waiting_sends: WaitingSends,
     /// When the last send arrived at this core.
     pub(crate) last_send: std::cell::Cell<Option<runtime::Instant>>,
@@ -98,6 +101,7 @@ impl Core {
                 broadcast_offsets: RefCell::default(),
                 changed_groups: RefCell::default(),
                 requesters: RefCell::default(),
+                tool_connections: RefCell::default(),
                 last_send: std::cell::Cell::default(),
                 route,
             }

@@ -330,6 +330,17 @@ impl Shard {
         QueueOffset(self.0.writer.next_offset(queue))
     }
 
+    /// The offset of a queue's first local message at or after a position in the log, or else its committed end. It may
+    /// be lower if the index is corrupt.
+    ///
+    /// # Errors
+    /// The consume queue is unavailable.
+    #[runtime::boxed(?Send)]
+    pub async fn first_offset_from(&self, queue: QueueSlot, position: u64) -> Result<QueueOffset, ReadError> {
+        let (queue_offset, _position) = self.0.indexes.queues().first_from(queue, position).await?;
+        Ok(QueueOffset(queue_offset))
+    }
+
     /// Converts a position in the shard's log to a physical offset.
     ///
     /// # Panics

@@ -177,6 +177,11 @@ impl Settings {
     }
 
     #[must_use]
+    pub fn loss_window(&self) -> Duration {
+        at_least_ms(self.config.loss_window_ms, 0)
+    }
+
+    #[must_use]
     pub fn tail_recovery_timeout(&self) -> Duration {
         at_least_ms(self.config.tail_recovery_timeout_ms, 0)
     }

@@ -315,6 +315,12 @@ used_keys! {
     /// Store an offset reset on the broker, and return it with the group's next pull or pop. If false, the broker sends
     /// it to the connected push consumers, and rejects it if the group is offline.
     use_server_side_reset_offset: bool = "useServerSideResetOffset", Kind::Bool, "true", updatable;
+    /// RingMQ only. After a power failure, restore or promotion that may have lost messages: time of service for which
+    /// consumers with a position from the lost messages are redirected to the new ones, in milliseconds.
+    loss_window_ms: i64 = "lossWindowMillis", Kind::LONG, "600000", updatable;
+    /// RingMQ only. After such a loss, continue all queues at a much higher offset instead, so that no offset is assigned
+    /// twice. This protects readers that return later, but breaks programs that expect small or consecutive offsets.
+    offset_gap_after_loss: bool = "offsetGapAfterLoss", Kind::Bool, "false";
     /// How long the subscription in a pull or pop request is kept for admin queries and lag metrics, in milliseconds. A
     /// subscription from a heartbeat takes precedence.
     subscription_expired_timeout_ms: i64 = "subscriptionExpiredTimeout", Kind::LONG, "600000", updatable;

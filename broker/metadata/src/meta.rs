@@ -30,6 +30,9 @@
 //! | L + 70 | change of the shard's catalog of tiered storage | see `tiered::record` |
 //! | L + 80 | offset base of the shard's queues | queue offset i64 |
 //! | L + 81 | messages that a group lost unread in a queue | topic, group, queue ID i32, total i64, counted to i64, time i64 |
+//! | L + 82 | loss point of the shard | log position i64, suspect below i64, in its window u8 |
+//! | L + 83 | the offset bases up to this one make no further gaps | queue offset i64 |
+//! | L + 84 | positions from which a group was redirected in a queue | topic, group, queue ID i32, count u32 of i64 |
 //!
 //! L is `engine::LATER_META_KINDS`. Release 0.1.0 skips kinds from L up, so its brokers can replicate newer ones. New
 //! kinds must be in that range.
@@ -41,9 +44,11 @@
 //! that names the kind and the problem, never a panic, and counts are checked against the remaining bytes.
 
 mod codec;
+mod loss;
 pub mod pop;
 
 pub use codec::MetaError;
+pub use loss::{LossPoint, Redirects};
 
 use crate::drain::Drain;
 use auth::Account;
@@ -83,6 +88,8 @@ impl Restorability {
             // Pre-release builds wrote accounts as kind 32.
             kind::ACCOUNT | 32 => Restorability::Secret,
             kind::QUEUES_LOCKED | kind::QUEUES_UNLOCKED | kind::COMPACTED_TO | kind::TIERED => Restorability::Transient,
+            // The restored log has other positions, and its queues continue after a gap.
+            kind::LOSS_POINT | kind::REDIRECTS => Restorability::Transient,
             _ => Restorability::Table,
         }
     }
@@ -114,6 +121,9 @@ mod kind {
     pub(super) const TIERED: u16 = LATER + 70;
     pub(super) const OFFSET_BASE: u16 = LATER + 80;
     pub(super) const UNREAD_LOSS: u16 = LATER + 81;
+    pub(super) const LOSS_POINT: u16 = LATER + 82;
+    pub(super) const OFFSET_BASE_RETIRED: u16 = LATER + 83;
+    pub(super) const REDIRECTS: u16 = LATER + 84;
 }
 
 /// One metadata record.
@@ -154,6 +164,9 @@ pub enum Meta {
     Tiered(Vec<u8>),
     /// See [`engine::OffsetBases`].
     OffsetBase(i64),
+    OffsetBaseRetired(i64),
+    LossPoint(LossPoint),
+    Redirects(Redirects),
     UnreadLoss(UnreadLoss),
 }
 
@@ -321,6 +334,9 @@ impl Meta {
             | Meta::Pop(_)
             | Meta::CompactedTo(_)
             | Meta::OffsetBase(_)
+            | Meta::OffsetBaseRetired(_)
+            | Meta::LossPoint(_)
+            | Meta::Redirects(_)
             | Meta::UnreadLoss(_)
             | Meta::Tiered(_) => false,
         }
@@ -426,6 +442,18 @@ impl Meta {
                 writer.i64(*base);
                 kind::OFFSET_BASE
             }
+            Meta::OffsetBaseRetired(base) => {
+                writer.i64(*base);
+                kind::OFFSET_BASE_RETIRED
+            }
+            Meta::LossPoint(point) => {
+                point.write(&mut writer);
+                kind::LOSS_POINT
+            }
+            Meta::Redirects(record) => {
+                record.write(&mut writer);
+                kind::REDIRECTS
+            }
             Meta::UnreadLoss(record) => {
                 record.write(&mut writer);
                 kind::UNREAD_LOSS
@@ -528,6 +556,9 @@ impl Meta {
             kind::QUEUES_UNLOCKED => Meta::QueuesUnlocked(read_json(&mut reader, "queue locks")?),
             kind::TIERED => Meta::Tiered(reader.rest().to_vec()),
             kind::OFFSET_BASE => Meta::OffsetBase(reader.i64("queue offset")?),
+            kind::OFFSET_BASE_RETIRED => Meta::OffsetBaseRetired(reader.i64("queue offset")?),
+            kind::LOSS_POINT => Meta::LossPoint(LossPoint::read(&mut reader)?),
+            kind::REDIRECTS => Meta::Redirects(Redirects::read(&mut reader)?),
             kind::UNREAD_LOSS => Meta::UnreadLoss(UnreadLoss::read(&mut reader)?),
             _ => return Err(MetaError::UnknownKind { kind }),
         };

@@ -185,7 +185,7 @@ impl Replica {
 
 /// Promotes this core to master. Its shards then append new messages after the replicated data. In controller mode,
 /// `others` are the slaves that must replicate a message before it is acknowledged.
-pub(crate) async fn promote(replica: &Replica, epoch: i32, others: Option<&[u32]>, skips_offsets: bool) {
+pub(crate) async fn promote(replica: &Replica, epoch: i32, others: Option<&[u32]>, may_lack_messages: bool) {
     replica.enter(Phase::Promoting);
     runtime::mark!("promotion began");
     replica.master_changed.notify_waiters();
@@ -205,9 +205,7 @@ pub(crate) async fn promote(replica: &Replica, epoch: i32, others: Option<&[u32]
             shard.engine.hide_inherited(shard.acknowledged_position()).await;
             shard.on_slave_progress();
         }
-        if skips_offsets {
-            shard.skip_offsets().await;
-        }
+        shard.protect_consumers(may_lack_messages).await;
     });
     join_all(promotions).await;
     replica.set_master_epoch(epoch);
@@ -237,6 +235,8 @@ async fn retry_promotion(shard: Rc<CoreShard>, epoch: u32) {
     loop {
         runtime::sleep(PROMOTION_RETRY_DELAY).await;
         if shard.engine.is_stopping() || shard.engine.lead(epoch).await.is_ok() {
+            // The loss point must precede the first new message.
+            let _repeated_later = shard.save_loss().await;
             return;
         }
     }

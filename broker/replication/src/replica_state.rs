@@ -60,7 +60,7 @@ pub struct ReplicaState {
     restored: Cell<bool>,
     lost_tail: Cell<bool>,
     /// Consumers may have read messages that this log lacks, even unacknowledged ones. This ends when the broker has
-    /// skipped their offsets as master, or has caught up with an elected master.
+    /// logged that as master, or has caught up with an elected master.
     pub may_lack_messages: Cell<bool>,
     /// Whether the file for `may_lack_messages` exists.
     is_marked: Cell<bool>,
@@ -166,16 +166,16 @@ impl ReplicaState {
         self.lost_tail.set(lost);
     }
 
-    /// Makes the queues skip ahead if the log may lack messages. Call this before a broker that starts as master listens.
+    /// Calls `protect_consumers` of every shard. Call this before a broker that starts as master listens.
     #[runtime::boxed(?Send)]
-    pub async fn skip_offsets(&self, replica: &Replica) {
-        if self.may_lack_messages.get() {
-            let skip = |replica: Rc<Replica>| async move {
-                join_all(replica.own_shards().map(|shard| shard.skip_offsets())).await;
-            };
-            replica.call_all(skip).await;
-            self.may_lack_messages.set(false);
-        }
+    pub async fn protect_consumers(&self, replica: &Replica) {
+        let may_lack_messages = self.may_lack_messages.get();
+        let protect = move |replica: Rc<Replica>| async move {
+            let shards = replica.own_shards();
+            join_all(shards.map(|shard| shard.protect_consumers(may_lack_messages))).await;
+        };
+        replica.call_all(protect).await;
+        self.may_lack_messages.set(false);
     }
 
     /// Saves the state now and, if `replicates` is set, periodically when it has changed. A master without controllers
@@ -250,7 +250,7 @@ impl ReplicaState {
         }
     }
 
-    /// Creates the marker, or removes it once the offset bases are durable.
+    /// Creates the marker, or removes it once the logs have recorded the loss.
     async fn save_marker(&self, replica: &Replica) -> io::Result<()> {
         let (path, is_needed) = (
             self.path.with_file_name(MAY_LACK_MESSAGES),
@@ -260,12 +260,12 @@ impl ReplicaState {
             file::replace(&path, Vec::new()).await?;
         } else if !is_needed && !replica.is_slave() {
             let save = |replica: Rc<Replica>| async move {
-                join_all(replica.own_shards().map(|shard| shard.save_offset_base())).await
+                join_all(replica.own_shards().map(|shard| shard.save_loss())).await
             };
             let saved: Result<(), _> = replica.call_all(save).await.into_iter().flatten().collect();
             saved.map_err(io::Error::other)?;
         }
-        // If a power failure undoes the removal, the queues only skip again.
+        // If a power failure undoes the removal, the loss is only recorded again.
         if !is_needed && self.is_marked.get() && file::try_exists(&path).await? {
             file::remove(&path).await?;
         }

@@ -5,9 +5,11 @@ pub(crate) mod append;
 mod batch_room;
 mod commits;
 mod lifecycle;
+mod loss_point;
 mod offset_base;
 mod offsets;
 mod pending;
+mod position_checks;
 mod snapshot;
 pub mod unread_losses;
 
@@ -15,6 +17,7 @@ pub use append::append_error;
 pub use commits::AppendReceipt;
 pub use lifecycle::RecoverError;
 pub use offsets::report_rewind;
+pub use position_checks::PullPosition;
 
 use crate::checked_engine::CheckedEngine;
 use crate::consumer_offsets::ConsumerOffsets;
@@ -27,6 +30,7 @@ use crate::pull_offsets::PullOffsets;
 use crate::read_throttle::ReadThrottle;
 use crate::slave_state::SlaveState;
 use crate::slaves::Slaves;
+use crate::stale_positions::StalePositions;
 use engine::{BatchId, ShardStats};
 use protocol::model::ShardId;
 use runtime::Instant;
@@ -65,8 +69,11 @@ pub struct CoreShard {
     pub offsets_changed: Notify,
     pub lost: LostMessages,
     pub unread_losses: RefCell<unread_losses::UnreadLosses>,
-    /// The newest offset base is not durable in the log yet.
-    has_unsaved_base: Cell<bool>,
+    pub stale_positions: RefCell<StalePositions>,
+    /// Notified when `stale_positions` may have gained state that expires.
+    positions_tracked: Notify,
+    /// The newest loss point or offset base is not durable in the log yet.
+    has_unsaved_loss: Cell<bool>,
     pub pull_offsets: RefCell<PullOffsets>,
     pub read_throttle: ReadThrottle,
     /// Messages within this many bytes of the end of the log count as in memory.
@@ -99,7 +106,9 @@ impl CoreShard {
             offsets_changed: Notify::new(),
             lost: LostMessages::default(),
             unread_losses: RefCell::default(),
-            has_unsaved_base: Cell::new(false),
+            stale_positions: RefCell::default(),
+            positions_tracked: Notify::new(),
+            has_unsaved_loss: Cell::new(false),
             pull_offsets: RefCell::default(),
             read_throttle: ReadThrottle::default(),
             in_memory_distance,

@@ -42,5 +42,6 @@ pub mod slave_state;
 mod slave_waits;
 pub mod slaves;
 mod slow_consumers;
+pub mod stale_positions;
 pub mod store;
 mod subscription_table;

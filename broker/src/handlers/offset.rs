@@ -12,9 +12,11 @@ use protocol::header::offset::{
 use protocol::model::{QueueId, check_group, check_topic};
 use protocol::response_code::ResponseCode;
 use shard::consumer_offsets::{OffsetQueryResult, QueueStart};
+use shard::context::PerCore;
 use shard::core_shard::CoreShard;
-use shard::requests::Call;
+use shard::requests::{Call, Request};
 use shard::response::{Outcome, Response};
+use shard::stale_positions::{GroupQueue, ReaderId};
 use std::rc::Rc;
 
 /// UPDATE_CONSUMER_OFFSET: commits a group's offset. A two-way request gets its response after the offset is saved.
@@ -42,7 +44,10 @@ pub(crate) async fn update(core: Rc<Core>, call: Call<UpdateConsumerOffsetReques
         return Ok(Response::success().with_fields(|out| out.put("reset", "true")));
     }
     shard.check_offset_room(group, topic, queue_id)?;
-    shard.commit_consumer_offset(group, topic, queue_id, header.commit_offset);
+    let key = (topic, group, queue_id);
+    if is_reset || !is_stale(&core, &shard, &call.request, key, header.commit_offset).await? {
+        shard.commit_consumer_offset(group, topic, queue_id, header.commit_offset);
+    }
     if core.is_slave() && shard.slave_state.connected.get() {
         // The master also merges this slave's offsets, but later, and only those that advance.
         counterpart::repeat(&core, &call.request).await;
@@ -51,6 +56,34 @@ pub(crate) async fn update(core: Rc<Core>, call: Call<UpdateConsumerOffsetReques
         shard.save_consumer_offsets().await?;
     }
     Ok(Response::success())
+}
+
+/// Whether a commit must be ignored, because its offset may predate a loss or a reset. It still succeeds, as during a
+/// pending reset: consumers commit again, and some would stop at an error.
+async fn is_stale(
+    core: &Rc<Core>,
+    shard: &CoreShard,
+    request: &Request,
+    key: GroupQueue<'_>,
+    queue_offset: i64,
+) -> Result<bool, Error> {
+    if !shard.may_be_stale(key, queue_offset) {
+        return Ok(false);
+    }
+    // Apache's tools reset and copy offsets with plain commits, and do not repeat them.
+    if !request.frame.is_oneway() {
+        let connection = request.origin.connection;
+        let is_tool = move |core: Rc<Core>| std::future::ready(core.tool_connections.borrow().contains(&connection));
+        if core
+            .call(request.origin.core, is_tool)
+            .await
+            .ok_or_else(Error::stopping)?
+        {
+            return Ok(false);
+        }
+    }
+    let start = shard.loss_start(key).await?;
+    Ok(!shard.check_commit(key, ReaderId::of(request), queue_offset, start))
 }
 
 /// QUERY_CONSUMER_OFFSET: returns a group's committed offset.
@@ -100,8 +133,20 @@ pub(crate) async fn max(core: Rc<Core>, call: Call<GetMaxOffsetRequest>) -> Outc
 pub(crate) async fn min(core: Rc<Core>, call: Call<GetMinOffsetRequest>) -> Outcome {
     let header = call.parameters;
     let (shard, queue) = found_queue(&core, &header.topic, header.queue_id)?;
-    let offset = queue.map_or(0, |queue| shard.engine.bounds(queue).0.0);
+    let offset = match queue {
+        Some(queue) => lowest_valid(&shard, queue).await,
+        None => 0,
+    };
     Ok(Response::header(GetMinOffsetResponse { offset }))
+}
+
+/// The min offset of a queue, or the start of the gap before it. No message was deleted there, and the Java client's
+/// `seek` rejects a saved offset below the minimum.
+pub(super) async fn lowest_valid(shard: &CoreShard, queue: QueueSlot) -> i64 {
+    let min = shard.engine.bounds(queue).0.0;
+    let gaps = shard.engine.offset_gaps(queue, 0..min).await;
+    let last = gaps.within(0..min).next_back();
+    last.filter(|gap| gap.end == min).map_or(min, |gap| gap.start)
 }
 
 /// SEARCH_OFFSET_BY_TIMESTAMP: finds the first message stored at or after a time or, with the upper boundary, the last

@@ -6,6 +6,8 @@
 
 mod broadcast;
 mod filters;
+mod gaps;
+mod positions;
 mod quotas;
 
 use crate::core::Core;
@@ -15,11 +17,13 @@ use auth::Permit;
 use config::settings::Settings;
 use delivery::lmq;
 use delivery::long_polling::HeldPull;
+use engine::archive::is_restore_gap;
 use engine::{ReadError, ReadRequest, ReadResult, ReadStatus};
 use filter::Filter;
 use metadata::backlog::RefusalKind;
 use metadata::copies::{SubscriptionGroup, Topic};
 use metadata::error::Error;
+use positions::Check;
 use protocol::access::Action;
 use protocol::body::proxied_clients::NEEDED_BYTES;
 use protocol::field_name;
@@ -36,6 +40,7 @@ use shard::map::QueueKey;
 use shard::read_memory::ReadMemory;
 use shard::requests::logical_part::{LogicalPart, Read, put_read};
 use shard::requests::{ReplyTo, Request};
+use shard::stale_positions::ReaderId;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,6 +81,8 @@ struct Accepted {
     reset: Option<i64>,
     /// Whether the broker must track this consumer's offset. See [`broadcast`].
     is_proxied_broadcast: bool,
+    /// Set if the pull's position may predate a loss or a reset. Its commit then waits for the check.
+    check: Option<Box<Check>>,
 }
 
 impl Accepted {
@@ -85,6 +92,10 @@ impl Accepted {
     fn suggested_broker(&self, core: &Core, settings: &Settings, result: &ReadResult) -> i64 {
         let slow = result.count > 0 && result.behind > self.shard.in_memory_distance;
         if core.is_slave() && !slow && self.shard.slave_state.connected.get() {
+            return MASTER_ID;
+        }
+        // After a loss, the master accepts commits only for the messages that it has served itself.
+        if self.check.is_some() && (!core.is_slave() || self.shard.slave_state.connected.get()) {
             return MASTER_ID;
         }
         match (settings.config.slave_read_enable, slow) {
@@ -150,8 +161,8 @@ impl Accepted {
         logical.is_sealed() && result.count == 0 && self.read.from >= end
     }
 
-    /// Handles an offset outside the queue. Counts the messages that the group has lost, and passes a gap without the
-    /// pause that "offset moved" causes in the clients.
+    /// Handles an offset outside the queue. Counts the messages that the group has lost, and marks a gap in which it has
+    /// lost none, because "offset moved" makes the clients pause.
     #[cold]
     fn redirect(&self, core: &Core, result: &mut ReadResult) {
         let (shard, queue, from) = (&self.shard, self.read.queue, self.read.from.0);
@@ -337,12 +348,23 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
         .shard(home)
         .cloned()
         .ok_or_else(|| Error::System(format!("shard {} is not on this core", home.get())))?;
-    let has_commit = first_time && header.sys_flag & pull_flag::COMMIT_OFFSET != 0 && header.commit_offset >= 0;
-    let is_committed = has_commit
-        && shard
-            .check_offset_room(&header.consumer_group, &header.topic, queue_id)
-            .is_ok()
-        && shard.commit_consumer_offset(&header.consumer_group, &header.topic, queue_id, header.commit_offset);
+    let has_commit = header.sys_flag & pull_flag::COMMIT_OFFSET != 0 && header.commit_offset >= 0;
+    let commit = (first_time && has_commit).then_some(header.commit_offset);
+    let key @ (topic_name, group_name, _) = (&*header.topic, &*header.consumer_group, queue_id);
+    let check = shard
+        .may_be_stale(key, header.queue_offset.max(commit.unwrap_or(0)))
+        .then(|| {
+            let reader = ReaderId::of(&request);
+            Box::new(Check {
+                reader,
+                queue_id,
+                commit,
+            })
+        });
+    let is_committed = commit.filter(|_commit| check.is_none()).is_some_and(|commit| {
+        shard.check_offset_room(group_name, topic_name, queue_id).is_ok()
+            && shard.commit_consumer_offset(group_name, topic_name, queue_id, commit)
+    });
     let may_hold = first_time && header.sys_flag & pull_flag::SUSPEND != 0;
     let hold = may_hold.then(|| {
         if settings.config.long_polling_enable {
@@ -382,9 +404,13 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
         shard
             .consumer_offsets
             .borrow_mut()
-            .take_reset(&header.topic, &header.consumer_group, queue_id)
+            .take_reset(topic_name, group_name, queue_id)
     };
     let reset = if is_committed { None } else { take_reset() };
+    if let Some(target) = reset {
+        let consumed = if has_commit { header.commit_offset } else { i64::MAX };
+        shard.guard_reset(key, consumed.min(header.queue_offset)..=header.queue_offset, target);
+    }
     let is_filter_registered = header.sys_flag & pull_flag::SUBSCRIPTION == 0;
     if !is_filter_registered {
         request.read_memory().accept_offer(&request.frame);
@@ -405,11 +431,20 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
         end,
         reset,
         is_proxied_broadcast,
+        check,
     })
 }
 
 #[inline(always)]
 fn serve(core: &Rc<Core>, accepted: Accepted) {
+    match accepted.check.as_deref() {
+        Some(&check) if accepted.reset.is_none() => positions::serve(core, accepted, check),
+        _ => serve_checked(core, accepted),
+    }
+}
+
+#[inline(always)]
+fn serve_checked(core: &Rc<Core>, accepted: Accepted) {
     if accepted.is_proxied_broadcast {
         return broadcast::serve(core, accepted);
     }
@@ -428,10 +463,11 @@ fn serve(core: &Rc<Core>, accepted: Accepted) {
 /// Reads the messages of a pull, shows them to `on_read`, and responds.
 #[inline(always)]
 fn read(core: &Rc<Core>, mut accepted: Accepted, on_read: impl FnOnce(&ReadResult) + 'static) {
-    if let Some(result) = accepted
+    if let Some(mut result) = accepted
         .shard
         .engine
         .read_hot(&accepted.read, accepted.request.read_memory())
+        && (result.status != ReadStatus::OffsetTooSmall || !accepted.passes_gap(core, &mut result))
     {
         on_read(&result);
         if accepted.shard.read_throttle.delays(&result, &accepted.shard.engine) {
@@ -448,10 +484,17 @@ fn read(core: &Rc<Core>, mut accepted: Accepted, on_read: impl FnOnce(&ReadResul
         core.delivery.cold_reads.throttle(&accepted.group.name).await;
         let shard = &accepted.shard;
         shard.read_throttle.wait(shard.engine.log_end().position).await;
-        let mut outcome = shard.engine.read(&accepted.read, accepted.request.read_memory()).await;
-        if accepted.request.read_memory().is_lacking() {
-            outcome = Box::pin(read_in_turn(&mut accepted, outcome)).await;
-        }
+        let outcome = loop {
+            let memory = accepted.request.read_memory();
+            let mut outcome = accepted.shard.engine.read(&accepted.read, memory).await;
+            if memory.is_lacking() {
+                outcome = Box::pin(read_in_turn(&mut accepted, outcome)).await;
+            }
+            let mut outcome = outcome.or_else(|error| accepted.skip_corrupt(&error).ok_or(error));
+            if !(outcome.as_mut()).is_ok_and(|result| result.count == 0 && accepted.passes_gap(&core, result)) {
+                break outcome;
+            }
+        };
         core.stats.get_finished(started.elapsed());
         match outcome {
             Ok(result) => {
@@ -461,13 +504,7 @@ fn read(core: &Rc<Core>, mut accepted: Accepted, on_read: impl FnOnce(&ReadResul
                 on_read(&result);
                 respond(&core, accepted, result);
             }
-            Err(error) => match accepted.skip_corrupt(&error) {
-                Some(result) => respond(&core, accepted, result),
-                None => {
-                    let error = Error::store("reading messages", &error);
-                    core.refuse(&accepted.request.reply_to(), &error);
-                }
-            },
+            Err(error) => core.refuse(&accepted.request.reply_to(), &Error::store("reading messages", &error)),
         }
     });
 }
@@ -525,6 +562,17 @@ fn complete_reset(core: &Rc<Core>, accepted: Accepted, target: i64) {
 }
 
 fn respond_reset(core: &Core, accepted: &Accepted, target: i64) {
+    accepted.note_response(target);
+    respond_moved(
+        core,
+        accepted,
+        (ResponseCode::PULL_OFFSET_MOVED, "OFFSET_RESET"),
+        target,
+    );
+}
+
+/// Directs a pull to an offset at the master, without reading.
+fn respond_moved(core: &Core, accepted: &Accepted, (code, remark): (ResponseCode, &str), target: i64) {
     let (shard, queue) = (&accepted.shard, accepted.read.queue);
     shard
         .pull_offsets
@@ -532,7 +580,7 @@ fn respond_reset(core: &Core, accepted: &Accepted, target: i64) {
         .note(&accepted.group.name, queue.index(), target);
     let (min, max) = shard.engine.bounds(queue);
     let read = Read {
-        code: ResponseCode::PULL_OFFSET_MOVED,
+        code,
         next: target,
         min: min.0,
         max: accepted.end.map_or(max, |end| max.min(end)).0,
@@ -544,7 +592,7 @@ fn respond_reset(core: &Core, accepted: &Accepted, target: i64) {
         put_read(header, &read, logical.as_ref());
         header.put_named_i64(field_name!("topicSysFlag"), i64::from(accepted.topic.sys_flag));
         header.put_named_i64(field_name!("groupSysFlag"), i64::from(accepted.group.sys_flag));
-        header.set_remark("OFFSET_RESET");
+        header.set_remark(remark);
     };
     core.reply(&accepted.request.reply_to(), read.code, fill, Vec::new());
 }
@@ -556,6 +604,13 @@ fn respond(core: &Rc<Core>, accepted: Accepted, mut result: ReadResult) {
     if let Some(end) = accepted.end {
         (result.next, result.max) = (result.next.min(end), result.max.min(end));
     }
+    if result.count > 0 && is_restore_gap(&(result.next.0..result.max.0)) {
+        return gaps::reply_without_gaps(core, accepted, result);
+    }
+    reply(core, accepted, result);
+}
+
+fn reply(core: &Rc<Core>, accepted: Accepted, mut result: ReadResult) {
     let settings = core.settings();
     let mut code = response_code(result.status, accepted.read.from);
     if code == ResponseCode::PULL_OFFSET_MOVED && core.is_slave() && !settings.config.offset_check_in_slave {
@@ -576,6 +631,7 @@ fn respond(core: &Rc<Core>, accepted: Accepted, mut result: ReadResult) {
     if let Some(time) = hold_time {
         return hold(core, accepted, time);
     }
+    accepted.note_response(result.next.0);
     core.stats
         .record_get(&accepted.topic.name, &accepted.group.name, result.count, result.size);
     if settings.config.disable_consume_if_consumer_read_slowly {

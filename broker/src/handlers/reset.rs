@@ -8,6 +8,7 @@
 //! useServerSideResetOffset=false it does so for every group.
 
 use crate::core::Core;
+use crate::handlers::offset::lowest_valid;
 use bytes::Bytes;
 use delivery::pop::requests::wake_held_pops;
 use engine::Boundary;
@@ -76,8 +77,8 @@ pub(crate) async fn reset(core: Rc<Core>, control: Rc<Control>, call: Call<Reset
     let (group, topic): (Arc<str>, Arc<str>) = (header.group.as_str().into(), header.topic.as_str().into());
     let mut body = ResetOffsetBody::default();
     for queue_id in queues.filter_map(QueueId::from_wire) {
-        let stored_for = members.is_empty().then(|| Arc::clone(&group));
-        let mut offset = reset_queue(&core, stored_for, Arc::clone(&topic), queue_id, target).await?;
+        let key = (Arc::clone(&topic), Arc::clone(&group), queue_id);
+        let mut offset = reset_queue(&core, key, target, members.is_empty()).await?;
         if is_client_side && !header.is_force {
             let committed = committed_offset(&core, Arc::clone(&group), Arc::clone(&topic), queue_id).await?;
             offset = committed.map_or(offset, |committed| committed.min(offset));
@@ -163,23 +164,21 @@ async fn notify(core: &Rc<Core>, member: &Client<Channel>, header: ResetOffsetRe
     sent.await.unwrap_or(false)
 }
 
-/// Resolves `target` to an offset in one queue, and resets the offset of `group` to it unless the group's consumers
-/// store their offsets locally.
+/// Resolves `target` to an offset in one queue. Without `is_stored`, the caller sends it to the group's consumers.
 async fn reset_queue(
     core: &Rc<Core>,
-    group: Option<Arc<str>>,
-    topic: Arc<str>,
-    queue_id: QueueId,
+    (topic, group, queue_id): (Arc<str>, Arc<str>, QueueId),
     target: Target,
+    is_stored: bool,
 ) -> Result<i64, Error> {
     let home = core.map.home(&topic, queue_id);
     let done = core.call(core.map.core_of(home), move |core| async move {
         let shard = core.shard(home).cloned().ok_or_else(Error::stopping)?;
         let queue = shard.engine.find_queue(&topic, queue_id.get());
-        let (min, max) = queue.map_or((0, 0), |queue| {
-            let (min, max) = shard.engine.bounds(queue);
-            (min.0, max.0)
-        });
+        let (min, max) = match queue {
+            Some(queue) => (lowest_valid(&shard, queue).await, shard.engine.bounds(queue).1.0),
+            None => (0, 0),
+        };
         let offset = match (target, queue) {
             (Target::Offset(offset), _) if (min..=max + 1).contains(&offset) => offset,
             (Target::Offset(offset), _) => {
@@ -194,8 +193,10 @@ async fn reset_queue(
             }
             (Target::End | Target::Time(_), _) => max,
         };
-        if let Some(group) = group {
+        if is_stored {
             store(&core, &shard, (&topic, queue_id), &group, offset).await?;
+        } else {
+            shard.trust_reset((&topic, &group, queue_id), offset);
         }
         Ok(offset)
     });
@@ -211,6 +212,11 @@ pub(super) async fn store(
     offset: i64,
 ) -> Result<(), Error> {
     shard.check_offsets_writable()?;
+    shard.trust_reset((topic, group, queue_id), offset);
+    let old = shard.consumer_offsets.borrow().offset(topic, group, queue_id);
+    if let Some(old) = old {
+        shard.guard_reset((topic, group, queue_id), old..=old, offset);
+    }
     shard
         .consumer_offsets
         .borrow_mut()

@@ -90,6 +90,9 @@ impl Handler for Service {
             if let Err(error) = self.broker_names.check(&self.core, &request) {
                 return self.core.refuse(&request.reply_to(), &error);
             }
+            if row.code == RequestCode::GET_CONSUME_STATS {
+                self.core.tool_connections.borrow_mut().insert(connection.id());
+            }
             if self.core.quotas.in_use() {
                 match send_quotas::admit(&self.core, request) {
                     Some(admitted) => request = admitted,
@@ -115,6 +118,7 @@ impl Handler for Service {
     fn on_close(&self, connection: &Rc<Connection>, _reason: &CloseReason) {
         let (core, id) = (self.core.index, connection.id());
         self.relayed.borrow_mut().remove(&id);
+        self.core.tool_connections.borrow_mut().remove(&id);
         self.broker_names.forget(id);
         self.core.run_on(CONTROL_CORE, move |control| {
             handlers::clients::disconnected(control, core, id)

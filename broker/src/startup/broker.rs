@@ -260,7 +260,7 @@ impl Broker {
             }
             table_files::access::finish(&core.replica).await?;
             if !core.is_slave() {
-                replica_state.skip_offsets(&core.replica).await;
+                replica_state.protect_consumers(&core.replica).await;
             }
             control.publish_all();
             // Retention and delivery read the tables as soon as the cores continue, so all must have applied them.
@@ -276,6 +276,7 @@ impl Broker {
         core.delivery.start();
         for shard in core.own_shards() {
             runtime::spawn(orphan_queues::run(Rc::clone(shard)));
+            runtime::spawn(Rc::clone(shard).expire_stale_positions());
         }
         self.start_role(core)?;
         retention::start(&core.store);

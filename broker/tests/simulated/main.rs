@@ -27,6 +27,7 @@ mod grpc_shutdown;
 mod imported_transactions;
 mod lite;
 mod live_records;
+mod loss_points;
 mod master_lookup;
 mod offset_bases;
 mod overload;

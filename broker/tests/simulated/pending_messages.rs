@@ -402,7 +402,7 @@ fn a_clean_stop_repeats_no_delayed_message() {
         world.stop();
         world.restart();
         world.run_for(2);
-        assert_eq!(world.simulation.hits("queue offsets skipped after a possible loss"), 0);
+        assert_eq!(world.simulation.hits("loss point set"), 0);
         assert_eq!(delivered(), PER_ROUND * round as usize);
     }
 }

@@ -279,8 +279,9 @@ fn assert_nothing_lost(world: &World) {
         ResponseCode::SUCCESS
     );
     let next = world.send("T", 0, b"body");
+    assert_eq!(next.number("queueOffset"), 7);
     // Consumers may have read later messages that the slave lacks too.
-    assert!(engine::archive::is_restore_gap(&(7..next.number("queueOffset"))));
+    assert_eq!(world.pull("returning", "T", 0, 8).number("nextBeginOffset"), 7);
     await_slave(world);
     world.use_slave();
     assert_eq!(messages(world).len(), 8);

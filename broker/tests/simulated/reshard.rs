@@ -458,7 +458,7 @@ fn compare_after(counts: &[u8], history: History) {
     let directory = tempfile::tempdir().unwrap();
     let original = directory.path().join("original");
     save(&world, &original);
-    // This file would reveal that the store is a copy, whose queues skip ahead.
+    // This file would reveal that the store is a copy, which may lack messages.
     std::fs::remove_file(original.join("replicaState.json")).unwrap();
     let mut store = original.clone();
     for &shards in counts {

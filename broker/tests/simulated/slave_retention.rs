@@ -58,7 +58,7 @@ fn a_new_slave_that_becomes_master_reuses_no_offset_of_an_expired_queue() {
     world.restart();
     assert_eq!(max_offset(&world, "T", 0), 1);
     let next = ok(world.send("T", 0, b"m")).number("queueOffset");
-    assert!(engine::archive::is_restore_gap(&(1..next)));
+    assert_eq!(next, 1);
 }
 
 #[test]

@@ -21,9 +21,9 @@ pub(crate) fn lose_unsynced_writes(world: &World) {
 #[test]
 fn the_receipt_of_a_lost_message_does_not_acknowledge_the_message_that_reuses_its_offset() {
     // With the same boot ID, as in a reverted snapshot of a virtual machine, the broker cannot notice the loss.
-    for reuses in [true, false] {
+    for is_unnoticed in [true, false] {
         let world = World::new(RARE_SYNCS, &[]);
-        let world = if reuses { world.with_boot_id() } else { world };
+        let world = if is_unnoticed { world.with_boot_id() } else { world };
         world.send("T", 0, b"durable");
         assert_eq!(acknowledge(&world, &pop(&world, &[]).1[0]), ResponseCode::SUCCESS);
         world.restart_with(RARE_SYNCS);
@@ -31,7 +31,7 @@ fn the_receipt_of_a_lost_message_does_not_acknowledge_the_message_that_reuses_it
         let lost = pop(&world, &[]).1;
         lose_unsynced_writes(&world);
 
-        assert_eq!(world.send("T", 0, b"new").number("queueOffset") == 1, reuses);
+        assert_eq!(world.send("T", 0, b"new").number("queueOffset"), 1);
         acknowledge(&world, &lost[0]);
         assert_eq!(bodies(&pop(&world, &[]).1), ["new"]);
     }

@@ -448,6 +448,12 @@ impl World {
         self.simulation.run_for(Duration::from_secs(seconds));
     }
 
+    /// Makes the client's next request use a new connection.
+    pub(crate) fn reconnect(&self) {
+        let (_connections, rpc) = self.rpc.as_ref().unwrap();
+        self.simulation.on(self.client, || rpc.disconnect(self.address.get()));
+    }
+
     /// Whether the client is connected.
     pub(crate) fn is_connected(&self) -> bool {
         self.rpc

@@ -2,7 +2,7 @@
 //!
 //! Consumers may have read the lost messages, so their offsets must not be assigned again. The next message of each
 //! queue therefore gets the newest base as its offset. One number covers any number of queues, and also those that only
-//! the lost part of the log knew.
+//! the lost part of the log knew. A base that is *retired* makes no further gaps, but still explains the existing ones.
 
 use crate::archive::is_restore_gap;
 use protocol::model::names::is_internal_topic;
@@ -15,6 +15,7 @@ use std::ops::Range;
 pub struct OffsetBases {
     all: RefCell<BTreeSet<i64>>,
     newest: Cell<i64>,
+    retired: Cell<i64>,
 }
 
 impl OffsetBases {
@@ -22,6 +23,28 @@ impl OffsetBases {
     pub fn add(&self, base: i64) {
         self.all.borrow_mut().insert(base);
         self.newest.update(|newest| newest.max(base));
+    }
+
+    /// Keeps the queues that have not jumped to this base or a lower one from doing so.
+    pub fn retire(&self, base: i64) {
+        self.retired.update(|retired| retired.max(base));
+    }
+
+    /// The highest retired base, or 0.
+    #[must_use]
+    pub fn retired(&self) -> i64 {
+        self.retired.get()
+    }
+
+    /// The base to which lower queues jump with their next message, or 0.
+    #[must_use]
+    #[inline]
+    pub fn active(&self) -> i64 {
+        if self.newest() > self.retired() {
+            self.newest()
+        } else {
+            0
+        }
     }
 
     /// The highest base, or 0.
@@ -63,7 +86,7 @@ impl OffsetBases {
     /// The offset for the next message of a queue that ends at `end`.
     #[inline]
     pub(crate) fn next_offset(&self, topic: &str, end: i64) -> i64 {
-        let base = self.newest();
+        let base = self.active();
         // After a reshard, a queue may have continued at the slightly lower base of its former shard.
         let skips = end < base && is_restore_gap(&(end..base)) && !is_internal_topic(topic);
         if skips { base } else { end }

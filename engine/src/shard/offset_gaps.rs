@@ -18,7 +18,7 @@ impl Shard {
         if self.offset_bases().may_span_gap(&offsets) {
             let gaps = self.offset_gaps(queue, offsets.clone()).await;
             (first, count) = (gaps.after_first(0, offsets.clone()), gaps.count(offsets));
-        } else if offsets.end < self.offset_bases().newest() || is_restore_gap(&(offsets.end..offsets.start)) {
+        } else if offsets.end < self.offset_bases().active() || is_restore_gap(&(offsets.end..offsets.start)) {
             // A consumer has read lost messages, which the queue will skip, or which followed a lost gap.
             count = count.max(0);
         }

@@ -1,11 +1,11 @@
 //! Consumers that behave as the published clients do, and the check of what their applications receive.
 //!
-//! Each keeps its position through any failure of its broker, pauses after an error, and follows offset corrections. It
-//! fails a few messages, and after a failed send-back it either repeats that or sends its own copy.
+//! Each keeps its position through any failure of its broker, pauses after an error, and follows offset corrections. The
+//! push consumer fails a few messages, and after a failed send-back it either repeats that or sends its own copy.
 //!
-//! - Every message that a broker has in the end was received, unless retention had removed it from the replica that was read.
+//! - Every message that a broker has in the end was received by each [`Habit`], unless retention had removed it from the replica that was read.
 //! - A failed message has one dead letter, and at most one more for each request whose outcome was unknown.
-//! - Only a broker that may have lost data skips offsets.
+//! - Only a broker that may have lost data skips offsets, and only with offsetGapAfterLoss.
 
 use crate::consumers::{FINAL_GROUP, identify};
 use crate::producers::{TOPIC, new_client, queues_of};
@@ -22,20 +22,46 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-pub(crate) const GROUP: &str = "applications";
+const GROUP: &str = "applications";
 /// As in the Java client. Producers are therefore often back first.
 const ERROR_PAUSE: Duration = Duration::from_secs(3);
 const FAILS_ONE_IN: u64 = 100;
 const SEND_BACK_ATTEMPTS: usize = 3;
 
+const RESTARTS_ONE_IN: u64 = 40;
+
+/// How a consumer saves its position. Each has a group of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Habit {
+    /// Commits with each pull.
+    Push,
+    /// Never commits.
+    Broadcasting,
+    /// Commits the offset after its last message between pulls, and sometimes restarts from the committed offset.
+    LitePull,
+}
+
+impl Habit {
+    pub const ALL: [Habit; 3] = [Habit::Push, Habit::Broadcasting, Habit::LitePull];
+
+    #[must_use]
+    pub fn group(self) -> &'static str {
+        match self {
+            Habit::Push => GROUP,
+            Habit::Broadcasting => "broadcasting",
+            Habit::LitePull => "lite-pull",
+        }
+    }
+}
+
 /// What the applications have seen.
 #[derive(Debug, Default)]
 pub struct Applications {
-    received: BTreeSet<(QueueIndex, MessageId)>,
+    received: BTreeSet<(Habit, QueueIndex, MessageId)>,
     /// The highest min offset to which a consumer was directed.
     expired_below: BTreeMap<QueueIndex, i64>,
-    /// The messages of the final read.
-    stored: Vec<(QueueIndex, i64, MessageId)>,
+    /// The messages of the final read, once for each consumer.
+    stored: Vec<(Habit, QueueIndex, i64, MessageId)>,
     /// By unique ID: the number of dead letters that a message may have.
     copies_max: BTreeMap<String, usize>,
     /// The brokers that have skipped offsets.
@@ -46,14 +72,16 @@ impl Applications {
     pub fn expect(&mut self, queue: QueueIndex, messages: &[ReceivedMessage]) {
         let identified = messages
             .iter()
-            .filter_map(|one| Some((queue, one.queue_offset, identify(one).ok()?.id)));
-        self.stored.extend(identified);
+            .filter_map(|one| Some((one.queue_offset, identify(one).ok()?.id)));
+        for (offset, id) in identified {
+            self.stored.extend(Habit::ALL.map(|habit| (habit, queue, offset, id)));
+        }
     }
 
-    /// The stored messages that no application has received yet.
-    pub fn missing(&mut self) -> &[(QueueIndex, i64, MessageId)] {
-        self.stored.retain(|(queue, offset, id)| {
-            !self.received.contains(&(*queue, *id)) && Some(offset) >= self.expired_below.get(queue)
+    /// The stored messages that an application has not received yet.
+    pub fn missing(&mut self) -> &[(Habit, QueueIndex, i64, MessageId)] {
+        self.stored.retain(|(habit, queue, offset, id)| {
+            !self.received.contains(&(*habit, *queue, *id)) && Some(offset) >= self.expired_below.get(queue)
         });
         &self.stored
     }
@@ -64,20 +92,23 @@ struct Application {
     recorder: Shared,
     client: Client,
     queue: RouteQueue,
+    habit: Habit,
     /// With controllers, a send-back that is stored but not replicated fails.
     requires_replication: bool,
 }
 
-/// Starts one consumer per queue on the current machine. They never stop.
+/// Starts one consumer per habit and queue on the current machine. They never stop.
 pub fn start(recorder: &Shared, brokers: &[String], requires_replication: bool) {
     let client = new_client();
-    for queue in brokers.iter().flat_map(|broker| queues_of(broker, TOPIC)) {
+    let queues = brokers.iter().flat_map(|broker| queues_of(broker, TOPIC));
+    for (queue, habit) in queues.flat_map(|queue| Habit::ALL.map(|habit| (queue.clone(), habit))) {
         let (recorder, client) = (Rc::clone(recorder), client.clone());
         runtime::spawn(
             Application {
                 recorder,
                 client,
                 queue,
+                habit,
                 requires_replication,
             }
             .consume(),
@@ -88,14 +119,23 @@ pub fn start(recorder: &Shared, brokers: &[String], requires_replication: bool) 
 impl Application {
     async fn consume(self) {
         let (consumer, index, mut offset) = (
-            PullConsumer::new(&self.client, GROUP),
+            PullConsumer::new(&self.client, self.habit.group()),
             self.recorder.queue(&self.queue),
             0,
         );
+        let mut polled = 0;
         loop {
+            if self.habit == Habit::LitePull {
+                let _repeated_later = consumer.commit_offset(&self.queue, polled).await;
+                if random_below(RESTARTS_ONE_IN) == 0
+                    && let Ok(committed) = consumer.committed_offset(&self.queue).await
+                {
+                    (offset, polled) = (committed.unwrap_or(0), committed.unwrap_or(0));
+                }
+            }
             let options = PullOptions {
                 hold: Duration::from_secs(5),
-                commit: Some(offset),
+                commit: (self.habit == Habit::Push).then_some(offset),
                 ..PullOptions::default()
             };
             let Ok(result) = consumer.pull(&self.queue, offset, &options).await else {
@@ -111,6 +151,7 @@ impl Application {
                     .insert(index, result.min_offset);
             }
             for message in result.messages().unwrap_or_default() {
+                polled = message.queue_offset + 1;
                 self.receive(index, message);
             }
             offset = result.next_begin_offset;
@@ -123,11 +164,12 @@ impl Application {
     fn receive(&self, index: QueueIndex, message: ReceivedMessage) {
         let Ok(identity) = identify(&message) else { return };
         let mut applications = self.recorder.applications.borrow_mut();
-        applications.received.insert((index, identity.id));
+        applications.received.insert((self.habit, index, identity.id));
         if message.queue_offset.unsigned_abs() >= INTENDED_GAP_MIN {
             applications.skipping.insert(self.queue.broker_name.to_string());
         }
-        if random_below(FAILS_ONE_IN) == 0
+        if self.habit == Habit::Push
+            && random_below(FAILS_ONE_IN) == 0
             && let Some(id) = message.property(names::UNIQ_KEY)
         {
             runtime::spawn(self.clone().fail(id.to_owned(), message));

@@ -263,6 +263,7 @@ impl SlaveNode {
         } else {
             format!("haMasterAddress={}:10912\n", ip(1, number))
         };
+        let of_master = format!("{of_master}offsetGapAfterLoss={}\n", broker.makes_gaps);
         let hidden = slave_config(&of_master, master, address, plan, elected);
         let known = slave_config(&of_master, master, address, plan, true);
         let shown = Rc::clone(&registers);
@@ -393,7 +394,10 @@ fn config(name: &str, address: IpAddr, plan: &BrokerPlan, election: &str) -> Bro
         Some(slave) if slave.synchronous => "SYNC_MASTER",
         _ => "ASYNC_MASTER",
     };
-    let more = format!("namesrvAddr={NAME_SERVERS}\nbrokerRole={role}\nslaveTimeout=1000\n{TRANSACTIONS}{election}");
+    let more = format!(
+        "namesrvAddr={NAME_SERVERS}\nbrokerRole={role}\nslaveTimeout=1000\noffsetGapAfterLoss={}\n{TRANSACTIONS}{election}",
+        plan.makes_gaps
+    );
     load(name, address, (plan.flush, plan.cores, plan.flush_interval), &more)
 }
 

@@ -1,7 +1,7 @@
 //! The code paths that a run of many seeds must cover.
 
 /// Coverage marks (`runtime::mark!`) that must be hit.
-pub const MARKS: [&str; 14] = [
+pub const MARKS: [&str; 18] = [
     "write waits: the disk is behind",
     "torn tail cut",
     "damage found in the log",
@@ -15,5 +15,9 @@ pub const MARKS: [&str; 14] = [
     "group of consume queue runs read",
     "pull held",
     "consumer offsets saved",
+    "loss point set",
+    "stale position redirected",
+    "stale commit ignored",
+    "queue offsets skipped after a possible loss",
     "broker removed from the routes",
 ];

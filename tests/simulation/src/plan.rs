@@ -155,6 +155,8 @@ pub struct BrokerPlan {
     pub segment_size: u64,
     /// Sync interval with async flush.
     pub flush_interval: Duration,
+    /// The value of offsetGapAfterLoss, also on the slave.
+    pub makes_gaps: bool,
     pub slave: Option<SlavePlan>,
 }
 
@@ -254,6 +256,7 @@ impl Plan {
                 faults: faults.with(FaultKind::SyncError, sync_errors),
                 segment_size: 64 << 10 << rng.below(3),
                 flush_interval: Duration::from_millis(50 << rng.below(4)),
+                makes_gaps: seeded_rng(seed ^ (number + 10) << 50).below(4) == 0,
                 slave: has_slave.then(|| SlavePlan::new(seed, number, swarm)),
             });
         }

@@ -1,5 +1,6 @@
 //! Runs one seed and returns its verdict.
 
+use crate::applications::Habit;
 use crate::cluster::Cluster;
 use crate::nemesis::Nemesis;
 use crate::plan::{Options, Plan};
@@ -110,16 +111,18 @@ fn set_up(cluster: &Cluster, plan: &Plan, recorder: &Shared) -> Result<(), Strin
     let addresses: Vec<String> = cluster.brokers.iter().map(|broker| broker.address.clone()).collect();
     let waits = plan.waiting;
     // Topics whose deletion failed can fill tiny tables, and a broker then rightly refuses new groups.
-    let groups = plan
-        .tiny_memory
-        .then_some([consumers::FINAL_GROUP, crate::applications::GROUP, popping::GROUP]);
+    let groups = Habit::ALL
+        .map(Habit::group)
+        .into_iter()
+        .chain([consumers::FINAL_GROUP, popping::GROUP]);
+    let groups = plan.tiny_memory.then_some(groups);
     let creating = async move {
         let admin = Admin::new(&new_client());
         for address in addresses {
             for topic in [Some(TOPIC), waits.then_some(waiting::TOPIC)].into_iter().flatten() {
                 admin.create_topic(&address, &topic_config(topic)).await?;
             }
-            for group in groups.into_iter().flatten() {
+            for group in groups.clone().into_iter().flatten() {
                 let config = SubscriptionGroupConfig {
                     group_name: group.to_owned(),
                     ..SubscriptionGroupConfig::default()

@@ -107,6 +107,13 @@ fn verify_applications(cluster: &Cluster, recorder: &Shared) -> Result<(), Strin
             missing.len()
         ));
     }
+    let mut dense = cluster.brokers.iter().filter(|broker| !broker.plan.makes_gaps);
+    if let Some(broker) = dense.find(|broker| seen.borrow().skipping.contains(&broker.name)) {
+        return Err(format!(
+            "{} skipped queue offsets without offsetGapAfterLoss",
+            broker.name
+        ));
+    }
     // These machines have no boot ID, so with async flush a kill counts as a power failure.
     let syncing = cluster
         .brokers

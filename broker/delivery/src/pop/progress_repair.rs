@@ -26,9 +26,13 @@ pub(super) fn repair_consumers(shard: &PopShard) {
     for (topic, group, queue_id, queue) in shard.pop_ledger.borrow().queues() {
         check(topic, group, queue_id, queue.next());
     }
+    if beyond.is_empty() {
+        return;
+    }
+    let has_loss_point = shard.stale_positions.borrow().point().is_some();
     for ((topic, group, queue_id), progress) in beyond {
-        // A consumer may also be ahead because it read a tail that was lost. Only a queue that starts at 0 can have
-        // restarted, and there redelivery is safer than skipping.
+        // After a known loss, the consumer is ahead because it read the lost messages. Otherwise a queue that starts
+        // at 0 may have restarted, and there redelivery is safer than skipping.
         let (min, end) = shard.appended_bounds(&topic, queue_id);
         let ledger_first = {
             let ledger = shard.pop_ledger.borrow();
@@ -36,7 +40,7 @@ pub(super) fn repair_consumers(shard: &PopShard) {
                 .queue(&topic, &group, queue_id)
                 .map(|queue| queue.first_unacked())
         };
-        let queue_offset = if min == 0 && end >= shard.engine.offset_bases().newest() {
+        let queue_offset = if min == 0 && !has_loss_point && end >= shard.engine.offset_bases().active() {
             0
         } else {
             ledger_first.unwrap_or(end).min(end)
@@ -51,4 +55,6 @@ pub(super) fn repair_consumers(shard: &PopShard) {
             }
         }
     }
+    // The old progress would look valid after a crash, once the queue has grown.
+    shard.log_consumer_offsets();
 }

@@ -156,6 +156,22 @@ fn meta() -> impl Strategy<Value = Meta> {
         proptest::collection::vec(level, 0..20).prop_map(Meta::DelayProgress),
         pop_change().prop_map(Meta::Pop),
         any::<i64>().prop_map(Meta::OffsetBase),
+        any::<i64>().prop_map(Meta::OffsetBaseRetired),
+        (0..u64::MAX / 2, any::<(i64, bool)>()).prop_map(|(position, (suspect_below, in_window))| {
+            Meta::LossPoint(LossPoint {
+                position,
+                suspect_below,
+                in_window,
+            })
+        }),
+        (name(), name(), 0..1024u32, any::<Vec<i64>>()).prop_map(|(topic, consumer_group, queue_id, from)| {
+            Meta::Redirects(Redirects {
+                topic,
+                consumer_group,
+                queue_id: QueueId::new(queue_id).unwrap(),
+                from,
+            })
+        }),
         unread_loss().prop_map(Meta::UnreadLoss),
         (name(), name(), any::<i32>()).prop_map(|(topic, consumer_group, pop_share_queue_num)| {
             Meta::RequestMode(SetMessageRequestModeRequestBody {

@@ -9,7 +9,7 @@ use crate::api::wire::{
 };
 use crate::calls::receiving::batch_of;
 use crate::clients::caller::Caller;
-use crate::cluster::brokers::{REQUEST_TIMEOUT, group_of, put_quota_user, topic_of};
+use crate::cluster::brokers::{REQUEST_TIMEOUT, check_success, group_of, put_quota_user, topic_of};
 use crate::cluster::offer::Offer;
 use crate::service::Proxy;
 use crate::transport::long_polls::Poll;
@@ -86,7 +86,7 @@ pub(crate) async fn pull(
         expression_type: Some(subscription.expression_type.as_str().into()),
         max_msg_bytes: None,
         request_source: None,
-        proxy_forward_client_id: None,
+        proxy_forward_client_id: Some((&*caller.client_id).into()),
         lite_topic: None,
         broker_name: None,
     };
@@ -179,7 +179,17 @@ pub(crate) async fn update(
         commit_offset: request.offset,
     };
     let code = RequestCode::UPDATE_CONSUMER_OFFSET;
-    proxy.brokers.invoke_checked(&queue.address, code, &header).await?;
+    // After a loss, the broker accepts only offsets that it has served to this client.
+    let write = |out: &mut HeaderWriter<'_>| {
+        header.encode(out);
+        out.put("proxyFrowardClientId", &caller.client_id);
+    };
+    let brokers = &proxy.brokers;
+    check_success(
+        brokers
+            .invoke_with(&queue.address, code, write, Bytes::new(), REQUEST_TIMEOUT)
+            .await?,
+    )?;
     Ok(UpdateOffsetResponse { status: ok() })
 }
 

@@ -36,11 +36,11 @@ impl ControllerSession {
             .coordination()
             .expected_slaves
             .replace(state.in_sync.clone());
-        let (others, skips_offsets) = (self.others_in_sync(), self.replica_state.may_lack_messages.get());
+        let (others, may_lack_messages) = (self.others_in_sync(), self.replica_state.may_lack_messages.get());
         let promote_core = move |replica: Rc<Replica>| {
             let others = others.clone();
             async move {
-                promote(&replica, epoch, Some(&others), skips_offsets).await;
+                promote(&replica, epoch, Some(&others), may_lack_messages).await;
                 replica.start_as_master();
             }
         };

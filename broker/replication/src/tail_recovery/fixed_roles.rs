@@ -123,9 +123,9 @@ impl Unfinished {
         };
         race(replica.coordination().recovery_skipped.notified(), waiting).await;
         self.end(&replica, &state);
-        let skips_offsets = state.may_lack_messages.get();
+        let may_lack_messages = state.may_lack_messages.get();
         let start = move |replica: Rc<Replica>| async move {
-            promote(&replica, 0, None, skips_offsets).await;
+            promote(&replica, 0, None, may_lack_messages).await;
             replica.start_as_master();
         };
         replica.call_all(start).await;

@@ -66,6 +66,9 @@ impl CoreShard {
             Meta::ConsumerOffsets(changes) => self.consumer_offsets.borrow_mut().apply(changes),
             Meta::ConsumerOffsetsRemoved(removed) => self.on_deleted(Deleted::Progress(removed)),
             Meta::OffsetBase(base) => self.engine.offset_bases().add(*base),
+            Meta::OffsetBaseRetired(base) => self.engine.offset_bases().retire(*base),
+            Meta::LossPoint(point) => self.set_loss_point(*point),
+            Meta::Redirects(record) => self.stale_positions.borrow_mut().apply(record),
             Meta::UnreadLoss(loss) => self.unread_losses.borrow_mut().apply(loss),
             _ => {}
         }
@@ -116,6 +119,7 @@ impl CoreShard {
             Deleted::Progress(removed) => {
                 self.consumer_offsets.borrow_mut().apply_removed(removed);
                 self.unread_losses.borrow_mut().remove(removed);
+                self.stale_positions.borrow_mut().remove(removed);
                 if let (Some(topic), None) = (&removed.topic, &removed.consumer_group) {
                     for slot in self.engine.slots_of(topic) {
                         self.pull_offsets.borrow_mut().forget_queue(slot.index());

@@ -1,4 +1,4 @@
-//! Chooses and logs an [offset base](engine::OffsetBases) when a master's log may lack messages that consumers have read.
+//! offsetGapAfterLoss: chooses an [offset base](engine::OffsetBases) when a master's log may lack messages.
 //!
 //! The lost part may have had a base of its own, for example if one backup is restored twice. Only the clock survives
 //! that, so bases follow it, and grow faster than any queue.
@@ -6,9 +6,6 @@
 use crate::core_shard::CoreShard;
 use crate::queue_scan::each_queue;
 use engine::archive::RESTORE_OFFSET_GAP;
-use metadata::error::Error;
-use metadata::meta::Meta;
-use std::time::Duration;
 
 /// Bases grow by this step every [`STEP_MS`], and so stay exact in JavaScript and Prometheus until 2097.
 const STEP: i64 = 1_000_000;
@@ -17,13 +14,10 @@ const STEP_MS: i64 = 250;
 const EPOCH_MS: i64 = 1_767_225_600_000;
 /// The distance of bases that run ahead of the clock, with room for a lost one in between.
 const SERIES_STEP_MAX: i64 = 4 * RESTORE_OFFSET_GAP;
-/// How long a promotion waits for the disk. The base applies at once in any case.
-const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl CoreShard {
-    /// Makes every queue skip the offsets that lost messages may have had. Call this before the master appends any.
-    #[runtime::boxed(?Send)]
-    pub async fn skip_offsets(&self) {
+    /// Makes every queue skip the offsets that lost messages may have had.
+    pub(super) async fn add_offset_base(&self) {
         let mut highest = self.engine.offset_bases().newest();
         each_queue(&self.engine, |_slot, _topic, (_min, max)| highest = highest.max(max.0)).await;
         let base = base_after(highest, runtime::wall_clock_ms());
@@ -34,27 +28,6 @@ impl CoreShard {
             "the log may lack messages that consumers have read; the queues skip ahead, so that no offset is reused"
         );
         self.engine.offset_bases().add(base);
-        self.has_unsaved_base.set(true);
-        if let Ok(Err(error)) = runtime::timeout(SAVE_TIMEOUT, self.save_offset_base()).await {
-            tracing::warn!(shard = self.id.get(), %error, "failed to log the offset base; will retry");
-        }
-    }
-
-    /// Makes the newest base durable, unless it already is.
-    ///
-    /// # Errors
-    /// The log rejects the record, or cannot be synced.
-    pub async fn save_offset_base(&self) -> Result<(), Error> {
-        if self.has_unsaved_base.get() {
-            let batch = self.append_relocated(&[], &[Meta::OffsetBase(self.engine.offset_bases().newest())])?;
-            self.await_commit(batch).await?;
-            self.engine
-                .flush()
-                .await
-                .map_err(|error| Error::store("syncing the log", &error))?;
-            self.has_unsaved_base.set(false);
-        }
-        Ok(())
     }
 
     /// Where a consumer continues whose offset is beyond `max`. One that is far beyond it followed a higher base that
@@ -62,7 +35,7 @@ impl CoreShard {
     #[must_use]
     pub fn corrected_offset(&self, queue_offset: i64, (min, max): (i64, i64)) -> i64 {
         let bases = self.engine.offset_bases();
-        if bases.newest() == 0 || queue_offset.saturating_sub(max) <= STEP / 2 {
+        if bases.active() == 0 || queue_offset.saturating_sub(max) <= STEP / 2 {
             return max;
         }
         let previous =

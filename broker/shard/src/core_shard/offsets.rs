@@ -81,9 +81,10 @@ impl CoreShard {
     /// Reports the size of the consumer offsets after they may have changed.
     #[inline(always)]
     pub(super) fn count_offsets(&self) {
+        let of_losses = self.unread_losses.borrow().bytes() + self.stale_positions.borrow().bytes();
         self.offsets_memory
             .borrow_mut()
-            .set(self.consumer_offsets.borrow().bytes() + self.unread_losses.borrow().bytes());
+            .set(self.consumer_offsets.borrow().bytes() + of_losses);
     }
 
     fn may_become_master_with_lost_tail(&self) -> bool {

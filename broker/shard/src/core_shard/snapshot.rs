@@ -69,9 +69,11 @@ impl CoreShard {
             feature.snapshot(&mut records);
             records.into_iter().chain(feature.snapshot_tables())
         });
-        let bases = self.engine.offset_bases().all().into_iter().map(Meta::OffsetBase);
+        let shard = Rc::clone(self);
+        let redirects = walk(move |last| shard.stale_positions.borrow().records_after(last));
         of_features
-            .chain(bases)
+            .chain(self.loss_markers())
+            .chain(redirects.map(Meta::Redirects))
             .chain(self.loss_records().map(Meta::UnreadLoss))
     }
 }

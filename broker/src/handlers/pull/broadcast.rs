@@ -22,7 +22,7 @@ pub(super) fn serve(core: &Rc<Core>, mut accepted: Accepted) {
     runtime::spawn(async move {
         match redirection(&core, &accepted).await {
             Ok(Some(target)) => respond_reset(&core, &accepted, target),
-            Ok(None) => super::serve(&core, accepted),
+            Ok(None) => super::serve_checked(&core, accepted),
             Err(error) => core.refuse(&accepted.request.reply_to(), &error),
         }
     });

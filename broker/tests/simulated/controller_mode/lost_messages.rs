@@ -2,7 +2,6 @@
 
 use super::{Group, Member};
 use crate::live_records::SMALL_SEGMENTS;
-use engine::archive::RESTORE_OFFSET_GAP;
 use metadata::backlog::GroupBacklog;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
@@ -15,13 +14,14 @@ fn offset(group: &Group, at: Member, code: RequestCode) -> i64 {
 }
 
 #[test]
-fn only_an_election_from_outside_the_sync_state_set_skips_offsets() {
+fn only_an_election_from_outside_the_sync_state_set_is_a_possible_loss() {
     let (group, first, second) = Group::pair("");
     let before = offset(&group, first, RequestCode::GET_MAX_OFFSET);
     group.simulation.kill(first.node);
     group.await_master(second);
     group.send_ok(second, 2);
     assert_eq!(offset(&group, second, RequestCode::GET_MAX_OFFSET), before + 2);
+    assert_eq!(group.simulation.hits("loss point set"), 0);
     group.simulation.kill(second.node);
     group.command(RequestCode::CLEAN_BROKER_DATA, ("isCleanLivingBroker", "true"));
     group.simulation.restart(first.node);
@@ -29,8 +29,23 @@ fn only_an_election_from_outside_the_sync_state_set_skips_offsets() {
         group.command(RequestCode::CONTROLLER_ELECT_MASTER, ("brokerId", "1")) == ResponseCode::SUCCESS
     });
     group.await_master(first);
-    group.send_ok(first, 1);
-    assert!(offset(&group, first, RequestCode::GET_MAX_OFFSET) > RESTORE_OFFSET_GAP);
+    group.send_ok(first, 3);
+    assert_eq!(offset(&group, first, RequestCode::GET_MAX_OFFSET), before + 3);
+    let stale = (before + 2).to_string();
+    let fields = [
+        ("consumerGroup", "g"),
+        ("topic", "T"),
+        ("queueId", "0"),
+        ("queueOffset", &stale),
+        ("maxMsgNums", "32"),
+        ("sysFlag", "4"),
+        ("subscription", "*"),
+        ("commitOffset", "0"),
+        ("suspendTimeoutMillis", "0"),
+        ("subVersion", "0"),
+    ];
+    let response = group.request(&first.address(), RequestCode::PULL_MESSAGE, &fields, b"");
+    assert_eq!(response.unwrap().number("nextBeginOffset"), before);
 }
 
 #[test]

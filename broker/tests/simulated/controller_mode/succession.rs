@@ -64,6 +64,18 @@ fn cut_power(group: &Group, member: Member) {
     group.simulation.set_disk(member.node, disk);
 }
 
+/// The outage outlasts the heartbeats. Otherwise a slave that returns first leaves the set, because its master seems
+/// intact.
+fn cut_all_power(group: &Group, members: [Member; 2]) {
+    for member in members {
+        cut_power(group, member);
+    }
+    group.run_for(15);
+    for member in members {
+        group.simulation.restart(member.node);
+    }
+}
+
 #[test]
 fn a_master_that_lost_power_fetches_its_tail_from_a_learner() {
     let group = Group::new();
@@ -84,10 +96,7 @@ fn a_master_that_lost_power_fetches_its_tail_from_a_learner() {
 fn a_winner_waits_for_a_member_that_fails_during_tail_recovery() {
     for member_returns in [true, false] {
         let (group, master, slave) = Group::pair(RARE_SYNCS);
-        for member in [master, slave] {
-            cut_power(&group, member);
-            group.simulation.restart(member.node);
-        }
+        cut_all_power(&group, [master, slave]);
         group.simulation.partition(master.node, slave.node);
         run_to(&group, "election committed");
         let (winner, other) = if group.state().master == Some(master.address()) {
@@ -118,10 +127,7 @@ fn a_winner_waits_for_a_member_that_fails_during_tail_recovery() {
 #[test]
 fn members_that_catch_up_after_a_power_failure_never_leave_the_set() {
     let (group, master, slave) = Group::pair(RARE_SYNCS);
-    for member in [master, slave] {
-        cut_power(&group, member);
-        group.simulation.restart(member.node);
-    }
+    cut_all_power(&group, [master, slave]);
     run_to(&group, "promotion began");
     for _check in 0..400 {
         group.simulation.run_for(std::time::Duration::from_millis(5));

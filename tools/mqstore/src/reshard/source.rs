@@ -60,7 +60,7 @@ impl Source {
         Ok(exists(&self.files.shard_dir(ShardId::ZERO).join(KEY_INDEX))?)
     }
 
-    /// Whether the source is a restored or copied store whose queues have yet to skip ahead.
+    /// Whether the source is a restored or copied store that has not been a master since.
     pub(super) async fn may_lack_messages(&self) -> Result<bool, Error> {
         let root = self.files.root();
         let (path, store_json) = (root.join(REPLICA_STATE), root.join(STORE_JSON));

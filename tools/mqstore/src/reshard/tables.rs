@@ -22,6 +22,7 @@ pub(super) struct Tables {
     /// Consumer progress, in log order, because a pop also sets the consumer offset.
     consumers: Vec<ConsumerRecord>,
     offset_bases: BTreeSet<i64>,
+    retired_base: Option<i64>,
     losses: Vec<UnreadLoss>,
     progress: Progress,
     /// The delay levels that have progress.
@@ -74,6 +75,7 @@ impl Tables {
             control: Vec::new(),
             consumers: Vec::new(),
             offset_bases: BTreeSet::new(),
+            retired_base: None,
             losses: Vec::new(),
             progress: Progress::default(),
             levels: BTreeSet::new(),
@@ -110,6 +112,9 @@ impl Tables {
                 Meta::Pop(change) => tables.consumers.push(ConsumerRecord::Pop(change)),
                 Meta::ConsumerOffsetsRemoved(removed) => removals.add(removed)?,
                 Meta::OffsetBase(base) => tables.offset_bases.extend([base]),
+                Meta::OffsetBaseRetired(base) => tables.retired_base = tables.retired_base.max(Some(base)),
+                // A position in the old log. Any in the new one would either check nothing or replay whole queues.
+                Meta::LossPoint(_) | Meta::Redirects(_) => {}
                 Meta::UnreadLoss(loss) if removals.cover(&loss.topic, &loss.consumer_group) => {}
                 Meta::UnreadLoss(loss) => tables.losses.push(loss),
                 // Negative numbers belong to the timer lanes.
@@ -184,8 +189,9 @@ impl Tables {
     fn rehome(&self, shards: ShardCount, copies: &Copies, out: &mut [Vec<MetaRecord>]) {
         out[ShardId::ZERO.index()].extend_from_slice(&self.control);
         let mut push = |shard: ShardId, meta: Meta| out[shard.index()].push(meta.to_record());
-        for &base in &self.offset_bases {
-            shards.shards().for_each(|shard| push(shard, Meta::OffsetBase(base)));
+        let bases = self.offset_bases.iter().copied().map(Meta::OffsetBase);
+        for record in bases.chain(self.retired_base.map(Meta::OffsetBaseRetired)) {
+            shards.shards().for_each(|shard| push(shard, record.clone()));
         }
         for loss in &self.losses {
             push(

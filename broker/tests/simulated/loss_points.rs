@@ -1,0 +1,313 @@
+//! After the end of the log was lost, offsets stay consecutive, and consumers that kept running skip no new message.
+
+use crate::admin::{create_group, ok};
+use crate::backup::restored_disk;
+use crate::offset_bases::{consume, send};
+use crate::replication::await_slave;
+use crate::unsynced_tail::{RARE_SYNCS, lose_unsynced_writes};
+use crate::world::{Response, World};
+use protocol::model::names::TOOLS_GROUP;
+use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
+
+const NEW: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+/// The position of a consumer that has read the lost messages.
+const STALE: i64 = 5;
+/// The default of lossWindowMillis, and some more.
+const PAST_WINDOW_SECONDS: u64 = 610;
+
+/// Topic T ends at offset 2, and has lost three messages.
+fn after_loss() -> World {
+    let world = World::new(RARE_SYNCS, &[]);
+    lose_messages(&world);
+    world
+}
+
+fn lose_messages(world: &World) {
+    send(world, "T", &["old", "old"]);
+    create_group(world, "g");
+    world.restart_with(RARE_SYNCS);
+    assert_eq!(send(world, "T", &["lost"; 3]) + 1, STALE);
+    lose_unsynced_writes(world);
+}
+
+/// The producers have returned first, so the stale position is within the queue.
+fn after_new_messages() -> World {
+    let world = after_loss();
+    assert_eq!(send(&world, "T", &NEW), 7);
+    world
+}
+
+fn redirection(response: &Response) -> Option<i64> {
+    (response.code() == ResponseCode::PULL_OFFSET_MOVED).then(|| response.number("nextBeginOffset"))
+}
+
+fn pull(world: &World, offset: i64) -> Option<i64> {
+    pull_with(world, offset, &[])
+}
+
+/// Pulls one message, and returns the offset to which the pull was redirected.
+fn pull_with(world: &World, offset: i64, more: &[(&str, &str)]) -> Option<i64> {
+    let mut fields = vec![("sysFlag", "4"), ("subscription", "*"), ("maxMsgNums", "1")];
+    fields.retain(|(name, _value)| more.iter().all(|(other, _value)| other != name));
+    fields.extend(more);
+    redirection(&world.pull_with("g", "T", (0, offset), &fields))
+}
+
+fn committed(world: &World) -> Option<i64> {
+    let response = world.committed("g", "T", 0);
+    (response.code() == ResponseCode::SUCCESS).then(|| response.number("offset"))
+}
+
+/// Returns whether the commit has taken effect.
+fn commit(world: &World, offset: i64) -> bool {
+    ok(world.commit("g", "T", 0, offset));
+    committed(world) == Some(offset)
+}
+
+fn reset(world: &World, offset: i64) {
+    let offset = offset.to_string();
+    let fields = [
+        ("topic", "T"),
+        ("group", "g"),
+        ("timestamp", "0"),
+        ("isForce", "true"),
+        ("queueId", "0"),
+        ("offset", &offset),
+    ];
+    ok(world.request(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &fields, b""));
+}
+
+#[test]
+fn a_running_consumer_gets_every_new_message_whoever_returns_first() {
+    let world = after_new_messages();
+    assert_eq!(consume(&world, "T", &mut STALE.clone()), NEW);
+
+    let (world, mut offset) = (after_loss(), STALE);
+    assert!(consume(&world, "T", &mut offset).is_empty());
+    send(&world, "T", &NEW);
+    assert_eq!(consume(&world, "T", &mut offset), NEW);
+}
+
+#[test]
+fn a_queue_that_only_the_lost_messages_had_starts_at_zero() {
+    let world = World::new(RARE_SYNCS, &[]);
+    send(&world, "T", &["old"]);
+    world.restart_with(RARE_SYNCS);
+    send(&world, "U", &["lost"]);
+    lose_unsynced_writes(&world);
+    assert_eq!(send(&world, "U", &NEW), 5);
+    assert_eq!(consume(&world, "U", &mut 1), NEW);
+}
+
+#[test]
+fn a_consumer_follows_two_restores_of_one_backup_and_power_failures_in_between() {
+    let world = World::new(RARE_SYNCS, &[]);
+    send(&world, "T", &["old"]);
+    world.restart_with(RARE_SYNCS);
+    let backup = restored_disk(&world.simulation, world.broker);
+    let mut offset = send(&world, "T", &["lost"]) + 1;
+    for restores in [true, true, false, false, true] {
+        if restores {
+            world.simulation.kill(world.broker);
+            world.simulation.set_disk(world.broker, backup.clone());
+            world.restart();
+        } else {
+            lose_unsynced_writes(&world);
+        }
+        assert_eq!(send(&world, "T", &NEW), 6);
+        assert_eq!(consume(&world, "T", &mut offset), NEW);
+    }
+}
+
+#[test]
+fn each_connection_and_each_proxied_client_is_verified_by_itself() {
+    let world = after_new_messages();
+    assert_eq!(consume(&world, "T", &mut 2), NEW);
+    assert_eq!(pull(&world, 4), None, "a verified reader may seek");
+    assert_eq!(pull_with(&world, 6, &[("proxyFrowardClientId", "one")]), Some(2));
+    world.reconnect();
+    assert_eq!(pull(&world, 7), Some(2));
+    assert_eq!(pull_with(&world, 2, &[("proxyFrowardClientId", "one")]), None);
+    world.reconnect();
+    assert_eq!(pull_with(&world, 6, &[("proxyFrowardClientId", "one")]), None);
+    assert_eq!(pull_with(&world, 6, &[("proxyFrowardClientId", "two")]), Some(2));
+}
+
+#[test]
+fn a_response_vouches_for_one_other_connection() {
+    let world = after_new_messages();
+    for offset in 2..5 {
+        world.reconnect();
+        assert_eq!(pull(&world, offset), None);
+    }
+    world.reconnect();
+    assert_eq!(pull(&world, 4), Some(2));
+}
+
+#[test]
+fn a_reader_that_insists_is_served_and_a_tool_at_once() {
+    let world = after_new_messages();
+    ok(world.pull(TOOLS_GROUP, "T", 0, STALE));
+    assert_eq!([(); 4].map(|()| pull(&world, STALE)), [Some(2), Some(2), Some(2), None]);
+}
+
+#[test]
+fn a_commit_counts_only_for_messages_that_its_connection_was_served() {
+    let world = after_new_messages();
+    assert!(!commit(&world, 4));
+    assert!(commit(&world, 1) && commit(&world, 2));
+    assert_eq!(pull(&world, 2), None);
+    assert!(!commit(&world, 4) && commit(&world, 3));
+    world.reconnect();
+    let with_commit = [("sysFlag", "5"), ("commitOffset", "4")];
+    assert_eq!(pull_with(&world, STALE, &with_commit), Some(3));
+    assert_eq!(committed(&world), Some(3));
+}
+
+#[test]
+fn a_push_consumer_is_not_redirected_past_older_messages_that_it_has_not_processed() {
+    let world = after_new_messages();
+    assert_eq!(
+        pull_with(&world, STALE, &[("sysFlag", "5"), ("commitOffset", "1")]),
+        Some(1)
+    );
+}
+
+#[test]
+fn the_position_of_a_redirect_cannot_be_committed_even_after_a_restart() {
+    let world = after_new_messages();
+    assert_eq!(pull(&world, STALE), Some(2));
+    world.restart_with(RARE_SYNCS);
+    assert_eq!(consume(&world, "T", &mut 2), NEW);
+    assert!(!commit(&world, STALE) && commit(&world, 4));
+    world.run_for(PAST_WINDOW_SECONDS);
+    assert!(commit(&world, STALE));
+}
+
+#[test]
+fn a_broadcasting_consumer_behind_a_proxy_ignores_the_offset_of_its_group() {
+    let world = after_new_messages();
+    consume(&world, "T", &mut 2);
+    assert!(commit(&world, 7));
+    let fields = [("requestSource", "1"), ("proxyFrowardClientId", "stale")];
+    assert_eq!(pull_with(&world, STALE, &fields), Some(2));
+    let fields = [("requestSource", "1"), ("proxyFrowardClientId", "new")];
+    assert_eq!(pull_with(&world, -1, &fields), Some(7));
+    assert_eq!(pull_with(&world, 7, &fields), None);
+}
+
+#[test]
+fn a_restart_begins_the_window_again_and_a_second_loss_keeps_the_lower_point() {
+    let world = after_new_messages();
+    world.run_for(400);
+    world.restart_with(RARE_SYNCS);
+    send(&world, "T", &["lost"]);
+    world.run_for(400);
+    assert_eq!(pull(&world, STALE), Some(2));
+    lose_unsynced_writes(&world);
+    assert_eq!(pull(&world, STALE), Some(2));
+}
+
+#[test]
+fn after_the_window_only_a_position_beyond_the_end_is_corrected_and_the_memory_is_free() {
+    let world = after_new_messages();
+    consume(&world, "T", &mut 2);
+    let tables = world.memory().tables.all.used();
+    world.run_for(PAST_WINDOW_SECONDS);
+    assert!(world.memory().tables.all.used() < tables);
+    world.restart_with(RARE_SYNCS);
+    assert_eq!(pull(&world, STALE), None);
+    assert!(commit(&world, 4) && !commit(&world, 9));
+    world.reconnect();
+    assert_eq!(pull(&world, 9), Some(4));
+}
+
+#[test]
+fn a_connection_that_has_shown_a_stale_position_stays_suspect_after_the_window() {
+    let world = after_new_messages();
+    world.run_for(590);
+    assert!(!commit(&world, STALE));
+    world.run_for(20);
+    assert!(!commit(&world, STALE));
+    assert_eq!(pull(&world, STALE), Some(2));
+    assert_eq!(pull(&world, 2), None);
+    assert!(!commit(&world, STALE) && commit(&world, 3));
+}
+
+#[test]
+fn an_operator_can_move_a_group_anywhere_in_the_window() {
+    let world = after_new_messages();
+    assert_eq!(pull(&world, STALE), Some(2));
+    reset(&world, 0);
+    assert_eq!(pull(&world, 2), Some(0));
+    consume(&world, "T", &mut 0);
+    assert!(commit(&world, STALE));
+
+    world.reconnect();
+    assert!(!commit(&world, 7));
+    ok(world.request(RequestCode::GET_CONSUME_STATS, &[("consumerGroup", "g")], b""));
+    assert!(commit(&world, 7), "as Apache's cloneGroupOffset does");
+}
+
+#[test]
+fn commits_of_the_old_position_do_not_undo_a_reset() {
+    for pulls in [true, false] {
+        let world = World::new("", &[]);
+        send(&world, "T", &NEW);
+        create_group(&world, "g");
+        assert!(commit(&world, 4));
+        reset(&world, 1);
+        assert_eq!(pull(&world, 6), Some(1));
+        assert!(!commit(&world, 4) && !commit(&world, 5) && !commit(&world, 6));
+        assert!(commit(&world, 2), "the group may read from a slave");
+        if pulls {
+            assert_eq!(pull(&world, 1), None);
+        } else {
+            world.run_for(61);
+        }
+        assert!(commit(&world, 6));
+    }
+}
+
+#[test]
+fn a_slave_sends_a_stale_pull_to_its_master_and_checks_it_while_the_master_is_away() {
+    let world = World::with_slave(RARE_SYNCS, "slaveReadEnable=true\n");
+    world.simulation.kill(world.slave.unwrap());
+    lose_messages(&world);
+    send(&world, "T", &NEW);
+    world.simulation.restart(world.slave.unwrap());
+    await_slave(&world);
+    world.use_slave();
+    let response = world.pull("g", "T", 0, STALE);
+    assert_eq!(response.code(), ResponseCode::PULL_RETRY_IMMEDIATELY);
+    assert_eq!(response.number("suggestWhichBrokerId"), 0);
+    assert_eq!(consume(&world, "T", &mut STALE.clone()), NEW);
+
+    world.stop();
+    world.run_for(1);
+    world.reconnect();
+    assert_eq!(pull(&world, STALE), Some(2));
+}
+
+#[test]
+fn an_offset_that_was_committed_at_the_slave_skips_no_new_message() {
+    let world = World::with_slave(RARE_SYNCS, "");
+    send(&world, "T", &["old", "old"]);
+    create_group(&world, "g");
+    await_slave(&world);
+    world.simulation.partition(world.broker, world.slave.unwrap());
+    world.restart_with(RARE_SYNCS);
+    send(&world, "T", &["lost"; 3]);
+    lose_unsynced_writes(&world);
+    send(&world, "T", &NEW);
+    world.use_slave();
+    assert!(commit(&world, STALE));
+    world.use_master();
+    world.simulation.heal(world.broker, world.slave.unwrap());
+    world.await_that("the master has an offset", |world| committed(world).is_some());
+    assert_eq!(committed(&world), Some(2));
+    await_slave(&world);
+    world.use_slave();
+    assert_eq!(committed(&world), Some(2));
+}
