@@ -10,5 +10,6 @@ pub mod pace;
 pub mod plan;
 pub mod produce;
 pub mod send_context;
+mod start;
 pub mod verify;
 pub mod zipf;

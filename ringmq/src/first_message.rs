@@ -2,11 +2,12 @@
 
 use client::{Admin, Client, Credentials, Message, Producer, PullConsumer, PullOptions};
 use protocol::body::topic::TopicConfig;
+use protocol::model::names::TOOLS_GROUP;
 use std::time::Duration;
 
 /// The topic of the test message.
 const TOPIC: &str = "ringmq-up";
-/// The producer and consumer group of the test message.
+/// The producer group of the test message.
 const GROUP: &str = "ringmq-up";
 /// The remark of a master with fewer than `minInSyncReplicas`. As in RocketMQ, it has no response code of its own.
 const TOO_FEW_REPLICAS: &str = "in-sync replicas not enough";
@@ -80,7 +81,8 @@ async fn send_and_read(name_servers: &str, broker_name: &str, credentials: Optio
         hold: Duration::from_secs(3),
         ..PullOptions::default()
     };
-    let consumer = PullConsumer::new(&client, GROUP);
+    // After a possible loss, any other group would be redirected to the messages of earlier checks.
+    let consumer = PullConsumer::new(&client, TOOLS_GROUP);
     let pulled = consumer
         .pull(&sent.queue, sent.queue_offset, &hold)
         .await

@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::load::channel::{self, Channel, ChannelPool, all_queues};
 use crate::load::compose::due_of;
 use crate::load::plan::{Clock, GRACE_PERIOD, ReadFrom, Shared};
+use crate::load::start::next_offset;
 use crate::measure::Recorder;
 use client::{PullConsumer, PullOptions, PullStatus, RouteQueue};
 use popping::InFlight;
@@ -212,7 +213,7 @@ impl Reading {
         if result.status == PullStatus::Found {
             self.count(&result.records)?;
         }
-        Ok(result.next_begin_offset)
+        Ok(next_offset(&result, source.from))
     }
 
     fn count(&self, records: &[u8]) -> Result<(), String> {

@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::load::channel::{self, all_queues};
 use crate::load::plan::{Ends, QueueName, no_files};
 use crate::load::send_context::{DUE_SIZE, SendContext};
+use crate::load::start::next_offset;
 use crate::measure::verdict::Verdict;
 use crate::options::Options;
 use bytes::Bytes;
@@ -403,7 +404,8 @@ impl ReadBack {
             ..PullOptions::default()
         };
         let began = Instant::now().as_nanos();
-        let result = self.consumer.pull(queue, from, &options).await?;
+        let mut result = self.consumer.pull(queue, from, &options).await?;
+        result.next_begin_offset = next_offset(&result, start.cast_signed());
         let ended = Instant::now().as_nanos();
         let offset = |number: i64| u64::try_from(number).unwrap_or(0);
         let poll = Poll {

@@ -7,7 +7,7 @@ use config::settings::Settings;
 use metadata::error::Error;
 use protocol::message::properties::names;
 use protocol::model::{QueueId, names as topics};
-use shard::context::{Context, PerCore};
+use shard::context::PerCore;
 use shard::map::CONTROL_CORE;
 use shard::message::OwnedMessage;
 use shard::store::MessageStore;
@@ -84,28 +84,6 @@ fn check_time(settings: &Settings, wait_ms: i64) -> Result<(), Error> {
         )));
     }
     Ok(())
-}
-
-/// Directs a due or committed message to another queue if its own no longer exists, because nobody would read it there.
-/// The new queue may have another home shard.
-pub(crate) fn avoid_removed_queue(context: &Context, message: &mut OwnedMessage) {
-    let (tables, queue_id) = (context.tables.borrow(), message.queue_id.get());
-    let Some(topic) = tables.topic(&message.topic) else {
-        return;
-    };
-    let counts = [topic.read_queues, topic.write_queues];
-    if counts.iter().any(|&count| queue_id < count) {
-        return;
-    }
-    // Compaction works per queue, and the queues of the other two kinds do not follow from the counts.
-    if topic.is_compacted || tables.static_topic(&topic.name).is_some() || topics::is_internal_topic(&topic.name) {
-        return;
-    }
-    // The queues between the two counts are about to be removed, or are not readable yet.
-    let count = counts.into_iter().filter(|&count| count > 0).min();
-    if let Some(remaining) = count.and_then(|count| QueueId::new(queue_id % count)) {
-        message.queue_id = remaining;
-    }
 }
 
 /// Prepares a message that a consumer sends to its retry topic, applying its delay level. The message becomes a dead

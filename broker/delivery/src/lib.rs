@@ -17,6 +17,7 @@ pub mod long_polling;
 pub mod moved_queues;
 pub mod pop;
 mod read_limit;
+mod removed_queues;
 pub mod timer_congestion;
 pub mod timers;
 pub mod transactions;

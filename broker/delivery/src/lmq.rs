@@ -13,7 +13,7 @@ mod count;
 pub use count::LmqCount;
 
 use crate::added_properties;
-use crate::destination::avoid_removed_queue;
+use crate::removed_queues::avoid_removed_queue;
 use bytes::Bytes;
 use config::settings::Settings;
 use metadata::error::Error;

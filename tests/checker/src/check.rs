@@ -326,7 +326,8 @@ impl History {
             }
             let event_epoch = self.epoch_at(queue, seen.requested);
             let cut_between = event_epoch != epoch || event_epoch != self.epoch_at(queue, seen.responded);
-            if seen.end < least && !cut_between {
+            let is_gap = seen.omits_gaps && least.saturating_sub(seen.end) >= INTENDED_GAP_MIN;
+            if seen.end < least && !cut_between && !is_gap {
                 let detail = format!("the reported end offset is {}, but must be at least {least}", seen.end);
                 self.report_violation(Class::StaleEnd, queue, seen.end, None, detail);
             }

@@ -228,6 +228,7 @@ impl History {
             requested,
             responded,
             end,
+            omits_gaps: false,
         });
     }
 

@@ -51,6 +51,8 @@ pub(crate) struct EndSeen {
     pub(crate) requested: Tick,
     pub(crate) responded: Tick,
     pub(crate) end: u64,
+    /// A response with messages subtracts the intended gaps after them.
+    pub(crate) omits_gaps: bool,
 }
 
 /// A range of offsets that a reader skipped without receiving messages.

@@ -2,6 +2,7 @@
 
 use crate::body::{BodyError, Identity};
 use crate::history::{History, MessageId, QueueIndex, Tick};
+use crate::queue::EndSeen;
 use crate::queue::{Content, Slot};
 use crate::report::{Class, Violation};
 use std::collections::BTreeMap;
@@ -98,7 +99,13 @@ impl History {
             self.report_violation(Class::NonMonotonicPoll, queue, poll.from, None, detail);
         }
         self.queue_begin_seen(queue, poll.queue_begin);
-        self.queue_end_seen(queue, poll.began, poll.ended, poll.queue_end);
+        let mut messages = messages.into_iter().peekable();
+        self.queues[queue.index()].ends.push(EndSeen {
+            requested: poll.began,
+            responded: poll.ended,
+            end: poll.queue_end,
+            omits_gaps: messages.peek().is_some(),
+        });
         let began_epoch = self.epoch_at(queue, poll.began);
         let takes_all = self.readers[reader.0].takes_all;
         let mut expected = poll.from;

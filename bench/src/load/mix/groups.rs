@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::load::channel::{self, Channel, ChannelPool, all_queues};
 use crate::load::compose::due_of;
 use crate::load::plan::{Clock, GRACE_PERIOD, Shared};
+use crate::load::start::next_offset;
 use crate::measure::{Recorder, number};
 use client::{Admin, PullConsumer, PullOptions, RouteQueue};
 use protocol::body::group::SubscriptionGroupConfig;
@@ -246,7 +247,7 @@ impl Reader {
         let response = response.map_err(|error| error.to_string())?;
         let result = PullConsumer::result(&queue.address, response).map_err(|error| error.to_string())?;
         self.count(&result.records)?;
-        Ok(result.next_begin_offset)
+        Ok(next_offset(&result, queue.first_offset))
     }
 
     fn count(&self, records: &[u8]) -> Result<(), String> {

@@ -1,8 +1,8 @@
 //! Stores the due messages of a delay level in their real topics, and advances the level.
 
 use super::{DELIVERED_AT_ONCE, DelayedMessages, Level, with_real_topic};
-use crate::destination::avoid_removed_queue;
 use crate::lmq;
+use crate::removed_queues::avoid_removed_queue;
 use engine::Entry;
 use metadata::error::Error;
 use metadata::meta::Meta;

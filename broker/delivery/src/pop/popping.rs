@@ -306,7 +306,11 @@ impl QueuePoll<'_> {
         let new = match self.shard.engine.offset_bases() {
             _ if !plan.new_allowed => 0,
             // This is only a hint, and a read of the index would delay the response.
-            bases if bases.may_span_gap(&new) => (new.end - bases.base_of(new.end).max(new.start)).max(1),
+            bases if bases.may_span_gap(&new) => match bases.base_of(new.end).max(new.start)..new.end {
+                // A restore from a bucket makes its gap without a base.
+                last if engine::archive::is_restore_gap(&last) => 1,
+                last => (last.end - last.start).max(1),
+            },
             _ => (new.end - new.start).max(0),
         };
         new + i64::try_from(plan.due.saturating_sub(redelivered)).unwrap_or(0)

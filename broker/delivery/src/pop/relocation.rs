@@ -251,7 +251,7 @@ impl GroupQueue<'_> {
     }
 
     pub(super) fn report_expired(&self, messages: usize) {
-        if messages > 0 {
+        if messages > 0 && !self.shard.is_deleted_group(self.topic, self.group) {
             self.shard.lost.note_expired_pops(messages);
             self.shard.add_loss(
                 (self.topic, self.group, self.queue_id),
