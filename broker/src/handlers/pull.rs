@@ -359,6 +359,7 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
                 reader,
                 queue_id,
                 commit,
+                commit_field: header.commit_offset,
             })
         });
     let is_committed = commit.filter(|_commit| check.is_none()).is_some_and(|commit| {

@@ -6,6 +6,8 @@ use crate::offset_bases::{consume, send};
 use crate::replication::await_slave;
 use crate::unsynced_tail::{RARE_SYNCS, lose_unsynced_writes};
 use crate::world::{Response, World};
+use protocol::body::heartbeat::{ConsumerData, MessageModel};
+use protocol::body::subscription::SubscriptionData;
 use protocol::model::names::TOOLS_GROUP;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
@@ -172,6 +174,30 @@ fn a_push_consumer_is_not_redirected_past_older_messages_that_it_has_not_process
         pull_with(&world, STALE, &[("sysFlag", "5"), ("commitOffset", "1")]),
         Some(1)
     );
+}
+
+#[test]
+fn a_broadcasting_push_consumer_keeps_its_cached_messages_and_a_stuck_one_returns_to_its_offset() {
+    for (message_model, expected) in [
+        (MessageModel::Broadcasting, (ResponseCode::PULL_RETRY_IMMEDIATELY, 2)),
+        (MessageModel::Clustering, (ResponseCode::PULL_OFFSET_MOVED, 0)),
+    ] {
+        let world = after_new_messages();
+        assert!(commit(&world, 0));
+        let subscription = SubscriptionData {
+            topic: "T".to_owned(),
+            sub_string: "*".to_owned(),
+            ..SubscriptionData::default()
+        };
+        ok(world.heartbeat(ConsumerData {
+            group_name: "g".to_owned(),
+            message_model,
+            subscription_data_set: vec![subscription].into_iter().collect(),
+            ..ConsumerData::default()
+        }));
+        let response = world.pull_registered("g", "T", 0, STALE);
+        assert_eq!((response.code(), response.number("nextBeginOffset")), expected);
+    }
 }
 
 #[test]

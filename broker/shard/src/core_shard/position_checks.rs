@@ -20,7 +20,7 @@ pub struct PullPosition {
     pub from: i64,
     /// The offset below which the reader has processed all messages, if it is known.
     pub consumed: Option<i64>,
-    /// The group's offset is that of the slowest broadcasting member that is online, and says nothing about the others.
+    /// Each member has a position of its own, about which the group's offset shows nothing.
     pub is_broadcast: bool,
 }
 
@@ -97,15 +97,17 @@ impl CoreShard {
             (self.stale_positions.borrow_mut()).check_pull(key, pull.reader, (pull.from, pull.consumed), &at);
         if let Verdict::Redirect(to) = verdict {
             runtime::mark!("stale position redirected");
-            let (topic, group, queue_id) = (key.0, key.1, key.2.get());
-            tracing::debug!(
-                topic,
-                group,
-                queue_id,
-                from = pull.from,
-                to,
-                "redirected a stale position"
-            );
+            if record.is_some() {
+                let (topic, group, queue_id, from) = (key.0, key.1, key.2.get(), pull.from);
+                tracing::info!(
+                    topic,
+                    group,
+                    queue_id,
+                    from,
+                    to,
+                    "redirected a consumer whose position may be lost"
+                );
+            }
         }
         self.on_positions_changed(record.map(Meta::Redirects));
         verdict

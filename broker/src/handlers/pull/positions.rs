@@ -16,6 +16,8 @@ pub(super) struct Check {
     pub(super) reader: ReaderId,
     pub(super) queue_id: QueueId,
     pub(super) commit: Option<i64>,
+    /// The request's `commitOffset`, whatever its flags.
+    pub(super) commit_field: i64,
 }
 
 impl Accepted {
@@ -53,14 +55,22 @@ pub(super) fn serve(core: &Rc<Core>, mut accepted: Accepted, check: Check) {
 
 fn decide(core: &Rc<Core>, accepted: Accepted, check: Check, start: i64) {
     let (shard, key @ (topic, group, queue_id)) = (&accepted.shard, accepted.key(check));
-    // Push consumers register their subscription, and commit with each pull unless their offset is 0.
-    let is_at_zero =
-        || accepted.is_filter_registered && shard.consumer_offsets.borrow().offset(topic, group, queue_id) == Some(0);
+    let committed = shard.consumer_offsets.borrow().offset(topic, group, queue_id);
+    // Push consumers register their subscription. A new master may not have their heartbeat yet.
+    let is_push = accepted.is_filter_registered;
+    let broadcasts = core
+        .tables
+        .borrow()
+        .subscriptions(group)
+        .map(|group| group.broadcasting);
+    let is_broadcasting_push = is_push && broadcasts.unwrap_or(committed.is_none());
+    // The others name their offset in each pull, even if they do not commit it, as at 0 or at a slave.
+    let named = Some(check.commit_field).filter(|&offset| offset >= 0 && is_push && !is_broadcasting_push);
     let position = PullPosition {
         reader: check.reader,
         from: accepted.read.from.0,
-        consumed: check.commit.or_else(|| is_at_zero().then_some(0)),
-        is_broadcast: accepted.is_proxied_broadcast,
+        consumed: check.commit.or(named),
+        is_broadcast: is_broadcasting_push || accepted.is_proxied_broadcast,
     };
     let verdict = shard.check_pull(key, position, start);
     if let Some(commit) = check.commit
@@ -69,12 +79,12 @@ fn decide(core: &Rc<Core>, accepted: Accepted, check: Check, start: i64) {
     {
         shard.commit_consumer_offset(group, topic, queue_id, commit);
     }
-    match verdict {
-        Verdict::Serve => serve_checked(core, accepted),
-        Verdict::Redirect(target) => respond_moved(core, &accepted, (ResponseCode::PULL_OFFSET_MOVED, REMARK), target),
-        Verdict::Defer => {
-            let status = (ResponseCode::PULL_RETRY_IMMEDIATELY, REMARK);
-            respond_moved(core, &accepted, status, position.from);
-        }
-    }
+    let (code, target) = match verdict {
+        Verdict::Serve => return serve_checked(core, accepted),
+        // "Offset moved" would make it drop its cached messages, and nothing shows which of them it has processed.
+        Verdict::Redirect(target) if is_broadcasting_push => (ResponseCode::PULL_RETRY_IMMEDIATELY, target),
+        Verdict::Redirect(target) => (ResponseCode::PULL_OFFSET_MOVED, target),
+        Verdict::Defer => (ResponseCode::PULL_RETRY_IMMEDIATELY, position.from),
+    };
+    respond_moved(core, &accepted, (code, REMARK), target);
 }
