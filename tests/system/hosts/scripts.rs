@@ -1,10 +1,13 @@
-//! Runs the scripts in `tests/deploy` that test other host sizes, another kernel, systemd, overload and delivery.
+//! Runs the scripts in `tests/deploy` that test other host sizes, another kernel, systemd, overload, delivery and an
+//! ordinary day.
 
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
-use std::process::Command;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use tests::disks::{self, Requirement};
 use tests::harness::{Client, Release, binary, build_maven, clients_dir, workspace};
+
+const PROGRAMS_OF_A_DAY: [&str; 4] = ["mqbroker", "mqnamesrv", "mqproxy", "mqstore"];
 
 fn script(name: &str) -> Command {
     let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy").join(name));
@@ -88,6 +91,76 @@ fn running_consumers_receive_every_stored_message() {
     command.arg(binary("mqbroker").parent().unwrap());
     command.arg("--released").arg(released);
     assert_succeeds(command.arg("--clients").arg(clients_dir()));
+}
+
+#[test]
+#[ignore = "ci: runs earlier releases"]
+fn a_short_day_is_no_worse_than_with_the_previous_release() {
+    assert_succeeds(ordinary_day(Release::previous(), &current_programs()).arg("--short"));
+    // The readers that need dense offsets already fail with 0.4.0, so that comparison cannot protect them.
+    let losses = ["--short", "--only", "copied_store", "power_cut"];
+    assert_succeeds(ordinary_day(Release::FOURTH, &current_programs()).args(losses));
+}
+
+#[test]
+#[ignore = "long: waits for real clients to recover"]
+fn an_ordinary_day_is_no_worse_than_with_the_fourth_release() {
+    assert_succeeds(&mut full_day(Release::FOURTH, &current_programs()));
+}
+
+#[test]
+#[ignore = "long: waits for real clients to recover"]
+fn an_ordinary_day_is_no_worse_than_with_the_previous_release() {
+    assert_succeeds(&mut full_day(Release::previous(), &current_programs()));
+}
+
+#[test]
+#[ignore = "long: compares two releases, which no change affects"]
+fn an_ordinary_day_reveals_the_faults_of_the_fifth_release() {
+    let mut command = ordinary_day(Release::FOURTH, &Release::FIFTH.directory_with(&PROGRAMS_OF_A_DAY));
+    let output = command.arg("--short").stderr(Stdio::inherit()).output().unwrap();
+    let report = String::from_utf8(output.stdout).unwrap();
+    assert!(!output.status.success() && !report.contains("ABORTED"), "{report}");
+    for finding in [
+        "copied_store, moved: java jobs: refused seeks",
+        "copied_store, moved: java jobs: dropped as backlog",
+        "copied_store, moved: checkpoints: missed",
+        "copied_store, moved: mqtt: missed",
+        "power_cut, producers return first: lua: missed",
+        "power_cut, producers return first: dashboard: missed",
+        "restore, producers return: exporter: missed",
+        "promotion, promoted: subtraction: miscounted",
+        "cleaning, cleaned: go_send_backs: unanswered send-backs",
+        "deleted_group, cleaned: alert: losses of a deleted group",
+    ] {
+        assert!(report.contains(&format!("WORSE {finding}")), "{finding}:\n{report}");
+    }
+}
+
+fn current_programs() -> PathBuf {
+    binary("mqbroker").parent().unwrap().to_owned()
+}
+
+fn ordinary_day(baseline: Release, candidate: &Path) -> Command {
+    if let Some(missing) = disks::missing(&[Requirement::LoopExt4, Requirement::Freeze]) {
+        skip::because(&missing);
+    }
+    for program in ["python3", "ip", "ss", "nsenter"] {
+        skip::unless_installed(program);
+    }
+    let _built = Client::defaults();
+    let mut command = Command::new("python3");
+    command.arg("-B");
+    command.arg(workspace().join("tests/deploy/ordinary_day/main.py"));
+    command.arg(baseline.directory_with(&PROGRAMS_OF_A_DAY)).arg(candidate);
+    command.arg("--clients").arg(clients_dir());
+    command
+}
+
+fn full_day(baseline: Release, candidate: &Path) -> Command {
+    let command = ordinary_day(baseline, candidate);
+    let _built = [Client::java_grpc(), Client::go()];
+    command
 }
 
 fn run_on_debians_kernel(name: &str, arguments: &[&Path]) {
