@@ -10,6 +10,8 @@ any other line   Java remoting only: runs Apache's mqadmin with these arguments,
 
 import os
 import subprocess
+import threading
+import time
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -33,10 +35,15 @@ class Consumers:
                        f"-Duser.home={work / kind}", "-cp", f"{builds / kind}/{name}.jar:{builds / kind}/lib/*",
                        f"ringmq.{name}.Delivery"]
         command = [*network.enter_clients, *command, f"{SERVERS}:{PROXY if kind == 'grpc' else NAME_SERVER}", TOPIC]
-        with self.log.open("wb") as log:
-            self.process = subprocess.Popen(command, cwd=work, env={"PATH": os.environ["PATH"], "HOME": work},
-                                            stdin=subprocess.PIPE, stdout=log, stderr=log, bufsize=0)
+        self.first_printed: dict[str, float] = {}
+        self.log.touch()
+        self.process = subprocess.Popen(command, cwd=work, env={"PATH": os.environ["PATH"], "HOME": work},
+                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         cleanup.enter_context(self.process)
+        # The event loop blocks while a tool runs, so it cannot time the lines.
+        recorder = threading.Thread(target=self._record)
+        recorder.start()
+        cleanup.callback(recorder.join)
         cleanup.callback(self.process.kill)
 
     def output(self) -> str:
@@ -48,9 +55,17 @@ class Consumers:
         start = len(self.output())
         assert self.process.stdin
         self.process.stdin.write(f"{command}\n".encode())
+        self.process.stdin.flush()
 
         async def is_done() -> bool:
             return "DONE\n" in self.output()[start:]
 
         await until(f"`{command}` in the {self.kind} client", is_done)
         return self.output()[start:]
+
+    def _record(self) -> None:
+        assert self.process.stdout
+        with self.log.open("ab", buffering=0) as log:
+            for line in self.process.stdout:
+                self.first_printed.setdefault(line.decode(errors="replace").rstrip(), time.monotonic())
+                log.write(line)

@@ -1,4 +1,4 @@
-"""A name server, a proxy, and either one broker or a master and a slave with a controller."""
+"""A name server, a proxy, and either one broker or a master and a slave, with or without a controller."""
 
 import asyncio
 import json
@@ -14,6 +14,11 @@ from host import SERVERS, Disk, change_boot_id, run
 from remoting import GET_REPLICA_INFO, Remoting
 
 BROKER_NAME, PROXY = "delivery", 8081
+AS_MASTER, AS_SLAVE = ["brokerId=0", "brokerRole=ASYNC_MASTER"], ["brokerId=1", "brokerRole=SLAVE"]
+
+
+def version_of(programs: Path) -> str:
+    return run(programs / "mqbroker", "--version").split()[1]
 
 
 class Node(Server):
@@ -58,18 +63,21 @@ class Broker(Node):
 
 
 class Deployment:
-    def __init__(self, programs: Path, work: Path, replicas: int, cleanup: ExitStack) -> None:
+    def __init__(self, programs: Path, work: Path, replicas: int, cleanup: ExitStack, has_fixed_roles: bool = False) -> None:
         self.programs, self.work = programs, work
+        self.has_controller = replicas > 1 and not has_fixed_roles
         self.name_server = Node(programs / "mqnamesrv", work / "namesrv", NAME_SERVER, {
             "enableControllerInNamesrv": "true", "controllerDLegerGroup": "controllers",
             "controllerDLegerSelfId": "n0", "controllerDLegerPeers": f"n0-{HOST}:{CONTROLLER}",
-        } if replicas > 1 else {})
+        } if self.has_controller else {})
         self.brokers = [Broker(programs, work / f"broker-{n}", 10911 + 100 * n, cleanup) for n in range(replicas)]
         self.master = self.brokers[0]
-        if replicas > 1:
+        if self.has_controller:
             for broker in self.brokers:
                 broker.configure(["enableControllerMode=true", f"controllerAddr={HOST}:{CONTROLLER}",
                                   "controllerHeartBeatTimeoutMills=10000"])
+        elif replicas > 1:
+            self.slave.configure(AS_SLAVE)
         self.proxy = Node(programs / "mqproxy", work / "proxy", PROXY, {})
         self.proxy.configure([json.dumps({"namesrvAddr": f"{HOST}:{NAME_SERVER}", "grpcServerPort": PROXY})])
         self.servers = [self.name_server, *self.brokers, self.proxy]
@@ -114,11 +122,21 @@ class Deployment:
         run(self.programs / "mqstore", "backup", "restore", self.work / "backup", self.master.store)
         await self.start()
 
+    async def promote(self) -> None:
+        """The master loses its store. The operator promotes the stopped slave. The next `start` adds an empty slave."""
+        self.master.kill()
+        shutil.rmtree(self.master.store)
+        self.master = self.slave
+        self.master.configure(AS_MASTER)
+        self.slave.configure(AS_SLAVE)
+        await self.master.start()
+        await until("the promoted master", self._find_master)
+
     async def mqadmin(self, command: str) -> str:
         return run(self.programs / "mqadmin", *command.split(), "-n", f"{HOST}:{NAME_SERVER}")
 
     async def _find_master(self) -> bool:
-        if len(self.brokers) > 1:
+        if self.has_controller:
             async with Remoting(CONTROLLER) as controller:
                 fields, body = await controller.call(GET_REPLICA_INFO, brokerName=BROKER_NAME)
             masters = [broker for broker in self.brokers if fields.get("masterAddress") == f"{SERVERS}:{broker.port}"]

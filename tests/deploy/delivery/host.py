@@ -77,6 +77,7 @@ class Network:
 class Disk:
     def __init__(self, path: Path, cleanup: ExitStack) -> None:
         self.path, self.image = path, path.with_suffix(".img")
+        self.synced: Path | None = None
         path.mkdir()
         run("truncate", "-s", "1G", self.image)
         run("mkfs.ext4", "-q", "-m", "0", "-J", "size=4", self.image)
@@ -84,12 +85,16 @@ class Disk:
         cleanup.callback(run, "umount", "-l", path)
 
     def sync(self) -> None:
-        run("sync", "-f", self.path)
+        """The next power cut returns to this state, so that no checkpoint can save the later messages by chance."""
+        run("fsfreeze", "--freeze", self.path)
+        try:
+            self.synced = self._copy_image()
+        finally:
+            run("fsfreeze", "--unfreeze", self.path)
 
     async def lose_unsynced_data(self) -> None:
         # Unmounting writes the page cache to the image, so the copy comes first.
-        copy = self.image.with_suffix(".cut")
-        run("cp", "--sparse=always", self.image, copy)
+        copy, self.synced = self.synced or self._copy_image(), None
         await until(f"the release of {self.path}", self._unmount)
         copy.replace(self.image)
         self._mount()
@@ -100,6 +105,11 @@ class Disk:
         run("fallocate", "-l", (space.f_bavail - space.f_blocks // 100) * space.f_frsize, filler)
         yield
         filler.unlink()
+
+    def _copy_image(self) -> Path:
+        copy = self.image.with_suffix(".cut")
+        run("cp", "--sparse=always", self.image, copy)
+        return copy
 
     def _mount(self) -> None:
         # A periodic journal commit could save the unsynced data.

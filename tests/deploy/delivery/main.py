@@ -1,13 +1,15 @@
 """Checks that running consumers of the published clients receive every stored message. Needs root and Python 3.11.
 
-python3 -B tests/deploy/delivery/main.py target/release --released DIR
+python3 -B tests/deploy/delivery/main.py target/release --released DIR_OF_0.3.0 DIR_OF_0.4.0
 python3 -B tests/deploy/delivery/main.py target/release --only power_cuts --logs DIR
 
-Each scenario runs in its own process and namespaces, so several can run at once.
+Each scenario runs in its own process and namespaces, so several can run at once. It ends with a table of the skipped
+and duplicated messages and the pause of each consumer after each loss.
 """
 
 import argparse
 import asyncio
+import os
 import shutil
 import signal
 import subprocess
@@ -21,26 +23,39 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parent.parent / "overload"))
 
 from connection import Failure
+from deployment import version_of
 from host import Network, make_mounts_private
-from scenarios import SCENARIOS
+from outcomes import print_table
+from scenarios import RELEASES, SCENARIOS
 from trial import Trial
+
+# Each has up to two JVMs and four servers.
+CONCURRENT_SCENARIOS = 7
 
 
 def absolute(path: str) -> Path:
     return Path(path).resolve()
 
 
+def missing_release(options: argparse.Namespace, scenario: str) -> str | None:
+    if scenario in RELEASES and RELEASES[scenario] not in options.released:
+        return f"`{scenario}` needs --released with the programs of {RELEASES[scenario]}"
+    return None
+
+
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("programs", type=absolute)
     parser.add_argument("--only", choices=SCENARIOS)
-    parser.add_argument("--released", type=absolute, metavar="DIR", help="the programs of 0.3.0, for `upgrade`")
+    parser.add_argument("--released", type=absolute, metavar="DIR", nargs="+", default=[],
+                        help="the programs of earlier releases, for the upgrades")
     parser.add_argument("--clients", type=absolute, default="target/clients", help="the builds of tests/clients")
     parser.add_argument("--patience", type=float, default=180, metavar="SECONDS", help="the time limit of each check")
     parser.add_argument("--logs", type=absolute, metavar="DIR", help="saves the logs of the servers and clients")
     options = parser.parse_args()
-    if options.only == "upgrade" and not options.released:
-        parser.error("`upgrade` needs --released")
+    options.released = {version_of(programs): programs for programs in options.released}
+    if missing := missing_release(options, options.only):
+        parser.error(missing)
     for build in ("java/interop.jar", "grpc/grpc.jar", "ringmq-go-clients"):
         if not (options.clients / build).exists():
             parser.error(f"{options.clients} has no {build}; fix: run `cargo xtask test --all`, or pass --clients")
@@ -61,6 +76,7 @@ def passes(options: argparse.Namespace) -> bool:
             trial.check(False, str(error) if isinstance(error, Failure) else traceback.format_exc())
             for log in work.glob("*/log"):
                 print(f"End of the log of {log.parent.name}:", *log.read_text().splitlines()[-4:], sep="\n    ")
+        print_table(options.only, trial.outcomes)
         return not trial.failures
 
 
@@ -69,9 +85,11 @@ def run_all(options: argparse.Namespace) -> list[str]:
     processes = {}
     with ExitStack() as cleanup:
         for name in SCENARIOS:
-            if name == "upgrade" and not options.released:
-                print("SKIPPED: `upgrade` needs --released", flush=True)
+            if missing := missing_release(options, name):
+                print(f"SKIPPED: {missing}", flush=True)
                 continue
+            while sum(process.poll() is None for process in processes.values()) >= CONCURRENT_SCENARIOS:
+                os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOWAIT)
             processes[name] = cleanup.enter_context(subprocess.Popen([sys.executable, "-B", *sys.argv, "--only", name]))
             cleanup.callback(processes[name].terminate)
         return [name for name, process in processes.items() if process.wait()]

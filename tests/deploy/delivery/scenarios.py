@@ -1,16 +1,25 @@
 """The faults. No consumer is ever restarted, and the only sleeps are the durations of faults."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+import shutil
+import time
+from collections.abc import Awaitable, Callable, Sequence
 from enum import StrEnum
+from pathlib import Path
+from typing import NamedTuple
 
 from cluster import until
 from connection import Failure
+from deployment import Node
+from remoting import SEND, Remoting, send_fields
 from trial import QUEUES, Trial
 
 BREAK_SECONDS, WORK_SECONDS = 30, 180
 # Messages per queue. The new ones outnumber the lost ones, so that a stale offset looks valid, and need several pulls.
 TAIL, NEW = 10, 40
+# Two queues have more of these than a concurrent consumer has threads, so that some wait in its cache.
+OLDER = 15
+IDLE_QUEUE = QUEUES[-1]
 
 
 class Break(StrEnum):
@@ -19,43 +28,119 @@ class Break(StrEnum):
     EARLY_RESET = "connections are reset before the break"
 
 
-async def lose_tail(trial: Trial, fault: Callable[[], Awaitable[None]], producers_first: bool = True) -> None:
-    """Loses messages that all consumers have read, including the only ones of a queue."""
-    if not trial.unused_queues:
-        raise Failure("the faults do not lose the unsynced messages")
-    queues = [*QUEUES[:2], trial.unused_queues.pop(0)]
+class Return(StrEnum):
+    """The state in which the consumers meet the broker again."""
+
+    RUNNING = "producers return first"
+    PAUSED = "producers return first, listeners wait"
+    BUSY = "producers return first, backlog in the clients"
+    FIRST = "consumers return first"
+
+
+class Fault(NamedTuple):
+    name: str
+    strike: Callable[[], Awaitable[None]]
+    # Makes the messages so far survive the fault.
+    prepare: Callable[[], Awaitable[None]]
+    # The consumers read the new messages from a slave, and the master then redirects them from the end of the queue.
+    leads_to_slave: bool = False
+
+
+def power_cut(trial: Trial, name: str = "power cut") -> Fault:
+    async def sync() -> None:
+        for broker in trial.cluster.brokers:
+            broker.disk.sync()
+
+    return Fault(name, trial.cluster.cut_power, sync)
+
+
+def restore(trial: Trial) -> Fault:
+    async def back_up() -> None:
+        shutil.rmtree(trial.work / "backup", ignore_errors=True)
+        trial.cluster.back_up()
+
+    return Fault("restore", trial.cluster.restore, back_up)
+
+
+def promotion(trial: Trial) -> Fault:
+    cluster = trial.cluster
+
+    async def has_caught_up() -> bool:
+        return await trial.ends(cluster.slave) == await trial.ends(cluster.master)
+
+    async def stop_slave() -> None:
+        await cluster.start()
+        await until("the slave", has_caught_up)
+        await cluster.slave.stop()
+
+    return Fault("promotion", cluster.promote, stop_slave)
+
+
+async def lose_tail(trial: Trial, fault: Fault, state: Return, busy_queues: Sequence[int] = QUEUES[:2],
+                    idle_queues: Sequence[int] = ()) -> None:
+    """Loses messages that all consumers have fetched, including the only ones of a queue. Idle queues get no new ones."""
+    trial.phase = f"{fault.name}, {state}"
+    queues = [*busy_queues, trial.unused_queues.pop(0)]
     await trial.expect_lag(0)
-    for broker in trial.cluster.brokers:
-        broker.disk.sync()
-    tail = await trial.send(TAIL, queues)
+    older = []
+    if state is Return.BUSY:
+        await trial.command("pause")
+        older = await trial.send(OLDER, busy_queues)
+    await fault.prepare()
+    tail = await trial.send(TAIL, [*queues, *idle_queues])
     trial.durable -= set(tail)
-    await trial.expect(tail)
+    await (trial.expect_fetched(queues) if state is Return.BUSY else trial.expect(tail))
+    earlier = {group: len(trial.events("CONSUMED", group)) for group in trial.groups}
+
     with trial.network.broken():
-        await fault()
+        await fault.strike()
+        trial.has_offset_base |= trial.makes_gaps(trial.cluster.master)
         trial.network.reset_connections()
-        if producers_first:
+        if state is Return.PAUSED:
             await trial.command("pause")
-            new = await trial.send(NEW, queues)
-    if not producers_first:
+        new = [] if state is Return.FIRST else await trial.send(NEW, queues)
+    returned = time.monotonic()
+    if state is Return.FIRST:
         # A message in a queue that lost nothing shows that the consumers have returned.
         await trial.expect(await trial.send(1, QUEUES[-1:]))
         await trial.expect_lag(0)
         await trial.command("pause")
         new = await trial.send(NEW, queues)
-    survivors = set(tail) & await trial.stored()
-    if trial.cluster.master.programs == trial.options.released:
-        trial.log("the master is of the earlier release and reuses offsets, so consumers may skip the new messages")
-        await trial.command("resume")
+
+    if survivors := set(tail) & await trial.stored():
+        raise Failure(f"the fault has not lost {sorted(survivors)}")
+    check_offsets(trial, tail, new)
+    if state is Return.BUSY:
+        # A redirect makes a client drop its cache, so the listeners must wait for it.
+        await trial.expect_fetched(queues)
+    if trial.is_of_release(trial.cluster.master, "0.3.0"):
+        trial.log("a master of 0.3.0 does not check positions, so consumers may skip the new messages")
         await trial.expect(await trial.send(1, queues))
-    elif survivors:
-        # The lag is unknown, because the survivors' acknowledgements may be lost.
-        await trial.command("resume")
+    elif state is Return.RUNNING:
         await trial.expect(new)
+        if fault.leads_to_slave:
+            await commit_after_redirects(trial, queues)
+        await trial.expect_lag(0)
     else:
-        await drain(trial, new)
-    if survivors:
-        trial.log(f"a background sync saved {len(survivors)} of {len(tail)} messages, so another fault follows")
-        await lose_tail(trial, fault, producers_first)
+        await drain(trial, older + new)
+    trial.record_outcomes(earlier, older, new, returned if state is Return.RUNNING else None)
+
+
+async def commit_after_redirects(trial: Trial, queues: list[int]) -> None:
+    """In the window, the master ignores a commit of a position that it has redirected, so the lag needs a later message."""
+    await trial.expect_fetched(queues)
+    await trial.expect(await trial.send(1, queues))
+
+
+def check_offsets(trial: Trial, tail: list[str], new: list[str]) -> None:
+    """The new messages get the lost offsets, even in a queue with an earlier gap, unless the master makes gaps."""
+    for queue in sorted({body[0] for body in new}):
+        lost, assigned = ([trial.queue_offsets[body] for body in bodies if body[0] == queue] for bodies in (tail, new))
+        if trial.makes_gaps(trial.cluster.master):
+            holds = assigned[0] > lost[-1]
+        else:
+            holds = assigned[0] <= lost[0] and assigned[-1] - assigned[0] == len(assigned) - 1
+        trial.check(holds, f"queue {queue} lost the offsets {lost}, and then assigned {assigned[0]} to {assigned[-1]}")
 
 
 async def drain(trial: Trial, backlog: list[str]) -> None:
@@ -67,11 +152,63 @@ async def drain(trial: Trial, backlog: list[str]) -> None:
 
 
 async def power_cuts(trial: Trial) -> None:
-    cluster = await trial.start()
-    trial.phase = "producers return first"
-    await lose_tail(trial, cluster.cut_power)
-    trial.phase = "consumers return first"
-    await lose_tail(trial, cluster.cut_power, producers_first=False)
+    await trial.start()
+    for state in (Return.RUNNING, Return.PAUSED, Return.FIRST):
+        await lose_tail(trial, power_cut(trial), state)
+
+
+async def restores(trial: Trial) -> None:
+    await trial.start()
+    await restore_twice(trial, Return.RUNNING, Return.PAUSED)
+
+
+async def restore_twice(trial: Trial, first: Return, second: Return) -> None:
+    backed_up = set(trial.durable)
+
+    async def keep_backup() -> None:
+        trial.durable = backed_up
+
+    await lose_tail(trial, restore(trial), first)
+    await lose_tail(trial, Fault("second restore of a backup", trial.cluster.restore, keep_backup), second)
+    trial.phase = "all queues"
+    await trial.expect(await trial.send(1, QUEUES))
+    await trial.expect_lag(0)
+
+
+async def promotions(trial: Trial) -> None:
+    cluster = await trial.start(replicas=2, has_fixed_roles=True)
+    await lose_tail(trial, promotion(trial), Return.RUNNING)
+
+    async def swap_roles() -> None:
+        await cluster.promote()
+        await cluster.start()
+
+    # Until the clients refresh their routes, they take the new slave for the master.
+    swap = Fault("promotion with a slave at the old address", swap_roles, promotion(trial).prepare, leads_to_slave=True)
+    await lose_tail(trial, swap, Return.RUNNING)
+
+
+# Each backlog needs a new store. The loss point of an earlier fault would replay the older messages, and hide a skip.
+async def backlog_in_power_cut(trial: Trial) -> None:
+    await trial.start()
+    await lose_tail(trial, power_cut(trial), Return.BUSY)
+
+
+async def backlog_in_restore(trial: Trial) -> None:
+    await trial.start()
+    await lose_tail(trial, restore(trial), Return.BUSY)
+
+
+async def backlog_in_promotion(trial: Trial) -> None:
+    await trial.start(replicas=2, has_fixed_roles=True)
+    await lose_tail(trial, promotion(trial), Return.BUSY)
+
+
+async def offset_gaps(trial: Trial) -> None:
+    cluster = await trial.start(settings=["offsetGapAfterLoss=true"])
+    await restore_twice(trial, Return.PAUSED, Return.PAUSED)
+    for state in (Return.PAUSED, Return.FIRST):
+        await lose_tail(trial, power_cut(trial), state)
 
     # The clients cache messages from both sides of the gap, which exceeds the span that their flow control allows.
     trial.phase = "backlog on both sides of the gap"
@@ -90,19 +227,6 @@ async def power_cuts(trial: Trial) -> None:
 
     await trial.eventually("messages from after the cut in the concurrent listeners", find_absent)
     await drain(trial, backlog)
-
-
-async def restores(trial: Trial) -> None:
-    cluster = await trial.start()
-    await trial.expect_lag(0)
-    cluster.back_up()
-    backed_up = set(trial.durable)
-    for phase in ("first restore", "second restore of the same backup"):
-        trial.phase, trial.durable = phase, set(backed_up)
-        await lose_tail(trial, cluster.restore)
-    trial.phase = "all queues"
-    await trial.expect(await trial.send(1, QUEUES))
-    await trial.expect_lag(0)
 
 
 async def break_network(trial: Trial, kind: Break, queues: range) -> list[str]:
@@ -196,29 +320,68 @@ async def full_disk(trial: Trial) -> None:
     await recover_messages(trial, held)
 
 
-async def upgrade(trial: Trial) -> None:
-    cluster = await trial.start(replicas=2, released=trial.options.released)
-    old = {server: server.programs for server in cluster.servers}
-    new = dict.fromkeys(old, trial.options.programs)
+async def upgrade_without_gaps(trial: Trial) -> None:
+    await trial.start(replicas=2, released=trial.options.released["0.3.0"])
+    await upgrade_and_roll_back(trial)
+
+
+async def upgrade_with_gaps(trial: Trial) -> None:
+    """The busy queues jump before the upgrade, and the idle one does not."""
+    await trial.start(replicas=2, released=trial.options.released["0.4.0"])
+    await trial.expect(await trial.send(5, [IDLE_QUEUE]))
+    await lose_tail(trial, power_cut(trial, "power cut before the upgrade"), Return.RUNNING)
+    ends = await trial.ends(trial.cluster.master)
+    trial.check(ends[0] > 1 << 32 and ends[IDLE_QUEUE] == 5, f"expected a gap and an idle queue, but got {ends}")
+    await upgrade_and_roll_back(trial)
+
+
+async def upgrade_and_roll_back(trial: Trial) -> None:
+    cluster = trial.cluster
+    old, new = cluster.master.programs, trial.options.programs
     first, second = cluster.master, cluster.slave
-    for direction, programs, servers in (("upgrade", new, [cluster.name_server, second, first, cluster.proxy]),
-                                         ("rollback", old, [cluster.proxy, second, first, cluster.name_server])):
-        for server in servers:
-            trial.phase = f"{direction} of {server.home.name}"
-            sent = await trial.send(5)
-            await cluster.replace(server, programs[server])
-            await trial.expect(sent + await trial.send(5))
-            # The master is of the earlier release during the upgrade, and of this one during the rollback.
-            if server is second:
-                trial.phase = f"power cut during the {direction}"
-                await lose_tail(trial, cluster.cut_power)
-                trial.check(cluster.master is first, "the master changed, so one mix of versions is untested")
+
+    await replace(trial, "upgrade", new, cluster.name_server, second)
+    # The offset base that protects the consumers of the idle queue is retired before its next message.
+    idle = [IDLE_QUEUE] if trial.makes_gaps(first) else []
+    await lose_tail(trial, power_cut(trial, "power cut with an old master"), Return.RUNNING, idle_queues=idle)
+    trial.check(cluster.master is first, "the master changed, so an old master with a new slave is untested")
+    await replace(trial, "upgrade", new, first, cluster.proxy)
+    await expect_dense_offsets(trial, "upgraded")
+
+    await replace(trial, "rollback", old, cluster.proxy, second)
+    await lose_tail(trial, power_cut(trial, "power cut with a new master"), Return.RUNNING, [*QUEUES[:2], IDLE_QUEUE])
+    trial.check(cluster.master is first, "the master changed, so a new master with an old slave is untested")
+    await expect_dense_offsets(trial, "mixed")
+    await replace(trial, "rollback", old, first, cluster.name_server)
+
     trial.phase = "after the rollback"
-    # The earlier release counts a gap as lag until the group has consumed a message after it.
     await trial.expect(await trial.send(1, QUEUES))
     await trial.stored()
     await trial.expect_lag(0)
 
 
-SCENARIOS = {scenario.__name__: scenario
-             for scenario in (power_cuts, restores, network_breaks, fifo, fifo_reset, too_few_replicas, full_disk, upgrade)}
+async def replace(trial: Trial, direction: str, programs: Path, *servers: Node) -> None:
+    for server in servers:
+        trial.phase = f"{direction} of {server.home.name}"
+        async with trial.load() as sent:
+            await trial.cluster.replace(server, programs)
+        await trial.expect(sent)
+    await trial.stored()
+
+
+async def expect_dense_offsets(trial: Trial, new_topic: str) -> None:
+    trial.phase = f"idle queue and new topic, {new_topic}"
+    await trial.expect(await trial.send(NEW, [IDLE_QUEUE]))
+    trial.check(IDLE_QUEUE not in trial.jumped_queues, "the master is not of this build")
+    await trial.stored()
+    async with Remoting(trial.cluster.master.port) as broker:
+        offsets = [int((await broker.call(SEND, b"first", **send_fields(new_topic, queue))).fields["queueOffset"])
+                   for queue in range(4)]
+    trial.check(not any(offsets), f"the queues of a new topic begin at {offsets}")
+
+
+# The longest come first, because only some run at once.
+SCENARIOS = {scenario.__name__: scenario for scenario in (
+    upgrade_with_gaps, upgrade_without_gaps, offset_gaps, fifo, fifo_reset, power_cuts, restores, promotions,
+    network_breaks, backlog_in_power_cut, backlog_in_restore, backlog_in_promotion, too_few_replicas, full_disk)}
+RELEASES = {upgrade_without_gaps.__name__: "0.3.0", upgrade_with_gaps.__name__: "0.4.0"}

@@ -6,19 +6,22 @@ import itertools
 import re
 import time
 import uuid
-from collections.abc import Awaitable, Callable, Collection, Iterable
-from contextlib import ExitStack
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 
 from cluster import NAME_SERVER, until
-from connection import Failure, Refused
+from connection import DISCONNECTED, Failure, Refused
 from consumers import GROUPS, TOPIC, Consumers
-from deployment import Deployment
+from deployment import Broker, Deployment
 from host import SERVERS, Network
+from outcomes import Outcome
 from remoting import GET_ROUTE, MAX_OFFSET, SEND, UPDATE_OFFSET, Remoting, bodies_of, send_fields
 
 QUEUES = range(10)
-SEND_BACK = 36
+SEND_BACK, CONSUME_STATS = 36, 208
+LOAD_INTERVAL_SECONDS = 0.02
 # PULL_NOT_FOUND, PULL_RETRY_IMMEDIATELY and PULL_OFFSET_MOVED also name the next offset.
 EMPTY_PULLS = (19, 20, 21)
 
@@ -40,10 +43,16 @@ class Trial:
         self.numbers = itertools.count()
         self.durable: set[str] = set()
         self.unused_queues = list(QUEUES[2:-1])
+        self.queue_offsets: dict[str, int] = {}
+        # The master's log has an offset base, and these queues have had a message from a master that applies it.
+        self.has_offset_base = False
+        self.jumped_queues: set[int] = set()
+        self.outcomes: list[Outcome] = []
 
     async def start(self, kinds: Collection[str] = GROUPS, replicas: int = 1, released: Path | None = None,
-                    is_fifo: bool = False, settings: Collection[str] = ()) -> Deployment:
-        self.cluster = Deployment(self.options.programs, self.work, replicas, self.cleanup)
+                    is_fifo: bool = False, settings: Collection[str] = (), has_fixed_roles: bool = False) -> Deployment:
+        self.cluster = Deployment(self.options.programs, self.work, replicas, self.cleanup, has_fixed_roles)
+        self.settings = settings
         self.groups, self.is_fifo = [group for kind in kinds for group in GROUPS[kind]], is_fifo
         for broker in self.cluster.brokers:
             broker.configure(list(settings))
@@ -58,6 +67,12 @@ class Trial:
         if self.failures:
             raise Failure("the consumers do not work before any fault")
         return self.cluster
+
+    def is_of_release(self, broker: Broker, version: str) -> bool:
+        return bool(broker.programs == self.options.released.get(version))
+
+    def makes_gaps(self, broker: Broker) -> bool:
+        return "offsetGapAfterLoss=true" in self.settings or self.is_of_release(broker, "0.4.0")
 
     def log(self, text: str) -> None:
         print(f"{self.options.only} {time.monotonic() - self.began:4.0f} s, {self.phase}: {text}", flush=True)
@@ -84,16 +99,47 @@ class Trial:
 
     async def send(self, per_queue: int, queues: Iterable[int] = QUEUES[:2]) -> list[str]:
         """Returns the bodies, which have the form QUEUE-NUMBER."""
-        bodies = []
-        async with Remoting(self.cluster.master.port) as broker:
-            for queue, _ in itertools.product(queues, range(per_queue)):
-                bodies.append(f"{queue}-{next(self.numbers):04}")
-                properties = f"UNIQ_KEY\x01{uuid.uuid4().hex.upper()}\x02"
-                properties += f"__SHARDINGKEY\x01{queue}\x02" if self.is_fifo else ""
-                fields, _ = await broker.call(SEND, bodies[-1].encode(), **send_fields(TOPIC, queue) | {"i": properties})
-                self.last_physical_offset = int(fields["msgId"][-16:], 16)
-        self.durable.update(bodies)
-        return bodies
+        async with Remoting(self.cluster.master.port) as connection:
+            return [await self._send(self.cluster.master, connection, queue)
+                    for queue, _ in itertools.product(queues, range(per_queue))]
+
+    @asynccontextmanager
+    async def load(self) -> AsyncIterator[list[str]]:
+        """Sends to whichever broker accepts messages, from before the block until after it. Yields the acknowledged ones."""
+        sent: list[str] = []
+
+        async def produce() -> None:
+            for broker in itertools.cycle(self.cluster.brokers):
+                try:
+                    async with Remoting(broker.port) as connection:
+                        for queue in itertools.cycle(QUEUES[:2]):
+                            sent.append(await self._send(broker, connection, queue))
+                            await asyncio.sleep(LOAD_INTERVAL_SECONDS)
+                except (Refused, *DISCONNECTED):
+                    await asyncio.sleep(LOAD_INTERVAL_SECONDS)
+
+        async def await_sends() -> None:
+            goal = len(sent) + 20
+
+            async def has_sent() -> bool:
+                if producer.done():
+                    producer.result()
+                return len(sent) >= goal
+
+            await until("the sends of the load", has_sent)
+
+        producer = asyncio.create_task(produce())
+        try:
+            await await_sends()
+            yield sent
+            await await_sends()
+        finally:
+            producer.cancel()
+
+    async def ends(self, broker: Broker) -> list[int]:
+        async with Remoting(broker.port) as connection:
+            return [int((await connection.call(MAX_OFFSET, topic=TOPIC, queueId=queue)).fields["offset"])
+                    for queue in QUEUES]
 
     async def refuses_send_backs(self) -> bool:
         async with Remoting(self.cluster.master.port) as broker:
@@ -105,34 +151,47 @@ class Trial:
         return False
 
     async def stored(self) -> set[str]:
-        """Reads the whole topic, and checks that it has the messages in `durable`."""
+        """Reads the whole topic, and checks that it has the messages in `durable`, and no gap that it should not have."""
         bodies: set[str] = set()
-        ends = []
+        ends = await self.ends(self.cluster.master)
         async with Reader(self.cluster.master.port) as broker:
-            for queue in QUEUES:
-                ends.append(int((await broker.call(MAX_OFFSET, topic=TOPIC, queueId=queue)).fields["offset"]))
-                queue_offset = 0
+            for queue, end in enumerate(ends):
+                queue_offset, earlier = 0, len(bodies)
                 for _ in range(100):
                     fields, messages = await broker.pull("reader", TOPIC, queue, queue_offset, 1024)
                     bodies.update(body.decode() for body in bodies_of(messages))
-                    if (queue_offset := int(fields["nextBeginOffset"])) >= ends[-1]:
+                    if (queue_offset := int(fields["nextBeginOffset"])) >= end:
                         break
-                self.check(queue_offset >= ends[-1], f"100 pulls of queue {queue} reach only offset {queue_offset}")
+                self.check(queue_offset >= end, f"100 pulls of queue {queue} reach only offset {queue_offset}")
+                count = len(bodies) - earlier
+                self.check(count == end or queue in self.jumped_queues,
+                           f"queue {queue} has {count} messages, but ends at {end}")
         self.log(f"the master has {len(bodies)} messages, and its queues end at {ends}")
         self.check(self.durable <= bodies, f"the master has lost {sorted(self.durable - bodies)}")
         self.durable &= bodies
         return bodies
 
+    def client_of(self, group: str) -> Consumers:
+        return next(client for kind, client in self.clients.items() if group in GROUPS[kind])
+
     def events(self, event: str, group: str) -> list[str]:
-        client = next(client for kind, client in self.clients.items() if group in GROUPS[kind])
-        return re.findall(rf"{event} {group} (\S+)\n", client.output())
+        return re.findall(rf"{event} {group} (\S+)\n", self.client_of(group).output())
+
+    def record_outcomes(self, earlier: dict[str, int], older: list[str], new: list[str], returned: float | None) -> None:
+        """`earlier` has the number of messages that each group had consumed before the fault."""
+        for group in self.groups:
+            consumed, times = self.events("CONSUMED", group), self.client_of(group).first_printed
+            duplicates = len(consumed[earlier[group]:]) - len(set(consumed) - set(consumed[:earlier[group]]))
+            delays = [times[line] - returned for body in new if returned and (line := f"BEGAN {group} {body}") in times]
+            skipped = [len(set(bodies) - set(consumed)) for bodies in (new, older)]
+            self.outcomes.append(Outcome(self.phase, group, skipped[0], skipped[1], duplicates, delays))
 
     async def expect(self, bodies: Collection[str], event: str = "CONSUMED", times: int = 1) -> None:
         async def find_missing() -> list[str]:
             problems = []
             for group in self.groups:
-                seen = self.events(event, group)
-                if missing := sorted(body for body in bodies if seen.count(body) < times):
+                seen = Counter(self.events(event, group))
+                if missing := sorted(body for body in bodies if seen[body] < times):
                     problems.append(f"{group} lacks {len(missing)} ({missing[0]} to {missing[-1]})")
             return problems
 
@@ -140,6 +199,23 @@ class Trial:
         if "orderly" in self.groups:
             order = [body for body in dict.fromkeys(self.events(event, "orderly")) if body in bodies]
             self.check(sorted(order, key=lambda body: body[0]) == sorted(order), f"orderly got the order {order}")
+
+    async def expect_fetched(self, queues: Collection[int]) -> None:
+        """Waits until the consumers have these queues' messages in their caches, whether or not their listeners run."""
+        ends = await self.ends(self.cluster.master)
+
+        async def find_unfetched() -> list[str]:
+            problems = []
+            async with Remoting(self.cluster.master.port) as broker:
+                for group in self.groups:
+                    stats = (await broker.call(CONSUME_STATS, consumerGroup=group, topic=TOPIC)).body.decode()
+                    # The keys are objects, so this is not JSON.
+                    pulled = dict(re.findall(r'"queueId":(\d+)[^}]*}:{[^}]*"pullOffset":(\d+)', stats))
+                    problems += [f"{group} is at {pulled.get(str(queue))} of {ends[queue]} in queue {queue}"
+                                 for queue in queues if pulled.get(str(queue)) != str(ends[queue])]
+            return problems
+
+        await self.eventually("all messages fetched", find_unfetched, 1)
 
     async def expect_lag(self, lag: int) -> None:
         tools = {"RingMQ": self.cluster.mqadmin}
@@ -166,6 +242,18 @@ class Trial:
             return problems
 
         await self.eventually(f"a lag of {lag} in the mqadmin of {' and '.join(tools)}", find_wrong_lag, 3)
+
+    async def _send(self, broker: Broker, connection: Remoting, queue: int) -> str:
+        body = f"{queue}-{next(self.numbers):05}"
+        properties = f"UNIQ_KEY\x01{uuid.uuid4().hex.upper()}\x02"
+        properties += f"__SHARDINGKEY\x01{queue}\x02" if self.is_fifo else ""
+        fields, _ = await connection.call(SEND, body.encode(), **send_fields(TOPIC, queue) | {"i": properties})
+        self.last_physical_offset = int(fields["msgId"][-16:], 16)
+        self.queue_offsets[body] = int(fields["queueOffset"])
+        self.durable.add(body)
+        if self.has_offset_base and self.makes_gaps(broker):
+            self.jumped_queues.add(queue)
+        return body
 
     async def _create_topic_and_groups(self) -> None:
         address, kind = f"{SERVERS}:{self.cluster.master.port}", "FIFO" if self.is_fifo else "NORMAL"

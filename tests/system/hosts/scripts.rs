@@ -78,18 +78,19 @@ fn brokers_survive_overload_under_cgroup_v2() {
 #[test]
 #[ignore = "long: waits for real clients to recover"]
 fn running_consumers_receive_every_stored_message() {
-    if let Some(missing) = disks::missing(&[Requirement::LoopExt4]) {
+    if let Some(missing) = disks::missing(&[Requirement::LoopExt4, Requirement::Freeze]) {
         skip::because(&missing);
     }
     for program in ["python3", "ip", "ss", "nft", "nsenter"] {
         skip::unless_installed(program);
     }
     let _built = [Client::defaults(), Client::java_grpc(), Client::go()];
-    let released = Release::FOURTH.directory_with(&["mqbroker", "mqnamesrv", "mqproxy"]);
+    let servers = ["mqbroker", "mqnamesrv", "mqproxy"];
+    let released = [Release::FOURTH, Release::FIFTH].map(|release| release.directory_with(&servers));
     let mut command = Command::new("python3");
     command.arg("-B").arg(workspace().join("tests/deploy/delivery/main.py"));
     command.arg(binary("mqbroker").parent().unwrap());
-    command.arg("--released").arg(released);
+    command.arg("--released").args(released);
     assert_succeeds(command.arg("--clients").arg(clients_dir()));
 }
 
