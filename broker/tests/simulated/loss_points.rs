@@ -212,6 +212,17 @@ fn the_position_of_a_redirect_cannot_be_committed_even_after_a_restart() {
 }
 
 #[test]
+fn a_push_consumer_that_has_caught_up_commits_the_position_of_its_redirect() {
+    let world = after_new_messages();
+    let caught_up = [("sysFlag", "5"), ("commitOffset", "8")];
+    assert_eq!(pull_with(&world, 8, &caught_up), Some(2));
+    assert_eq!(consume(&world, "T", &mut 2), NEW);
+    assert!(!commit(&world, 8));
+    assert_eq!(pull_with(&world, 8, &caught_up), None);
+    assert_eq!(committed(&world), Some(8));
+}
+
+#[test]
 fn a_broadcasting_consumer_behind_a_proxy_ignores_the_offset_of_its_group() {
     let world = after_new_messages();
     consume(&world, "T", &mut 2);

@@ -127,6 +127,10 @@ impl Readers {
         if !is_beyond && (reader.is_verified || from <= target || reader.redirects >= REDIRECTS_MAX) {
             (reader.is_verified, reader.served, reader.next) = (true, reader.served.max(from), None);
             self.has_verified = true;
+            if consumed == Some(from) {
+                // A push consumer has caught up with this position again. A quiet queue would otherwise keep its lag.
+                self.redirected_from.retain(|&position| position != from);
+            }
             return Verdict::Serve;
         }
         // The master logs the position, and receives the commits. A client that stays with the slave is checked here.
