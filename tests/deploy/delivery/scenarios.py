@@ -372,8 +372,9 @@ async def replace(trial: Trial, direction: str, programs: Path, *servers: Node) 
 async def expect_dense_offsets(trial: Trial, new_topic: str) -> None:
     trial.phase = f"idle queue and new topic, {new_topic}"
     await trial.expect(await trial.send(NEW, [IDLE_QUEUE]))
-    trial.check(IDLE_QUEUE not in trial.jumped_queues, "the master is not of this build")
-    await trial.stored()
+    count = sum(body.startswith(f"{IDLE_QUEUE}-") for body in await trial.stored())
+    end = (await trial.ends(trial.cluster.master))[IDLE_QUEUE]
+    trial.check(count == end, f"the idle queue has {count} messages, but ends at {end}")
     async with Remoting(trial.cluster.master.port) as broker:
         offsets = [int((await broker.call(SEND, b"first", **send_fields(new_topic, queue))).fields["queueOffset"])
                    for queue in range(4)]

@@ -44,9 +44,9 @@ class Trial:
         self.durable: set[str] = set()
         self.unused_queues = list(QUEUES[2:-1])
         self.queue_offsets: dict[str, int] = {}
-        # The master's log has an offset base, and these queues have had a message from a master that applies it.
         self.has_offset_base = False
-        self.jumped_queues: set[int] = set()
+        # The messages that a master stored while it applied an offset base. Only their queues may have gaps.
+        self.after_gaps: set[str] = set()
         self.outcomes: list[Outcome] = []
 
     async def start(self, kinds: Collection[str] = GROUPS, replicas: int = 1, released: Path | None = None,
@@ -156,16 +156,16 @@ class Trial:
         ends = await self.ends(self.cluster.master)
         async with Reader(self.cluster.master.port) as broker:
             for queue, end in enumerate(ends):
-                queue_offset, earlier = 0, len(bodies)
+                queue_offset, found = 0, set[str]()
                 for _ in range(100):
                     fields, messages = await broker.pull("reader", TOPIC, queue, queue_offset, 1024)
-                    bodies.update(body.decode() for body in bodies_of(messages))
+                    found.update(body.decode() for body in bodies_of(messages))
                     if (queue_offset := int(fields["nextBeginOffset"])) >= end:
                         break
                 self.check(queue_offset >= end, f"100 pulls of queue {queue} reach only offset {queue_offset}")
-                count = len(bodies) - earlier
-                self.check(count == end or queue in self.jumped_queues,
-                           f"queue {queue} has {count} messages, but ends at {end}")
+                self.check(len(found) == end or found & self.after_gaps,
+                           f"queue {queue} has {len(found)} messages, but ends at {end}")
+                bodies |= found
         self.log(f"the master has {len(bodies)} messages, and its queues end at {ends}")
         self.check(self.durable <= bodies, f"the master has lost {sorted(self.durable - bodies)}")
         self.durable &= bodies
@@ -252,7 +252,7 @@ class Trial:
         self.queue_offsets[body] = int(fields["queueOffset"])
         self.durable.add(body)
         if self.has_offset_base and self.makes_gaps(broker):
-            self.jumped_queues.add(queue)
+            self.after_gaps.add(body)
         return body
 
     async def _create_topic_and_groups(self) -> None:
