@@ -59,7 +59,8 @@ public final class Jobs {
         consumer.setAutoCommit(false);
         List<MessageQueue> names = queues.stream().map(Queue::name).toList();
         consumer.assign(names);
-        // A pull before the seek would race with it.
+        // No queue may pull until all seeks are done. A seek interrupts a pooled thread, which may be pulling another
+        // queue by then, and the client forgets a seek whose first pull fails.
         consumer.pause(names);
         consumer.start();
         Map<Integer, Long> awaited = new HashMap<>();
@@ -75,9 +76,9 @@ public final class Jobs {
             }
             if (queue.savedOffset() <= queue.lastOffset()) {
                 awaited.put(queue.name().getQueueId(), queue.lastOffset());
-                consumer.resume(List.of(queue.name()));
             }
         }
+        consumer.resume(names.stream().filter(name -> awaited.containsKey(name.getQueueId())).toList());
         while (!awaited.isEmpty()) {
             for (MessageExt message : consumer.poll()) {
                 String position = message.getQueueId() + " " + message.getQueueOffset();
