@@ -11,7 +11,7 @@ from cluster import until
 from connection import HOST, Failure
 from consumers import TOPIC
 from day import EARLY, NEW, Day
-from deployment import Broker
+from deployment import AS_MASTER, AS_SLAVE, Broker, version_of
 from host import run
 from producer import QUEUES
 from remoting import MAX_OFFSET
@@ -61,14 +61,7 @@ async def read_doomed_tail(day: Day) -> None:
 
 async def power_cut(day: Day) -> None:
     await day.begin()
-    # The disk returns in its present state, so that no background sync can save the tail.
-    disk, synced = day.cluster.master.disk, day.cluster.work / "disk-synced.img"
-    run("fsfreeze", "--freeze", disk.path)
-    try:
-        run("cp", "--sparse=always", disk.image, synced)
-    finally:
-        run("fsfreeze", "--unfreeze", disk.path)
-    disk.image = synced
+    day.cluster.master.disk.sync()
     await read_doomed_tail(day)
     async with day.readers_away():
         await day.cluster.cut_power()
@@ -95,7 +88,7 @@ async def promotion(day: Day) -> None:
     slave = Broker(day.programs, cluster.work / "slave", master.port + 100, day.cleanup)
     day.cleanup.callback(slave.kill)
     day.configure(slave)
-    slave.configure(["brokerId=1", "brokerRole=SLAVE"])
+    slave.configure(AS_SLAVE)
     await slave.start()
 
     async def ends(broker: Broker) -> list[int]:
@@ -111,7 +104,7 @@ async def promotion(day: Day) -> None:
     await read_doomed_tail(day)
     async with day.readers_away():
         master.kill()
-        slave.configure(["brokerId=0", "brokerRole=ASYNC_MASTER"])
+        slave.configure(AS_MASTER)
         cluster.servers[cluster.servers.index(master)] = cluster.brokers[0] = cluster.master = slave
         await cluster.start()
         await day.producer.send(NEW)
@@ -155,7 +148,7 @@ async def deleted_group(day: Day) -> None:
         return sum(map(int, re.findall(rf'^{LOST_MESSAGES}{{.*"{group}".*}} (\d+)$', page, re.MULTILINE)))
 
     # The metric is new in 0.4.0.
-    if not run(day.programs / "mqbroker", "--version").startswith("mqbroker 0.3."):
+    if version_of(day.programs) != "0.3.0":
         await until("the losses of the stalled group", lambda: asyncio.to_thread(lost_by, "stalled"))
     await day.producer.send(NEW)
     await day.observe("cleaned")
