@@ -9,10 +9,12 @@ pub use readers::{ReaderId, Situation, Verdict};
 
 use metadata::meta::{LossPoint, OffsetsRemoved, Redirects};
 use metadata::pair_map::{Pair, PairMap};
+use metadata::table_memory::bytes;
 use protocol::model::QueueId;
 use readers::Readers;
 use runtime::Instant;
-use std::ops::RangeInclusive;
+use std::collections::BTreeSet;
+use std::ops::{Bound, RangeInclusive};
 use std::time::Duration;
 
 /// A topic, a consumer group and a queue.
@@ -26,6 +28,8 @@ pub struct StalePositions {
     served_for: Duration,
     /// The queues are sorted by ID.
     pairs: PairMap<Vec<(QueueId, Readers)>>,
+    /// The pairs that have had logged positions in this window, so that a snapshot need not visit the others.
+    redirected: BTreeSet<Pair>,
     /// The memory that the values of `pairs` own.
     reader_bytes: usize,
 }
@@ -61,6 +65,9 @@ impl StalePositions {
     pub(crate) fn set_point(&mut self, point: LossPoint) {
         if point.in_window {
             let continues = self.in_window();
+            if !continues {
+                self.redirected.clear();
+            }
             (self.served_for, self.reader_bytes) = (Duration::ZERO, 0);
             for (_queue_id, readers) in self.pairs.values_mut().flatten() {
                 readers.distrust();
@@ -100,13 +107,17 @@ impl StalePositions {
         (from, consumed): (i64, Option<i64>),
         at: &Situation,
     ) -> (Verdict, Option<Redirects>) {
-        self.update(key, at.has_room, |readers| {
+        let (verdict, changed) = self.update(key, at.has_room, |readers| {
             readers.start = readers.start.or(at.start);
             let known = readers.redirected_from.len();
             let verdict = readers.check_pull(reader, from, consumed, at);
             let is_changed = readers.redirected_from.len() > known;
             (verdict, is_changed.then(|| record(key, readers)))
-        })
+        });
+        if changed.is_some() {
+            self.redirected.insert((key.0.into(), key.1.into()));
+        }
+        (verdict, changed)
     }
 
     /// Whether a commit may take effect.
@@ -139,10 +150,11 @@ impl StalePositions {
     }
 
     pub(crate) fn apply(&mut self, record: &Redirects) {
-        let key = (&*record.topic, &*record.consumer_group, record.queue_id);
-        self.update(key, self.in_window(), |readers| {
-            readers.redirected_from.clone_from(&record.from)
-        });
+        if self.in_window() {
+            let key = (&*record.topic, &*record.consumer_group, record.queue_id);
+            self.update(key, true, |readers| readers.redirected_from.clone_from(&record.from));
+            self.redirected.insert((key.0.into(), key.1.into()));
+        }
     }
 
     pub(crate) fn remove(&mut self, removed: &OffsetsRemoved) {
@@ -150,14 +162,20 @@ impl StalePositions {
         for queues in self.pairs.remove_matching(topic, group) {
             self.reader_bytes -= bytes_of(&queues);
         }
+        self.redirected
+            .retain(|pair| self.pairs.get(&pair.0, &pair.1).is_some());
     }
 
     /// One step of a [`metadata::walk`] over the logged positions.
     pub(crate) fn records_after(&self, last: Option<&Pair>) -> Option<(Pair, Vec<Redirects>)> {
-        let (pair, queues) = self.pairs.after(last).next().filter(|_entry| self.in_window())?;
-        let listed = queues
-            .iter()
-            .filter(|(_queue_id, readers)| !readers.redirected_from.is_empty());
+        let later = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let pair = self
+            .redirected
+            .range::<Pair, _>(later)
+            .next()
+            .filter(|_pair| self.in_window())?;
+        let queues = self.pairs.get(&pair.0, &pair.1).into_iter().flatten();
+        let listed = queues.filter(|(_queue_id, readers)| !readers.redirected_from.is_empty());
         let records = listed.map(|(queue_id, readers)| record((&pair.0, &pair.1, *queue_id), readers));
         Some((pair.clone(), records.collect()))
     }
@@ -166,6 +184,7 @@ impl StalePositions {
     pub(crate) fn expire_after(&mut self, last: Option<&Pair>, window: Duration) -> Option<Pair> {
         let (pair, _queues) = self.pairs.after(last).next().filter(|_entry| !self.in_window())?;
         let (pair, now) = (pair.clone(), Instant::now());
+        self.redirected.remove(&pair);
         let queues = self.pairs.get_mut(&pair.0, &pair.1)?;
         self.reader_bytes -= bytes_of(queues);
         queues.retain_mut(|(_queue_id, readers)| readers.expire(window, now));
@@ -179,7 +198,7 @@ impl StalePositions {
     #[must_use]
     #[inline]
     pub fn bytes(&self) -> usize {
-        self.pairs.bytes() + self.reader_bytes
+        self.pairs.bytes() + self.reader_bytes + self.redirected.len() * bytes::PAIR
     }
 
     fn get(&self, (topic, group, queue_id): GroupQueue<'_>) -> Option<&Readers> {

@@ -69,6 +69,7 @@ impl Handler for Service {
                 connection: connection.id(),
                 peer: connection.peer(),
                 counted: !held,
+                is_vip: self.fast_port,
             },
             memory: RequestMemory::of(connection, held || frame.request_code() == RequestCode::PEEK_MESSAGE),
             frame,

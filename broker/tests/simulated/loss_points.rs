@@ -168,6 +168,14 @@ fn a_commit_counts_only_for_messages_that_its_connection_was_served() {
 }
 
 #[test]
+fn a_commit_over_the_vip_channel_counts_for_the_pulls_of_its_host() {
+    let world = after_new_messages();
+    assert_eq!([pull(&world, 2), pull(&world, 3)], [None, None]);
+    world.use_broker("10.0.0.1:10909");
+    assert!(!commit(&world, STALE) && commit(&world, 4));
+}
+
+#[test]
 fn a_push_consumer_is_not_redirected_past_older_messages_that_it_has_not_processed() {
     let world = after_new_messages();
     assert_eq!(
@@ -270,6 +278,20 @@ fn a_connection_that_has_shown_a_stale_position_stays_suspect_after_the_window()
     assert_eq!(pull(&world, STALE), Some(2));
     assert_eq!(pull(&world, 2), None);
     assert!(!commit(&world, STALE) && commit(&world, 3));
+}
+
+#[test]
+fn readers_beyond_the_memory_for_the_checks_are_served_as_by_apache() {
+    let world = after_new_messages();
+    world.adjust_memory(|plan| plan.tables = 256 << 10);
+    world.restart_with(RARE_SYNCS);
+    let pull_as = |client: usize, offset| pull_with(&world, offset, &[("proxyFrowardClientId", &client.to_string())]);
+    let checked = (0..2000)
+        .take_while(|&client| pull_as(client, STALE) == Some(2))
+        .count();
+    assert!((100..2000).contains(&checked), "{checked}");
+    assert_eq!([pull_as(checked, STALE), pull_as(checked, 9)], [None, Some(2)]);
+    assert_eq!(pull_as(0, STALE), Some(2));
 }
 
 #[test]

@@ -490,6 +490,7 @@ mod tests {
             connection: Default::default(),
             peer: "127.0.0.1:4000".parse().unwrap(),
             counted: false,
+            is_vip: false,
         };
         let subscribe = |topics: &mut LiteTopics, parent: &str, name: &str| {
             let (key, lmq): (ClientKey, Arc<str>) = ((parent.into(), name.into()), name.into());

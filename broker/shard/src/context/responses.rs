@@ -169,6 +169,7 @@ mod tests {
                 connection: remoting::ConnectionId::default(),
                 peer: "127.0.0.1:1".parse().unwrap(),
                 counted: true,
+                is_vip: false,
             },
             opaque: 7,
             serialize: Serialize::Binary,

@@ -27,9 +27,11 @@ pub struct PullPosition {
 impl ReaderId {
     #[must_use]
     pub fn of(request: &RequestData) -> ReaderId {
+        let origin = request.origin;
         match request.frame.ext().get("proxyFrowardClientId") {
             Some(client) => ReaderId::Proxied(BuildHasherDefault::<DefaultHasher>::new().hash_one(client.to_cow())),
-            None => ReaderId::Connection(request.origin.core, request.origin.connection),
+            None if origin.is_vip => ReaderId::Vip(origin.peer.ip()),
+            None => ReaderId::Connection(origin.core, origin.connection, origin.peer.ip()),
         }
     }
 }

@@ -6,6 +6,7 @@
 
 use remoting::ConnectionId;
 use runtime::Instant;
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -21,8 +22,10 @@ const RESET_GUARD: Duration = Duration::from_secs(60);
 /// Identifies a reader that keeps its own position in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReaderId {
-    /// The index of a core, and one of its connections.
-    Connection(usize, ConnectionId),
+    /// The index of a core, one of its connections, and the client's address.
+    Connection(usize, ConnectionId, IpAddr),
+    /// The address of a client that commits over the VIP channel, on which it cannot pull.
+    Vip(IpAddr),
     /// The hash of a client's ID. A proxy shares its connections among its clients.
     Proxied(u64),
 }
@@ -168,6 +171,7 @@ impl Readers {
         if at.in_window && self.redirected_from.contains(&queue_offset) {
             return false;
         }
+        let id = self.puller_of(id);
         let (is_beyond, is_checked) = (queue_offset > at.end && !at.is_slave, self.is_checked(id, at));
         if queue_offset < target || !(is_beyond || is_checked) {
             return true;
@@ -217,6 +221,19 @@ impl Readers {
             at.is_recent(reader.redirected_at) || (at.is_recent(reader.ignored_at) && !self.has_verified)
         };
         at.in_window || self.readers.iter().any(|reader| reader.id == id && is_suspect(reader))
+    }
+
+    /// The reader whose pulls a commit belongs to. Only its address links the two connections of a VIP client.
+    fn puller_of(&self, id: ReaderId) -> ReaderId {
+        let is_of_client = |reader: &&Reader| {
+            reader.is_verified && matches!(reader.id, ReaderId::Connection(_, _, host) if id == ReaderId::Vip(host))
+        };
+        let furthest = self
+            .readers
+            .iter()
+            .filter(is_of_client)
+            .max_by_key(|reader| reader.served);
+        furthest.map_or(id, |reader| reader.id)
     }
 
     /// Lets an unverified reader continue where a response has ended, as clients with a pool of connections do. The
