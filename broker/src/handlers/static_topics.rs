@@ -249,25 +249,27 @@ fn route_pull(core: &Rc<Core>, mut request: Request, target: &StaticQueue) -> Re
     let index = part_at(parts, header.queue_offset).ok_or_else(|| target.not_here())?;
     let part = &parts[index];
     let mut flags = header.sys_flag;
-    let mut commit_offset = header.commit_offset;
-    if flags & pull_flag::COMMIT_OFFSET != 0 && commit_offset >= 0 {
-        if index == last && part_at(parts, commit_offset) == Some(last) {
-            commit_offset = part.to_physical(commit_offset);
-        } else {
-            flags &= !pull_flag::COMMIT_OFFSET;
-            let update = UpdateConsumerOffsetRequest {
-                consumer_group: header.consumer_group.to_string(),
-                topic: mapping.topic.clone(),
-                queue_id: target.queue,
-                commit_offset: header.commit_offset,
-            };
-            let offset_request = OffsetRequest::new(core, &request, &target.topic, target.queue);
-            runtime::spawn(async move {
-                if let Err(error) = offset_request.update_offset(update).await {
-                    tracing::warn!(%error, "failed to commit a consumer offset in a static topic");
-                }
-            });
-        }
+    // Even without its flag, this offset shows a redirect where the consumer is. In another part, that is unknown.
+    let is_in_part = header.commit_offset >= 0 && part_at(parts, header.commit_offset) == Some(index);
+    let commit_offset = if is_in_part {
+        part.to_physical(header.commit_offset)
+    } else {
+        -1
+    };
+    if flags & pull_flag::COMMIT_OFFSET != 0 && header.commit_offset >= 0 && !(is_in_part && index == last) {
+        flags &= !pull_flag::COMMIT_OFFSET;
+        let update = UpdateConsumerOffsetRequest {
+            consumer_group: header.consumer_group.to_string(),
+            topic: mapping.topic.clone(),
+            queue_id: target.queue,
+            commit_offset: header.commit_offset,
+        };
+        let offset_request = OffsetRequest::new(core, &request, &target.topic, target.queue);
+        runtime::spawn(async move {
+            if let Err(error) = offset_request.update_offset(update).await {
+                tracing::warn!(%error, "failed to commit a consumer offset in a static topic");
+            }
+        });
     }
     if index != last {
         // An older part receives no new messages, so the pull must not be held.

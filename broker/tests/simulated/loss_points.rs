@@ -67,6 +67,21 @@ fn commit(world: &World, offset: i64) -> bool {
     committed(world) == Some(offset)
 }
 
+/// Registers a push consumer of group g.
+pub(crate) fn subscribe(world: &World, topic: &str, message_model: MessageModel) {
+    let subscription = SubscriptionData {
+        topic: topic.to_owned(),
+        sub_string: "*".to_owned(),
+        ..SubscriptionData::default()
+    };
+    ok(world.heartbeat(ConsumerData {
+        group_name: "g".to_owned(),
+        message_model,
+        subscription_data_set: vec![subscription],
+        ..ConsumerData::default()
+    }));
+}
+
 fn reset(world: &World, offset: i64) {
     let offset = offset.to_string();
     let fields = [
@@ -192,17 +207,7 @@ fn a_broadcasting_push_consumer_keeps_its_cached_messages_and_a_stuck_one_return
     ] {
         let world = after_new_messages();
         assert!(commit(&world, 0));
-        let subscription = SubscriptionData {
-            topic: "T".to_owned(),
-            sub_string: "*".to_owned(),
-            ..SubscriptionData::default()
-        };
-        ok(world.heartbeat(ConsumerData {
-            group_name: "g".to_owned(),
-            message_model,
-            subscription_data_set: vec![subscription].into_iter().collect(),
-            ..ConsumerData::default()
-        }));
+        subscribe(&world, "T", message_model);
         let response = world.pull_registered("g", "T", 0, STALE);
         assert_eq!((response.code(), response.number("nextBeginOffset")), expected);
     }
@@ -292,6 +297,8 @@ fn readers_beyond_the_memory_for_the_checks_are_served_as_by_apache() {
     assert!((100..2000).contains(&checked), "{checked}");
     assert_eq!([pull_as(checked, STALE), pull_as(checked, 9)], [None, Some(2)]);
     assert_eq!(pull_as(0, STALE), Some(2));
+    world.run_for(61);
+    assert_eq!(pull_as(checked, STALE), Some(2), "it replaces an idle reader");
 }
 
 #[test]

@@ -2,9 +2,11 @@
 
 use crate::admin::{create_group, ok};
 use crate::live_records::{SMALL_SEGMENTS, fill};
+use crate::loss_points::subscribe;
 use crate::unread_losses::{GAPS, make_gap};
 use crate::world::{Response, World};
 use protocol::body::from_slice;
+use protocol::body::heartbeat::MessageModel;
 use protocol::body::offset::ConsumeStats;
 use protocol::body::route::{LogicQueueItem, QueueMapping};
 use protocol::body::to_java_json;
@@ -291,5 +293,28 @@ fn the_logical_lag_omits_a_gap_in_the_part_that_has_moved() {
             (first.consumer_offset, first.broker_offset),
             (consumer_offset, consumer_offset + 2)
         );
+    }
+}
+
+#[test]
+fn after_a_loss_a_push_consumer_keeps_its_cached_messages_of_an_older_part() {
+    let world = World::new("", &[]);
+    ok(map(&world, 1, &[(0, 0)]));
+    let send_three = || ["a", "b", "c"].map(|body| send(&world, "", body));
+    send_three();
+    ok(map(&world, 2, &[(0, 0), (1, -1)]));
+    ok(map(&world, 3, &[(0, 0), (1, 4)]));
+    send_three();
+    world.run_for(2);
+    crate::unsynced_tail::lose_unsynced_writes(&world);
+    send_three();
+    subscribe(&world, TOPIC, MessageModel::Clustering);
+    for (flags, consumed, expected) in [
+        ("1", "1", (ResponseCode::PULL_RETRY_IMMEDIATELY, 7)),
+        ("0", "5", (ResponseCode::PULL_OFFSET_MOVED, 5)),
+    ] {
+        let more = [("sysFlag", flags), ("commitOffset", consumed), ("bname", "broker-a")];
+        let response = world.pull_with("g", TOPIC, (0, 9), &more);
+        assert_eq!((response.code(), response.number("nextBeginOffset")), expected);
     }
 }

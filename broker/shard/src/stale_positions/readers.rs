@@ -12,8 +12,10 @@ use std::time::Duration;
 
 /// A reader that keeps returning to its position means it, and would otherwise never be served.
 const REDIRECTS_MAX: u8 = 3;
-/// Bounds the search for a reader. Further ones are not checked.
+/// Bounds the search for a reader. Further ones replace an idle one, or are not checked.
 const READERS_MAX: usize = 4096;
+/// Longer than a held pull. The connection has then probably closed, and if not, it costs only a redirect.
+const IDLE_MIN: Duration = Duration::from_secs(60);
 /// Bounds a log record. Only broadcasting groups have more positions, and they commit none.
 const POSITIONS_MAX: usize = 16;
 /// The Go client keeps committing its old position for 10 s after a reset has reached it.
@@ -89,6 +91,7 @@ struct Reader {
     served: i64,
     /// The `nextBeginOffset` that it was given and has not pulled yet.
     next: Option<i64>,
+    seen_at: Instant,
     redirected_at: Option<Instant>,
     /// When a commit was last ignored.
     ignored_at: Option<Instant>,
@@ -252,11 +255,13 @@ impl Readers {
 
     fn reader(&mut self, id: ReaderId, at: &Situation) -> Option<&mut Reader> {
         if let Some(index) = self.readers.iter().position(|reader| reader.id == id) {
+            self.readers[index].seen_at = at.now;
             return self.readers.get_mut(index);
         }
         if !at.has_room || self.readers.len() >= READERS_MAX {
-            runtime::mark!("reader not checked for lack of memory");
-            return None;
+            let is_idle = |reader: &Reader| at.now - reader.seen_at >= IDLE_MIN;
+            let idle = self.readers.iter().position(is_idle)?;
+            self.readers.swap_remove(idle);
         }
         if self.readers.is_empty() {
             // Most queues have one reader per group, and the default capacity is four.
@@ -269,6 +274,7 @@ impl Readers {
             redirects: 0,
             served: 0,
             next: None,
+            seen_at: at.now,
             redirected_at: None,
             ignored_at: None,
         });

@@ -63,9 +63,10 @@ fn decide(core: &Rc<Core>, accepted: Accepted, check: Check, start: i64) {
         .borrow()
         .subscriptions(group)
         .map(|group| group.broadcasting);
-    let is_broadcasting_push = is_push && broadcasts.unwrap_or(committed.is_none());
+    let is_broadcasting_push = is_push && broadcasts.unwrap_or(committed.or(check.commit).is_none());
     // The others name their offset in each pull, even if they do not commit it, as at 0 or at a slave.
-    let named = Some(check.commit_field).filter(|&offset| offset >= 0 && is_push && !is_broadcasting_push);
+    let is_meaningful = |&offset: &i64| offset > 0 || (offset == 0 && committed.is_some());
+    let named = Some(check.commit_field).filter(|offset| is_push && !is_broadcasting_push && is_meaningful(offset));
     let position = PullPosition {
         reader: check.reader,
         from: accepted.read.from.0,
@@ -82,7 +83,9 @@ fn decide(core: &Rc<Core>, accepted: Accepted, check: Check, start: i64) {
     let (code, target) = match verdict {
         Verdict::Serve => return serve_checked(core, accepted),
         // "Offset moved" would make it drop its cached messages, and nothing shows which of them it has processed.
-        Verdict::Redirect(target) if is_broadcasting_push => (ResponseCode::PULL_RETRY_IMMEDIATELY, target),
+        Verdict::Redirect(target) if is_push && position.consumed.is_none() => {
+            (ResponseCode::PULL_RETRY_IMMEDIATELY, target)
+        }
         Verdict::Redirect(target) => (ResponseCode::PULL_OFFSET_MOVED, target),
         Verdict::Defer => (ResponseCode::PULL_RETRY_IMMEDIATELY, position.from),
     };
