@@ -25,6 +25,7 @@ use protocol::model::{QueueId, check_topic, names as topics};
 use shard::core_shard::CoreShard;
 use shard::message::OwnedMessage;
 use shard::store::{MessageStore, Purpose, Sender};
+use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -156,11 +157,13 @@ pub(crate) fn copies_of(settings: &Settings, message: &OwnedMessage) -> Vec<Owne
 pub(crate) async fn store_separate<Source: Copy + Ord>(
     store: &Rc<MessageStore>,
     shard: &CoreShard,
-    due: Vec<(Source, OwnedMessage)>,
+    due: impl ExactSizeIterator<Item = (Source, OwnedMessage)>,
     stored_ahead: &RefCell<BTreeSet<(Source, usize)>>,
 ) -> Result<Vec<OwnedMessage>, Error> {
     let settings = store.settings();
-    let (mut sources, mut messages) = (Vec::with_capacity(due.len()), Vec::with_capacity(due.len()));
+    // A transaction has one message, to which its caller adds the op record.
+    let mut sources = SmallVec::<[_; 1]>::with_capacity(due.len());
+    let mut messages = Vec::with_capacity(due.len() + 1);
     for (source, mut message) in due {
         avoid_removed_queue(store, &mut message);
         let copies = copies_of(&settings, &message);

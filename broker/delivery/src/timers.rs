@@ -494,7 +494,7 @@ impl Timers {
         for (_source, message) in &mut messages {
             added_properties::set(message, names::TIMER_DEQUEUE_MS, now_ms);
         }
-        let messages = lmq::store_separate(&self.store, &self.shard, messages, &self.stored_ahead).await?;
+        let messages = lmq::store_separate(&self.store, &self.shard, messages.into_iter(), &self.stored_ahead).await?;
         let last_ms = turns
             .iter()
             .filter_map(|turns| turns.last())

@@ -402,7 +402,13 @@ impl Transactions {
             }
             // LMQs may have other home shards, and so may the queue itself after an import or a removal of queues.
             self.ending.borrow_mut().insert(queue_offset);
-            let rest = lmq::store_separate(&self.store, &self.shard, vec![((), message)], &RefCell::default()).await;
+            let rest = lmq::store_separate(
+                &self.store,
+                &self.shard,
+                std::iter::once(((), message)),
+                &RefCell::default(),
+            )
+            .await;
             self.ending.borrow_mut().remove(&queue_offset);
             messages = rest?;
         }
