@@ -41,8 +41,8 @@ intended:
     rules:
       - {operation: 'query-offset: in an added queue', field: code, apache: '22', ringmq: '0'}
 
-  - subject: Offset committed by the first pull after a reset
-    ringmq: Ignored
+  - subject: Commit of the old position after a reset
+    ringmq: Ignored until the group pulls from the new position, for at most 60 s after its first pull
     apache: Replaces the new offset
     reason: It predates the reset. If the consumer then stops, the reset would be lost.
     rules:

@@ -100,8 +100,10 @@ final class Pulls extends Scenario {
     }
 
     private void pull(String group, int queue) {
-        Request request = Requests.pull(group, topic, queue, nearbyOffset(queue), randomFilter())
+        long offset = nearbyOffset(queue);
+        Request plain = Requests.pull(group, topic, queue, offset, randomFilter())
             .with("maxMsgNums", dice.oneOf(1, 2, 5, 31, 32));
+        Request request = plain;
         boolean commits = dice.oneIn(4);
         if (commits) {
             request = request.with("sysFlag", PullSysFlag.buildSysFlag(true, false, true, false),
@@ -110,8 +112,13 @@ final class Pulls extends Scenario {
         boolean isLite = dice.oneIn(6);
         Pair<Reply> replies = write("pull", isLite ? request.withCode(RequestCode.LITE_PULL_MESSAGE) : request);
         pulled.addAll(replies.zip(Reply::messages));
-        if (commits && "OFFSET_RESET".equals(replies.apache().remark())) {
+        if ("OFFSET_RESET".equals(replies.apache().remark())) {
+            if (!commits) {
+                write("update-offset", Requests.updateOffset(group, topic, queue, offset));
+            }
             read("query-offset: after a commit that crossed a reset", Requests.queryOffset(group, topic, queue));
+            // The brokers treat commits alike again once the group has followed the reset.
+            write("pull", plain.with("queueOffset", replies.apache().number("nextBeginOffset")));
             write("update-offset", Requests.updateOffset(group, topic, queue, 0));
         }
     }
