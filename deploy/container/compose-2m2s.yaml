@@ -7,6 +7,8 @@ x-server: &server
   image: ${RINGMQ_IMAGE:-ringmq}
   # The image is built locally. A registry may have an unrelated image of this name.
   pull_policy: never
+  # Each server sizes its buffers and caches to this limit.
+  mem_limit: ${RINGMQ_MEMORY:-2g}
   environment:
     NAMESRV_ADDR: namesrv-0:9876;namesrv-1:9876;namesrv-2:9876
   healthcheck:

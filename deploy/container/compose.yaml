@@ -9,6 +9,8 @@ services:
     pull_policy: never
     # Routes contain this host. For remoting clients in other services of this file, set RINGMQ_HOST=ringmq.
     command: ringmq up --data /home/rocketmq/store --advertise ${RINGMQ_HOST:-127.0.0.1}
+    # The servers size their buffers and caches to this limit.
+    mem_limit: ${RINGMQ_MEMORY:-4g}
     ports:
       - 127.0.0.1:9876:9876 # name server
       - 127.0.0.1:10911:10911 # broker

@@ -43,8 +43,10 @@ nameServer:
   # Further keys of namesrv.conf.
   config: {}
   storage: {size: 1Gi, className: ""}
+  # The name server sizes its buffers to the memory limit.
   resources:
     requests: {cpu: 100m, memory: 256Mi}
+    limits: {memory: 4Gi}
   nodeSelector: {}
   tolerations: []
   podAnnotations: {}
@@ -87,8 +89,10 @@ proxy:
   config: {}
   # With NodePort or LoadBalancer, externalTrafficPolicy Local keeps the clients' addresses for ACLs and logs.
   service: {type: ClusterIP, externalTrafficPolicy: "", annotations: {}}
+  # The proxy sizes its buffers to the memory limit.
   resources:
     requests: {cpu: 500m, memory: 512Mi}
+    limits: {memory: 4Gi}
   nodeSelector: {}
   tolerations: []
   podAnnotations: {}

@@ -136,6 +136,18 @@ def check_release(namespace: str, values: Json) -> None:
     print(f"PASS {namespace}", flush=True)
 
 
+def check_memory_limits() -> None:
+    """Values that only raise a request must stay valid."""
+    for resources, expected in [
+        ({}, "4Gi"), ({"requests": {"memory": "4096Mi"}}, "4Gi"), ({"requests": {"memory": "6Gi"}}, "12288Mi"),
+        ({"requests": {"memory": 5 << 30}}, "10240Mi"), ({"limits": {"memory": "8Gi"}}, "8Gi"), ({"limits": None}, None),
+    ]:
+        objects = render({part: {"resources": resources} for part in ("nameServer", "broker", "proxy")})
+        pods = [one["spec"]["template"]["spec"] for one in objects if one["kind"] in ("StatefulSet", "Deployment")]
+        limits = [pod["containers"][0]["resources"].get("limits", {}).get("memory") for pod in pods]
+        assert limits == [expected] * 3, f"{resources}: {limits}"
+
+
 def main() -> None:
     with tempfile.TemporaryDirectory() as home, ExitStack() as stack:
         os.chdir(home)
@@ -144,6 +156,7 @@ def main() -> None:
             refused(reason, "helm", "template", "mq", CHART, "-f", "-", text=json.dumps(values))
         assert "mappedFileSizeCommitLog=1073741824\\n" in json.dumps(render(VALUE_SETS["large"]))
         assert json.dumps(render(VALUE_SETS["tiered"])).count('"serviceAccountName": "mq"') == 2
+        check_memory_limits()
         start_api_server(stack)
         for namespace, values in VALUE_SETS.items():
             check_release(namespace, values)

@@ -101,7 +101,7 @@ spec:
         # The proxy closes its ports on SIGTERM, so the Service must stop sending connections first.
         preStop: {exec: {command: [sleep, "5"]}}
       {{- end }}
-      resources: {{ toJson .values.resources }}
+      resources: {{ include "ringmq.resources" .values.resources }}
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
