@@ -2,7 +2,6 @@
 
 use crate::core::Core;
 use crate::handlers::{counterpart, reset};
-use engine::archive::RESTORE_OFFSET_GAP;
 use engine::{Boundary, QueueSlot};
 use metadata::error::Error;
 use protocol::header::offset::{
@@ -135,22 +134,10 @@ pub(crate) async fn min(core: Rc<Core>, call: Call<GetMinOffsetRequest>) -> Outc
     let header = call.parameters;
     let (shard, queue) = found_queue(&core, &header.topic, header.queue_id)?;
     let offset = match queue {
-        Some(queue) => lowest_valid(&shard, queue).await,
+        Some(queue) => shard.engine.lowest_valid_offset(queue).await,
         None => 0,
     };
     Ok(Response::header(GetMinOffsetResponse { offset }))
-}
-
-/// The min offset of a queue, or the start of the gap before it. No message was deleted there, and the Java client's
-/// `seek` rejects a saved offset below the minimum.
-pub(super) async fn lowest_valid(shard: &CoreShard, queue: QueueSlot) -> i64 {
-    let min = shard.engine.bounds(queue).0.0;
-    let gaps = shard.engine.offset_gaps(queue, 0..min).await;
-    // A long expired range counts as a gap too, unless it ends where only a base or a restore from a bucket starts a queue.
-    let is_start = shard.engine.offset_bases().is_start(min) || min % RESTORE_OFFSET_GAP == 0;
-    let last = gaps.within(0..min).next_back();
-    let last = last.filter(|gap| gap.end == min && (gap.start > 0 || is_start));
-    last.map_or(min, |gap| gap.start)
 }
 
 /// SEARCH_OFFSET_BY_TIMESTAMP: finds the first message stored at or after a time or, with the upper boundary, the last

@@ -8,7 +8,6 @@
 //! useServerSideResetOffset=false it does so for every group.
 
 use crate::core::Core;
-use crate::handlers::offset::lowest_valid;
 use bytes::Bytes;
 use delivery::pop::requests::wake_held_pops;
 use engine::Boundary;
@@ -176,7 +175,10 @@ async fn reset_queue(
         let shard = core.shard(home).cloned().ok_or_else(Error::stopping)?;
         let queue = shard.engine.find_queue(&topic, queue_id.get());
         let (min, max) = match queue {
-            Some(queue) => (lowest_valid(&shard, queue).await, shard.engine.bounds(queue).1.0),
+            Some(queue) => (
+                shard.engine.lowest_valid_offset(queue).await,
+                shard.engine.bounds(queue).1.0,
+            ),
             None => (0, 0),
         };
         let offset = match (target, queue) {

@@ -1,7 +1,7 @@
 //! Counts a queue's messages without the offsets that it has skipped after a restore or a power failure.
 
 use super::Shard;
-use crate::archive::{Backlog, is_restore_gap};
+use crate::archive::{Backlog, RESTORE_OFFSET_GAP, is_restore_gap};
 use crate::{OffsetBases, OffsetGaps, QueueSlot};
 use std::ops::Range;
 
@@ -23,6 +23,39 @@ impl Shard {
             count = count.max(0);
         }
         Backlog { first, count }
+    }
+
+    /// Like [`Shard::backlog`], but reads no index. If the offsets span a gap, it counts those after it, and at least one.
+    #[must_use]
+    #[inline]
+    pub fn estimate_backlog(&self, offsets: Range<i64>) -> i64 {
+        if !self.offset_bases().may_span_gap(&offsets) {
+            return (offsets.end - offsets.start).max(0);
+        }
+        (offsets.end - self.start_after_gap(&offsets)).max(1)
+    }
+
+    /// Where the last consecutive part of these offsets begins. A restore from a bucket adds gaps without a base, and
+    /// 0.3.0 drops the bases. That part is then unknown, and counts as empty.
+    fn start_after_gap(&self, offsets: &Range<i64>) -> i64 {
+        let base = self.offset_bases().base_of(offsets.end).max(offsets.start);
+        if is_restore_gap(&(base..offsets.end)) {
+            offsets.end
+        } else {
+            base
+        }
+    }
+
+    /// The min offset of a queue, or the start of the gap before it. No message was deleted there, and the Java client's
+    /// `seek` rejects a saved offset below the minimum.
+    pub async fn lowest_valid_offset(&self, queue: QueueSlot) -> i64 {
+        let min = self.bounds(queue).0.0;
+        let gaps = self.offset_gaps(queue, 0..min).await;
+        // A long expired range counts as a gap too, unless it ends where only a base or a restore from a bucket starts a queue.
+        let is_start = self.offset_bases().is_start(min) || min % RESTORE_OFFSET_GAP == 0;
+        let last = gaps.within(0..min).next_back();
+        let last = last.filter(|gap| gap.end == min && (gap.start > 0 || is_start));
+        last.map_or(min, |gap| gap.start)
     }
 
     /// The gaps that overlap these offsets, for counting. Those in an unreadable index are omitted.
@@ -71,11 +104,8 @@ impl Shard {
         for next in recorded.within(offsets).chain(std::iter::once(last)) {
             // After its first gap, a queue may grow past a base that it did not skip to.
             let is_dense = start >= first_end && !is_restore_gap(&(start..next.start));
-            let base = self.offset_bases().base_of(next.start).max(start);
             if !is_dense {
-                // A restore from a bucket adds gaps without a base, and 0.3.0 drops the bases.
-                let has_base = !is_restore_gap(&(base..next.start));
-                gaps.push(start..if has_base { base } else { next.start });
+                gaps.push(start..self.start_after_gap(&(start..next.start)));
             }
             start = next.end;
         }

@@ -303,15 +303,11 @@ impl QueuePoll<'_> {
 
     /// The number of messages that remain available: the `new` offsets, and the due ones that were not redelivered.
     fn rest(&self, plan: &Plan, new: Range<i64>, redelivered: usize) -> i64 {
-        let new = match self.shard.engine.offset_bases() {
-            _ if !plan.new_allowed => 0,
-            // This is only a hint, and a read of the index would delay the response.
-            bases if bases.may_span_gap(&new) => match bases.base_of(new.end).max(new.start)..new.end {
-                // A restore from a bucket makes its gap without a base.
-                last if engine::archive::is_restore_gap(&last) => 1,
-                last => (last.end - last.start).max(1),
-            },
-            _ => (new.end - new.start).max(0),
+        // This is only a hint, and a read of the index would delay the response.
+        let new = if plan.new_allowed {
+            self.shard.engine.estimate_backlog(new)
+        } else {
+            0
         };
         new + i64::try_from(plan.due.saturating_sub(redelivered)).unwrap_or(0)
     }
