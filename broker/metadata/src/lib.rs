@@ -6,6 +6,7 @@
 pub mod accounts;
 pub mod attributes;
 pub mod backlog;
+pub mod by_queue;
 pub mod clients;
 pub mod copies;
 pub mod drain;

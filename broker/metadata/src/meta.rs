@@ -631,12 +631,11 @@ impl UnreadLoss {
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<UnreadLoss, MetaError> {
-        let (topic, consumer_group) = (reader.text("topic")?, reader.text("consumer group")?);
-        let queue_id = reader.i32("queue id")?;
+        let (topic, consumer_group, queue_id) = reader.group_queue()?;
         Ok(UnreadLoss {
             topic,
             consumer_group,
-            queue_id: QueueId::from_wire(queue_id).ok_or_else(|| reader.invalid("queue id", queue_id))?,
+            queue_id,
             loss: QueueLoss {
                 messages: reader.i64("messages")?,
                 counted_to: reader.i64("queue offset")?,

@@ -7,14 +7,13 @@ mod readers;
 
 pub use readers::{ReaderId, Situation, Verdict};
 
+use metadata::by_queue::ByQueue;
 use metadata::meta::{LossPoint, OffsetsRemoved, Redirects};
 use metadata::pair_map::{Pair, PairMap};
-use metadata::table_memory::bytes;
 use protocol::model::QueueId;
 use readers::Readers;
 use runtime::Instant;
-use std::collections::BTreeSet;
-use std::ops::{Bound, RangeInclusive};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// A topic, a consumer group and a queue.
@@ -26,10 +25,9 @@ pub struct StalePositions {
     point: Option<LossPoint>,
     /// How long the shard has served clients in the current window.
     served_for: Duration,
-    /// The queues are sorted by ID.
-    pairs: PairMap<Vec<(QueueId, Readers)>>,
+    pairs: PairMap<ByQueue<Readers>>,
     /// The pairs that have had logged positions in this window, so that a snapshot need not visit the others.
-    redirected: BTreeSet<Pair>,
+    redirected: PairMap<()>,
     /// The memory that the values of `pairs` own.
     reader_bytes: usize,
 }
@@ -66,10 +64,10 @@ impl StalePositions {
         if point.in_window {
             let continues = self.in_window();
             if !continues {
-                self.redirected.clear();
+                self.redirected = PairMap::default();
             }
             (self.served_for, self.reader_bytes) = (Duration::ZERO, 0);
-            for (_queue_id, readers) in self.pairs.values_mut().flatten() {
+            for readers in self.pairs.values_mut().flat_map(ByQueue::values_mut) {
                 readers.distrust();
                 if !continues {
                     readers.redirected_from.clear();
@@ -115,7 +113,7 @@ impl StalePositions {
             (verdict, is_changed.then(|| record(key, readers)))
         });
         if changed.is_some() {
-            self.redirected.insert((key.0.into(), key.1.into()));
+            self.redirected.get_or_default(key.0, key.1);
         }
         (verdict, changed)
     }
@@ -153,7 +151,7 @@ impl StalePositions {
         if self.in_window() {
             let key = (&*record.topic, &*record.consumer_group, record.queue_id);
             self.update(key, true, |readers| readers.redirected_from.clone_from(&record.from));
-            self.redirected.insert((key.0.into(), key.1.into()));
+            self.redirected.get_or_default(key.0, key.1);
         }
     }
 
@@ -162,19 +160,13 @@ impl StalePositions {
         for queues in self.pairs.remove_matching(topic, group) {
             self.reader_bytes -= bytes_of(&queues);
         }
-        self.redirected
-            .retain(|pair| self.pairs.get(&pair.0, &pair.1).is_some());
+        self.redirected.remove_matching(topic, group);
     }
 
     /// One step of a [`metadata::walk`] over the logged positions.
     pub(crate) fn records_after(&self, last: Option<&Pair>) -> Option<(Pair, Vec<Redirects>)> {
-        let later = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let pair = self
-            .redirected
-            .range::<Pair, _>(later)
-            .next()
-            .filter(|_pair| self.in_window())?;
-        let queues = self.pairs.get(&pair.0, &pair.1).into_iter().flatten();
+        let (pair, ()) = self.redirected.after(last).next().filter(|_pair| self.in_window())?;
+        let queues = self.pairs.get(&pair.0, &pair.1).into_iter().flat_map(ByQueue::entries);
         let listed = queues.filter(|(_queue_id, readers)| !readers.redirected_from.is_empty());
         let records = listed.map(|(queue_id, readers)| record((&pair.0, &pair.1, *queue_id), readers));
         Some((pair.clone(), records.collect()))
@@ -184,12 +176,12 @@ impl StalePositions {
     pub(crate) fn expire_after(&mut self, last: Option<&Pair>, window: Duration) -> Option<Pair> {
         let (pair, _queues) = self.pairs.after(last).next().filter(|_entry| !self.in_window())?;
         let (pair, now) = (pair.clone(), Instant::now());
-        self.redirected.remove(&pair);
+        self.redirected.remove(&pair.0, &pair.1);
         let queues = self.pairs.get_mut(&pair.0, &pair.1)?;
         self.reader_bytes -= bytes_of(queues);
-        queues.retain_mut(|(_queue_id, readers)| readers.expire(window, now));
+        queues.retain(|readers| readers.expire(window, now));
         self.reader_bytes += bytes_of(queues);
-        if queues.is_empty() {
+        if queues.entries().is_empty() {
             self.pairs.remove(&pair.0, &pair.1);
         }
         Some(pair)
@@ -198,13 +190,11 @@ impl StalePositions {
     #[must_use]
     #[inline]
     pub fn bytes(&self) -> usize {
-        self.pairs.bytes() + self.reader_bytes + self.redirected.len() * bytes::PAIR
+        self.pairs.bytes() + self.reader_bytes + self.redirected.bytes()
     }
 
     fn get(&self, (topic, group, queue_id): GroupQueue<'_>) -> Option<&Readers> {
-        let queues = self.pairs.get(topic, group)?;
-        let index = queues.binary_search_by_key(&queue_id, |(id, _readers)| *id).ok()?;
-        Some(&queues[index].1)
+        self.pairs.get(topic, group)?.get(queue_id)
     }
 
     /// Unless `may_add` is set, a queue without an entry is decided with an empty one that is not kept.
@@ -212,23 +202,20 @@ impl StalePositions {
         if !may_add && !self.is_tracked(key) {
             return change(&mut Readers::default());
         }
-        let queues = self.pairs.get_or_default(key.0, key.1);
-        let found = queues.binary_search_by_key(&key.2, |(id, _readers)| *id);
-        let index = found.unwrap_or_else(|index| {
-            queues.reserve_exact(1);
-            queues.insert(index, (key.2, Readers::default()));
-            index
-        });
-        let readers = &mut queues[index].1;
-        self.reader_bytes -= if found.is_ok() { readers.bytes() } else { 0 };
+        let (readers, is_new) = self.pairs.get_or_default(key.0, key.1).get_or_default(key.2);
+        self.reader_bytes -= if is_new { 0 } else { readers.bytes() };
         let result = change(readers);
         self.reader_bytes += readers.bytes();
         result
     }
 }
 
-fn bytes_of(queues: &[(QueueId, Readers)]) -> usize {
-    queues.iter().map(|(_queue_id, readers)| readers.bytes()).sum()
+fn bytes_of(queues: &ByQueue<Readers>) -> usize {
+    queues
+        .entries()
+        .iter()
+        .map(|(_queue_id, readers)| readers.bytes())
+        .sum()
 }
 
 fn record((topic, group, queue_id): GroupQueue<'_>, readers: &Readers) -> Redirects {

@@ -91,7 +91,7 @@ impl Handler for Service {
             if let Err(error) = self.broker_names.check(&self.core, &request) {
                 return self.core.refuse(&request.reply_to(), &error);
             }
-            if row.code == RequestCode::GET_CONSUME_STATS {
+            if row.marks_tool {
                 self.core.tool_connections.borrow_mut().insert(connection.id());
             }
             if self.core.quotas.in_use() {

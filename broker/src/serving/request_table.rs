@@ -58,6 +58,8 @@ pub struct Row {
     /// The request may be held for long polling. It does not count against its connection's limit of in-flight requests
     /// and, as in RocketMQ, the VIP channel (listenPort - 2) does not serve it.
     pub held: bool,
+    /// Only tools send this request. Their reads are not checked after a loss.
+    pub(crate) marks_tool: bool,
     /// Decodes, authorizes and handles the request on its home core.
     pub(crate) serve: Serve,
     /// Decodes and authorizes the request without handling it. Runs before the broker forwards the request with its own
@@ -76,6 +78,7 @@ const fn row(code: Code, access: Access, home: Home, (serve, check): (Serve, Che
         home,
         masters_only: false,
         held: false,
+        marks_tool: false,
         serve,
         check,
     }
@@ -121,6 +124,13 @@ impl Row {
 
     const fn held(self) -> Row {
         Row { held: true, ..self }
+    }
+
+    const fn marks_tool(self) -> Row {
+        Row {
+            marks_tool: true,
+            ..self
+        }
     }
 }
 
@@ -231,7 +241,7 @@ pub const REQUESTS: &[Row] = &[
     row(Code::GET_CONSUMER_CONNECTION_LIST, Group(Get, "consumerGroup"), CONTROL, control!(connections::consumers)),
     row(Code::GET_PRODUCER_CONNECTION_LIST, Cluster(Get), CONTROL, control!(connections::producers)),
     row(Code::DELETE_SUBSCRIPTIONGROUP, Group(Delete, "groupName"), CONTROL, change!(group::delete)).masters_only(),
-    row(Code::GET_CONSUME_STATS, Group(Get, "consumerGroup"), CONTROL, task!(progress::consume_stats)),
+    row(Code::GET_CONSUME_STATS, Group(Get, "consumerGroup"), CONTROL, task!(progress::consume_stats)).marks_tool(),
     row(Code::DELETE_TOPIC_IN_BROKER, Topic(Delete, "topic"), CONTROL, change!(topic::delete)).masters_only(),
     row(Code::INVOKE_BROKER_TO_RESET_OFFSET, TopicAndGroup(Update, "topic", "group"), CONTROL, control!(reset::reset)).masters_only(),
     row(Code::INVOKE_BROKER_TO_GET_CONSUMER_STATUS, TopicAndGroup(Get, "topic", "group"), CONTROL, control!(connections::consumer_status)),

@@ -1,8 +1,7 @@
 //! After the end of the log was lost, offsets stay consecutive, and consumers that kept running skip no new message.
 
 use crate::admin::{create_group, ok};
-use crate::backup::restored_disk;
-use crate::offset_bases::{consume, send};
+use crate::offset_bases::{consume, follow_restores_and_power_failures, send};
 use crate::replication::await_slave;
 use crate::unsynced_tail::{RARE_SYNCS, lose_unsynced_writes};
 use crate::world::{Response, World};
@@ -119,22 +118,7 @@ fn a_queue_that_only_the_lost_messages_had_starts_at_zero() {
 
 #[test]
 fn a_consumer_follows_two_restores_of_one_backup_and_power_failures_in_between() {
-    let world = World::new(RARE_SYNCS, &[]);
-    send(&world, "T", &["old"]);
-    world.restart_with(RARE_SYNCS);
-    let backup = restored_disk(&world.simulation, world.broker);
-    let mut offset = send(&world, "T", &["lost"]) + 1;
-    for restores in [true, true, false, false, true] {
-        if restores {
-            world.simulation.kill(world.broker);
-            world.simulation.set_disk(world.broker, backup.clone());
-            world.restart();
-        } else {
-            lose_unsynced_writes(&world);
-        }
-        assert_eq!(send(&world, "T", &NEW), 6);
-        assert_eq!(consume(&world, "T", &mut offset), NEW);
-    }
+    assert_eq!(follow_restores_and_power_failures(RARE_SYNCS), [6; 5]);
 }
 
 #[test]

@@ -152,12 +152,18 @@ fn a_kill_a_stop_and_a_power_failure_with_sync_flush_skip_nothing() {
 
 #[test]
 fn a_consumer_follows_two_restores_of_one_backup_and_power_failures_in_between() {
-    let world = World::new(GAPS, &[]);
+    assert!(follow_restores_and_power_failures(GAPS).iter().all(|last| *last > 6));
+}
+
+/// Checks that a running consumer gets all new messages after each loss. Returns the offsets of the last ones.
+pub(crate) fn follow_restores_and_power_failures(settings: &str) -> [i64; 5] {
+    const NEW: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+    let world = World::new(settings, &[]);
     send(&world, "T", &["old"]);
-    world.restart_with(GAPS);
+    world.restart_with(settings);
     let backup = restored_disk(&world.simulation, world.broker);
     let mut offset = send(&world, "T", &["lost"]) + 1;
-    for restores in [true, true, false, false, true] {
+    [true, true, false, false, true].map(|restores| {
         if restores {
             world.simulation.kill(world.broker);
             world.simulation.set_disk(world.broker, backup.clone());
@@ -166,9 +172,10 @@ fn a_consumer_follows_two_restores_of_one_backup_and_power_failures_in_between()
         } else {
             lose_unsynced_writes(&world);
         }
-        send(&world, "T", &["a", "b", "c"]);
-        assert_eq!(consume(&world, "T", &mut offset), ["a", "b", "c"]);
-    }
+        let last = send(&world, "T", &NEW);
+        assert_eq!(consume(&world, "T", &mut offset), NEW);
+        last
+    })
 }
 
 #[test]

@@ -13,6 +13,8 @@ pub const PROXY_HEARTBEAT: &str = "proxyHeartbeat";
 
 /// Header field in which a proxy names the client for which it pops. A pop of lite topics always has it.
 pub const POP_CLIENT_ID: &str = "clientId";
+/// The same for a pull or a commit, in Apache's spelling.
+pub const FORWARDED_CLIENT_ID: &str = "proxyFrowardClientId";
 
 /// Header field in which a proxy limits the bytes of messages in the response to a pop, or to a pull that carries its
 /// subscription. Unlike `maxMsgBytes`, it also applies to the first message. A broker may exceed it while the proxy

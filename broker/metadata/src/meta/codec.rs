@@ -1,5 +1,6 @@
 //! Encoding of metadata payloads: big-endian integers and length-prefixed strings.
 
+use protocol::model::QueueId;
 use thiserror::Error;
 
 /// The reason why a metadata record cannot be decoded.
@@ -123,6 +124,14 @@ impl<'a> Reader<'a> {
         let text = std::str::from_utf8(text).map_err(|error| self.invalid(field, error))?;
         self.rest = rest;
         Ok(text.to_owned())
+    }
+
+    /// A topic, a consumer group and a queue.
+    pub(super) fn group_queue(&mut self) -> Result<(String, String, QueueId), MetaError> {
+        let (topic, consumer_group) = (self.text("topic")?, self.text("consumer group")?);
+        let queue_id = self.i32("queue id")?;
+        let queue_id = QueueId::from_wire(queue_id).ok_or_else(|| self.invalid("queue id", queue_id))?;
+        Ok((topic, consumer_group, queue_id))
     }
 
     pub(super) fn rest(&mut self) -> &'a [u8] {

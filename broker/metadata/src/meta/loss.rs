@@ -53,12 +53,11 @@ impl Redirects {
     }
 
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Redirects, MetaError> {
-        let (topic, consumer_group) = (reader.text("topic")?, reader.text("consumer group")?);
-        let queue_id = reader.i32("queue id")?;
+        let (topic, consumer_group, queue_id) = reader.group_queue()?;
         Ok(Redirects {
             topic,
             consumer_group,
-            queue_id: QueueId::from_wire(queue_id).ok_or_else(|| reader.invalid("queue id", queue_id))?,
+            queue_id,
             from: (0..reader.count("positions", 8)?)
                 .map(|_| reader.i64("queue offset"))
                 .collect::<Result<_, _>>()?,

@@ -121,10 +121,7 @@ impl PopChange {
     }
 
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<PopChange, MetaError> {
-        let topic = reader.text("topic")?;
-        let consumer_group = reader.text("consumer group")?;
-        let queue_id = reader.i32("queue id")?;
-        let queue_id = QueueId::from_wire(queue_id).ok_or_else(|| reader.invalid("queue id", queue_id))?;
+        let (topic, consumer_group, queue_id) = reader.group_queue()?;
         // The smallest event is a type byte and a count.
         let events = (0..reader.count("events", 5)?).map(|_| PopEvent::read(reader));
         Ok(PopChange {

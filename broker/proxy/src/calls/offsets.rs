@@ -15,6 +15,7 @@ use crate::service::Proxy;
 use crate::transport::long_polls::Poll;
 use bytes::Bytes;
 use protocol::body::heartbeat::ConsumeType;
+use protocol::body::proxied_clients::FORWARDED_CLIENT_ID;
 use protocol::ext::ExtText;
 use protocol::frame::Frame;
 use protocol::header::Header;
@@ -182,7 +183,7 @@ pub(crate) async fn update(
     // After a loss, the broker accepts only offsets that it has served to this client.
     let write = |out: &mut HeaderWriter<'_>| {
         header.encode(out);
-        out.put("proxyFrowardClientId", &caller.client_id);
+        out.put(FORWARDED_CLIENT_ID, &caller.client_id);
     };
     let brokers = &proxy.brokers;
     check_success(

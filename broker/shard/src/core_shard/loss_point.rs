@@ -7,13 +7,15 @@ use crate::core_shard::CoreShard;
 use metadata::error::Error;
 use metadata::meta::{LossPoint, Meta, OffsetChanges};
 use protocol::model::QueueId;
-use runtime::TimeSlice;
+use runtime::{Instant, TimeSlice};
 use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a promotion waits for the disk. The records apply at once in any case.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_secs(1);
+/// Freeing visits every remaining reader, and no decision depends on it.
+const FREEING_INTERVAL: Duration = Duration::from_secs(15);
 
 impl CoreShard {
     /// Keeps running consumers from skipping new messages. Call this before a new master appends any.
@@ -89,8 +91,7 @@ impl CoreShard {
 
     /// The offset bases and the loss point, as records.
     pub(super) fn loss_markers(&self) -> Vec<Meta> {
-        let (bases, mut stale) = (self.engine.offset_bases(), self.stale_positions.borrow_mut());
-        stale.forget_point_below(self.engine.log_bounds().0);
+        let (bases, stale) = (self.engine.offset_bases(), self.stale_positions.borrow());
         let retired = Some(bases.retired()).filter(|&base| base > 0);
         let all = bases.all().into_iter().map(Meta::OffsetBase);
         all.chain(retired.map(Meta::OffsetBaseRetired))
@@ -113,6 +114,7 @@ impl CoreShard {
 
     /// Ends the window after its time of service, and then frees the state of the readers. Never returns.
     pub async fn expire_stale_positions(self: Rc<Self>) {
+        let mut freed_at = Instant::now();
         loop {
             while !self.stale_positions.borrow().has_deadline() {
                 self.positions_tracked.notified().await;
@@ -134,6 +136,10 @@ impl CoreShard {
                     self.log_hint(Meta::LossPoint(point));
                 }
             }
+            if freed_at.elapsed() < FREEING_INTERVAL {
+                continue;
+            }
+            freed_at = Instant::now();
             let (mut last, mut slice) = (None, TimeSlice::start());
             loop {
                 last = self.stale_positions.borrow_mut().expire_after(last.as_ref(), window);

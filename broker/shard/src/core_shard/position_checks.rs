@@ -5,6 +5,7 @@ use crate::requests::RequestData;
 use crate::stale_positions::{GroupQueue, ReaderId, Situation, Verdict};
 use metadata::error::Error;
 use metadata::meta::{LossPoint, Meta};
+use protocol::body::proxied_clients::FORWARDED_CLIENT_ID;
 use protocol::model::names::TOOLS_GROUP;
 use runtime::Instant;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -28,7 +29,7 @@ impl ReaderId {
     #[must_use]
     pub fn of(request: &RequestData) -> ReaderId {
         let origin = request.origin;
-        match request.frame.ext().get("proxyFrowardClientId") {
+        match request.frame.ext().get(FORWARDED_CLIENT_ID) {
             Some(client) => ReaderId::Proxied(BuildHasherDefault::<DefaultHasher>::new().hash_one(client.to_cow())),
             None if origin.is_vip => ReaderId::Vip(origin.peer.ip()),
             None => ReaderId::Connection(origin.core, origin.connection, origin.peer.ip()),

@@ -7,6 +7,7 @@ use crate::core_shard::CoreShard;
 use engine::archive::is_restore_gap;
 use engine::{QueueSlot, ReadError};
 use metadata::backlog::Loss;
+use metadata::by_queue::ByQueue;
 use metadata::meta::{Meta, OffsetsRemoved, QueueLoss, UnreadLoss};
 use metadata::pair_map::{Pair, PairMap};
 use protocol::model::QueueId;
@@ -21,36 +22,29 @@ const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// The losses in one shard.
 #[derive(Debug, Default)]
 pub struct UnreadLosses {
-    /// The queues are sorted by ID.
-    pairs: PairMap<Vec<(QueueId, QueueLoss)>>,
+    pairs: PairMap<ByQueue<QueueLoss>>,
     queue_count: usize,
     logged_at: Option<Instant>,
 }
 
 impl UnreadLosses {
     fn get(&self, topic: &str, group: &str, queue_id: QueueId) -> QueueLoss {
-        let queues = self.pairs.get(topic, group).map_or(&[][..], Vec::as_slice);
-        let found = queues.binary_search_by_key(&queue_id, |(id, _loss)| *id);
-        found.map(|at| queues[at].1).unwrap_or_default()
+        let found = self.pairs.get(topic, group).and_then(|queues| queues.get(queue_id));
+        found.copied().unwrap_or_default()
     }
 
     pub(super) fn apply(&mut self, record: &UnreadLoss) {
         let queues = self.pairs.get_or_default(&record.topic, &record.consumer_group);
-        match queues.binary_search_by_key(&record.queue_id, |(id, _loss)| *id) {
-            Ok(at) => queues[at].1 = record.loss,
-            Err(at) => {
-                queues.reserve_exact(1);
-                queues.insert(at, (record.queue_id, record.loss));
-                self.queue_count += 1;
-            }
-        }
+        let (loss, is_new) = queues.get_or_default(record.queue_id);
+        *loss = record.loss;
+        self.queue_count += usize::from(is_new);
     }
 
     pub(super) fn remove(&mut self, removed: &OffsetsRemoved) {
         let removed = self
             .pairs
             .remove_matching(removed.topic.as_deref(), removed.consumer_group.as_deref());
-        self.queue_count -= removed.iter().map(Vec::len).sum::<usize>();
+        self.queue_count -= removed.iter().map(|queues| queues.entries().len()).sum::<usize>();
     }
 
     #[inline]
@@ -62,7 +56,7 @@ impl UnreadLosses {
     #[must_use]
     pub fn records_after(&self, last: Option<&Pair>) -> Option<(Pair, Vec<UnreadLoss>)> {
         let (pair, queues) = self.pairs.after(last).next()?;
-        let records = queues.iter().map(|&(queue_id, loss)| UnreadLoss {
+        let records = queues.entries().iter().map(|&(queue_id, loss)| UnreadLoss {
             topic: pair.0.to_string(),
             consumer_group: pair.1.to_string(),
             queue_id,
@@ -75,6 +69,7 @@ impl UnreadLosses {
     pub fn of_group(&self, group: &str) -> impl Iterator<Item = (&str, Loss)> + use<'_> {
         self.pairs.of_group(group).flat_map(|(topic, queues)| {
             queues
+                .entries()
                 .iter()
                 .filter_map(move |(_id, loss)| Some((topic, reported(*loss)?)))
         })

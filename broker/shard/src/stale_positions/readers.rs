@@ -65,8 +65,12 @@ impl Situation {
     }
 
     fn is_recent(&self, time: Option<Instant>) -> bool {
-        time.is_some_and(|time| self.now - time < self.window)
+        is_within(self.window, time, self.now)
     }
+}
+
+fn is_within(window: Duration, time: Option<Instant>, now: Instant) -> bool {
+    time.is_some_and(|time| now - time < window)
 }
 
 /// The readers of one group in one queue.
@@ -204,7 +208,7 @@ impl Readers {
 
     /// After the window, removes what no decision needs any more. Returns whether anything is left.
     pub(super) fn expire(&mut self, window: Duration, now: Instant) -> bool {
-        let is_recent = |time: Option<Instant>| time.is_some_and(|time| now - time < window);
+        let is_recent = |time| is_within(window, time, now);
         self.readers
             .retain(|reader| is_recent(reader.redirected_at) || is_recent(reader.ignored_at));
         self.redirected_from = Vec::new();
