@@ -2,36 +2,53 @@
 //! limits there, and any ancestor cgroup may set a lower one.
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 /// Files that hold a limit in bytes, in v2 and v1. Above `memory.high`, a cgroup is throttled until its usage drops.
 const MEMORY_LIMITS: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+
+/// The entry of v1's `memory.stat` with the lowest limit of all ancestors, including those that a container cannot see.
+const INHERITED_LIMIT: &str = "hierarchical_memory_limit";
 
 /// Files that hold the usage in bytes, in v2 and v1.
 const MEMORY_USED: [&str; 2] = ["memory.current", "memory.usage_in_bytes"];
 
 /// The lowest memory limit among this process's cgroups, in bytes; `None` without a limit.
 pub(crate) fn memory_limit() -> Option<u64> {
-    let read = |path: &Path| std::fs::read_to_string(path).ok();
-    let (groups, mounts) = (
-        read(Path::new("/proc/self/cgroup"))?,
-        read(Path::new("/proc/self/mountinfo"))?,
-    );
-    least(&groups, &mounts, read)
+    least(&read(Path::new("/proc/self/cgroup"))?, mounts()?, read)
 }
 
 /// The smallest headroom among this process's cgroups, in bytes. Page cache counts as free.
 pub(crate) fn free_memory() -> Option<u64> {
-    let read = |path: &Path| std::fs::read_to_string(path).ok();
-    let (groups, mounts) = (
-        read(Path::new("/proc/self/cgroup"))?,
-        read(Path::new("/proc/self/mountinfo"))?,
-    );
-    least_free(&groups, &mounts, read)
+    least_free(&read(Path::new("/proc/self/cgroup"))?, mounts()?, read)
+}
+
+fn read(path: &Path) -> Option<String> {
+    std::fs::read_to_string(path).ok()
+}
+
+/// The mounts of cgroups. They are read once, because a host can have thousands of others.
+fn mounts() -> Option<&'static str> {
+    static MOUNTS: OnceLock<String> = OnceLock::new();
+    if MOUNTS.get().is_none() {
+        let all = read(Path::new("/proc/self/mountinfo"))?;
+        MOUNTS.get_or_init(|| {
+            all.split_inclusive('\n')
+                .filter(|mount| mount.contains(" - cgroup"))
+                .collect()
+        });
+    }
+    MOUNTS.get().map(String::as_str)
 }
 
 fn least(groups: &str, mounts: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let limits = all_directories(groups, mounts).filter_map(|directory| limit(&directory, &read));
-    limits.min()
+    // The statistics of a high cgroup take long to read, and the process's own has the lowest value.
+    let own = groups
+        .lines()
+        .filter_map(|line| directories(line, mounts)?.into_iter().next());
+    let inherited = own.filter_map(|directory| stat_value(&read(&directory.join("memory.stat"))?, INHERITED_LIMIT));
+    limits.chain(inherited).min()
 }
 
 fn least_free(groups: &str, mounts: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
@@ -39,6 +56,7 @@ fn least_free(groups: &str, mounts: &str, read: impl Fn(&Path) -> Option<String>
         let limit = limit(&directory, &read)?;
         let used = MEMORY_USED.iter().find_map(|file| read(&directory.join(file)))?;
         let stat = read(&directory.join("memory.stat")).unwrap_or_default();
+        let limit = limit.min(stat_value(&stat, INHERITED_LIMIT).unwrap_or(limit));
         // In v1, the totals that include child cgroups have a `total_` prefix.
         let cached = |name| stat_value(&stat, name);
         let cached = cached("total_inactive_file")
@@ -161,5 +179,13 @@ mod tests {
         let groups = "5:memory:/docker/4f\n4:cpu,cpuacct:/docker/4f\n";
         let file = "/sys/fs/cgroup/memory/memory.limit_in_bytes";
         assert_eq!(limit(groups, mounts, &[(file, "536870912")]), Some(1 << 29));
+        let hidden_parent = [
+            (file, "9223372036854771712"),
+            (
+                "/sys/fs/cgroup/memory/memory.stat",
+                "rss 5\nhierarchical_memory_limit 268435456\n",
+            ),
+        ];
+        assert_eq!(limit(groups, mounts, &hidden_parent), Some(1 << 28));
     }
 }
