@@ -67,7 +67,12 @@ impl<P: AsRef<[u8]> + Clone> PageCache<P> {
     /// Sets the size limit to `bytes_max` bytes.
     pub(crate) fn resize(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
-        while self.bytes > self.bytes_max && self.order.len() > 1 {
+        self.evict_to(bytes_max);
+    }
+
+    /// Evicts pages until at most `bytes` remain, or only one page.
+    pub(crate) fn evict_to(&mut self, bytes: usize) {
+        while self.bytes > bytes && self.order.len() > 1 {
             self.evict_one();
         }
     }

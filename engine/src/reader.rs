@@ -130,6 +130,19 @@ impl Reader {
         self.cold.borrow().bytes()
     }
 
+    /// Evicts about `bytes` from the block cache, and then from the tail cache. Each keeps an eighth of its configured
+    /// size, without which replication and consumers that keep up would read from the disk.
+    pub(crate) fn shrink_caches(&self, bytes: usize) {
+        let (options, cold, tail) = (self.log.options(), self.cached_bytes(), self.log.tail().bytes());
+        self.cold
+            .borrow_mut()
+            .evict_to(cold.saturating_sub(bytes).max(options.cold_cache_bytes / 8));
+        let rest = bytes.saturating_sub(cold - self.cached_bytes());
+        self.log
+            .tail_mut()
+            .evict_to(tail.saturating_sub(rest).max(options.tail_cache_bytes / 8));
+    }
+
     /// Evicts the cached blocks that start below `position`.
     pub(crate) fn evict_below(&self, position: u64) {
         self.cold.borrow_mut().remove_where(|start| start < position);

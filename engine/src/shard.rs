@@ -292,6 +292,11 @@ impl Shard {
         self.0.log.set_backlog_start(position);
     }
 
+    /// Frees up to about `bytes` of cached messages. The caches keep their limits, and fill again.
+    pub fn shrink_caches(&self, bytes: usize) {
+        self.0.reader.shrink_caches(bytes);
+    }
+
     /// Reads messages of a queue, from disk if necessary.
     ///
     /// # Errors

@@ -138,6 +138,7 @@ impl Delivery {
     /// Starts the tasks that run in any role.
     pub fn start(&self) {
         runtime::spawn(Rc::clone(&self.long_polling).expire());
+        runtime::spawn(Rc::clone(&self.long_polling).evict());
         self.pops.start();
     }
 

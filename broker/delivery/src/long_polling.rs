@@ -25,6 +25,7 @@ use std::sync::Arc;
 /// The memory of a held pull without its request, and with a typical one.
 const STATE_BYTES: usize = 300;
 const TYPICAL_BYTES: usize = 1400;
+const NO_MEMORY: &str = "no memory for more held pulls of this connection";
 
 /// The held pulls of one core.
 pub struct LongPolling {
@@ -57,7 +58,7 @@ impl LongPolling {
     #[must_use]
     pub fn usage(&self) -> Usage {
         let max = match self.context.settings().config.max_held_pulls_per_core {
-            0 => self.context.memory.plan.connections.long_polls / TYPICAL_BYTES,
+            0 => self.count() + self.context.memory.connections.long_polls.headroom() / TYPICAL_BYTES,
             explicit => explicit,
         };
         Limit::HeldPulls.usage(self.count(), max)
@@ -75,12 +76,31 @@ impl LongPolling {
         } else if request.reserve_held(share, STATE_BYTES, explicit > 0) {
             return Ok(());
         } else {
-            "no memory for more held pulls of this connection".to_owned()
+            NO_MEMORY.to_owned()
         };
-        Err(Error::Busy(format!(
-            "[OVERLOAD]system busy, start flow control for a while: {problem}; fix: {}",
-            Limit::HeldPulls.fix()
-        )))
+        Err(overloaded(&problem))
+    }
+
+    /// Refuses held pulls whenever the memory that they have borrowed is needed. An empty response would bring a pull
+    /// back at once. Never returns.
+    pub(crate) async fn evict(self: Rc<Self>) {
+        loop {
+            let mut recall = self.context.memory.connections.long_polls.recall().await;
+            while recall.next_round().await {
+                let (keys, mut slice) = (self.held.borrow().keys(), TimeSlice::start());
+                for key in keys.rev().take_while(|_key| recall.is_due()) {
+                    let evicted = self
+                        .held
+                        .borrow_mut()
+                        .take_if(key, |pull| pull.request.is_recalled(&recall));
+                    if let Some(pull) = evicted {
+                        runtime::mark!("held pull evicted");
+                        self.context.refuse(&pull.request.reply_to(), &overloaded(NO_MEMORY));
+                    }
+                    slice.step().await;
+                }
+            }
+        }
     }
 
     pub fn hold(&self, queue: QueueKey, deadline: Instant, pull: HeldPull) {
@@ -150,6 +170,13 @@ impl LongPolling {
             .take(queue, |pull| pull.wants(arrival, || view.as_ref()));
         woken.into_iter().for_each(&self.resume);
     }
+}
+
+fn overloaded(problem: &str) -> Error {
+    Error::Busy(format!(
+        "[OVERLOAD]system busy, start flow control for a while: {problem}; fix: {}",
+        Limit::HeldPulls.fix()
+    ))
 }
 
 /// Held pulls exist only in memory. A deletion does not wake them: they are validated again when they resume.

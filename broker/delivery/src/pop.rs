@@ -115,6 +115,7 @@ impl Pops {
 
     pub(crate) fn start(self: &Rc<Self>) {
         runtime::spawn(requests::expire_held_pops(Rc::clone(self)));
+        runtime::spawn(requests::evict_held_pops(Rc::clone(self)));
         runtime::spawn(requests::lite::remove_inactive_clients(Rc::clone(self)));
         runtime::spawn(lite_expiration::run(Rc::clone(self)));
         runtime::spawn(activity::run_sampler(Rc::clone(self)));

@@ -139,7 +139,10 @@ impl Transactions {
     /// The number of open transactions, and their limit.
     #[must_use]
     pub fn usage(&self) -> Usage {
-        Limit::OpenTransactions.usage(self.count(), self.store.memory.tables.capacity(TRANSACTION))
+        Limit::OpenTransactions.usage(
+            self.count(),
+            self.store.memory.tables.in_flight_max(self.count(), TRANSACTION),
+        )
     }
 
     /// Returns the current log position and queue offset of an open half message. They differ from the arguments if the

@@ -50,6 +50,9 @@ pub struct GroupBacklog {
     /// The addresses of the live clients that share an ID, by that ID.
     #[serde(default)]
     pub shared_ids: BTreeMap<String, Vec<String>>,
+    /// The memory share for which the broker is keeping consumers waiting.
+    #[serde(default)]
+    pub full_share: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

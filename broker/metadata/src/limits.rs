@@ -38,6 +38,15 @@ pub struct Usage {
     pub max: usize,
 }
 
+impl Usage {
+    /// Lowers the limit if memory allows only `room` more objects, so that it is reached when clients are refused.
+    #[must_use]
+    pub fn with_room(self, room: usize) -> Usage {
+        let max = self.max.min(self.used.saturating_add(room));
+        Usage { max, ..self }
+    }
+}
+
 impl Limit {
     #[must_use]
     pub fn usage(self, used: usize, max: usize) -> Usage {
@@ -74,7 +83,7 @@ impl Limit {
             Limit::HeldPulls => {
                 "use fewer queues or consumers, give the broker more memory, or raise maxHeldPullsPerCore"
             }
-            Limit::HeldPops => "use fewer consumers, or raise maxPopPollingSize",
+            Limit::HeldPops => "use fewer consumers, give the broker more memory, or raise maxPopPollingSize",
             Limit::InFlightPops => "make consumers acknowledge their messages, or delete abandoned groups",
             Limit::OpenTransactions => "make producers commit or roll back their transactions",
             Limit::LiteSubscriptions => "unsubscribe from unused lite topics, or raise maxLiteSubscriptionCount",

@@ -4,7 +4,7 @@
 //! replication and everything that drains a table always work.
 
 use crate::error::Error;
-use runtime::memory::{Reservation, Share, admits};
+use runtime::memory::{Reservation, Share, admits, room};
 use std::sync::Arc;
 
 /// The measured memory of an entry with short names, in bytes.
@@ -75,8 +75,30 @@ impl TableMemory {
     /// of the share, so that their traffic continues.
     #[must_use]
     pub fn admits_in_flight(&self, added: usize, held: impl FnOnce(usize) -> usize) -> bool {
+        admits(self.kind_limit(), self.used_for_in_flight(), added, held)
+    }
+
+    fn used_for_in_flight(&self) -> usize {
         let excess = self.objects.used().saturating_sub(self.kind_limit() / 16 * 13);
-        admits(self.kind_limit(), self.all.used().saturating_sub(excess), added, held)
+        self.all.used().saturating_sub(excess)
+    }
+
+    /// The number of in-flight entries at which a holder that has `count` of them is refused.
+    #[must_use]
+    pub fn in_flight_max(&self, count: usize, entry_bytes: usize) -> usize {
+        let room = |held| room(self.kind_limit(), self.used_for_in_flight(), held);
+        count + room(count * entry_bytes + room(usize::MAX)) / entry_bytes
+    }
+
+    /// The bytes that [`TableMemory::check`] still admits for a holder of `held`.
+    #[must_use]
+    pub fn room_for_objects(&self, held: usize) -> usize {
+        let (limit, objects) = (self.all.limit(), self.objects.used());
+        let free = limit
+            .saturating_sub(self.all.used())
+            .max((limit / 16).saturating_sub(objects));
+        let room = |held| room(self.kind_limit(), objects, held);
+        free.min(room(held + room(usize::MAX)))
     }
 
     /// Checks that a holder may add objects. `what` names them.

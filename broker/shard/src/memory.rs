@@ -1,9 +1,18 @@
 //! The shares of a running broker's memory, which all cores use.
 
+use crate::store::MessageStore;
 use config::memory::MemoryPlan;
 use metadata::table_memory::TableMemory;
+use runtime::memory::process::{self, Growth};
 use runtime::memory::{Share, Usage};
+use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The most that a shard frees at a time, because that blocks its core.
+const CACHE_STEP: usize = 32 << 20;
+/// The time in which freed memory shows in the next measurement.
+const CACHE_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub struct Budget {
@@ -32,6 +41,12 @@ impl Budget {
         })
     }
 
+    /// Makes the shares follow the memory that the process really uses.
+    pub fn watch(&self) {
+        self.connections.watch(Growth::Borrows);
+        process::watch(Growth::Fixed, [&self.queued, &self.tables.all]);
+    }
+
     #[must_use]
     pub fn usage(&self) -> Vec<Usage> {
         let own = [
@@ -39,5 +54,17 @@ impl Budget {
             Usage::of("tables", &[&self.tables.all]),
         ];
         self.connections.usage().into_iter().chain(own).collect()
+    }
+}
+
+/// Shrinks the caches of this core's shards whenever the process needs their memory. Never returns.
+pub async fn shrink_caches(store: Rc<MessageStore>) {
+    loop {
+        let bytes = process::cache_excess().await / usize::from(store.map.shards().get());
+        for shard in store.own_shards() {
+            shard.engine.shrink_caches(bytes.min(CACHE_STEP));
+        }
+        runtime::allocator::release_memory();
+        runtime::sleep(CACHE_PAUSE).await;
     }
 }

@@ -46,6 +46,7 @@ pub(crate) async fn of_group(
         is_slave: core.is_slave(),
         awaits_clients: elected_at.is_some_and(|time| time.elapsed() < CLIENTS_RETURN),
         is_broadcasting: model == Some(MessageModel::Broadcasting),
+        full_share: super::memory::share_holding_back_consumers(&core),
         members: members(&control, &group).await,
         refusals: refusals(&core, Some(Arc::clone(&group)))
             .await

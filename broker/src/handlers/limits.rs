@@ -3,6 +3,7 @@
 use crate::core::Core;
 use metadata::accounts::ACCOUNTS_MAX;
 use metadata::limits::{Limit, Usage};
+use metadata::table_memory::bytes;
 use shard::context::PerCore;
 use shard::control::Control;
 use std::collections::BTreeMap;
@@ -14,21 +15,35 @@ pub(crate) async fn usage(core: &Rc<Core>, control: &Control) -> Vec<Usage> {
     let lmqs = core.delivery.pops.lmq_count.usage().await;
     let config = &core.settings().config;
     let (topics, queues) = control.topics.borrow().usage();
+    let (groups, tables) = (control.subscription_groups.borrow().len(), &core.memory.tables);
+    // An explicit limit replaces the memory check.
+    let room = |is_explicit: bool, held| {
+        if is_explicit {
+            usize::MAX
+        } else {
+            tables.room_for_objects(held)
+        }
+    };
+    let for_topics = room(
+        config.is_set("maxTopicCount") || config.is_set("maxQueueCount"),
+        tables.topic_bytes((topics, queues)),
+    );
+    let for_groups = room(config.is_set("maxSubscriptionGroupCount"), tables.group_bytes(groups));
     let broker_wide = [
-        Limit::Topics.usage(topics, config.max_topic_count),
-        Limit::Queues.usage(queues, config.max_queue_count),
-        Limit::Groups.usage(
-            control.subscription_groups.borrow().len(),
-            config.max_subscription_group_count,
-        ),
+        (Limit::Topics.usage(topics, config.max_topic_count)).with_room(for_topics / tables.topic_bytes((1, 1))),
+        (Limit::Queues.usage(queues, config.max_queue_count)).with_room(for_topics / bytes::QUEUE),
+        (Limit::Groups.usage(groups, config.max_subscription_group_count))
+            .with_room(for_groups / tables.group_bytes(1)),
         Limit::Users.usage(control.accounts.borrow().count(), ACCOUNTS_MAX),
         Limit::StatsItems.usage(control.stats.borrow().item_count(), control.stats.borrow().items_max()),
-        lmqs,
+        lmqs.with_room(room(config.enable_lmq_quota, lmqs.used * bytes::LMQ) / bytes::LMQ),
     ];
     let mut fullest: BTreeMap<Limit, Usage> = BTreeMap::new();
     for usage in per_core.into_iter().flatten().chain(broker_wide) {
         let entry = fullest.entry(usage.limit).or_insert(usage);
-        entry.used = entry.used.max(usage.used);
+        if usage.used > entry.used {
+            *entry = usage;
+        }
     }
     fullest.into_values().collect()
 }

@@ -27,6 +27,14 @@ pub(crate) fn usage(core: &Core) -> Vec<Usage> {
     [core.memory.usage(), proxy::memory_usage()].concat()
 }
 
+/// A share whose shortage keeps consumers waiting, or makes the broker refuse them.
+pub(super) fn share_holding_back_consumers(core: &Core) -> Option<String> {
+    let of_consumers = ["responses", "long_polls", "proxy_responses", "proxy_receives"];
+    let mut shares = usage(core).into_iter();
+    let found = shares.find(|share| share.is_refusing && of_consumers.contains(&share.name));
+    found.map(|share| share.name.to_owned())
+}
+
 pub(super) async fn put_runtime_info(core: &Rc<Core>, control: &Control, table: &mut BTreeMap<String, String>) {
     let shares = usage(core);
     for share in &shares {
@@ -34,6 +42,9 @@ pub(super) async fn put_runtime_info(core: &Rc<Core>, control: &Control, table: 
             format!("memory.{}", share.name),
             format!("{}/{}", share.used, share.limit),
         );
+    }
+    if let Some((used, limit)) = runtime::memory::process::shortage() {
+        table.insert("memoryShortage".to_owned(), format!("{used}/{limit}"));
     }
     // Finding the holders visits every connection and in-flight queue.
     if shares.iter().all(|share| share.used <= share.limit / 2) {

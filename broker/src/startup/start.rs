@@ -248,9 +248,6 @@ pub fn prepare(config: BrokerConfig) -> Result<Prepared, StartError> {
     if let Err(error) = runtime::machine::use_small_pages() {
         tracing::warn!(%error, "failed to disable transparent huge pages; memory usage may be higher");
     }
-    if let Err(error) = runtime::allocator::release_in_background() {
-        tracing::warn!(%error, "failed to start the thread that releases memory; the cores will release it");
-    }
     if let Err(error) = runtime::machine::raise_open_files() {
         tracing::warn!(%error, "failed to raise RLIMIT_NOFILE");
     }
@@ -269,11 +266,9 @@ pub fn prepare(config: BrokerConfig) -> Result<Prepared, StartError> {
     if let Some(warning) = UNOPTIMIZED_WARNING {
         tracing::warn!("{warning}");
     }
-    Ok(Prepared {
-        config,
-        broker: Broker::with_origin(settings, layout, cores.cores, origin),
-        cores,
-    })
+    let broker = Broker::with_origin(settings, layout, cores.cores, origin);
+    broker.memory().watch();
+    Ok(Prepared { config, broker, cores })
 }
 
 /// A task that runs alongside a broker.

@@ -1,5 +1,6 @@
 //! A request that exceeds a limit is rejected with a code that makes clients back off and retry.
 
+mod borrowing;
 mod connections;
 mod grpc;
 mod limits;

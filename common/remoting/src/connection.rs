@@ -45,6 +45,8 @@ mod writing;
 const PROGRESS_MIN: usize = 32 * 1024;
 /// The most that a connection reserves for responses. More would only delay its other responses.
 const RESPONSES_MAX: usize = 32 << 20;
+/// Replaces [`Limits::in_flight_max`] while the process is short of memory, which requests in flight may be using.
+const IN_FLIGHT_MAX_IN_SHORTAGE: usize = 32;
 
 /// Handles the requests of peers. All methods are called on the connection's core.
 pub trait Handler {
@@ -216,6 +218,8 @@ pub struct Connection {
     closed: RefCell<Option<CloseReason>>,
     pending: RefCell<Pending>,
     in_flight: Cell<usize>,
+    /// Only the reader changes it, so that it cannot miss its wakeup.
+    in_flight_max: Cell<usize>,
     /// The responses in `output` that were reserved in advance, and the rest of its memory.
     reserved_output: RefCell<Reservation>,
     other_output: RefCell<Reservation>,
@@ -258,13 +262,14 @@ impl Connection {
         let memory = Arc::clone(&limits.memory);
         let responses = memory
             .responses
-            .account((memory.responses.limit() / 4).min(RESPONSES_MAX));
+            .account((memory.responses.size() / 4).min(RESPONSES_MAX));
         Ok(Connection {
             id,
             peer: Cell::new(peer),
             frontend: Cell::new(None),
             local: stream.local_address()?,
             stream,
+            in_flight_max: Cell::new(limits.in_flight_max),
             limits,
             core: Rc::downgrade(core),
             output: RefCell::default(),
@@ -423,7 +428,7 @@ impl Connection {
     pub fn finish_request(&self) {
         let in_flight = self.in_flight.get();
         self.in_flight.set(in_flight.saturating_sub(1));
-        if in_flight >= self.limits.in_flight_max {
+        if in_flight >= self.in_flight_max.get() {
             self.reader.raise();
         }
     }
@@ -680,7 +685,12 @@ impl Connection {
     }
 
     fn is_full(&self) -> bool {
-        self.in_flight.get() >= self.limits.in_flight_max
+        self.in_flight.get() >= self.in_flight_max.get()
+    }
+
+    fn update_in_flight_max(&self) {
+        let max = runtime::memory::process::shortage().map_or(usize::MAX, |_bytes| IN_FLIGHT_MAX_IN_SHORTAGE);
+        self.in_flight_max.set(max.min(self.limits.in_flight_max));
     }
 
     fn tick(&self) -> u32 {

@@ -1,5 +1,6 @@
 //! The shares of a server's memory that its connections use.
 
+use runtime::memory::process::{self, Growth};
 use runtime::memory::{Share, Usage};
 use std::sync::Arc;
 
@@ -73,6 +74,17 @@ impl Memory {
         })
     }
 
+    /// Makes the shares follow the memory of the process. `long_polls` may borrow only if its holders can be evicted.
+    pub fn watch(&self, long_polls: Growth) {
+        let uploads = self.unauthenticated_uploads.iter().chain([&self.uploads]);
+        let requests = uploads.flat_map(|uploads| [&uploads.main, &uploads.express]);
+        process::watch(
+            Growth::Fixed,
+            requests.chain([&self.responses, &self.buffers, &self.read_buffers]),
+        );
+        process::watch(long_polls, [&self.long_polls]);
+    }
+
     #[must_use]
     pub fn uploads(&self, is_authenticated: bool) -> &Uploads {
         let separate = self.unauthenticated_uploads.as_ref();
@@ -82,7 +94,7 @@ impl Memory {
     /// The argument for [`runtime::TcpStream::limit_unsent`]. A lower value needs more writes.
     #[must_use]
     pub fn unsent_max(&self) -> u32 {
-        u32::try_from((self.buffers.limit() / 2048).clamp(16 << 10, 256 << 10)).expect("it is clamped")
+        u32::try_from((self.buffers.size() / 2048).clamp(16 << 10, 256 << 10)).expect("it is clamped")
     }
 
     /// Whether a frame of this size may be queued without a reservation.

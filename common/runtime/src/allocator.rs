@@ -2,39 +2,30 @@
 
 use crate::world::is_simulated;
 use std::ffi::c_long;
-use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 /// `mi_option_purge_delay`, which the bindings do not name: the milliseconds until freed memory returns to the OS.
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
-/// The allocator's default delay.
-const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 /// So long that the allocator acts by itself only if the background thread does not run.
 const FALLBACK_DELAY_MS: c_long = 60_000;
 
-/// Starts a thread that releases freed memory to the OS. Otherwise the allocator does that within some allocation, which
-/// stalls a serving core for 10 to 30 ms after a checkpoint of large tables. Only the first call has an effect.
-///
-/// # Errors
-/// The thread cannot be created. The allocator then keeps its default behavior.
+/// For a background thread that calls [`release_memory`] every second. Otherwise the allocator does that within some
+/// allocation, which stalls a serving core for 10 to 30 ms after a checkpoint of large tables.
 #[expect(unsafe_code, reason = "mimalloc publishes no safe wrapper of its options")]
-pub fn release_in_background() -> io::Result<()> {
-    static IS_STARTED: AtomicBool = AtomicBool::new(false);
-    if is_simulated() || IS_STARTED.swap(true, Ordering::Relaxed) {
-        return Ok(());
-    }
-    std::thread::Builder::new().name("memory".to_owned()).spawn(|| {
-        // The allocator ignores threads that have never allocated.
-        drop(std::hint::black_box(Box::new(0_u8)));
-        loop {
-            std::thread::sleep(PURGE_INTERVAL);
-            release_memory();
-        }
-    })?;
+pub(crate) fn leave_releasing_to_caller() {
     // SAFETY: it stores one word in a static table. A thread that still reads the old delay only purges earlier.
     unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, FALLBACK_DELAY_MS) };
-    Ok(())
+}
+
+/// Like [`release_memory`], but also for the programs that use the C library's allocator, which would keep the memory
+/// of a past burst for ever. It locks that allocator for some milliseconds.
+pub(crate) fn release_all_memory() {
+    release_memory();
+    #[cfg(target_env = "gnu")]
+    #[expect(unsafe_code, reason = "libc has no safe wrapper of malloc_trim")]
+    // SAFETY: it takes no pointer and touches only free memory; any thread may call it at any time.
+    unsafe {
+        libc::malloc_trim(0);
+    }
 }
 
 /// Releases to the OS the free memory that this thread caches, and that which no thread caches. An idle thread would
@@ -57,6 +48,6 @@ mod tests {
     fn the_option_is_the_purge_delay() {
         // SAFETY: it only reads a static table.
         let delay_ms = unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) };
-        assert_eq!(u128::try_from(delay_ms), Ok(PURGE_INTERVAL.as_millis()));
+        assert_eq!(delay_ms, 1000);
     }
 }

@@ -5,12 +5,18 @@
 //!
 //! A task must not wait for a share while it holds a reservation of that share, or all holders could wait for each
 //! other.
+//!
+//! In a running server, [`process`] changes the limits to follow the memory that is really free.
 
+pub mod process;
+mod recall;
 #[cfg(test)]
 mod tests;
 
+pub use recall::Recall;
+
 use crate::invariant::{self, Broken, require};
-use crate::sync::{Notify, Semaphore};
+use crate::sync::{Notify, Semaphore, race};
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,16 +27,24 @@ use tokio::sync::SemaphorePermit;
 /// A limited amount of memory, in bytes.
 #[derive(Debug)]
 pub struct Share {
-    limit: usize,
+    /// The planned limit.
+    size: usize,
+    limit: AtomicUsize,
     /// The share of which this is an account.
     whole: Option<Arc<Share>>,
     used: AtomicUsize,
     peak: AtomicUsize,
     /// The number of tasks in `queues`.
     waiting: AtomicUsize,
-    /// The waiting tasks, by the class of the amount that they need.
-    queues: [Semaphore; Class::Largest as usize],
+    /// The waiting tasks, by the class of the amount that they need. The queue of [`Class::Largest`] has them all.
+    queues: [Semaphore; Class::Largest as usize + 1],
+    /// The class of the task that has waited longest; 0 if none waits.
+    oldest: AtomicUsize,
+    /// The part of `used` that smaller holders took while that task waited. It is limited and the task ignores it, so
+    /// the task waits only for memory that was taken before it.
+    overtaking: AtomicUsize,
     released: Notify,
+    overdrawn: Notify,
 }
 
 /// Bytes that count against a share until this is dropped.
@@ -64,12 +78,23 @@ impl Class {
         }
     }
 
+    /// The part of the share that is left to smaller holders.
+    #[inline]
+    fn margin(self, limit: usize) -> usize {
+        limit / 16 * self as usize
+    }
+
     /// An amount that could never fit is admitted when the share is nearly empty.
     #[inline]
     fn admits(self, limit: usize, used: usize, added: usize) -> bool {
-        let ceiling = limit - limit / 16 * self as usize;
-        used.saturating_add(added) <= ceiling || (used <= limit / 16 && self != Class::Largest)
+        used.saturating_add(added) <= limit - self.margin(limit) || (used <= limit / 16 && self != Class::Largest)
     }
+}
+
+/// The bytes that a holder of `held` may still add to a share of which `used` are in use.
+#[must_use]
+pub fn room(limit: usize, used: usize, held: usize) -> usize {
+    (limit - Class::of(limit, held, 0).margin(limit)).saturating_sub(used)
 }
 
 /// Whether a holder may add bytes to a share of which `used` are in use. `held` returns the holder's part of them. It
@@ -95,20 +120,42 @@ impl Share {
 
     fn within(whole: Option<Arc<Share>>, limit: usize) -> Arc<Share> {
         Arc::new(Share {
-            limit,
+            size: limit,
+            limit: AtomicUsize::new(limit),
             whole,
             used: AtomicUsize::new(0),
             peak: AtomicUsize::new(0),
             waiting: AtomicUsize::new(0),
             queues: std::array::from_fn(|_class| Semaphore::new(1)),
+            oldest: AtomicUsize::new(0),
+            overtaking: AtomicUsize::new(0),
             released: Notify::new(),
+            overdrawn: Notify::new(),
         })
     }
 
+    /// The planned limit. Derive from it what must not change with the free memory.
+    #[must_use]
+    #[inline]
+    pub fn size(&self) -> usize {
+        self.size
+    }
+
+    /// The current limit.
     #[must_use]
     #[inline]
     pub fn limit(&self) -> usize {
-        self.limit
+        self.limit.load(SeqCst)
+    }
+
+    /// Changes the limit. If more than that is in use, it starts a [`Recall`].
+    pub fn set_limit(&self, limit: usize) {
+        if self.limit.swap(limit, SeqCst) < limit && self.is_awaited() {
+            self.released.notify_waiters();
+        }
+        if self.used() > limit - limit / 64 {
+            self.overdrawn.notify_waiters();
+        }
     }
 
     #[must_use]
@@ -135,7 +182,7 @@ impl Share {
     #[must_use]
     #[inline]
     pub fn is_scarce(&self) -> bool {
-        self.is_awaited() || self.whole().used() > self.whole().limit / 3 * 2
+        self.is_awaited() || self.whole().used() > self.whole().limit() / 3 * 2
     }
 
     /// Whether this holder is well below the use at which it is refused. Memory should be kept for long only then, so
@@ -143,9 +190,15 @@ impl Share {
     #[must_use]
     #[inline]
     pub fn has_headroom(&self) -> bool {
-        let whole = self.whole();
-        self.class(self.used(), 0)
-            .admits(whole.limit, whole.used(), whole.limit / 32)
+        let (limit, used) = (self.whole().limit(), self.whole().used());
+        self.class(self.used(), 0).admits(limit, used, limit / 32)
+    }
+
+    /// The bytes that can be added before the largest holders lose their [headroom](Share::has_headroom).
+    #[must_use]
+    pub fn headroom(&self) -> usize {
+        let limit = self.whole().limit();
+        room(limit, self.whole().used() + limit / 32, limit)
     }
 
     /// A reservation of no bytes.
@@ -174,18 +227,27 @@ impl Share {
         let class = self.class(0, bytes);
         let _own_turn = self.turn(class).await;
         let Some(whole) = &self.whole else {
-            return self.until(|| self.take(class, bytes)).await;
+            return self.until(|| self.take(class, bytes, false)).await;
         };
         // A holder queues for the whole share only after it has released its own memory. It may never do so.
         let mut is_taken = false;
         self.until(|| {
             is_taken = self.take_unless_awaited(self.class(self.used(), bytes), bytes);
-            is_taken || self.used() <= whole.limit / 512
+            is_taken || self.used() <= whole.limit() / 512
         })
         .await;
         if !is_taken {
-            let _turn = whole.turn(class).await;
-            whole.until(|| self.take(class, bytes)).await;
+            let in_class = async {
+                let _turn = whole.turn(class).await;
+                whole.until(|| self.take(class, bytes, false)).await;
+            };
+            let as_oldest = async {
+                let _turn = whole.turn(Class::Largest).await;
+                whole.oldest.store(class as usize, SeqCst);
+                let _oldest = Oldest(whole);
+                whole.until(|| self.take(class, bytes, true)).await;
+            };
+            race(in_class, as_oldest).await;
         }
     }
 
@@ -214,7 +276,7 @@ impl Share {
     /// Without an account, the holder is unknown and may use the whole share.
     #[inline]
     fn class(&self, held: usize, added: usize) -> Class {
-        let class = |whole: &Arc<Share>| Class::of(whole.limit, held, added);
+        let class = |whole: &Arc<Share>| Class::of(whole.limit(), held, added);
         self.whole.as_ref().map_or(Class::Tiny, class)
     }
 
@@ -233,17 +295,37 @@ impl Share {
 
     #[inline]
     fn take_unless_awaited(&self, class: Class, bytes: usize) -> bool {
-        self.used() < self.limit && !self.whole().has_queue(class) && self.take(class, bytes)
+        self.used() < self.limit() && !self.whole().has_queue(class) && self.take(class, bytes, false)
     }
 
     #[inline]
-    fn take(&self, class: Class, bytes: usize) -> bool {
+    fn take(&self, class: Class, bytes: usize, is_oldest: bool) -> bool {
         let whole = self.whole();
-        let grown = |used| class.admits(whole.limit, used, bytes).then(|| used + bytes);
-        let before = whole.used.try_update(SeqCst, SeqCst, grown);
-        let is_taken = before.map(|before| self.note_taken(before, bytes)).is_ok();
-        invariant::check_in_simulation(|| self.invariants(before.ok().map(|before| before..before + bytes)));
-        is_taken
+        let (limit, overtaking) = (whole.limit(), || whole.overtaking.load(SeqCst));
+        let classes_passed = whole.oldest.load(SeqCst).saturating_sub(class as usize);
+        if classes_passed > 0 && overtaking() + bytes > limit / 16 * classes_passed {
+            return false;
+        }
+        let ignored = if is_oldest {
+            overtaking().min(class.margin(limit))
+        } else {
+            0
+        };
+        let grown = |used: usize| {
+            class
+                .admits(limit, used.saturating_sub(ignored), bytes)
+                .then(|| used + bytes)
+        };
+        let Ok(before) = whole.used.try_update(SeqCst, SeqCst, grown) else {
+            return false;
+        };
+        self.note_taken(before, bytes);
+        if classes_passed > 0 && self.whole.is_some() {
+            whole.overtaking.fetch_add(bytes, SeqCst);
+            self.overtaking.fetch_add(bytes, SeqCst);
+        }
+        invariant::check_in_simulation(|| self.invariants(Some(before.saturating_sub(ignored)..before + bytes)));
+        true
     }
 
     /// `admitted` is the use of the whole share before and after a reservation that could have been refused.
@@ -255,7 +337,7 @@ impl Share {
         )?;
         require(
             "only a nearly empty share admits more than its limit",
-            admitted.is_none_or(|used| used.end <= whole.limit || used.start <= whole.limit / 16),
+            admitted.is_none_or(|used| used.end <= whole.limit() || used.start <= whole.limit() / 16),
         )
     }
 
@@ -276,6 +358,12 @@ impl Share {
             self.released.notify_waiters();
         }
         if let Some(whole) = &self.whole {
+            // A holder releases its oldest memory first.
+            let rest = before - bytes;
+            if self.overtaking.load(SeqCst) > rest {
+                let ended = self.overtaking.fetch_min(rest, SeqCst).saturating_sub(rest);
+                whole.overtaking.fetch_sub(ended, SeqCst);
+            }
             whole.release(bytes);
         }
         invariant::check_in_simulation(|| self.invariants(None));
@@ -293,6 +381,16 @@ struct Waiting<'a>(&'a Share);
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, SeqCst);
+    }
+}
+
+/// Lets smaller holders continue when the oldest task stops waiting.
+struct Oldest<'a>(&'a Share);
+
+impl Drop for Oldest<'_> {
+    fn drop(&mut self) {
+        self.0.oldest.store(0, SeqCst);
+        self.0.released.notify_waiters();
     }
 }
 
@@ -380,6 +478,8 @@ pub struct Usage {
     pub used: usize,
     pub peak: usize,
     pub limit: usize,
+    /// Whether it keeps holders waiting, or refuses the largest ones.
+    pub is_refusing: bool,
 }
 
 impl Usage {
@@ -392,6 +492,9 @@ impl Usage {
             used: sum(Share::used),
             peak: sum(Share::peak),
             limit: sum(Share::limit),
+            is_refusing: parts
+                .iter()
+                .any(|part| part.is_awaited() || part.headroom() < part.limit() / 64),
         }
     }
 }

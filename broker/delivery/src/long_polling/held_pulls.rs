@@ -79,6 +79,16 @@ impl<P> HeldPulls<P> {
         chosen.into_iter().map(|key| self.remove(key)).collect()
     }
 
+    /// The keys of all pulls, and unused ones.
+    pub(super) fn keys(&self) -> std::ops::Range<usize> {
+        0..self.pulls.end()
+    }
+
+    /// Removes the pull with this key, if there is one and `wanted` returns true.
+    pub(super) fn take_if(&mut self, key: usize, wanted: impl FnOnce(&P) -> bool) -> Option<P> {
+        wanted(&self.pulls.get(key)?.pull).then(|| self.remove(key))
+    }
+
     /// Removes the pull with the earliest deadline, if that has passed.
     pub(super) fn take_expired(&mut self, now: Instant) -> Option<P> {
         let &(deadline, key) = self.deadlines.first()?;

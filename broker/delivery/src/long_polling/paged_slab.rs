@@ -46,7 +46,21 @@ impl<T> PagedSlab<T> {
             self.open.push(page);
         }
         self.len -= 1;
-        self.pages[page].remove(key % PAGE_LEN)
+        let value = self.pages[page].remove(key % PAGE_LEN);
+        // A page that fills and empties with a few pulls must not allocate each time.
+        if page > 0 && self.pages[page].is_empty() && self.pages[page].capacity() == PAGE_LEN {
+            self.pages[page] = Slab::new();
+        }
+        value
+    }
+
+    pub(super) fn get(&self, key: usize) -> Option<&T> {
+        self.pages.get(key / PAGE_LEN)?.get(key % PAGE_LEN)
+    }
+
+    /// All keys are below this.
+    pub(super) fn end(&self) -> usize {
+        self.pages.len() * PAGE_LEN
     }
 
     pub(super) fn len(&self) -> usize {

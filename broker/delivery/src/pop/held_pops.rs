@@ -19,6 +19,7 @@ use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use shard::map::QueueKey;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 use std::sync::Arc;
 
 /// Maximum pops that one call of [`HeldPops::expire`] returns, so that many equal deadlines do not stall the core.
@@ -255,6 +256,28 @@ impl<P> HeldPops<P> {
             }
         }
         due
+    }
+
+    /// Visits the first timer after `cursor`, and removes its pop if `wanted` returns true. Returns `None` at the end.
+    #[expect(clippy::option_option, reason = "the caller yields after each timer")]
+    pub(super) fn take_next_if(
+        &mut self,
+        cursor: &mut Bound<(Instant, u64)>,
+        wanted: impl FnOnce(&P) -> bool,
+    ) -> Option<Option<P>> {
+        let (&timer, entry) = self.timers.range((*cursor, Bound::Unbounded)).next()?;
+        *cursor = Bound::Excluded(timer);
+        let Timer::Pop(key) = entry else { return Some(None) };
+        let mut pops = self.waiting.get(key).into_iter().flat_map(|waiting| &waiting.pops);
+        if !pops
+            .find(|(held, _pop)| *held == timer)
+            .is_some_and(|(_timer, pop)| wanted(pop))
+        {
+            return Some(None);
+        }
+        let key = key.clone();
+        self.timers.remove(&timer);
+        Some(self.take(&key, timer))
     }
 
     fn take(&mut self, key: &PopKey, timer: (Instant, u64)) -> Option<P> {

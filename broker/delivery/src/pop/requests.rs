@@ -37,7 +37,7 @@ use protocol::lite_topic;
 use protocol::message::receipt::{ORDER_REVIVE_QUEUE, PopTexts};
 use protocol::response_code::ResponseCode;
 use queue_order::{by_core, priority_order, retry_percent};
-use runtime::Instant;
+use runtime::{Instant, TimeSlice};
 use shard::admission;
 use shard::context::PerCore;
 use shard::map::QueueKey;
@@ -45,7 +45,7 @@ use shard::read_memory::ReadMemory;
 use shard::requests::{Call, Nothing, Origin, Request};
 use shard::response::{Outcome, Response};
 use std::collections::VecDeque;
-use std::ops::ControlFlow;
+use std::ops::{Bound, ControlFlow};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,6 +60,8 @@ const FROM_NEWEST: i32 = 1;
 const POLL_TIME_MAX_MS: u64 = 3_600_000;
 /// The memory of a running or held pop, without its request.
 const STATE_BYTES: usize = 3 << 10;
+/// The same with a typical request.
+const TYPICAL_BYTES: usize = STATE_BYTES + (1 << 10);
 /// If a proxy has not returned for a large message by then, the next held pop is woken for it.
 const PROXY_RETRY_TIME: Duration = Duration::from_millis(50);
 
@@ -420,12 +422,14 @@ pub fn usage(pops: &Pops) -> impl Iterator<Item = Usage> {
     let in_flight = pops
         .pop_shards()
         .map(|shard| shard.pop_ledger.borrow().in_flight_count());
+    let (held, tables) = (pops.held_pops.borrow().len(), &pops.memory.tables);
+    let room = pops.memory.connections.long_polls.headroom() / TYPICAL_BYTES;
     let of_core = [
-        Limit::HeldPops.usage(pops.held_pops.borrow().len(), hold_limits(pops).all),
+        Limit::HeldPops.usage(held, hold_limits(pops).all).with_room(room),
         Limit::LiteSubscriptions.usage(pops.lite_topics.borrow().highest_count(), lite::subscriptions_max(pops)),
     ];
     in_flight
-        .map(|count| Limit::InFlightPops.usage(count, pops.memory.tables.capacity(bytes::IN_FLIGHT_MESSAGE)))
+        .map(|count| Limit::InFlightPops.usage(count, tables.in_flight_max(count, bytes::IN_FLIGHT_MESSAGE)))
         .chain(of_core)
 }
 
@@ -748,6 +752,27 @@ pub(crate) fn end_held_pops(pops: &Rc<Pops>) -> usize {
         }
     }
     pops.held_pops.borrow().keys()
+}
+
+/// Refuses held pops whenever the memory that they have borrowed is needed. One task per core.
+pub(crate) async fn evict_held_pops(pops: Rc<Pops>) {
+    loop {
+        let mut recall = pops.memory.connections.long_polls.recall().await;
+        while recall.next_round().await {
+            let (mut cursor, mut slice) = (Bound::Unbounded, TimeSlice::start());
+            let is_recalled = |pop: &Pop| pop.request.is_recalled(&recall);
+            let mut take_next = || pops.held_pops.borrow_mut().take_next_if(&mut cursor, is_recalled);
+            while recall.is_due()
+                && let Some(evicted) = take_next()
+            {
+                if let Some(pop) = evicted {
+                    runtime::mark!("held pop evicted");
+                    respond_overloaded(&pops, &pop, "more held pops of this connection");
+                }
+                slice.step().await;
+            }
+        }
+    }
 }
 
 /// Responds to held pops at their deadline, and resumes them when an invisible time expires. One task per core.

@@ -76,10 +76,11 @@ pub(crate) fn dispatch(proxy: &Rc<Proxy>, origin: &Rc<Origin>, headers: &Headers
             .saturating_add(OVERHEAD_MAX)
             .min(options.limits.request_size_max),
     };
+    let waits = matches!(method, "ReceiveMessage" | "PullMessage");
     let call = Call {
         proxy: Rc::clone(proxy),
         caller: Caller::of(headers.iter(), origin.peer),
-        messages: Messages::new(body, size_max, origin.accounts.for_request()),
+        messages: Messages::new(body, size_max, origin.accounts.for_request(waits)),
         origin: Rc::clone(origin),
         is_send: method == "SendMessage",
         in_flight: proxy.shutdown.track(),
@@ -173,10 +174,12 @@ fn long_poll<Q, A>(
     runtime::spawn(async move {
         let origin = Rc::clone(&call.origin);
         let handled = pin!(call.run(handler));
-        let result = match race(responder.unless_cancelled(handled), shutdown.begun()).await {
+        let ended = race(shutdown.begun(), origin.long_polls.evicted());
+        let result = match race(responder.unless_cancelled(handled), ended).await {
             Either::First(Some(result)) => result,
             Either::First(None) => return,
-            Either::Second(()) => Err(interrupted()),
+            Either::Second(Either::First(())) => Err(interrupted()),
+            Either::Second(Either::Second(refusal)) => Err(Failure::Refused(refusal)),
         };
         if result.as_ref().is_ok_and(|response| response.len() >= DOWNLOAD_MIN) {
             origin.last_download.set(Some(Instant::now()));

@@ -5,6 +5,7 @@
 
 use parking_lot::Mutex;
 use remoting::{Memory, MemorySizes};
+use runtime::memory::process::{self, Growth};
 use runtime::memory::{Share, Usage};
 use std::sync::{Arc, Weak};
 
@@ -13,8 +14,10 @@ static RUNNING: Mutex<Weak<Budget>> = Mutex::new(Weak::new());
 
 #[derive(Debug)]
 pub(crate) struct Budget {
-    /// For the clients of both ports. Its share for long polls also holds the other small gRPC calls.
+    /// For the clients of both ports. Its share for long polls holds the small gRPC calls that do not wait.
     pub(crate) clients: Arc<Memory>,
+    /// The calls that wait for messages. They live on borrowed memory, so their size is not a part of the sum.
+    pub(crate) receives: Arc<Share>,
     /// For the broker connections of gRPC calls.
     pub(crate) brokers: Arc<Memory>,
     /// For the broker connections of the remoting port, whose responses can wait for a slow client.
@@ -47,14 +50,18 @@ impl Budget {
         Arc::new(Budget {
             waiting_uploads: clients.long_polls.account(usize::MAX),
             clients,
+            receives: Share::new(parts(7)),
             brokers: Memory::new(brokers, false),
             relay: Memory::new(relay, false),
             renewals: Share::new(parts(4)),
         })
     }
 
-    /// Makes this the budget that [`memory_usage`] reports.
+    /// Makes this the budget that [`memory_usage`] reports, and that follows the memory of the process.
     pub(crate) fn publish(self: &Arc<Self>) {
+        self.clients.watch(Growth::Fixed);
+        self.relay.watch(Growth::Fixed);
+        process::watch(Growth::Borrows, [&self.receives, &self.renewals]);
         *RUNNING.lock() = Arc::downgrade(self);
     }
 
@@ -64,6 +71,7 @@ impl Budget {
             Usage::of("proxy_requests", &self.clients.requests()),
             Usage::of("proxy_responses", &[&self.clients.responses]),
             Usage::of("proxy_calls", &[&self.clients.long_polls]),
+            Usage::of("proxy_receives", &[&self.receives]),
             Usage::of("proxy_renewals", &[&self.renewals]),
             Usage::of(
                 "proxy_buffers",

@@ -170,7 +170,7 @@ async fn serve_calls(proxy: Rc<Proxy>, stream: TcpStream, opening: Opening, firs
         peer,
         accounts: Accounts::new(memory),
         unread: Unread::new(&memory.clients.responses),
-        long_polls: LongPolls::new(&memory.clients.long_polls, &proxy.options.limits, peer),
+        long_polls: LongPolls::new(&memory.receives, &proxy.options.limits, peer),
         last_download: Cell::default(),
     });
     let first_call = OnceCell::new();

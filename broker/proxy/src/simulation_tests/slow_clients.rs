@@ -6,7 +6,7 @@ use crate::api::wire;
 use crate::transport::grpc::{OVERHEAD_MAX, framed};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
-use runtime::sync::join_all;
+use runtime::sync::{Either, join_all, race};
 use std::time::Duration;
 
 /// Announces `calls` messages of `size` bytes on each connection and sends none. Then another client makes a large send.
@@ -171,4 +171,27 @@ fn large_sends_wait_for_memory_without_blocking_each_other() {
     });
     // Their first windows together exceed that of the connection.
     assert!(world.simulation.hits("upload waits for memory") > 64);
+}
+
+#[test]
+fn receives_end_when_their_memory_is_needed_and_block_no_send() {
+    let world = World::new();
+    let budgets = world.script.borrow().budgets.clone();
+    world.run(async move {
+        let channel = Channel::open(0).await;
+        let shortage = async {
+            runtime::sleep(Duration::from_secs(1)).await;
+            assert!(budgets.iter().any(|budget| budget.receives.used() > 0));
+            for budget in &budgets {
+                budget.receives.set_limit(0);
+            }
+            std::future::pending::<()>().await;
+        };
+        let receives = join_all((0..10).map(|_call| super::receive(&channel)));
+        let Either::First(codes) = race(receives, shortage).await else {
+            panic!("it never ends");
+        };
+        assert_eq!(codes, [wire::Code::TooManyRequests; 10]);
+        channel.send(framed(&send_request("", 1))).await.unwrap();
+    });
 }

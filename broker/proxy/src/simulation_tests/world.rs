@@ -61,6 +61,8 @@ pub(super) struct Script {
     pub(super) status: Option<remoting::published::Published<crate::server::status::Status>>,
     /// If set, a proxy that starts has this much memory.
     pub(super) proxy_memory: Option<usize>,
+    /// The shares of the proxies that have started.
+    pub(super) budgets: Vec<std::sync::Arc<crate::config::memory::Budget>>,
     pub(super) received: Received,
 }
 
@@ -133,6 +135,7 @@ impl World {
             let script = Rc::clone(&script);
             simulation.start(node, move || {
                 let (status, memory) = (script.borrow().status.clone(), script.borrow().proxy_memory);
+                let script = Rc::clone(&script);
                 async move {
                     let mut options = Options::read(&File::parse(file).unwrap(), None).unwrap();
                     options.max_message_size = BODY_MAX;
@@ -140,6 +143,7 @@ impl World {
                     options.own_broker = own_broker.map(str::to_owned);
                     let stopped = async { drop(runtime::signal::terminated().await) };
                     let (proxy, workers) = Proxy::start(options, THREADS).unwrap();
+                    script.borrow_mut().budgets.push(proxy.shared.memory.clone());
                     for worker in workers {
                         runtime::spawn(worker.serve());
                     }

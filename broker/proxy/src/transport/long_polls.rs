@@ -54,10 +54,7 @@ impl LongPolls {
             .map_or(POLLS_MAX, |streams| streams as usize * POLLS_PER_STREAM);
         let memory = self.account.try_reserve(POLL_BYTES);
         let Some(memory) = memory.filter(|_memory| count <= max && self.account.has_headroom()) else {
-            let fix = "let receives finish, use fewer queues, or give the proxy more memory";
-            self.report(count, fix);
-            let text = format!("this connection has too many receives that still wait; fix: {fix}");
-            return Err(Refusal::new(Code::TooManyRequests, text));
+            return Err(self.refusal());
         };
         match self.fixed_streams {
             Some(streams) if count >= streams as usize => {
@@ -70,6 +67,20 @@ impl LongPolls {
             }
         }
         Ok(Rc::new(memory))
+    }
+
+    /// Waits until a call must end, because the memory that it has borrowed is needed.
+    pub(crate) async fn evicted(&self) -> Refusal {
+        self.account.recalled().await;
+        runtime::mark!("waiting receive evicted");
+        self.refusal()
+    }
+
+    fn refusal(&self) -> Refusal {
+        let fix = "let receives finish, use fewer queues, or give the proxy more memory";
+        self.report(self.account.used() / POLL_BYTES, fix);
+        let text = format!("this connection has too many receives that still wait; fix: {fix}");
+        Refusal::new(Code::TooManyRequests, text)
     }
 
     fn report(&self, receives: usize, fix: &str) {

@@ -25,6 +25,8 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct Accounts {
     budget: Arc<Budget>,
     small: Arc<Share>,
+    /// Replaces `small` for calls that wait for messages, so that they cannot block the others.
+    waiting: Arc<Share>,
     large: Arc<Share>,
 }
 
@@ -32,6 +34,7 @@ pub(crate) struct Accounts {
 #[derive(Debug)]
 pub(crate) struct RequestMemory {
     accounts: Rc<Accounts>,
+    waits: bool,
     reserved: Reservation,
 }
 
@@ -40,21 +43,28 @@ impl Accounts {
         Rc::new(Accounts {
             budget: Arc::clone(budget),
             small: budget.clients.long_polls.account(usize::MAX),
+            waiting: budget.receives.account(usize::MAX),
             large: budget.clients.uploads(true).main.account(usize::MAX),
         })
     }
 
-    pub(crate) fn for_request(self: &Rc<Self>) -> RequestMemory {
+    /// `waits` is whether the call waits for messages.
+    pub(crate) fn for_request(self: &Rc<Self>, waits: bool) -> RequestMemory {
         RequestMemory {
             accounts: Rc::clone(self),
-            reserved: self.small.reservation(),
+            waits,
+            reserved: self.small(waits).reservation(),
         }
+    }
+
+    fn small(&self, waits: bool) -> &Arc<Share> {
+        if waits { &self.waiting } else { &self.small }
     }
 }
 
 impl RequestMemory {
     pub(crate) fn is_large(&self) -> bool {
-        !Arc::ptr_eq(self.reserved.share(), &self.accounts.small)
+        !Arc::ptr_eq(self.reserved.share(), self.accounts.small(self.waits))
     }
 
     /// Waits until this large upload has stalled for too long.
@@ -78,7 +88,11 @@ impl RequestMemory {
 
     /// Returns false if the request has no room in the share for its size.
     pub(crate) fn try_resize(&mut self, bytes: usize) -> Result<bool, GrpcError> {
-        let (Accounts { small, large, .. }, reserved) = (&*self.accounts, &mut self.reserved);
+        let (small, large, reserved) = (
+            self.accounts.small(self.waits),
+            &self.accounts.large,
+            &mut self.reserved,
+        );
         let added = bytes.saturating_sub(reserved.bytes());
         // One request is always allowed, whatever maxMessageSize is.
         if added > 0 && small.used() + large.used() + added > CONNECTION_BYTES_MAX.max(bytes) {
@@ -136,18 +150,18 @@ mod tests {
     fn a_connection_at_its_limit_blocks_no_other_and_a_full_proxy_no_small_request() {
         let budget = Budget::new(1 << 30);
         let accounts = Accounts::new(&budget);
-        let mut first = accounts.for_request();
+        let mut first = accounts.for_request(false);
         first.resize(CONNECTION_BYTES_MAX).unwrap();
         assert!(
             accounts
-                .for_request()
+                .for_request(false)
                 .resize(1)
                 .unwrap_err()
                 .text
                 .contains("this connection")
         );
         let other = |bytes| {
-            let mut memory = Accounts::new(&budget).for_request();
+            let mut memory = Accounts::new(&budget).for_request(false);
             memory.resize(bytes).map(|()| memory)
         };
         let others: Vec<_> = std::iter::from_fn(|| other(1 << 20).ok()).collect();

@@ -159,7 +159,7 @@ impl CoreShard {
 
     fn has_room_for_readers(&self) -> bool {
         let shards = usize::from(self.context.map.shards().get());
-        self.stale_positions.borrow().bytes() < self.context.memory.tables.all.limit() / MEMORY_DIVISOR / shards
+        self.stale_positions.borrow().bytes() < self.context.memory.tables.all.size() / MEMORY_DIVISOR / shards
     }
 
     fn on_positions_changed(&self, record: Option<Meta>) {

@@ -5,7 +5,7 @@ use crate::requests::RequestData;
 use bytes::{Bytes, BytesMut};
 use protocol::frame::split_frame;
 use remoting::Connection;
-use runtime::memory::{Reservation, Share, attach};
+use runtime::memory::{Recall, Reservation, Share, attach};
 use std::sync::Arc;
 
 /// A frame shares its connection's read buffer, of up to this size.
@@ -92,7 +92,7 @@ impl RequestData {
         self.read_memory().clear();
         let mut bytes = self.size() + state_bytes;
         // While few requests are held, they keep their read buffers instead of being copied.
-        if !self.memory.is_detached && !self.memory.has_frame() && all.used() + READ_BUFFER_BYTES < all.limit() / 32 {
+        if !self.memory.is_detached && !self.memory.has_frame() && all.used() + READ_BUFFER_BYTES < all.size() / 32 {
             bytes += READ_BUFFER_BYTES;
         } else {
             self.detach_frame();
@@ -103,6 +103,12 @@ impl RequestData {
             memory.set(bytes);
         }
         fits
+    }
+
+    /// Whether this held pull or pop must be evicted.
+    #[must_use]
+    pub fn is_recalled(&self, recall: &Recall<'_>) -> bool {
+        (self.memory.poll.as_ref()).is_some_and(|(_response, own)| recall.affects(own.share()))
     }
 
     fn poll_memory(&mut self) -> &mut Reservation {

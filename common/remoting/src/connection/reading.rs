@@ -162,6 +162,7 @@ async fn take_frames(
     handler: &dyn Handler,
     buffer: &mut BytesMut,
 ) -> Result<bool, CloseReason> {
+    connection.update_in_flight_max();
     loop {
         if let Some(resumption) = connection.resumption.take() {
             race(wait_while(connection, |_open| true), resumption).await;

@@ -50,6 +50,45 @@ fn accounts_take_turns_and_are_not_overtaken() {
     assert!(!share.is_scarce());
 }
 
+/// Each holder renews its oldest reservation as soon as it has released it, as a consumer of a backlog does.
+#[test]
+fn any_number_of_busy_holders_cannot_starve_a_larger_request() {
+    for (holders, size, wanted) in [
+        (48, 64 << 10, MIB),
+        (40, 800 << 10, 4 * MIB),
+        (2000, 16 << 10, MIB / 2),
+        (2000, 16 << 10, 40 * MIB),
+    ] {
+        let share = Share::new(32 * MIB);
+        let accounts: Vec<_> = (0..holders).map(|_holder| share.account(usize::MAX)).collect();
+        let turns = accounts.iter().cycle();
+        let mut held: std::collections::VecDeque<_> = turns.map_while(|one| one.try_reserve(size)).collect();
+        let large = share.account(usize::MAX);
+        let mut waiter = waiting(&large, wanted);
+        let is_served = (0..held.len()).any(|_turn| {
+            let account = Arc::clone(held.pop_front().unwrap().share());
+            held.extend(account.try_reserve(size));
+            assert!(
+                share.account(usize::MAX).try_reserve(1000).is_some(),
+                "a small request passes"
+            );
+            poll(&mut waiter).is_some()
+        });
+        assert!(is_served, "{holders} holders of {size} bytes");
+        drop(held);
+        assert_eq!(share.overtaking.load(SeqCst), 0);
+    }
+}
+
+#[test]
+fn a_higher_limit_serves_a_waiter() {
+    let share = Share::new(16 * MIB);
+    let _full = share.try_reserve(16 * MIB);
+    let mut waiter = waiting(&share, MIB);
+    share.set_limit(17 * MIB);
+    assert!(poll(&mut waiter).is_some());
+}
+
 #[test]
 fn a_holder_that_releases_nothing_does_not_block_the_queue() {
     let share = Share::new(16 * MIB);

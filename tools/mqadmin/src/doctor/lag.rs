@@ -104,6 +104,7 @@ fn label(cause: Cause) -> &'static str {
         Cause::FailingMessages => "failing messages",
         Cause::SubscriptionsDiffer => "subscriptions differ",
         Cause::Quota => "quota",
+        Cause::BrokerMemory => "broker short of memory",
         Cause::SlowConsumption => "slower than production",
         Cause::AwaitingRetry => "awaiting retry",
     }

@@ -1,6 +1,6 @@
 //! Checks the memory shares of a broker. Apache RocketMQ and earlier releases report none, and get no findings.
 
-use super::{Finding, warning};
+use super::{Finding, error, warning};
 use std::collections::BTreeMap;
 
 /// The use from which a share is reported, in percent. It refuses its largest holders from [`REFUSING_PERCENT`].
@@ -11,7 +11,11 @@ type Statistics = BTreeMap<String, String>;
 
 /// Reads an entry of the form `memory.NAME=USED/LIMIT`.
 fn usage(statistics: &Statistics, share: &str) -> Option<(u64, u64)> {
-    let (used, limit) = statistics.get(&format!("memory.{share}"))?.split_once('/')?;
+    pair(statistics, &format!("memory.{share}"))
+}
+
+fn pair(statistics: &Statistics, key: &str) -> Option<(u64, u64)> {
+    let (used, limit) = statistics.get(key)?.split_once('/')?;
     Some((used.parse().ok()?, limit.parse().ok()?))
 }
 
@@ -19,7 +23,16 @@ pub(super) fn findings(about: &str, statistics: &Statistics) -> Vec<Finding> {
     let shares = statistics.keys().filter_map(|key| key.strip_prefix("memory."));
     shares
         .filter_map(|share| full_share(about, statistics, share))
+        .chain(shortage(about, statistics))
         .collect()
+}
+
+fn shortage(about: &str, statistics: &Statistics) -> Option<Finding> {
+    let (used, limit) = pair(statistics, "memoryShortage")?;
+    let (used_mib, limit_mib) = (used >> 20, limit >> 20);
+    let cause = format!("it uses {used_mib} of its {limit_mib} MiB of memory, and has shrunk its caches and shares");
+    let finding = error("memory_short", about, cause, "give the broker more memory");
+    Some(finding.with("used", used_mib).with("max", limit_mib))
 }
 
 fn full_share(about: &str, statistics: &Statistics, share: &str) -> Option<Finding> {
@@ -31,7 +44,7 @@ fn full_share(about: &str, statistics: &Statistics, share: &str) -> Option<Findi
             "make the holder acknowledge its messages or end its transactions, delete unused topics and groups",
         ),
         "requests" | "proxy_requests" => ("producers of large messages", "check the network of these producers"),
-        "long_polls" | "proxy_calls" => ("waiting consumers", "use fewer queues or consumers"),
+        "long_polls" | "proxy_calls" | "proxy_receives" => ("waiting consumers", "use fewer queues or consumers"),
         "queued" => ("waiting sends", "check the quotas and the master"),
         "proxy_renewals" => ("push consumers", "make these consumers acknowledge their messages"),
         _ => ("slow clients", "check that these clients read their responses"),

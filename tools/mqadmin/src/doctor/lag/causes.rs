@@ -45,6 +45,7 @@ pub(in crate::doctor) enum Cause {
     FailingMessages,
     SubscriptionsDiffer,
     Quota,
+    BrokerMemory,
     SlowConsumption,
     AwaitingRetry,
 }
@@ -100,6 +101,13 @@ pub(in crate::doctor) fn diagnose<'a>(reports: &[&'a Report], stuck_ms: u64) -> 
     }
     group.mark_failing(&mut queues);
     group.mark_slow(&mut queues);
+    // A client that waits for its broker looks stuck or slow, or absent if it was never served.
+    for one in queues.iter_mut().filter(|one| one.report.backlog.full_share.is_some()) {
+        let is_absent = one.cause == Some(Cause::NoConsumer) && group.has_subscriber(one.queue);
+        if is_absent || matches!(one.cause, Some(Cause::StuckClient | Cause::SlowConsumption)) {
+            one.cause = Some(Cause::BrokerMemory);
+        }
+    }
     queues.sort_by_key(|one| {
         (
             -one.queue.lag,
@@ -232,9 +240,12 @@ impl<'a> Group<'a> {
         stalled_ms.min(self.waiting_ms(queue))
     }
 
+    fn has_subscriber(&self, queue: &QueueBacklog) -> bool {
+        self.subscribers[subscribed_name(queue)].joined_ms.is_some() && !queue.is_unsubscribed
+    }
+
     fn verdict(&self, report: &'a Report, queue: &'a QueueBacklog) -> Verdict<'a> {
         let (live, subscribers) = (self.live_activity(queue), &self.subscribers[subscribed_name(queue)]);
-        let has_subscriber = subscribers.joined_ms.is_some() && !queue.is_unsubscribed;
         let is_read = live.is_some() && !queue.is_unsubscribed;
         let is_disputed = self.disputed.contains(subscribed_name(queue));
         let cause = match is_read {
@@ -242,7 +253,7 @@ impl<'a> Group<'a> {
             _ if queue.is_disabled => Some(Cause::Disabled),
             false if report.backlog.is_slave && !report.is_limited => Some(Cause::NoMaster),
             false if report.backlog.awaits_clients => None,
-            false if !has_subscriber && !self.is_receiving => Some(Cause::NoConsumer),
+            false if !self.has_subscriber(queue) && !self.is_receiving => Some(Cause::NoConsumer),
             _ if report.is_limited => None,
             // Such a queue can be assigned to a client that does not subscribe to its topic.
             _ if is_disputed && queue.in_flight == 0 => None,

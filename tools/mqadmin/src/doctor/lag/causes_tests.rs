@@ -213,6 +213,19 @@ fn a_hung_client_stays_stuck_when_it_pops_its_expired_messages_again() {
 }
 
 #[test]
+fn a_client_that_its_broker_keeps_waiting_is_not_blamed() {
+    for (queue, expected) in [
+        (stalled("x"), Some(BrokerMemory)),
+        (moving("x", [30, 30]), Some(BrokerMemory)),
+        (current("x"), None),
+    ] {
+        let mut report = report(&["x"], [queue]);
+        report.backlog.full_share = Some("responses".to_owned());
+        assert_eq!(diagnose(&[&report], STUCK_AFTER_S * 1000).queues[0].cause, expected);
+    }
+}
+
+#[test]
 fn a_quota_explains_a_backlog_but_not_a_client_that_holds_messages() {
     let quota = protocol::quota::Quota::unlimited(QuotaKind::Group, "g", Direction::Consume);
     let limited = |queue, in_flight| {

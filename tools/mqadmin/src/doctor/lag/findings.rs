@@ -40,6 +40,7 @@ impl Diagnosis<'_> {
                 Cause::FailingMessages => affected.failing_messages(),
                 Cause::SubscriptionsDiffer => self.subscriptions_differ(affected.about()),
                 Cause::Quota => affected.quota(),
+                Cause::BrokerMemory => affected.broker_memory(),
                 Cause::SlowConsumption => affected.slow(),
                 Cause::AwaitingRetry => affected.awaiting_retry(),
             };
@@ -223,6 +224,21 @@ impl Affected<'_> {
         let fix = "unless this is intended, raise the quota with `mqadmin quota update`; more consumers do not help";
         let finding = warning("consumer_group_throttled", self.about(), cause, fix);
         finding.with("quota", quota).with("brokers", brokers)
+    }
+
+    fn broker_memory(&self) -> Finding {
+        let shares = self
+            .queues
+            .iter()
+            .filter_map(|one| one.report.backlog.full_share.clone());
+        let (share, brokers) = (listed(shares), self.brokers());
+        let cause = format!(
+            "it is {} behind on {brokers}, where consumers wait for the memory share {share}",
+            self.messages()
+        );
+        let fix = "run `mqadmin doctor` to find the largest holder of that share, or give the broker more memory";
+        let finding = warning("consumer_group_awaits_memory", self.about(), cause, fix);
+        finding.with("share", share).with("brokers", brokers)
     }
 
     #[expect(clippy::cast_precision_loss, reason = "a rate need not be exact")]
