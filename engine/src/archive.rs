@@ -71,4 +71,10 @@ pub trait Archive {
 
     /// The approximate store time of a message, found without I/O.
     fn estimate_store_time(&self, queue: QueueSlot, queue_offset: i64) -> Option<i64>;
+
+    /// The position from which [`crate::Shard::deleted_at`] must keep reporting deletions, even after the start of the
+    /// log has passed them.
+    fn deletions_needed_from(&self) -> u64 {
+        0
+    }
 }

@@ -28,6 +28,7 @@ mod page;
 mod page_log;
 mod plain;
 mod queue;
+mod release;
 mod search;
 mod span;
 mod tables;
@@ -35,6 +36,7 @@ mod truncate;
 
 pub use entry::Entry;
 pub(crate) use entry::StoredEntry;
+pub(crate) use release::ReleaseRules;
 
 use crate::IndexError;
 use crate::OffsetGaps;
@@ -43,11 +45,14 @@ use maintain::Floors;
 use page::{Content, Entries, PageBuilder};
 use page_log::{PageError, PageLog};
 use protocol::lite_topic;
+use protocol::model::names::LMQ_PREFIX;
 use queue::Queue;
+use release::Unused;
 use runtime::collections::{HashMap, hash_map};
-use runtime::sync::Semaphore;
+use runtime::sync::{Notify, Semaphore};
 use span::{Place, SPANS_MAX, SPANS_MIN, Span};
 use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -56,10 +61,19 @@ use tables::{Chunked, Names};
 
 /// The handle of a queue in this shard. Slots are dense from 0 and stay valid until the shard is closed, even if the
 /// topic is deleted and recreated.
+///
+/// Only [`crate::Shard::release_unused_topics`] ends this: another queue can then get the same index. The old handle
+/// differs from that queue's, and finds an empty queue without a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct QueueSlot(pub(crate) u32);
+pub struct QueueSlot(pub(crate) u32, pub(crate) u32);
 
 impl QueueSlot {
+    /// A number that no other queue of this open shard has, even after the index was reused.
+    #[must_use]
+    pub const fn id(self) -> u64 {
+        (self.1 as u64) << 32 | self.0 as u64
+    }
+
     /// The slot as an index into a per-queue table.
     #[must_use]
     pub const fn index(self) -> usize {
@@ -158,6 +172,8 @@ pub struct ConsumeQueues {
     state: RefCell<State>,
     /// Held while files are written, synced or deleted.
     files_lock: Semaphore,
+    /// Notified when a topic may have become unused.
+    unused_listed: Notify,
 }
 
 #[derive(Debug)]
@@ -165,7 +181,7 @@ struct State {
     topics: Chunked<Topic>,
     by_name: Names,
     /// The topics that are LMQs of lite topics, by parent topic.
-    lite_topics: HashMap<Box<str>, Vec<u32>>,
+    lite_topics: HashMap<Box<str>, Chunked<u32>>,
     queues: Chunked<Queue>,
     queue_count: usize,
     /// The slots of the queues that have an in-memory tail.
@@ -174,13 +190,24 @@ struct State {
     deletions: Vec<(Deletion, u64)>,
     /// Deletion positions by topic and queue id. Records below the position belong to a deleted queue. The map is
     /// usually almost empty.
-    queues_deleted_below: HashMap<(u32, u32), u64>,
+    queues_deleted_below: BTreeMap<(u32, u32), u64>,
     /// By slot: the latest gaps that the min offset has moved across, which must not count as expired messages.
-    expired_gaps: HashMap<u32, OffsetGaps>,
+    expired_gaps: HashMap<QueueSlot, OffsetGaps>,
     /// The start of the commitlog.
     log_min: u64,
     /// The initial offset of new queues.
     first_offset: i64,
+    /// The topics that may be ready for release (see `release`).
+    unused: VecDeque<Unused>,
+    /// Incremented by each release. A handle holds the value at the creation of its queue.
+    era: u32,
+    /// Every deletion that was released is below this position.
+    released_below: u64,
+    /// Stand in for a released topic and queue.
+    no_topic: Topic,
+    no_queue: Queue,
+    /// Absorbs the changes that are made through the handle of a released queue.
+    discarded: Queue,
 }
 
 /// The deletion of a whole topic, or of one of its queues.
@@ -197,6 +224,28 @@ struct Topic {
     queues: QueueIds,
     /// Records below this position belong to a deleted topic of the same name.
     deleted_below: u64,
+    /// The index of a lite topic in the list of its parent.
+    lite_index: u32,
+    /// The topic is in [`State::unused`].
+    is_listed: bool,
+    /// A queue was opened or deleted since the last inspection for a release.
+    was_used: bool,
+}
+
+/// The topic number of a released queue.
+const NO_TOPIC: u32 = u32::MAX;
+
+impl Topic {
+    fn new(name: Arc<str>) -> Topic {
+        Topic {
+            name,
+            queues: QueueIds::Few(Vec::new()),
+            deleted_below: 0,
+            lite_index: 0,
+            is_listed: false,
+            was_used: false,
+        }
+    }
 }
 
 /// Slots of a topic's queues by queue id.
@@ -271,10 +320,30 @@ impl ConsumeQueues {
     pub fn queue(&self, topic: &str, queue_id: u32) -> Result<QueueSlot, IndexError> {
         let mut state = self.state.borrow_mut();
         if let Some(slot) = state.slot(topic, queue_id) {
-            state.revive(slot);
-            return Ok(QueueSlot(slot));
+            return Ok(state.revive(slot));
         }
-        state.make(topic, queue_id, &self.log).map(QueueSlot)
+        if topic.starts_with(LMQ_PREFIX) {
+            self.unused_listed.notify_one();
+        }
+        let slot = state.make(topic, queue_id, &self.log)?;
+        Ok(state.revive(slot))
+    }
+
+    /// Like [`ConsumeQueues::queue`], but needs no lookup unless `known` was released.
+    pub(crate) fn reopen(&self, known: QueueSlot, topic: &str, queue_id: u32) -> Result<QueueSlot, IndexError> {
+        if self.is_released(known) {
+            return self.queue(topic, queue_id);
+        }
+        Ok(self.state.borrow_mut().revive(known.0))
+    }
+
+    pub(crate) fn is_released(&self, slot: QueueSlot) -> bool {
+        self.state.borrow().queue(slot).topic == NO_TOPIC
+    }
+
+    /// The handle of the queue that has this index now.
+    pub(crate) fn handle(&self, index: u32) -> QueueSlot {
+        self.state.borrow().handle(index)
     }
 
     /// Returns the slot of a queue if it exists.
@@ -282,13 +351,11 @@ impl ConsumeQueues {
     pub fn find(&self, topic: &str, queue_id: u32) -> Option<QueueSlot> {
         let state = self.state.borrow();
         let slot = state.slot(topic, queue_id)?;
-        state.get(slot)?.exists.then_some(QueueSlot(slot))
+        let queue = state.queues.get(slot as usize)?;
+        queue.exists.then_some(QueueSlot(slot, queue.era))
     }
 
     /// The topic and queue id of a slot.
-    ///
-    /// # Panics
-    /// If the slot belongs to another shard.
     #[must_use]
     pub fn name(&self, slot: QueueSlot) -> (Arc<str>, u32) {
         let state = self.state.borrow();
@@ -297,9 +364,6 @@ impl ConsumeQueues {
     }
 
     /// The first retained queue offset (min) and the next queue offset (max).
-    ///
-    /// # Panics
-    /// If the slot belongs to another shard.
     #[must_use]
     pub fn bounds(&self, slot: QueueSlot) -> Range<i64> {
         let state = self.state.borrow();
@@ -323,7 +387,12 @@ impl ConsumeQueues {
             let queue = &state.queues[slot];
             if queue.exists {
                 let (slot, topic) = (crate::index_file::count_u32(slot), &state.topic(queue.topic).name);
-                visit(QueueSlot(slot), topic, queue.queue_id, queue.min..queue.max());
+                visit(
+                    QueueSlot(slot, queue.era),
+                    topic,
+                    queue.queue_id,
+                    queue.min..queue.max(),
+                );
             }
         }
     }
@@ -332,14 +401,16 @@ impl ConsumeQueues {
     pub(crate) fn slots_of(&self, topic: &str) -> Vec<QueueSlot> {
         let state = self.state.borrow();
         let slots = state.by_name.get(topic).map(|&topic| state.slots(topic, None));
-        slots.into_iter().flatten().map(QueueSlot).collect()
+        slots.into_iter().flatten().map(|slot| state.handle(slot)).collect()
     }
 
     /// See [`crate::Shard::lite_topics_of`].
     pub(crate) fn lite_topics_of(&self, parent: &str, from: usize, count: usize) -> Vec<Arc<str>> {
         let state = self.state.borrow();
-        let topics = state.lite_topics.get(parent).and_then(|topics| topics.get(from..));
-        let page = topics.unwrap_or_default().iter().take(count);
+        let Some(topics) = state.lite_topics.get(parent) else {
+            return Vec::new();
+        };
+        let page = (from..topics.len()).take(count).map(|index| &topics[index]);
         page.map(|&topic| Arc::clone(&state.topic(topic).name)).collect()
     }
 
@@ -449,7 +520,8 @@ impl ConsumeQueues {
         state.stage_deletions(&self.log);
         let mut floors = Floors::new(self.log.shard, log_end);
         let mut concerned = 0;
-        for slot in (0..crate::index_file::count_u32(state.queues.len())).map(QueueSlot) {
+        for index in 0..crate::index_file::count_u32(state.queues.len()) {
+            let slot = state.handle(index);
             let lost = lost(slot);
             if lost == 0 || !state.queue(slot).exists {
                 continue;
@@ -551,7 +623,7 @@ impl ConsumeQueues {
         out: &mut Vec<StoredEntry>,
     ) -> usize {
         let state = self.state.borrow();
-        let Some(queue) = state.get(slot.0) else { return 0 };
+        let queue = state.queue(slot);
         let topic = &state.topic(queue.topic).name;
         let before = out.len();
         let mut next = from;
@@ -680,6 +752,7 @@ impl ConsumeQueues {
         if deleted_below < position {
             state.forget(topic, deletion.queue_id, position);
             state.deletions.push((deletion.clone(), position));
+            self.unused_listed.notify_one();
         }
     }
 
@@ -794,43 +867,57 @@ impl State {
             queue_count: 0,
             listed: Vec::new(),
             deletions: Vec::new(),
-            queues_deleted_below: hash_map(),
+            queues_deleted_below: BTreeMap::new(),
             expired_gaps: hash_map(),
             log_min: 0,
             first_offset: 0,
+            unused: VecDeque::new(),
+            era: 0,
+            released_below: 0,
+            no_topic: Topic::new(Arc::default()),
+            no_queue: Queue::released(),
+            discarded: Queue::released(),
         }
     }
 
-    fn get(&self, slot: u32) -> Option<&Queue> {
-        self.queues.get(slot as usize)
+    fn handle(&self, index: u32) -> QueueSlot {
+        QueueSlot(index, self.queues.get(index as usize).unwrap_or(&self.no_queue).era)
     }
 
     fn queue(&self, slot: QueueSlot) -> &Queue {
-        &self.queues[slot.index()]
+        let queue = self.queues.get(slot.index());
+        queue.filter(|queue| queue.era == slot.1).unwrap_or(&self.no_queue)
     }
 
     fn queue_mut(&mut self, slot: QueueSlot) -> &mut Queue {
-        &mut self.queues[slot.index()]
+        let queue = self.queues.get_mut(slot.index());
+        queue.filter(|queue| queue.era == slot.1).unwrap_or_else(|| {
+            self.discarded = Queue::released();
+            &mut self.discarded
+        })
     }
 
     fn topic(&self, topic: u32) -> &Topic {
-        &self.topics[topic as usize]
+        self.topics.get(topic as usize).unwrap_or(&self.no_topic)
     }
 
     fn slot(&self, topic: &str, queue_id: u32) -> Option<u32> {
         self.topic(*self.by_name.get(topic)?).queues.get(queue_id)
     }
 
-    fn revive(&mut self, slot: u32) {
+    /// Opens a queue for use, which recreates it after a deletion.
+    fn revive(&mut self, slot: u32) -> QueueSlot {
         let queue = &mut self.queues[slot as usize];
         if !queue.exists {
             queue.exists = true;
             self.queue_count += 1;
         }
+        self.topics[queue.topic as usize].was_used = true;
+        QueueSlot(slot, queue.era)
     }
 
     fn make(&mut self, topic: &str, queue_id: u32, log: &PageLog) -> Result<u32, IndexError> {
-        let slot = u32::try_from(self.queues.len()).map_err(|_error| IndexError::UsedUp {
+        let slot = u32::try_from(self.queues.next_index()).map_err(|_error| IndexError::UsedUp {
             what: "queue slots",
             directory: log.directory.clone(),
             limit: u64::from(u32::MAX),
@@ -838,8 +925,11 @@ impl State {
         let topic = self.intern(topic)?;
         self.topics[topic as usize].queues.insert(queue_id, slot);
         let mut queue = Queue::new(topic, queue_id);
+        queue.era = self.era;
+        // The list holds indexes, and may still have this one from a released queue.
+        queue.listed = self.queue(self.handle(slot)).listed;
         queue.raise_max(self.first_offset);
-        self.queues.push(queue);
+        self.queues.insert(queue);
         self.queue_count += 1;
         Ok(slot)
     }
@@ -855,15 +945,15 @@ impl State {
             });
         }
         let name: Arc<str> = Arc::from(topic);
-        let index = crate::index_file::count_u32(self.topics.len());
-        self.topics.push(Topic {
-            name: Arc::clone(&name),
-            queues: QueueIds::Few(Vec::new()),
-            deleted_below: 0,
-        });
+        let index = crate::index_file::count_u32(self.topics.insert(Topic::new(Arc::clone(&name))));
         self.by_name.insert(name, index);
         if let Some((parent, _lite_topic)) = lite_topic::of_light_queue(topic) {
-            self.lite_topics.entry(parent.into()).or_default().push(index);
+            let of_parent = self.lite_topics.entry(parent.into()).or_insert_with(Chunked::new);
+            self.topics[index as usize].lite_index = crate::index_file::count_u32(of_parent.insert(index));
+        }
+        // A consumer can open any LMQ, and nothing deletes one that never gets a message.
+        if topic.starts_with(LMQ_PREFIX) {
+            self.list_unused(index);
         }
         Ok(index)
     }
@@ -884,7 +974,7 @@ impl State {
 
     fn note_expired_gaps(&mut self, slot: QueueSlot, gaps: impl ExactSizeIterator<Item = Range<i64>>) {
         if gaps.len() > 0 {
-            self.expired_gaps.entry(slot.0).or_default().add_latest(gaps);
+            self.expired_gaps.entry(slot).or_default().add_latest(gaps);
         }
     }
 
@@ -898,8 +988,9 @@ impl State {
             let queue = &mut self.queues[slot as usize];
             self.queue_count -= usize::from(queue.exists);
             queue.delete();
-            self.expired_gaps.remove(&slot);
+            self.expired_gaps.remove(&QueueSlot(slot, queue.era));
         }
+        self.list_unused(topic);
     }
 
     /// Appends to the tail, and stages the tail as a page when it is full.
@@ -964,8 +1055,8 @@ impl State {
         let mut rest = entries;
         while !rest.is_empty() {
             let builder = packer.builder.get_or_insert_with(|| PageBuilder::new(log.shard));
-            let queue = &self.queues[slot.index()];
-            let topic = &self.topics[queue.topic as usize].name;
+            let queue = self.queue(slot);
+            let topic = &self.topic(queue.topic).name;
             let room = builder.room(topic, rest.len());
             if room == 0 {
                 self.finish(packer, log);

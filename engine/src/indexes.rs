@@ -263,6 +263,14 @@ impl Indexes {
         chunks
     }
 
+    pub(crate) fn forget_released(&self, queue: QueueSlot) {
+        let of_queue = (queue, [i64::MIN; 2], 0)..=(queue, [i64::MAX; 2], u64::MAX);
+        self.searched_gaps
+            .borrow_mut()
+            .extract_if(of_queue, |_gap| true)
+            .for_each(drop);
+    }
+
     pub(crate) fn close_idle_files(&self) {
         self.queues.open_files().close_idle();
         if let Some(keys) = &self.keys {

@@ -29,6 +29,9 @@ pub struct ResourceLimits {
     pub checkpoint_metadata_bytes: u64,
     /// The bytes of keys that may wait for the key index. Above it, batches and messages with several keys are rejected.
     pub key_backlog_bytes: u64,
+    /// Whether recovery releases deleted topics while it loads the indexes, like [`crate::Shard::release_unused_topics`].
+    /// A shard with an archive must keep them.
+    pub releases_deleted_topics: bool,
 }
 
 impl Default for ResourceLimits {
@@ -43,6 +46,7 @@ impl Default for ResourceLimits {
             cache_headroom_bytes: 0,
             checkpoint_metadata_bytes: u64::MAX,
             key_backlog_bytes: u64::MAX,
+            releases_deleted_topics: false,
         }
     }
 }

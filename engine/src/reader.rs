@@ -345,6 +345,10 @@ impl Reader {
         let Some((buffer, within)) = checked? else {
             return Ok(None);
         };
+        // Without its name, the record would look misplaced.
+        if self.indexes.queues().is_released(queue) {
+            return Ok(None);
+        }
         let (topic, queue_id) = self.indexes.queues().name(queue);
         let is_expected = |view: &RecordView<'_>| {
             view.topic == &*topic && view.queue_id.get() == queue_id && view.queue_offset == queue_offset

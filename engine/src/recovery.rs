@@ -175,7 +175,9 @@ pub(crate) async fn open_shard(
     checkpoint.epochs = std::mem::take(&mut end.epochs);
     checkpoint.damage = end.damage.clone();
     checkpoint.damage.retain(|range| range.to > found.min);
-    let mut indexes = OpenedIndexes::open(layout, id, &found).await?;
+    // A deletion may be the only remaining evidence of a record in a corrupt range.
+    let releases = layout.limits().releases_deleted_topics && checkpoint.damage.is_empty();
+    let mut indexes = OpenedIndexes::open(layout, id, &found, floors.as_ref(), releases).await?;
     indexes.cut(&mut found).await?;
     let floors_are_current = indexes.restore_floors(floors.as_ref(), &mut found)?;
     found.metadata = std::mem::take(&mut checkpoint.metadata);
@@ -629,10 +631,24 @@ struct OpenedIndexes {
 }
 
 impl OpenedIndexes {
-    async fn open(layout: &StoreLayout, id: ShardId, found: &Recovered) -> Result<OpenedIndexes, Error> {
+    async fn open(
+        layout: &StoreLayout,
+        id: ShardId,
+        found: &Recovered,
+        floors: Option<&QueueFloors>,
+        releases: bool,
+    ) -> Result<OpenedIndexes, Error> {
         let directory = layout.shard_dir(id);
         let options = layout.options();
-        let queues = ConsumeQueues::open(
+        // Only its deletion voids the floor of a topic.
+        let with_floors = std::cell::LazyCell::new(|| {
+            let floors = floors.into_iter().flat_map(QueueFloors::floors);
+            floors
+                .map(|floor| floor.topic)
+                .collect::<std::collections::BTreeSet<_>>()
+        });
+        let has_no_floor = |topic: &str| !with_floors.contains(topic);
+        let queues = ConsumeQueues::open_releasing(
             ConsumeQueueOptions {
                 directory: directory.join(CONSUME_QUEUES),
                 shard: id.get(),
@@ -640,6 +656,7 @@ impl OpenedIndexes {
                 cache_bytes: options.queue_cache_bytes,
             },
             found.min,
+            releases.then_some(&has_no_floor as &dyn Fn(&str) -> bool),
         )
         .await?;
         queues

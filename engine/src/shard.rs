@@ -3,6 +3,7 @@
 mod archive;
 mod import;
 mod offset_gaps;
+mod release;
 mod replication;
 mod roles;
 mod visibility;
@@ -139,7 +140,7 @@ impl Shard {
     }
 
     /// Up to `count` LMQ names of a parent's lite topics, after the first `from`. New names are added at the end, and
-    /// deleted ones may be included.
+    /// deleted ones may be included. A released name leaves an empty one, which a new name may replace.
     #[must_use]
     pub fn lite_topics_of(&self, parent: &str, from: usize, count: usize) -> Vec<Arc<str>> {
         self.0.indexes.queues().lite_topics_of(parent, from, count)

@@ -38,6 +38,7 @@ mod slave_tail;
 mod snapshots;
 mod together;
 mod unavailable;
+mod unused_topics;
 mod writing;
 
 /// Runs a test on its own event loop. Tasks that are still running at the end are dropped, as in a crash.

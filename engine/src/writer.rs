@@ -57,8 +57,8 @@ const SYNC_SIZE: u64 = 64 << 20;
 /// Accepts appends, writes them to the commitlog and commits them.
 pub(crate) struct Writer {
     staging: RefCell<Staging>,
-    /// The next queue offset to assign, by slot.
-    next_offsets: RefCell<Vec<i64>>,
+    /// The next queue offset to assign, by the index of the slot. It is valid only for the handle beside it.
+    next_offsets: RefCell<Vec<(crate::QueueSlot, i64)>>,
     log_writer: LogWriter,
     /// The writer's task has been woken and has not run yet.
     woken: Cell<bool>,

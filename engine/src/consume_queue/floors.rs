@@ -33,17 +33,6 @@ impl ConsumeQueues {
         topic.map_or(0, |&topic| state.deleted_below(topic, queue_id))
     }
 
-    /// Visits the last deletion of each topic and queue, with its position. `visit` must not access the consume queues.
-    pub(crate) fn for_each_deletion(&self, mut visit: impl FnMut(&str, Option<u32>, u64)) {
-        let state = self.state.borrow();
-        for topic in state.topics.iter().filter(|topic| topic.deleted_below > 0) {
-            visit(&topic.name, None, topic.deleted_below);
-        }
-        for (&(topic, queue_id), &position) in &state.queues_deleted_below {
-            visit(&state.topic(topic).name, Some(queue_id), position);
-        }
-    }
-
     /// Advances the next offset of each empty queue to its floor, unless the queue was deleted at or after `as_of`.
     /// `log_min` is the start of the log. Returns the number of advanced queues.
     pub(crate) fn raise_floors(&self, floors: &[Floor<'_>], as_of: u64, log_min: u64) -> Result<usize, IndexError> {

@@ -70,7 +70,9 @@ impl ConsumeQueues {
             }
             runtime::yield_now().await;
         }
-        self.state.borrow_mut().stage_deletions(&self.log);
+        let mut state = self.state.borrow_mut();
+        state.stage_deletions(&self.log);
+        state.trim();
         Ok(first_unwritten)
     }
 
@@ -220,14 +222,13 @@ impl ConsumeQueues {
         let mut floors = self.floors();
         let mut slice = TimeSlice::start();
         for start in (0..count).step_by(QUEUES_PER_YIELD) {
-            let slots: Vec<u32> = {
+            let slots: Vec<QueueSlot> = {
                 let state = self.state.borrow();
-                let some = start..(start + QUEUES_PER_YIELD).min(count);
-                let expired = some.filter(|&slot| state.queues[slot].min_position < log_min);
-                expired.map(count_u32).collect()
+                let some = (start..(start + QUEUES_PER_YIELD).min(count)).map(|index| state.handle(count_u32(index)));
+                some.filter(|&slot| state.queue(slot).min_position < log_min).collect()
             };
             for &slot in &slots {
-                self.raise_min(QueueSlot(slot), log_min).await?;
+                self.raise_min(slot, log_min).await?;
                 slice.step().await;
             }
             self.stage_floors(&mut floors, &slots, |queue| queue.min == queue.max());
@@ -278,7 +279,7 @@ impl ConsumeQueues {
         let mut floors = self.floors();
         for start in (0..count).step_by(QUEUES_PER_YIELD) {
             let end = (start + QUEUES_PER_YIELD).min(count);
-            let slots: Vec<u32> = (count_u32(start)..count_u32(end)).collect();
+            let slots: Vec<QueueSlot> = (start..end).map(|index| self.handle(count_u32(index))).collect();
             self.stage_floors(&mut floors, &slots, |queue| {
                 queue.named_in.is_none_or(|page| page < kept_from)
             });
@@ -286,13 +287,13 @@ impl ConsumeQueues {
         }
     }
 
-    fn stage_floors(&self, floors: &mut Floors, slots: &[u32], needs_one: impl Fn(&Queue) -> bool) {
+    fn stage_floors(&self, floors: &mut Floors, slots: &[QueueSlot], needs_one: impl Fn(&Queue) -> bool) {
         let mut state = self.state.borrow_mut();
         state.stage_deletions(&self.log);
         for &slot in slots {
-            let queue = state.queue(QueueSlot(slot));
+            let queue = state.queue(slot);
             if queue.exists && needs_one(queue) {
-                floors.add(&mut state, QueueSlot(slot), &self.log);
+                floors.add(&mut state, slot, &self.log);
             }
         }
         floors.finish(&mut state, &self.log);
@@ -304,7 +305,7 @@ impl State {
         let mut first_unwritten = u64::MAX;
         let mut packer = Packer::new();
         for index in listed.clone() {
-            let slot = QueueSlot(self.listed[index]);
+            let slot = self.handle(self.listed[index]);
             let queue = self.queue_mut(slot);
             if let Some(entry) = queue.tail.first().filter(|entry| entry.position >= target) {
                 first_unwritten = first_unwritten.min(entry.position);

@@ -18,7 +18,7 @@ use super::span::Span;
 use super::{ConsumeQueueOptions, ConsumeQueues, IndexError, OpenedConsumeQueues, PageLog, QueueSlot, State};
 use crate::index_file::index;
 use runtime::file;
-use runtime::sync::Semaphore;
+use runtime::sync::{Notify, Semaphore};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
@@ -37,6 +37,16 @@ impl ConsumeQueues {
     /// # Errors
     /// On an I/O error. Corruption is not an error: see [`OpenedConsumeQueues::reports`].
     pub async fn open(options: ConsumeQueueOptions, log_min: u64) -> Result<OpenedConsumeQueues, IndexError> {
+        ConsumeQueues::open_releasing(options, log_min, None).await
+    }
+
+    /// Like [`ConsumeQueues::open`], but releases the deleted topics that `may_release` accepts after each file. The
+    /// files can name many more of them than fit in memory.
+    pub(crate) async fn open_releasing(
+        options: ConsumeQueueOptions,
+        log_min: u64,
+        may_release: Option<&dyn Fn(&str) -> bool>,
+    ) -> Result<OpenedConsumeQueues, IndexError> {
         let directory = options.directory.clone();
         file::create_directory(&directory)
             .await
@@ -54,7 +64,7 @@ impl ConsumeQueues {
         let options = ConsumeQueueOptions { file_pages, ..options };
         let mut opening = Opening::new(&options, log_min, reports);
         match manifest {
-            Some(manifest) => opening.load(&manifest).await?,
+            Some(manifest) => opening.load(&manifest, may_release).await?,
             // This also writes the manifest of a new directory, so that a missing manifest later means corruption.
             None => opening.discard_all_files(&on_disk).await?,
         }
@@ -121,6 +131,7 @@ impl Opening {
             log: PageLog::new(options),
             state: RefCell::new(State::new()),
             files_lock: Semaphore::new(1),
+            unused_listed: Notify::new(),
         };
         Opening {
             queues,
@@ -133,7 +144,11 @@ impl Opening {
         }
     }
 
-    async fn load(&mut self, manifest: &Manifest) -> Result<(), IndexError> {
+    async fn load(
+        &mut self,
+        manifest: &Manifest,
+        may_release: Option<&dyn Fn(&str) -> bool>,
+    ) -> Result<(), IndexError> {
         self.rebuilt_from = manifest.rebuilt_from;
         self.queues.log.set_next_page(manifest.durable_end);
         let mut directories_rebuilt_from = 0;
@@ -143,6 +158,11 @@ impl Opening {
                 Ok(Some(rebuilt_from)) => {
                     directories_rebuilt_from = rebuilt_from;
                     self.replay_directory(first_page).await?;
+                    if let Some(may_release) = may_release {
+                        // The replay needs the deletions after its start, also if a later file is discarded.
+                        let below = rebuilt_from.min(manifest.rebuilt_from);
+                        self.queues.state.borrow_mut().release_loaded(below, may_release);
+                    }
                 }
                 Ok(None) => {
                     directories_rebuilt_from = 0;
@@ -285,10 +305,10 @@ impl Opening {
                     state.make(&name, run.queue_id, &self.queues.log)?
                 }
             };
-            state.revive(slot);
+            let slot = state.revive(slot);
             self.firsts.resize(state.queues.len(), None);
-            let first = &mut self.firsts[slot as usize];
-            replay_run(&mut state, &self.queues.log, (QueueSlot(slot), first), page, run);
+            let first = &mut self.firsts[slot.index()];
+            replay_run(&mut state, &self.queues.log, (slot, first), page, run);
         }
         Ok(())
     }
@@ -391,9 +411,9 @@ impl Opening {
                 Some(slot) => slot,
                 None => state.make(&topic, queue_id, log)?,
             };
-            state.revive(slot);
-            state.queue_mut(QueueSlot(slot)).raise_max(next);
-            pages.add(&mut state, QueueSlot(slot), log);
+            let slot = state.revive(slot);
+            state.queue_mut(slot).raise_max(next);
+            pages.add(&mut state, slot, log);
         }
         pages.finish(&mut state, log);
         Ok(())

@@ -4,8 +4,8 @@
 //! Spans are sorted by queue offset and never overlap, and the tail follows them. Corrupt or missing entries leave
 //! holes between spans. `min..max` may lie inside the first span.
 
-use super::StoredEntry;
 use super::span::{self, Place, Span};
+use super::{NO_TOPIC, StoredEntry};
 
 #[derive(Debug)]
 pub(super) struct Queue {
@@ -25,6 +25,8 @@ pub(super) struct Queue {
     pub(super) named_in: Option<u32>,
     /// Incremented by each deletion, so that a task can detect a deletion during disk I/O.
     pub(super) generation: u16,
+    /// Tells the queue's handles from those of released queues that had the same slot.
+    pub(super) era: u32,
     /// False from the queue's deletion until it is recreated.
     pub(super) exists: bool,
     /// The queue is in the list of queues with a tail.
@@ -43,8 +45,19 @@ impl Queue {
             spans: Vec::new(),
             named_in: None,
             generation: 0,
+            era: 0,
             exists: true,
             listed: false,
+        }
+    }
+
+    /// The contents of a vacant slot.
+    pub(super) fn released() -> Queue {
+        Queue {
+            exists: false,
+            era: u32::MAX,
+            generation: u16::MAX,
+            ..Queue::new(NO_TOPIC, 0)
         }
     }
 
@@ -53,6 +66,7 @@ impl Queue {
         *self = Queue {
             exists: false,
             listed: self.listed,
+            era: self.era,
             generation: self.generation.wrapping_add(1),
             ..Queue::new(self.topic, self.queue_id)
         };

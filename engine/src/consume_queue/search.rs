@@ -65,12 +65,7 @@ impl ConsumeQueues {
     }
 
     pub(crate) fn expired_gaps(&self, slot: QueueSlot) -> OffsetGaps {
-        self.state
-            .borrow()
-            .expired_gaps
-            .get(&slot.0)
-            .cloned()
-            .unwrap_or_default()
+        self.state.borrow().expired_gaps.get(&slot).cloned().unwrap_or_default()
     }
 
     /// The first run or corrupt group that has retained entries among these offsets, apart from the tail.

@@ -3,6 +3,7 @@
 mod deprecated;
 mod growth;
 mod interrupted;
+mod released;
 
 use super::*;
 use proptest::prelude::*;
@@ -47,6 +48,8 @@ struct Model {
     /// only through their records. After another truncation, a queue without records may therefore be in its state
     /// before or after the deletion.
     undone: bool,
+    /// Whether a start releases deleted topics.
+    releases: bool,
     /// Per queue: its entries, and the next offset.
     queues: BTreeMap<Name, (BTreeMap<i64, Entry>, i64)>,
 }
@@ -111,6 +114,7 @@ impl Model {
         let mut cut = Model {
             begin: self.begin,
             end,
+            releases: self.releases,
             ..Model::default()
         };
         cut.records.clone_from(&self.records);
@@ -191,7 +195,11 @@ fn add(queues: &ConsumeQueues, record: &Record) {
 
 /// Recovers the queues from disk, as a shard does after a shutdown or crash.
 async fn start(directory: &Path, model: &Model) -> (ConsumeQueues, Vec<String>) {
-    let opened = ConsumeQueues::open(options(directory), model.begin).await.unwrap();
+    let may_release = model
+        .releases
+        .then_some(&(|_topic: &str| true) as &dyn Fn(&str) -> bool);
+    let opened = ConsumeQueues::open_releasing(options(directory), model.begin, may_release);
+    let opened = opened.await.unwrap();
     let mut rebuilt_from = opened.rebuilt_from;
     if opened.end_position > model.end {
         rebuilt_from = opened.queues.truncate(model.end).await.unwrap();

@@ -131,7 +131,7 @@ impl ConsumeQueues {
             let slot = self.state.borrow().slot(run.topic, run.queue_id);
             if let (Some(slot), Content::Entries(entries)) = (slot, run.content) {
                 let end = run.queue_offset.saturating_add_unsigned(entries.len() as u64);
-                if !self.ungroup(QueueSlot(slot), run.queue_offset..end).await? {
+                if !self.ungroup(self.handle(slot), run.queue_offset..end).await? {
                     return Ok(false);
                 }
             }
@@ -190,7 +190,7 @@ impl State {
                 let Some(slot) = self.slot(run.topic, run.queue_id) else {
                     continue;
                 };
-                let slot = QueueSlot(slot);
+                let slot = self.handle(slot);
                 let Content::Entries(entries) = run.content else {
                     continue;
                 };
@@ -212,7 +212,7 @@ impl State {
         }
         self.finish(&mut packer, log);
         for (slot, end) in ends {
-            let queue = self.queue_mut(QueueSlot(slot));
+            let queue = self.queue_mut(self.handle(slot));
             if queue.tail.is_empty() {
                 queue.tail_first = queue.tail_first.min(end);
             }
@@ -237,9 +237,9 @@ impl State {
         }
         let mut floors = Floors::new(log.shard, log_end);
         for slot in needs_floor {
-            let queue = self.queue(QueueSlot(slot));
+            let queue = self.queue(self.handle(slot));
             if queue.exists && queue.min == queue.max() {
-                floors.add(self, QueueSlot(slot), log);
+                floors.add(self, self.handle(slot), log);
             }
         }
         floors.finish(self, log);
@@ -275,14 +275,14 @@ impl State {
         }
         self.queues_deleted_below.clear();
         for slot in 0..crate::index_file::count_u32(self.queues.len()) {
-            let queue = self.queue_mut(QueueSlot(slot));
+            let queue = self.queue_mut(self.handle(slot));
             // Entries below the truncation point are replayed, but the offsets of expired messages must be preserved.
             let (next, exists) = (queue.min, queue.exists);
             queue.delete();
             queue.exists = exists;
             if exists {
                 queue.raise_max(next);
-                floors.add(self, QueueSlot(slot), log);
+                floors.add(self, self.handle(slot), log);
             }
         }
         floors.finish(self, log);

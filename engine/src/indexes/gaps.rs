@@ -40,16 +40,25 @@ impl Indexes {
             return Ok(effects);
         }
         let is_in_gap = |position: u64| position < below && self.log.quarantined(position).is_some();
-        self.queues.for_each_deletion(|topic, queue_id, position| {
-            if is_in_gap(position) {
-                let queue_id = queue_id.unwrap_or(ALL_QUEUES);
-                effects.push(encode(DELETION, topic, queue_id, position.cast_signed()));
-            }
-        });
-        for (index, slot) in (0..self.queues.slot_count()).zip((0..).map(QueueSlot)) {
+        let gaps = self
+            .log
+            .damage()
+            .iter()
+            .map(|range| range.from..range.to.min(below))
+            .collect();
+        for (position, topic, queue_id) in self.queues.deletions_within(gaps).await? {
+            effects.push(encode(
+                DELETION,
+                &topic,
+                queue_id.unwrap_or(ALL_QUEUES),
+                position.cast_signed(),
+            ));
+        }
+        for index in 0..self.queues.slot_count() {
             if index % QUEUES_PER_CHUNK == QUEUES_PER_CHUNK - 1 {
                 runtime::yield_now().await;
             }
+            let slot = self.queues.handle(crate::index_file::count_u32(index));
             let bounds = self.queues.bounds(slot);
             // If the last message is intact, the slave learns the end of the queue from its record.
             let ends_in_gap = match self.last_entry(slot, &bounds).await? {

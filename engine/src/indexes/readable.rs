@@ -154,7 +154,7 @@ impl Indexes {
 mod tests {
     use super::*;
 
-    const QUEUE: QueueSlot = QueueSlot(7);
+    const QUEUE: QueueSlot = QueueSlot(7, 0);
 
     fn first(hidden: &Hidden) -> Option<i64> {
         hidden.queues.get(&QUEUE).map(|part| part.first)

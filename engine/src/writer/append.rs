@@ -11,7 +11,8 @@ use crate::writer::Writer;
 use crate::writer::disk_pressure::Admission;
 use protocol::model::{PhysicalOffset, QueueOffset};
 
-const OFFSET_UNKNOWN: i64 = -1;
+/// An entry of `next_offsets` that matches no queue.
+const OFFSET_UNKNOWN: (QueueSlot, i64) = (QueueSlot(u32::MAX, u32::MAX), 0);
 /// A larger send leaves part of the write buffer to smaller ones and to acknowledgements.
 const SMALL_MAX: usize = 256 << 10;
 /// The index keeps up with appends that have at most this many keys.
@@ -105,6 +106,9 @@ impl Writer {
     }
 
     pub(crate) fn delete_queue(&self, queue: QueueSlot) -> Result<BatchId, AppendError> {
+        if self.indexes.queues().is_released(queue) {
+            return Ok(BatchId(self.committed_batch.get()));
+        }
         let (topic, queue_id) = self.indexes.queues().name(queue);
         let payload = [&queue_id.to_be_bytes()[..], topic.as_bytes()].concat();
         let batch = self.append_meta(KIND_DELETE_QUEUE, &payload)?;
@@ -220,9 +224,14 @@ impl Writer {
         // Half messages are in no queue; RocketMQ stores 0 for them.
         let adds = MessageAdds::of_new(message, store_timestamp);
         let queue_offset = if adds.tag_hash.is_some() {
-            self.indexes
-                .offset_bases
-                .next_offset(message.topic, self.next_offset(message.queue))
+            let next = self.next_offset(message.queue);
+            if next == 0 {
+                let queue = self.reopen(message)?;
+                if queue != message.queue {
+                    return self.place(&NewMessage { queue, ..*message }, store_timestamp);
+                }
+            }
+            self.indexes.offset_bases.next_offset(message.topic, next)
         } else {
             0
         };
@@ -242,14 +251,28 @@ impl Writer {
         Ok(appended)
     }
 
+    /// Keeps an empty queue from being released before its first message is committed. If that has happened since the
+    /// handle was obtained, the message goes to a new queue of the same name.
+    #[cold]
+    fn reopen(&self, message: &NewMessage<'_>) -> Result<QueueSlot, AppendError> {
+        let queues = self.indexes.queues();
+        let queue = queues.reopen(message.queue, message.topic, message.queue_id.get());
+        queue.map_err(|_error| AppendError::Busy {
+            resource: "queue slots",
+            used: queues.slot_count() as u64,
+            limit: u32::MAX.into(),
+        })
+    }
+
     pub(crate) fn next_offset(&self, queue: QueueSlot) -> i64 {
         let known = self.next_offsets.borrow().get(queue.index()).copied();
         match known {
-            Some(next) if next != OFFSET_UNKNOWN => next,
+            Some((owner, next)) if owner == queue => next,
             _ => self.indexes.queues().bounds(queue).end,
         }
     }
 
+    /// `queue` must not be released.
     pub(crate) fn set_next_offset(&self, queue: QueueSlot, next: i64) {
         let mut offsets = self.next_offsets.borrow_mut();
         let index = queue.index();
@@ -257,7 +280,19 @@ impl Writer {
             offsets.resize(index + 1, OFFSET_UNKNOWN);
         }
         if let Some(offset) = offsets.get_mut(index) {
-            *offset = next;
+            *offset = (queue, next);
+        }
+    }
+
+    pub(crate) fn forget_released(&self, queue: QueueSlot) {
+        let mut offsets = self.next_offsets.borrow_mut();
+        if let Some(offset) = offsets.get_mut(queue.index()) {
+            *offset = OFFSET_UNKNOWN;
+        }
+        let slots = self.indexes.queues().slot_count();
+        offsets.truncate(slots);
+        if slots < offsets.capacity() / 4 {
+            offsets.shrink_to(slots * 2);
         }
     }
 
