@@ -140,6 +140,10 @@ impl Delivery {
         runtime::spawn(Rc::clone(&self.long_polling).expire());
         runtime::spawn(Rc::clone(&self.long_polling).evict());
         self.pops.start();
+        for shard in self.shards() {
+            let (pops, pulls) = (Rc::clone(&self.pops), Rc::clone(&self.long_polling));
+            runtime::spawn(pop::unused_queues::run(pops, Rc::clone(&shard.pop), pulls));
+        }
     }
 
     #[must_use]

@@ -123,6 +123,10 @@ impl LongPolling {
         }
     }
 
+    pub(crate) fn waits_for(&self, queue: QueueKey) -> bool {
+        self.held.borrow().waits_for(queue)
+    }
+
     /// Resumes all pulls of a queue.
     pub(crate) fn resume_queue(&self, shard: &engine::Shard, queue: QueueSlot) {
         let queue = QueueKey {

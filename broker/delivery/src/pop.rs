@@ -21,6 +21,7 @@ mod progress_repair;
 mod relocation;
 pub mod requests;
 mod retry_share;
+pub(crate) mod unused_queues;
 
 use crate::lmq::LmqCount;
 use cached_backlog::CachedBacklog;

@@ -9,6 +9,8 @@ use runtime::collections::SeededState;
 use std::hash::{BuildHasher, Hash};
 
 const PARTS: usize = 1 << u8::BITS;
+/// A part keeps this much capacity, so that entries that come and go cause no allocations.
+const KEPT_BYTES: usize = 1024;
 
 /// A hash map for tables that grow with the number of topics or groups. An empty one takes 8 KiB.
 #[derive(Debug)]
@@ -79,8 +81,12 @@ impl<K: Hash + Eq, V> SplitMap<K, V> {
 
     pub fn remove_entry<Q: Hash + Equivalent<K> + ?Sized>(&mut self, key: &Q) -> Option<(K, V)> {
         let hash = self.state.hash_one(key);
-        let found = self.parts[part_of(hash)].find_entry(hash, |(known, _value)| key.equivalent(known));
+        let part = &mut self.parts[part_of(hash)];
+        let found = part.find_entry(hash, |(known, _value)| key.equivalent(known));
         let (entry, _vacant) = found.ok()?.remove();
+        if part.len() < part.capacity() / 8 && part.allocation_size() > KEPT_BYTES {
+            part.shrink_to(part.len() * 2, |(known, _value)| self.state.hash_one(known));
+        }
         self.len -= 1;
         Some(entry)
     }
@@ -105,6 +111,13 @@ impl<K: Hash + Eq, V> SplitMap<K, V> {
     }
 }
 
+/// Returns the capacity of an ordinary map after most of its entries were removed.
+pub fn trim<K: Hash + Eq, V>(map: &mut runtime::collections::HashMap<K, V>) {
+    if map.len() < map.capacity() / 8 && map.allocation_size() > KEPT_BYTES {
+        map.shrink_to(map.len() * 2);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,6 +134,15 @@ mod tests {
             HASHED.set(HASHED.get() + 1);
             self.0.hash(state);
         }
+    }
+
+    #[test]
+    fn removals_return_the_capacity() {
+        let mut map = SplitMap::default();
+        (0..100_000_u64).for_each(|number| assert_eq!(map.insert(number, number), None));
+        (1..100_000_u64).for_each(|number| assert_eq!(map.remove(&number), Some(number)));
+        assert!(map.parts.iter().all(|part| part.allocation_size() <= KEPT_BYTES));
+        assert_eq!(map.get(&0), Some(&0));
     }
 
     #[test]

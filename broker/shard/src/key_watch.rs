@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 
 #[derive(Debug)]
 pub struct KeyWatch {
-    queue: Cell<Option<usize>>,
+    queue: Cell<Option<QueueSlot>>,
     appended: RefCell<HashSet<String>>,
 }
 
@@ -25,7 +25,7 @@ impl KeyWatch {
     /// Clears the recorded keys and starts watching `queue`.
     pub fn watch(&self, queue: Option<QueueSlot>) {
         self.appended.borrow_mut().clear();
-        self.queue.set(queue.map(QueueSlot::index));
+        self.queue.set(queue);
     }
 
     /// Whether a message with these keys was appended since [`KeyWatch::watch`].
@@ -35,7 +35,7 @@ impl KeyWatch {
     }
 
     pub(crate) fn note(&self, message: &NewMessage<'_>) {
-        if self.queue.get() == Some(message.queue.index())
+        if self.queue.get() == Some(message.queue)
             && let Some(keys) = properties::get(message.properties, names::KEYS)
         {
             self.appended.borrow_mut().insert(keys.to_owned());

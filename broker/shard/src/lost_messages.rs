@@ -15,7 +15,7 @@ const REPORTED_MAX: usize = 65_536;
 #[derive(Debug)]
 pub struct LostMessages {
     /// The queue and first queue offset of each reported range of lost messages.
-    reported: RefCell<HashSet<(usize, i64)>>,
+    reported: RefCell<HashSet<(u64, i64)>>,
     /// Log positions of individually lost records.
     records: RefCell<HashSet<u64>>,
     count: Cell<u64>,
@@ -60,7 +60,7 @@ impl LostMessages {
     }
 
     /// Counts a range of queue offsets as lost. Returns true the first time.
-    pub(crate) fn note(&self, queue: usize, lost: &Range<i64>) -> bool {
+    pub(crate) fn note(&self, queue: u64, lost: &Range<i64>) -> bool {
         let mut reported = self.reported.borrow_mut();
         if reported.len() >= REPORTED_MAX || !reported.insert((queue, lost.start)) {
             return false;

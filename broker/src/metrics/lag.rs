@@ -122,7 +122,7 @@ impl Scan {
 
     /// Returns a message's store time. Also returns `None` if the scan's time budget is used up.
     async fn store_time(&mut self, shard: &PopShard, slot: QueueSlot, queue_offset: i64) -> Option<i64> {
-        let key = (shard.id.get(), slot.index(), queue_offset);
+        let key = (shard.id.get(), slot.id(), queue_offset);
         let known = self.read.get(&key).or_else(|| self.known.get(&key)).copied();
         let time = match known {
             Some(time) => time,

@@ -207,6 +207,7 @@ async fn open_planned_store(settings: &Settings) -> Result<(ResourcePlan, StoreL
     }
     runtime::descriptors::reserve(plan.reserve);
     plan.store.copy_of = master;
+    plan.limits.releases_deleted_topics = matches!(config.bucket(), Ok(None));
     let layout = engine::prepare_store_on_paths(&plan.store, plan.limits, settings.config.commitlog_paths()).await?;
     Ok((plan, layout, origin_of(settings, root).await?))
 }

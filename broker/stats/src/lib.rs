@@ -93,7 +93,7 @@ pub struct CoreStats {
 }
 
 /// The shard, queue slot and queue offset of a message.
-pub type StoredAt = (u8, usize, i64);
+pub type StoredAt = (u8, u64, i64);
 
 /// The counts that one core sends to core 0.
 #[derive(Debug, Default)]

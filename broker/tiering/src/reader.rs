@@ -219,6 +219,11 @@ impl Archive for Reader {
             .map_or_else(Vec::new, |(_name, queue)| queue.restore_gaps().collect())
     }
 
+    fn deletions_needed_from(&self) -> u64 {
+        // The catalog has the deletions below this position.
+        self.state.catalog.borrow().head().map_or(0, |head| head.uploaded)
+    }
+
     fn preference(&self) -> ArchivePreference {
         match self.state.shared.level {
             TieredLevel::Disable | TieredLevel::NotInDisk => ArchivePreference::Never,

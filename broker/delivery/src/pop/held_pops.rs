@@ -359,6 +359,7 @@ impl Interests {
             self.by_topic.remove(owning_topic(key), (queue.shard, queue.slot));
             self.by_group.remove(&key.consumer_group, (queue.shard, queue.slot));
         }
+        metadata::split_map::trim(interested);
         if interested.is_empty() {
             self.queues.remove(&queue);
         }
@@ -374,6 +375,11 @@ impl Interests {
     pub(super) fn remove_group(&mut self, group: &str) -> Vec<(usize, PopKey)> {
         let queues = self.by_group.take(group).collect();
         self.take_if(queues, |key| *key.consumer_group == *group)
+    }
+
+    /// Removes and returns the registrations for a released queue.
+    pub(super) fn remove_queue(&mut self, queue: QueueKey) -> Vec<(usize, PopKey)> {
+        self.take_if(vec![(queue.shard, queue.slot)], |_key| true)
     }
 
     fn take_if(&mut self, queues: Vec<(ShardId, usize)>, is_deleted: impl Fn(&PopKey) -> bool) -> Vec<(usize, PopKey)> {

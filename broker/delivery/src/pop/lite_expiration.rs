@@ -32,14 +32,18 @@ pub(super) async fn run(pops: Rc<Pops>) {
             continue;
         }
         for shard in pops.pop_shards() {
-            if let Err(error) = delete_expired(shard).await {
+            let mut count = 0;
+            if let Err(error) = delete_expired(shard, &mut count).await {
                 tracing::warn!(shard = shard.id.get(), %error, "failed to delete expired lite topics; will retry");
+            }
+            if count > 0 {
+                tracing::info!(shard = shard.id.get(), count, "deleted expired lite topics");
             }
         }
     }
 }
 
-async fn delete_expired(shard: &PopShard) -> Result<(), Error> {
+async fn delete_expired(shard: &PopShard, count: &mut usize) -> Result<(), Error> {
     let min_ms = shard.context.settings().config.min_lite_ttl_ms;
     let mut candidates = Vec::new();
     queue_scan::each_queue(&shard.engine, |queue, topic, (_min, end)| {
@@ -79,7 +83,8 @@ async fn delete_expired(shard: &PopShard) -> Result<(), Error> {
         // A message may have arrived during the read.
         if is_expired && shard.engine.next_queue_offset(candidate.queue) == candidate.end {
             shard.await_commit(delete_queues(shard, &candidate.lmq)?).await?;
-            tracing::info!(light_queue = candidate.lmq, "deleted an expired lite topic");
+            tracing::debug!(light_queue = candidate.lmq, "deleted an expired lite topic");
+            *count += 1;
         }
     }
     Ok(())

@@ -279,6 +279,21 @@ impl LiteTopics {
         subscribers
     }
 
+    /// Makes the wildcard groups forget a lite topic that no longer exists. Its next first message adds them again.
+    pub(crate) fn on_released(&mut self, lmq: &str) {
+        let wildcards = self
+            .subscribers_of(lmq)
+            .iter()
+            .filter(|subscriber| is_wildcard(subscriber));
+        for subscriber in wildcards.cloned().collect::<Vec<_>>() {
+            if let Some(state) = self.states.get_mut(&subscriber) {
+                state.watched.remove(lmq);
+                state.ready.remove(lmq);
+            }
+            self.remove_from_lmq(&subscriber, lmq);
+        }
+    }
+
     /// Marks all LMQs of a group's clients, or of one client, as ready. Returns the affected subscribers.
     pub(crate) fn mark_all_ready(
         &mut self,

@@ -106,6 +106,7 @@ impl<C: ChannelName> Membership<C> {
     /// Removes a connection from all its groups.
     pub(super) fn leave_all(&mut self, channel: C) -> Vec<Member<C>> {
         let numbers = self.by_channel.remove(&channel).unwrap_or_default().into_values();
+        crate::split_map::trim(&mut self.by_channel);
         numbers.filter_map(|number| self.remove(number)).collect()
     }
 

@@ -188,7 +188,7 @@ impl CoreShard {
             return None;
         }
         // An intended gap was reported when it was made.
-        if !engine::archive::is_restore_gap(&lost) && self.lost.note(queue.index(), &lost) {
+        if !engine::archive::is_restore_gap(&lost) && self.lost.note(queue.id(), &lost) {
             let (topic, queue_id) = self.engine.queue_name(queue);
             tracing::error!(
                 %topic,

@@ -30,10 +30,11 @@ impl Uploader {
         let records = shard.snapshot_in_slices().await;
         let mut ends = Vec::new();
         queue_scan::each_queue(&shard.engine, |slot, _topic, (_min, end)| ends.push((slot, end.0))).await;
-        let queues = ends.into_iter().map(|(slot, end)| {
+        let queues = ends.into_iter().filter_map(|(slot, end)| {
             let name = shard.engine.queue_name(slot);
             let deleted_at = shard.engine.deleted_at(&name.0, name.1);
-            Content::Queue { name, end, deleted_at }
+            // An unused queue may have been released since the scan.
+            (!name.0.is_empty()).then_some(Content::Queue { name, end, deleted_at })
         });
         let queues = writer::collect(queues).await;
         // Like recovery, a restore replays from an earlier position, because a task may apply a record after its commit.
