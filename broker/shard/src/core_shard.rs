@@ -7,6 +7,7 @@ mod commits;
 mod lifecycle;
 mod loss_point;
 mod offset_base;
+mod offsetless_readers;
 mod offsets;
 mod pending;
 mod position_checks;
@@ -75,6 +76,7 @@ pub struct CoreShard {
     /// The newest loss point or offset base is not durable in the log yet.
     has_unsaved_loss: Cell<bool>,
     pub pull_offsets: RefCell<PullOffsets>,
+    offsetless_readers: RefCell<offsetless_readers::OffsetlessReaders>,
     pub read_throttle: ReadThrottle,
     /// Messages within this many bytes of the end of the log count as in memory.
     pub in_memory_distance: u64,
@@ -91,6 +93,7 @@ impl CoreShard {
             id,
             engine: CheckedEngine::new(engine, &context.memory),
             offsets_memory: RefCell::new(context.memory.tables.for_objects()),
+            offsetless_readers: RefCell::new(offsetless_readers::OffsetlessReaders::new(&context.memory.statistics)),
             pending_responses: PendingResponses::default(),
             consumer_offsets: RefCell::default(),
             delivery_batch: Cell::default(),

@@ -24,6 +24,8 @@ pub struct Budget {
     pub(crate) mailboxes: Arc<Share>,
     pub(crate) lookups: Arc<Share>,
     pub tables: TableMemory,
+    /// It evicts entries instead of refusing clients, so it is no problem when it is full, and has no metrics.
+    pub statistics: Arc<Share>,
 }
 
 impl Budget {
@@ -37,6 +39,7 @@ impl Budget {
             mailboxes: queued.account(plan.queued / 2),
             lookups: queued.account(plan.queued / 2),
             queued,
+            statistics: Share::new(plan.statistics),
             tables: TableMemory::new(plan.tables, cores),
         })
     }

@@ -3,6 +3,7 @@
 
 use crate::queue_reads::QueueReads;
 use engine::QueueSlot;
+use metadata::split_map::trim;
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use std::collections::BTreeSet;
@@ -33,6 +34,12 @@ impl PullOffsets {
             self.by_queue.insert((slot, Arc::clone(group)));
             Box::new(QueueReads::new())
         }))
+    }
+
+    /// The number of entries.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.by_queue.len()
     }
 
     /// Lets `note` record a pull or pop, and lists the queue for sampling.
@@ -78,10 +85,13 @@ impl PullOffsets {
     pub fn remove(&mut self, group: Arc<str>, slot: QueueSlot) {
         if let Some(queues) = self.groups.get_mut(&group) {
             queues.remove(&slot.index());
+            trim(queues);
             if queues.is_empty() {
                 self.groups.remove(&group);
+                trim(&mut self.groups);
             }
         }
+        self.watched.remove(&(Arc::clone(&group), slot));
         self.by_queue.remove(&(slot.index(), group));
     }
 
@@ -102,8 +112,10 @@ impl PullOffsets {
                 continue;
             };
             queues.remove(&slot);
+            trim(queues);
             if queues.is_empty() {
                 self.groups.remove(&group);
+                trim(&mut self.groups);
             }
         }
     }
@@ -113,6 +125,7 @@ impl PullOffsets {
         let Some((group, queues)) = self.groups.remove_entry(group) else {
             return;
         };
+        trim(&mut self.groups);
         for slot in queues.into_keys() {
             self.by_queue.remove(&(slot, Arc::clone(&group)));
         }

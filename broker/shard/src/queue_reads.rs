@@ -219,6 +219,9 @@ impl QueueReads {
         if self.samples.len() == SAMPLES_MAX {
             self.samples.pop_front();
         }
+        if self.samples.len() == self.samples.capacity() && self.samples.len() > SAMPLES_MAX / 2 {
+            self.samples.reserve_exact(SAMPLES_MAX - self.samples.len());
+        }
         self.samples.push_back((now, position));
         true
     }

@@ -27,6 +27,13 @@ impl Context {
         table.insert(group, topic, entry, self.settings().subscription_expiry());
     }
 
+    pub fn forget_expired_subscriptions(&self) {
+        let expiry = self.settings().subscription_expiry();
+        self.request_subscriptions
+            .borrow_mut()
+            .remove_expired(Instant::now(), expiry);
+    }
+
     /// The subscription in a group's latest pull or pop of a topic, unless it has expired.
     pub async fn request_subscription(&self, group: &str, topic: &str) -> Option<SubscriptionData> {
         let pair = (group.to_owned(), topic.to_owned());

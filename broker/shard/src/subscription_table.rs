@@ -64,9 +64,7 @@ impl RequestSubscriptions {
     }
 
     pub(crate) fn insert(&mut self, group: &str, topic: &str, entry: Entry, expiry: Duration) {
-        if self.scanned.is_none_or(|scanned| entry.seen - scanned >= SCAN_INTERVAL) {
-            self.remove_expired(entry.seen, expiry);
-        }
+        self.remove_expired(entry.seen, expiry);
         let replaced = self.groups.get_mut(group).and_then(|topics| topics.remove(topic));
         self.bytes -= replaced.as_ref().map_or(0, Entry::bytes);
         if self.bytes + entry.bytes() <= BYTES_MAX {
@@ -76,12 +74,17 @@ impl RequestSubscriptions {
         }
     }
 
-    fn remove_expired(&mut self, now: Instant, expiry: Duration) {
+    pub(crate) fn remove_expired(&mut self, now: Instant, expiry: Duration) {
+        if self.scanned.is_some_and(|scanned| now - scanned < SCAN_INTERVAL) {
+            return;
+        }
         self.scanned = Some(now);
         self.groups.retain(|_group, topics| {
             topics.retain(|_topic, entry| now - entry.seen <= expiry);
+            metadata::split_map::trim(topics);
             !topics.is_empty()
         });
+        metadata::split_map::trim(&mut self.groups);
         self.bytes = self.groups.values().flat_map(HashMap::values).map(Entry::bytes).sum();
     }
 }

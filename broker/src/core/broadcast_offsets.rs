@@ -4,6 +4,7 @@ use crate::core::Core;
 use metadata::error::Error;
 use protocol::model::QueueId;
 use runtime::Instant;
+use runtime::memory::Reservation;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,8 +12,9 @@ use std::time::Duration;
 
 /// Interval at which a queue's members are expired and their lowest offset is committed, as in RocketMQ.
 const SCAN_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum number of offsets per core.
-const OFFSETS_MAX: usize = 1 << 18;
+/// The memory of a queue with its task, and of a member without its client ID.
+const QUEUE_BYTES: usize = 1400;
+const MEMBER_BYTES: usize = 80;
 const CLIENT_ID_MAX: usize = 255;
 
 /// A queue that a broadcasting group consumes.
@@ -30,13 +32,19 @@ struct Member {
 }
 
 /// The members of each queue, by client ID. Each queue has one task, which removes it once it has no members.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct BroadcastOffsets {
     queues: BTreeMap<Queue, BTreeMap<String, Member>>,
-    count: usize,
+    /// An evicted offset would make its member skip or repeat messages, so these count as a table.
+    memory: Reservation,
 }
 
 impl BroadcastOffsets {
+    pub(crate) fn new(memory: Reservation) -> BroadcastOffsets {
+        let queues = BTreeMap::new();
+        BroadcastOffsets { queues, memory }
+    }
+
     pub(crate) fn offset(&self, queue: &Queue, client: &str) -> Option<i64> {
         Some(self.queues.get(queue)?.get(client)?.offset)
     }
@@ -51,13 +59,14 @@ impl BroadcastOffsets {
     /// Removes the members that `keep` rejects, and returns the lowest remaining offset.
     fn retain(&mut self, queue: &Queue, keep: impl Fn(&str, Member) -> bool) -> Option<i64> {
         let members = self.queues.get_mut(queue)?;
-        let before = members.len();
-        members.retain(|client, member| keep(client, *member));
-        self.count -= before - members.len();
+        let removed = members.extract_if(.., |client, member| !keep(client, *member));
+        let mut freed: usize = removed.map(|(client, _member)| MEMBER_BYTES + client.len()).sum();
         let lowest = members.values().map(|member| member.offset).min();
         if lowest.is_none() {
             self.queues.remove(queue);
+            freed += QUEUE_BYTES;
         }
+        self.memory.set(self.memory.bytes() - freed);
         lowest
     }
 }
@@ -71,15 +80,14 @@ impl Core {
             )));
         }
         let mut table = self.broadcast_offsets.borrow_mut();
+        let is_new_queue = !table.queues.contains_key(&queue);
         if table.offset(&queue, client).is_none() {
-            if table.count >= OFFSETS_MAX {
-                return Err(Error::Busy(format!(
-                    "a core tracks at most {OFFSETS_MAX} broadcast offsets"
-                )));
-            }
-            table.count += 1;
+            let added = MEMBER_BYTES + client.len() + usize::from(is_new_queue) * QUEUE_BYTES;
+            let held = table.memory.bytes();
+            self.memory.tables.check("broadcast offsets", added, |_max| held)?;
+            table.memory.set(held + added);
         }
-        if !table.queues.contains_key(&queue) {
+        if is_new_queue {
             runtime::spawn(Rc::clone(self).commit_broadcast_offsets(queue.clone()));
         }
         let seen = Instant::now();

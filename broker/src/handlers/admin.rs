@@ -357,13 +357,19 @@ fn item_rules(settings: &config::settings::Settings) -> stats::items::ItemRules 
 /// Samples the statistics until shutdown: once per second, backing off while the broker is idle.
 pub(crate) async fn sample_stats(core: Rc<Core>, control: Rc<Control>) {
     let mut schedule = stats::SamplingInterval::default();
+    let mut memory = core.memory.statistics.reservation();
     loop {
         runtime::sleep(schedule.pause()).await;
         schedule.sampled(gather_stats(&core, &control).await);
-        control
-            .stats
-            .borrow_mut()
-            .sample(Instant::now(), runtime::wall_clock_ms());
+        let (mut stats, proxied) = (control.stats.borrow_mut(), control.proxied_clients.borrow());
+        stats.sample(Instant::now(), runtime::wall_clock_ms());
+        let behind_proxies = std::cell::LazyCell::new(|| proxied.consumer_groups());
+        stats.expire_departed(
+            Instant::now(),
+            |topic| core.tables.borrow().topic(topic).is_some() || names::is_system_topic(topic),
+            |group| control.consumer_groups.borrow().is_online(group) || behind_proxies.contains(group),
+        );
+        memory.set(stats.bytes());
     }
 }
 

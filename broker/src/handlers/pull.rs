@@ -115,8 +115,7 @@ impl Accepted {
             last.flatten().map_or(scanned.end, |record| record.queue_offset.0 + 1)
         });
         let held_until = hold_time.map(|time| arrived + time);
-        let mut table = self.shard.pull_offsets.borrow_mut();
-        table.on_read(&self.group.name, self.read.queue, |reads| {
+        self.shard.note_pull(&self.group.name, self.read.queue, |reads| {
             let peer = reads.latest.as_ref().map(|read| read.reader.origin.peer);
             let resumes = peer != Some(self.request.origin.peer) && self.follows_uncommitted();
             let delivered_end = delivered_end.or(resumes.then_some(scanned.start));
@@ -575,10 +574,7 @@ fn respond_reset(core: &Core, accepted: &Accepted, target: i64) {
 /// Directs a pull to an offset at the master, without reading.
 fn respond_moved(core: &Core, accepted: &Accepted, (code, remark): (ResponseCode, &str), target: i64) {
     let (shard, queue) = (&accepted.shard, accepted.read.queue);
-    shard
-        .pull_offsets
-        .borrow_mut()
-        .note(&accepted.group.name, queue.index(), target);
+    shard.note_redirected_pull(&accepted.group.name, queue, target);
     let (min, max) = shard.engine.bounds(queue);
     let read = Read {
         code,

@@ -5,11 +5,12 @@
 //! rate is computed from the available samples. (Apache leaves it empty, which its own tools treat as an error.)
 
 use crate::counters::Counters;
-use crate::items::{ItemRules, Rates, StatItems, StatName, Windows};
+use crate::expiry::Sweep;
+use crate::items::{ItemRules, Rates, StatItems, StatName, Windows, group_of};
 use crate::latency::{Latencies, as_float};
 use crate::stages::Stages;
-use crate::{Amount, Count, StatsDelta, shared_name};
-use protocol::model::names::is_system_topic;
+use crate::{Amount, Count, SCHEDULE_CONSUMER, StatsDelta, shared_name};
+use protocol::model::names::{LMQ_PREFIX, is_system_topic};
 use runtime::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,6 +19,8 @@ use std::time::Duration;
 const SAMPLES_MAX: usize = 601;
 /// Latencies are reported for the last complete period of this length.
 const LATENCY_PERIOD: Duration = Duration::from_secs(60);
+/// The memory of an item, with its part of the counters. Its history grows with its traffic, so this is an average.
+const ITEM_BYTES: usize = 512;
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
 /// The statistics of all cores combined.
@@ -152,8 +155,6 @@ impl BrokerStats {
     /// Limits the items to about this much memory.
     #[must_use]
     pub fn within(mut self, bytes: usize) -> BrokerStats {
-        /// An item's history grows with its traffic, so this is an average.
-        const ITEM_BYTES: usize = 512;
         self.items.count_max = self.items.count_max.min(bytes / ITEM_BYTES);
         self
     }
@@ -166,6 +167,23 @@ impl BrokerStats {
     #[must_use]
     pub fn item_count(&self) -> usize {
         self.items.len()
+    }
+
+    /// The estimated memory of the items and counters. A pair of a topic and a group has two items, if there was room.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let without_items = self.counters.pairs().saturating_sub(self.items.len() / 2);
+        self.items.len() * ITEM_BYTES + without_items * ITEM_BYTES / 2
+    }
+
+    /// Removes some statistics of groups without members and of deleted topics. Call it after each sample.
+    pub fn expire_departed(&mut self, now: Instant, is_topic: impl Fn(&str) -> bool, is_online: impl Fn(&str) -> bool) {
+        let has_left = |group: &str| ![LMQ_PREFIX, SCHEDULE_CONSUMER].contains(&group) && !is_online(group);
+        let is_deleted = |topic: &str| topic != self.cluster && topic != LMQ_PREFIX && !is_topic(topic);
+        self.items
+            .evict(now, |key| group_of(key).map_or_else(|| is_deleted(key), has_left));
+        let sweep = Sweep::early(2 * self.counters.pairs(), self.items.count_max);
+        self.counters.expire(now, sweep.unwrap_or(Sweep::NORMAL), has_left);
     }
 
     /// Takes the samples that are due. Call it after adding the cores' counts: every second, or less often while idle.

@@ -1,7 +1,9 @@
 //! The cumulative counters of `/metrics`, by topic and consumer group. Core 0 sums them from the counts of all cores.
 
-use crate::group_index::GroupIndex;
+use crate::expiry::Sweep;
+use crate::group_index::{GroupIndex, GroupKey};
 use crate::{Count, StatName, shared_name};
+use runtime::Instant;
 use runtime::histogram::Histogram;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -52,8 +54,10 @@ impl Transactions {
 #[derive(Debug, Default)]
 pub struct Counters {
     topics: BTreeMap<Arc<str>, TopicCounters>,
-    /// The topics in which each group has counters.
-    by_group: GroupIndex,
+    /// The topics in which each group has counters. Each has the sum that a sweep has seen, and since when.
+    by_group: GroupIndex<Option<(u64, Instant)>>,
+    /// The last pair that was checked for expiry.
+    swept_to: Option<GroupKey>,
 }
 
 impl Counters {
@@ -84,6 +88,35 @@ impl Counters {
             self.by_group.add(group, &topic.into());
         }
         entry(groups, group)
+    }
+
+    /// The number of pairs of a topic and a group.
+    pub(crate) fn pairs(&self) -> usize {
+        self.by_group.len()
+    }
+
+    /// Removes some idle counters of the groups that `is_departed` accepts.
+    pub(crate) fn expire(&mut self, now: Instant, sweep: Sweep, is_departed: impl Fn(&str) -> bool) {
+        let mut expired = Vec::new();
+        for (visited, (pair, seen)) in (1..=sweep.keys).zip(self.by_group.after(self.swept_to.take())) {
+            let counters = self.topics.get(&pair.1).and_then(|topic| topic.groups.get(&*pair.0));
+            let sum = counters.map_or(0, |counters| counters.messages + counters.dead_letters);
+            match *seen {
+                Some((known, since)) if known == sum => {
+                    expired.extend((now - since > sweep.idle_limit && is_departed(&pair.0)).then(|| pair.clone()));
+                }
+                _ => *seen = Some((sum, now)),
+            }
+            if visited == sweep.keys {
+                self.swept_to = Some(pair.clone());
+            }
+        }
+        for (group, topic) in expired {
+            self.by_group.remove(&group, &topic);
+            if let Some(counters) = self.topics.get_mut(&topic) {
+                counters.groups.remove(&*group);
+            }
+        }
     }
 
     /// Removes the counters of a deleted topic.

@@ -11,6 +11,7 @@
 //! removed, and no more than [`ITEMS_MAX`] are created, so that names chosen by clients cannot exhaust memory.
 
 use crate::Amount;
+use crate::expiry::{IDLE_MAX, Sweep};
 use crate::group_index::GroupIndex;
 use crate::latency::as_float;
 use runtime::Instant;
@@ -21,10 +22,8 @@ use std::time::Duration;
 
 /// Maximum number of items.
 pub const ITEMS_MAX: usize = 1_000_000;
-/// Retention time of an idle item, long enough for its 24-hour window to expire.
-const IDLE_MAX: Duration = Duration::from_secs(25 * 3600);
 /// The number of keys that one call of [`StatItems::sample`] checks for idle items.
-const SWEPT_KEYS: usize = 128;
+const SWEPT_KEYS: usize = Sweep::NORMAL.keys;
 
 /// Which items are kept, and for how long.
 #[derive(Clone, Copy, Debug, Default)]
@@ -98,6 +97,8 @@ pub struct StatItems {
     clocks: [SampleClock; 4],
     /// The last key that was checked for idle items.
     swept_to: Arc<str>,
+    /// The same, for [`StatItems::evict`].
+    evicted_to: Arc<str>,
 }
 
 #[derive(Debug)]
@@ -166,6 +167,7 @@ impl Default for StatItems {
                 times: VecDeque::new(),
             }),
             swept_to: Arc::default(),
+            evicted_to: Arc::default(),
         }
     }
 }
@@ -230,6 +232,29 @@ impl StatItems {
             }
         }
         empty.iter().for_each(|key| self.remove(key));
+    }
+
+    /// Removes some idle keys that `is_departed` accepts, if the table is nearly full.
+    pub(crate) fn evict(&mut self, now: Instant, is_departed: impl Fn(&str) -> bool) {
+        let Some(sweep) = Sweep::early(self.count, self.count_max) else {
+            return;
+        };
+        let after = std::mem::take(&mut self.evicted_to);
+        let keys = self.items.range::<str, _>((Bound::Excluded(&*after), Bound::Unbounded));
+        let mut departed = Vec::new();
+        for (visited, (key, of_key)) in (1..=sweep.keys).zip(keys) {
+            if of_key
+                .iter()
+                .all(|(_name, item)| now - item.last_change > sweep.idle_limit)
+                && is_departed(key)
+            {
+                departed.push(Arc::clone(key));
+            }
+            if visited == sweep.keys {
+                self.evicted_to = Arc::clone(key);
+            }
+        }
+        departed.iter().for_each(|key| self.remove(key));
     }
 
     /// Returns an item's windows, or `None` if the item does not exist.
@@ -325,7 +350,7 @@ impl StatItems {
     }
 }
 
-fn group_of(key: &str) -> Option<&str> {
+pub(crate) fn group_of(key: &str) -> Option<&str> {
     key.rsplit_once('@').map(|(_topic, group)| group)
 }
 

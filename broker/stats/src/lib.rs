@@ -7,6 +7,7 @@
 
 pub mod broker;
 pub mod counters;
+mod expiry;
 mod group_index;
 pub mod items;
 pub mod latency;

@@ -18,6 +18,8 @@ use std::time::Duration;
 
 /// A client with a longer ID is known only by its proxy's address.
 const CLIENT_ID_MAX: usize = 255;
+/// The reports of drained queues are dropped at this interval, because nothing else removes those of departed groups.
+const CACHE_LIFETIME: Duration = Duration::from_secs(300);
 
 /// Identifies the sender of a pop.
 pub(super) fn reader_of(pops: &Pops, request: &Request) -> Reader {
@@ -43,6 +45,7 @@ pub(super) fn reader_of(pops: &Pops, request: &Request) -> Reader {
 
 /// Samples the watched queues of this core. Never returns.
 pub(super) async fn run_sampler(pops: Rc<Pops>) {
+    let mut caches_cleared = Instant::now();
     loop {
         runtime::sleep(SAMPLE_INTERVAL).await;
         let mut slice = TimeSlice::start();
@@ -52,11 +55,18 @@ pub(super) async fn run_sampler(pops: Rc<Pops>) {
                 shard.sample(group, slot);
                 slice.step().await;
             }
+            shard.expire_readers().await;
+        }
+        pops.forget_expired_subscriptions();
+        if caches_cleared.elapsed() >= CACHE_LIFETIME {
+            caches_cleared = Instant::now();
+            pops.drained.take();
         }
         pops.quotas.forget_old_delays();
         pops.group_refusals.forget_old();
         let mut readers = pops.proxied_readers.borrow_mut();
         readers.retain(|_client_id, reader| Arc::strong_count(reader) > 1);
+        metadata::split_map::trim(&mut readers);
     }
 }
 
@@ -92,7 +102,10 @@ impl PopShard {
         let mut table = self.pull_offsets.borrow_mut();
         let Some(reads) = table.reads(&group, slot) else { return };
         let (topic, queue_id) = self.engine.queue_name(slot);
-        let Some(queue_id) = QueueId::new(queue_id) else { return };
+        // A released queue has no name, and these statistics belong to the next one in its slot.
+        let Some(queue_id) = QueueId::new(queue_id).filter(|_id| !topic.is_empty()) else {
+            return;
+        };
         let ledger = self.pop_ledger.borrow();
         let queue = ledger.queue(&topic, &group, queue_id);
         reads.forget_acknowledged(|offsets| queue.is_some_and(|queue| queue.has_in_flight_in(offsets)));

@@ -120,10 +120,15 @@ impl CoreShard {
                 self.consumer_offsets.borrow_mut().apply_removed(removed);
                 self.unread_losses.borrow_mut().remove(removed);
                 self.stale_positions.borrow_mut().remove(removed);
-                if let (Some(topic), None) = (&removed.topic, &removed.consumer_group) {
-                    for slot in self.engine.slots_of(topic) {
-                        self.pull_offsets.borrow_mut().forget_queue(slot.index());
+                let (mut reads, group) = (self.pull_offsets.borrow_mut(), removed.consumer_group.as_deref());
+                for slot in removed.topic.iter().flat_map(|topic| self.engine.slots_of(topic)) {
+                    match group {
+                        Some(group) => reads.remove(group.into(), slot),
+                        None => reads.forget_queue(slot.index()),
                     }
+                }
+                if let (None, Some(group)) = (&removed.topic, group) {
+                    reads.forget(group);
                 }
             }
             Deleted::Group(group) => self.pull_offsets.borrow_mut().forget(group),
