@@ -3,6 +3,7 @@
 //! A proxy keeps an unreachable broker group in a topic's route, so that its message groups stay in order. The time of
 //! the deletion lets the proxy recognize a topic that has since been created again without that group.
 
+use crate::route_table::NAME_LENGTH_MAX;
 use runtime::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -20,6 +21,10 @@ pub(crate) struct DeletedTopics {
 
 impl DeletedTopics {
     pub(crate) fn insert(&mut self, topic: &str, now: Instant) {
+        // No such topic can exist, and its name could take megabytes.
+        if topic.len() > NAME_LENGTH_MAX {
+            return;
+        }
         let topic: Rc<str> = topic.into();
         if let Some(earlier) = self.by_topic.insert(Rc::clone(&topic), now) {
             self.by_time.remove(&(earlier, Rc::clone(&topic)));
@@ -52,5 +57,12 @@ mod tests {
         (1..TOPICS_MAX).for_each(|number| deleted.insert(&number.to_string(), now));
         assert_eq!(deleted.age("again", now), Some(second));
         assert_eq!(deleted.age("once", now), None);
+    }
+
+    #[test]
+    fn a_name_that_no_topic_can_have_is_not_kept() {
+        let (mut deleted, name) = (DeletedTopics::default(), "x".repeat(NAME_LENGTH_MAX + 1));
+        deleted.insert(&name, Instant::now());
+        assert_eq!(deleted.age(&name, Instant::now()), None);
     }
 }

@@ -4,10 +4,10 @@ use crate::access;
 use crate::error::Refusal;
 use crate::name_server::NameServer;
 use crate::production;
-use crate::request_queues::QUEUED_BYTES_MAX;
 use crate::request_table::{self, Row, Serve};
 use auth::Principal;
 use bytes::Bytes;
+use controller::memory::{PendingRequest, admit_response};
 use protocol::frame::Frame;
 use protocol::header::Header;
 use protocol::header_writer::HeaderWriter;
@@ -66,63 +66,69 @@ pub(crate) fn dispatch(server: &Rc<NameServer>, connection: &Rc<Connection>, req
     let Some(row) = request_table::row_of(request.request_code()) else {
         let remark = format!(" request type {} not supported", request.code());
         let refusal = Refusal::rule(ResponseCode::REQUEST_CODE_NOT_SUPPORTED, remark);
-        return respond(connection, &request, Err(refusal));
+        return respond(server, connection, &request, Err(refusal));
     };
     let peer = connection.peer().ip();
     if let Ok(principal) = server.gate.admit_configured(row.question(&request, peer)) {
-        return serve(server, connection, row, &principal, request);
+        return serve(server, connection, row, &principal, request, None);
     }
     let (server, connection) = (Rc::clone(server), Rc::clone(connection));
+    let pending = PendingRequest::of(&connection);
     runtime::spawn(async move {
         let admitted = server
             .gate
             .admit(&*server, row.question(&request, peer), row.is_for_any_user());
         match admitted.await {
-            Ok(principal) => serve(&server, &connection, row, &principal, request),
+            Ok(principal) => serve(&server, &connection, row, &principal, request, Some(pending)),
             Err(denied) => {
                 let refusal = Refusal::rule(denied.response_code(), denied.to_string());
-                respond(&connection, &request, Err(refusal));
+                respond(&server, &connection, &request, Err(refusal));
             }
         }
     });
 }
 
-fn serve(server: &Rc<NameServer>, connection: &Rc<Connection>, row: &Row, principal: &Principal, request: Frame) {
+/// `pending` is set if the request has already waited for its authorization.
+fn serve(
+    server: &Rc<NameServer>,
+    connection: &Rc<Connection>,
+    row: &Row,
+    principal: &Principal,
+    request: Frame,
+    pending: Option<PendingRequest>,
+) {
+    let pending = || pending.unwrap_or_else(|| PendingRequest::of(connection));
     let change = access::audit(row, principal, &request);
     match row.serve {
         Serve::Sync(serve) => match (serve(server, connection, &request), &server.production) {
             (Err(refusal), Some(production)) if production::should_forward(&request, &refusal) => {
                 let (production, connection) = (Rc::clone(production), Rc::clone(connection));
+                let (server, pending) = (Rc::clone(server), pending());
                 runtime::spawn(async move {
+                    let _pending = pending;
                     let found = production.route(&request).await;
-                    respond(&connection, &request, found.and_then(|route| route.ok_or(refusal)));
+                    respond(
+                        &server,
+                        &connection,
+                        &request,
+                        found.and_then(|route| route.ok_or(refusal)),
+                    );
                 });
             }
-            (result, _) => respond(connection, &request, audited(change, result)),
+            (result, _) => respond(server, connection, &request, audited(change, result)),
         },
         Serve::Async(serve) => {
             let (server, connection) = (Rc::clone(server), Rc::clone(connection));
+            let pending = pending();
             runtime::spawn(async move {
-                let result = serve(server, request.clone()).await;
-                respond(&connection, &request, audited(change, result));
+                let _pending = pending;
+                let result = serve(Rc::clone(&server), request.clone()).await;
+                respond(&server, &connection, &request, audited(change, result));
             });
         }
         Serve::Ordered(serve) => {
-            let bytes = request.body().len();
-            if !server.ordered_requests.has_room_for(bytes) {
-                let remark = format!(
-                    "{} MiB of registrations are pending; retry later",
-                    QUEUED_BYTES_MAX >> 20
-                );
-                respond(
-                    connection,
-                    &request,
-                    audited(change, Err(Refusal::rule(ResponseCode::SYSTEM_BUSY, remark))),
-                );
-            } else if server
-                .ordered_requests
-                .push(connection.id(), (serve, request, change), bytes)
-            {
+            let queued = (serve, request, change, pending());
+            if server.ordered_requests.push(connection.id(), queued) {
                 runtime::spawn(serve_in_order(Rc::clone(server), Rc::clone(connection)));
             }
         }
@@ -130,9 +136,9 @@ fn serve(server: &Rc<NameServer>, connection: &Rc<Connection>, row: &Row, princi
 }
 
 async fn serve_in_order(server: Rc<NameServer>, connection: Rc<Connection>) {
-    while let Some((serve, request, change)) = server.ordered_requests.pop(connection.id()) {
+    while let Some((serve, request, change, _pending)) = server.ordered_requests.pop(connection.id()) {
         let result = serve(Rc::clone(&server), Rc::clone(&connection), request.clone()).await;
-        respond(&connection, &request, audited(change, result));
+        respond(&server, &connection, &request, audited(change, result));
     }
 }
 
@@ -147,7 +153,12 @@ fn audited(change: Option<AuditedChange>, result: Result<Response, Refusal>) -> 
     result
 }
 
-fn respond(connection: &Rc<Connection>, request: &Frame, result: Result<Response, Refusal>) {
+fn respond(server: &NameServer, connection: &Rc<Connection>, request: &Frame, result: Result<Response, Refusal>) {
+    let result = result.and_then(|response| {
+        let admitted = admit_response(&server.memory, connection, response.body.len());
+        admitted.map_err(|remark| Refusal::rule(ResponseCode::SYSTEM_BUSY, remark))?;
+        Ok(response)
+    });
     if let Err(refusal) = &result {
         tracing::debug!(peer = %connection.peer(), code = %request.request_code(), cause = %refusal, "request refused");
     }

@@ -12,7 +12,10 @@ use std::collections::BTreeMap;
 /// Namespace for the queue counts of ordered topics.
 pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
 /// Maximum total bytes of namespaces, keys and values. Limits how much unauthenticated clients can store.
-const SIZE_MAX: usize = 64 * 1024 * 1024;
+fn size_max() -> usize {
+    // Saving and listing the config copy it.
+    (controller::memory::planned_bytes() / 16).min(64 << 20)
+}
 
 /// Values by namespace and key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +26,7 @@ pub struct KvConfig {
 
 /// The KV config has reached its size limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the KV config would exceed its limit of {SIZE_MAX} bytes; delete keys first")]
+#[error("the KV config would exceed its limit of {} bytes; delete keys first", size_max())]
 pub struct Full;
 
 impl KvConfig {
@@ -49,7 +52,7 @@ impl KvConfig {
         let replaced = self
             .get(namespace, key)
             .map_or(0, |old| namespace.len() + key.len() + old.len());
-        if self.size() - replaced + namespace.len() + key.len() + value.len() > SIZE_MAX {
+        if self.size() - replaced + namespace.len() + key.len() + value.len() > size_max() {
             return Err(Full);
         }
         self.config_table
@@ -111,7 +114,7 @@ mod tests {
     #[test]
     fn a_value_can_be_replaced_at_the_size_limit() {
         let mut kv = KvConfig::default();
-        kv.put("n", "k", &"x".repeat(SIZE_MAX - 2)).unwrap();
+        kv.put("n", "k", &"x".repeat(size_max() - 2)).unwrap();
         assert!(kv.put("n", "other", "1").is_err());
         kv.put("n", "k", "smaller").unwrap();
     }

@@ -15,6 +15,7 @@ use crate::route_table::{MinIdChange, RouteTable, Rules, Source};
 use crate::{liveness, minority};
 use bytes::Bytes;
 use controller::Service;
+use controller::memory::{self, PendingRequest, Port};
 use protocol::frame::Frame;
 use protocol::header::Header;
 use protocol::request_code::RequestCode;
@@ -22,7 +23,7 @@ use remoting::access::{AuditedChange, Gate};
 use remoting::config_file::{ConfigFile, OVERRIDES_FILE};
 use remoting::config_table::Settings;
 use remoting::{
-    CloseReason, Connection, Connections, Handler, Limits, NoRequests, PersistedSettings, RpcClient, serve,
+    CloseReason, Connection, Connections, Handler, Limits, Memory, NoRequests, PersistedSettings, RpcClient, serve,
 };
 use runtime::background::{BackgroundService, StartError};
 use runtime::machine;
@@ -33,6 +34,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long shutdown waits for pending responses.
@@ -51,9 +53,10 @@ pub struct NameServer {
     /// Held for a large registration and for a topic list, so that only one of each occupies memory at a time.
     pub(crate) registering: Semaphore,
     pub(crate) listing: Semaphore,
-    pub(crate) ordered_requests: RequestQueues<(OrderedHandler, Frame, Option<AuditedChange>)>,
+    pub(crate) ordered_requests: RequestQueues<(OrderedHandler, Frame, Option<AuditedChange>, PendingRequest)>,
     brokers_changed: Notify,
     pub(crate) connections: Connections,
+    pub(crate) memory: Arc<Memory>,
     pub(crate) brokers: RpcClient,
     address: SocketAddr,
     started: Instant,
@@ -117,12 +120,13 @@ impl NameServer {
             "serverChannelMaxIdleTimeSeconds",
             Duration::from_secs(1),
         );
-        let connections = Connections::new(Limits {
+        let limits = Limits {
             idle,
             balancers: remoting::Balancers::configured(&settings.get()),
-            ..Limits::default()
-        });
-        let connections = connections.signing(gate.credentials());
+            ..memory::limits(Port::NameServer)
+        };
+        let memory = Arc::clone(&limits.memory);
+        let connections = Connections::new(limits).signing(gate.credentials());
         let production = Production::configured(&settings.get(), &variable).map(Rc::new);
         let server = Rc::new(NameServer {
             settings,
@@ -138,6 +142,7 @@ impl NameServer {
             brokers_changed: Notify::new(),
             brokers: RpcClient::new(connections.clone(), Rc::new(NoRequests)),
             connections,
+            memory,
             address,
             started: Instant::now(),
             gate,

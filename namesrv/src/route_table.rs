@@ -40,7 +40,7 @@ pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Minimum heartbeat timeout. With a shorter one, a broker would expire between two scans.
 const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// Maximum length in bytes of a cluster name, broker name, topic name or address.
-const NAME_LENGTH_MAX: usize = 255;
+pub(crate) const NAME_LENGTH_MAX: usize = 255;
 /// Maximum numbers of topics and brokers. They limit the memory that unauthenticated clients can consume.
 const TOPICS_MAX: usize = 2_000_000;
 const BROKERS_MAX: usize = 100_000;

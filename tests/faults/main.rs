@@ -3,4 +3,6 @@
 mod broker;
 mod chaos;
 mod failover;
+mod memory_limit;
+mod name_server_memory;
 mod soak;

@@ -7,6 +7,7 @@
 
 mod admin_table;
 mod apache;
+mod cgroup;
 mod clients;
 mod clusters;
 mod config;
@@ -22,6 +23,7 @@ mod waits;
 
 pub use admin_table::{Row, Values, read as admin_rows, run_row};
 pub use apache::apache_jars;
+pub use cgroup::MemoryCgroup;
 pub use clients::{Client, Report, SHORT_RUN, build_maven};
 pub use clusters::{Cluster, FlushMode, Proxy, Separate, Setup, Up};
 pub use config::Config;

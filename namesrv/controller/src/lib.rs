@@ -15,6 +15,7 @@ pub mod tasks;
 pub use raft::members::MembershipError;
 pub use raft::peers::{Peers, PeersError};
 pub use server::lifecycle::StartError;
+pub use server::memory;
 pub use server::service::Service;
 pub use state::controller::Controller;
 pub use state::options::{Options, PeerAuthentication};

@@ -5,6 +5,7 @@ use crate::raft::peers::{Peer, Peers};
 use crate::raft::survey::{self, Stage};
 use crate::raft::{self, Membership, Network, Raft};
 use crate::rules::liveness::RECONNECT_LIMIT;
+use crate::server::memory::{self, Port};
 use crate::server::requests;
 use crate::state::controller::{Controller, ELECTION_MS, Ended, HEARTBEAT_MS};
 use crate::state::options::Options;
@@ -55,8 +56,9 @@ impl Controller {
         let saved = Identity::read(&directory).await.map_err(unusable)?;
         let limits = Limits {
             balancers: remoting::Balancers::configured(&options.settings.get()),
-            ..Limits::default()
+            ..memory::limits(Port::Controller)
         };
+        let memory = Arc::clone(&limits.memory);
         let connections = Connections::new(limits).signing(options.gate.credentials());
         let rpc = RpcClient::new(connections.clone(), Rc::new(NoRequests));
         let configured = options.peers.borrow().clone();
@@ -130,6 +132,7 @@ impl Controller {
             states,
             liveness: RefCell::default(),
             connections: connections.clone(),
+            memory,
             leader_since: Cell::new(None),
             dledger_ids: Semaphore::new(1),
             set_changes: Semaphore::new(1),

@@ -4,6 +4,7 @@ use crate::raft::{self, Rpc};
 use crate::rules::election;
 use crate::rules::groups::{Command, Group, IDS_AHEAD, Refused, unknown};
 use crate::rules::incarnation::FROM_MASTER;
+use crate::server::memory::{PendingRequest, admit_response};
 use crate::server::{access, peer_requests};
 use crate::state::controller::Controller;
 use crate::state::options::Options;
@@ -93,9 +94,15 @@ impl From<UpdateError> for Refused {
 /// Handles a request and responds, unless it is oneway.
 pub(crate) fn dispatch(controller: &Rc<Controller>, connection: &Rc<Connection>, request: Frame) {
     let (controller, connection) = (Rc::clone(controller), Rc::clone(connection));
+    let pending = PendingRequest::of(&connection);
     runtime::spawn(async move {
+        let _pending = pending;
         let (code, started) = (request.request_code(), Instant::now());
-        let done = handle(&controller, &connection, &request).await;
+        let done = handle(&controller, &connection, &request).await.and_then(|response| {
+            let admitted = admit_response(&controller.memory, &connection, response.body.len());
+            admitted.map_err(|remark| Refused::new(ResponseCode::SYSTEM_BUSY, remark.to_owned()))?;
+            Ok(response)
+        });
         controller
             .counters
             .borrow_mut()

@@ -13,7 +13,7 @@ use crate::state::voting::Newcomer;
 use openraft::error::Fatal;
 use openraft::{ServerState, Vote};
 use protocol::response_code::ResponseCode;
-use remoting::{Connections, RpcClient};
+use remoting::{Connections, Memory, RpcClient};
 use runtime::sync::{Notify, Semaphore};
 use runtime::{Instant, JoinHandle, file};
 use std::cell::{Cell, Ref, RefCell};
@@ -70,6 +70,7 @@ pub struct Controller {
     /// The groups that have changed, have no active master, have lost a connection, or whose master hands over.
     pub(crate) election_checks: Rc<PendingChecks>,
     pub(crate) connections: Connections,
+    pub(crate) memory: Arc<Memory>,
     pub(crate) leader_since: Cell<Option<Instant>>,
     /// Serializes id assignment for the brokers of a DLedger group.
     pub(crate) dledger_ids: Semaphore,
