@@ -173,7 +173,12 @@ fn overload(seed: u64) -> Report {
         };
         (healthy, runtime::spawn(runtime::timeout(Duration::from_secs(70), load)))
     });
-    world.run_for(2 + seed % 30);
+    let long_polls = std::sync::Arc::clone(&world.memory().connections.long_polls);
+    for second in (0..2 + seed % 30).rev() {
+        // Evicts all waiting requests.
+        long_polls.set_limit(if second % 5 == 4 { 0 } else { long_polls.size() });
+        world.run_for(1);
+    }
     assert_no_share_exceeded(&world);
     world.simulation.kill(world.broker);
     world.restart();
@@ -210,6 +215,8 @@ fn run_seeds(count: u64) {
         "read waits for memory",
         "large frame waits for memory",
         "pop refused for memory",
+        "held pull evicted",
+        "held pop evicted",
     ];
     assert_eq!(all.missing(&[], &marks), [""; 0]);
 }

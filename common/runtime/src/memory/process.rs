@@ -103,6 +103,7 @@ fn start(limit: usize) -> io::Result<Thread> {
         statm: File::open("/proc/self/statm")?,
         levels: Levels::new(limit),
         last_reading: limit,
+        logged_limit: limit,
         short_until: None,
         released_at: Instant::now(),
     };
@@ -117,6 +118,7 @@ struct Watcher {
     statm: File,
     levels: Levels,
     last_reading: usize,
+    logged_limit: usize,
     short_until: Option<Instant>,
     released_at: Instant,
 }
@@ -156,6 +158,10 @@ impl Watcher {
         let is_confirmed = std::mem::replace(&mut self.last_reading, reading) == reading;
         if reading < before || (reading > before && is_confirmed) {
             self.levels = Levels::new(reading);
+        }
+        // The memory of a virtual machine with a balloon changes all the time.
+        if self.levels.limit().abs_diff(self.logged_limit) > self.logged_limit / 16 {
+            let before = std::mem::replace(&mut self.logged_limit, reading);
             tracing::warn!(
                 before_mib = before >> 20,
                 limit_mib = reading >> 20,
@@ -205,15 +211,15 @@ impl Watcher {
     /// Returns whether the backstop is active.
     fn note_shortage(&mut self, used: usize, counted: usize) -> bool {
         let (now, was_short) = (Instant::now(), self.short_until.is_some());
-        let (used_mib, limit_mib, counted_mib) = (used >> 20, self.levels.limit() >> 20, counted >> 20);
+        let (used_mib, limit_mib) = (used >> 20, self.levels.limit() >> 20);
         if self.levels.is_short(used) {
             self.short_until = Some(now + CALM_TIME);
             if !was_short {
                 tracing::warn!(
                     used_mib,
                     limit_mib,
-                    counted_mib,
-                    "memory that no share counts has brought the process near its limit; shrinking the caches and the shares"
+                    uncounted_mib = used.saturating_sub(counted) >> 20,
+                    "the process is near its memory limit, because of uncounted memory or a lowered limit; shrinking the caches and the shares"
                 );
             }
         } else if self.short_until.take_if(|end| *end <= now).is_some() {

@@ -48,10 +48,10 @@ impl Recall<'_> {
         self.rounds_begun <= ROUNDS.len() && self.is_due()
     }
 
-    /// Whether the share still needs memory back.
+    /// Whether the share still needs memory back. It must also have room for the short requests of small holders.
     #[must_use]
     pub fn is_due(&self) -> bool {
-        self.share.used() > self.share.limit() / 16 * 15
+        self.share.used() > self.share.limit() / 16 * 13
     }
 
     /// Whether the holder of this account must end a waiting request in the current round.
