@@ -4,6 +4,7 @@
 //! `sim`.
 
 use crate::sim::NodeContext;
+use crate::sim::heap::Owner;
 use std::cell::{Cell, RefCell};
 
 thread_local! {
@@ -32,11 +33,13 @@ fn here() -> Option<NodeContext> {
 pub(crate) fn enter(here: NodeContext) -> Entered {
     SIMULATED.with(|flag| flag.set(true));
     Entered {
+        _owner: Owner::node(here.place.node),
         before: HERE.with_borrow_mut(|current| current.replace(here)),
     }
 }
 
 pub(crate) struct Entered {
+    _owner: Owner,
     before: Option<NodeContext>,
 }
 

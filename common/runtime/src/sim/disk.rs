@@ -20,6 +20,7 @@ pub(crate) mod states;
 use crate::file::DiskSpace;
 use crate::sim::NodeId;
 use crate::sim::fault::FaultKind;
+use crate::sim::heap::Owner;
 use crate::sim::world::World;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -120,6 +121,7 @@ impl Content {
     }
 
     fn write(&mut self, position: u64, bytes: &[u8]) {
+        let _owner = Owner::nobody();
         let mut done = 0;
         while done < bytes.len() {
             let at = position + done as u64;

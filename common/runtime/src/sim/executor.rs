@@ -78,6 +78,7 @@ pub(crate) struct Executor {
 impl Executor {
     /// Adds a task that is ready to run.
     pub(crate) fn add(&mut self, place: CoreId, future: LocalFuture) -> Arc<TaskWaker> {
+        let _owner = super::heap::Owner::nobody();
         self.spawned += 1;
         let entry = self.tasks.vacant_entry();
         let id = TaskId {

@@ -4,6 +4,7 @@ use crate::file::{DiskSpace, OpenOptions};
 use crate::sim::disk::states::Moment;
 use crate::sim::disk::{Disk, PAGE, disk_error};
 use crate::sim::fault::FaultKind;
+use crate::sim::heap::Owner;
 use crate::sim::time::Sleep;
 use crate::sim::transient::Operation;
 use crate::sim::world::Trace;
@@ -331,6 +332,7 @@ fn with_disk<T>(here: &NodeContext, work: impl FnOnce(&mut Disk) -> io::Result<T
 
 /// Runs an operation that may change the disk, then notifies the disk observer.
 fn change<T>(here: &NodeContext, work: impl FnOnce(&mut Disk) -> io::Result<T>) -> io::Result<T> {
+    let _owner = Owner::nobody();
     let done = with_disk(here, work);
     here.world.disk_moment(here.place.node, Moment::Changed);
     done

@@ -1,6 +1,7 @@
 //! Handles of simulated sockets. They hold only IDs; the network owns the state.
 
 use crate::sim::NodeContext;
+use crate::sim::heap::Owner;
 use crate::sim::network::ConnectionId;
 use crate::sim::transient::Operation;
 use crate::world::simulated;
@@ -90,6 +91,7 @@ impl SimStream {
     pub(crate) fn try_write(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         let here = expect_here();
         here.attempt(Operation::UseSocket)?;
+        let _owner = Owner::nobody();
         let mut network = here.world.network.borrow_mut();
         network.try_write(&here.world, self.connection, self.side, parts)
     }

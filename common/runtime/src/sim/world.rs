@@ -250,6 +250,7 @@ impl World {
     }
 
     pub(crate) fn schedule(&self, at: u64, event: Event) {
+        let _owner = super::heap::Owner::nobody();
         let count = self.event_count.get() + 1;
         self.event_count.set(count);
         self.events.borrow_mut().push(Reverse((at, count, event)));
