@@ -258,7 +258,7 @@ impl Reader {
             return Ok(Step::Full);
         }
         let mut exact = self.read_exactly(old, Route::Cheapest).await;
-        let mut rest = &entries[..planned];
+        let (mut rest, size_before) = (&entries[..planned], gathering.result.size);
         while let Some(entry) = rest.first() {
             let mut taken = &rest[..1];
             // A filter decides about each record.
@@ -279,6 +279,10 @@ impl Reader {
                 gathering.offer(request, taken, &buffer, within);
             }
             rest = &rest[taken.len()..];
+        }
+        // Only the result stays reserved, and not the records that the filter has rejected.
+        if request.filter.is_some() && gathering.result.size - size_before < exact.bytes().len() / 4 * 3 {
+            gathering.release(exact.bytes());
         }
         Ok(Step::More)
     }

@@ -119,6 +119,17 @@ impl Gathering {
         }
     }
 
+    /// Copies the records that are slices of `buffer`, so that the result does not retain it.
+    #[cold]
+    pub(super) fn release(&mut self, buffer: &Bytes) {
+        self.close_part();
+        for part in &mut self.result.records {
+            if buffer.as_ptr_range().contains(&part.as_ptr()) {
+                *part = Bytes::copy_from_slice(part);
+            }
+        }
+    }
+
     fn close_part(&mut self) {
         if let Some((mut buffer, part)) = self.open.take() {
             buffer.truncate(part.end);
