@@ -178,12 +178,15 @@ pub(crate) fn leave(proxy: &Rc<Proxy>, client_id: &str, lite_topics: LiteTopics)
         topic: lite_topics.topic,
         ..LiteSubscription::default()
     };
+    let mut memory = proxy.shared.memory.tables.reservation();
     proxy.shared.threads.run_on_main(|proxy| {
-        drop(runtime::spawn(leave_on_main(
-            Rc::clone(proxy),
-            lite_topics.scope,
-            subscription,
-        )))
+        let left = Box::pin(leave_on_main(Rc::clone(proxy), lite_topics.scope, subscription));
+        // Its requests to the brokers take as much again.
+        memory.set(2 * size_of_val(&*left));
+        runtime::spawn(async move {
+            left.await;
+            drop(memory);
+        });
     });
 }
 

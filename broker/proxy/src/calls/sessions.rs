@@ -106,6 +106,7 @@ async fn negotiate(
     let consumer = settings::consumer_of(&requested)?;
     let settings = settings::effective(proxy, &caller.scope, requested).await?;
     let reserved = unread.try_reserve(prost::Message::encoded_len(&settings))?;
+    proxy.clients().check_memory(&caller.client_id, &settings)?;
     proxy.clients().set(&caller, settings.clone(), consumer, stream);
     let command = TelemetryCommand {
         status: ok(),

@@ -4,7 +4,8 @@
 //! settings again after a proxy restart. Every client whose messages are renewed has an entry, which expires when its
 //! calls stop.
 
-use crate::api::wire::{PubSub, Settings, TelemetryCommand};
+use crate::api::refusal::{Outcome, Refusal};
+use crate::api::wire::{Code, PubSub, Settings, TelemetryCommand};
 use crate::clients::caller::Caller;
 use crate::clients::pages::Pages;
 use crate::cluster::scope::Scope;
@@ -15,6 +16,7 @@ use protocol::body::heartbeat::{ConsumeType, ConsumerData};
 use protocol::body::proxied_clients::ProxiedClient;
 use protocol::body::subscription::SubscriptionData;
 use runtime::Instant;
+use runtime::memory::{Reservation, Share};
 use runtime::sync::{Notify, mpsc};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -37,6 +39,11 @@ const SUBSCRIPTIONS_MAX: usize = 1024;
 /// Maximum producers inspected to find one whose stream has room for a transaction check.
 const CANDIDATES_MAX: usize = 16;
 
+/// The memory of a client, of each topic that it uses, and of each of its lite topics.
+const CLIENT_BYTES: usize = 1500;
+const TOPIC_BYTES: usize = 330;
+const LITE_TOPIC_BYTES: usize = 80;
+
 pub(crate) struct Clients {
     by_id: BTreeMap<Arc<str>, Client>,
     /// By topic: the producers that declared the topic in their settings.
@@ -46,6 +53,8 @@ pub(crate) struct Clients {
     pages: Pages,
     /// `channelExpiredTimeout`.
     idle_max: Duration,
+    /// The account of all clients. A client can have any number of IDs, so they are one holder.
+    memory: Arc<Share>,
 }
 
 #[derive(Default)]
@@ -76,6 +85,9 @@ pub(crate) struct Client {
     /// The client's time in [`Clients::expiries`].
     expiry_check: Instant,
     page: usize,
+    /// The memory of its settings and subscriptions, and of the rest.
+    topics_memory: Reservation,
+    memory: Reservation,
 }
 
 /// The proxy's side of a telemetry stream.
@@ -99,14 +111,28 @@ pub(crate) struct LiteTopics {
 }
 
 impl Clients {
-    pub(crate) fn new(idle_max: Duration) -> Clients {
+    pub(crate) fn new(idle_max: Duration, memory: &Arc<Share>) -> Clients {
         Clients {
             by_id: BTreeMap::new(),
             producers: BTreeMap::new(),
             expiries: BTreeSet::new(),
             pages: Pages::default(),
             idle_max,
+            memory: memory.account(usize::MAX),
         }
+    }
+
+    /// Checks that there is memory for a client's settings. Those that are no larger than its last ones always fit.
+    pub(crate) fn check_memory(&self, id: &str, settings: &Settings) -> Outcome<()> {
+        let known = self.by_id.get(id).map(|client| client.topics_memory.bytes());
+        let added = known.map_or(CLIENT_BYTES + id.len(), |_known| 0)
+            + settings_bytes(settings).saturating_sub(known.unwrap_or(0));
+        if added == 0 || self.memory.try_reserve(added).is_some() {
+            return Ok(());
+        }
+        let text =
+            "this proxy has no memory for more clients or subscriptions; fix: add proxies, or give it more memory";
+        Err(Refusal::new(Code::TooManyRequests, text))
     }
 
     /// Registers a client's settings and stream.
@@ -146,6 +172,7 @@ impl Clients {
             Some(PubSub::Subscription(subscription)) => client.began_unordered |= subscription.fifo != Some(true),
             None => {}
         }
+        client.topics_memory.set(settings_bytes(&settings));
         (client.settings, client.stream) = (Some(Arc::new(settings)), Some(stream.clone()));
         if !had_stream || before != client.description {
             self.pages.mark_changed(client.page);
@@ -154,8 +181,8 @@ impl Clients {
 
     fn add(&mut self, caller: &Caller) {
         let id = &caller.client_id;
-        self.by_id
-            .insert(Arc::clone(id), Client::new(caller, self.pages.add(id)));
+        let client = Client::new(caller, self.pages.add(id), &self.memory);
+        self.by_id.insert(Arc::clone(id), client);
         self.schedule_expiry(id);
     }
 
@@ -210,21 +237,31 @@ impl Clients {
             return;
         };
         let (consumer, page) = (&mut client.description.consumer, client.page);
-        consumer.take_if(|consumer| consumer.group_name != group);
+        if consumer.take_if(|consumer| consumer.group_name != group).is_some() {
+            client
+                .topics_memory
+                .set(client.settings.as_deref().map_or(0, settings_bytes));
+        }
         let consumer = consumer.get_or_insert_with(|| ConsumerData {
             group_name: group.to_owned(),
             consume_type,
             ..ConsumerData::default()
         });
         // The subscriptions are sorted by topic.
-        let all = &mut consumer.subscription_data_set;
+        let (all, memory) = (&mut consumer.subscription_data_set, &mut client.topics_memory);
         let place = all.partition_point(|known| known.topic < subscription.topic);
-        let has_room = all.len() < SUBSCRIPTIONS_MAX;
-        match all.get_mut(place).filter(|known| known.topic == subscription.topic) {
-            Some(known) if known != subscription => known.clone_from(subscription),
-            None if has_room => all.insert(place, subscription.clone()),
-            _ => return,
+        let known = all.get(place).filter(|known| known.topic == subscription.topic);
+        if known.map_or(all.len() >= SUBSCRIPTIONS_MAX, |known| known == subscription) {
+            return;
         }
+        // Only admin tools need this list.
+        let bytes =
+            (memory.bytes() + subscription_bytes(subscription)).saturating_sub(known.map_or(0, subscription_bytes));
+        if !memory.try_grow_to(bytes) {
+            return;
+        }
+        memory.shrink_to(bytes);
+        all.splice(place..place + usize::from(known.is_some()), [subscription.clone()]);
         self.pages.mark_changed(page);
     }
 
@@ -257,6 +294,9 @@ impl Clients {
             lite_topics.scope.clone_from(&caller.scope);
         }
         change(&mut lite_topics.names);
+        // The brokers have admitted these.
+        let names = lite_topics.names.len() * LITE_TOPIC_BYTES;
+        client.memory.set(CLIENT_BYTES + caller.client_id.len() + names);
     }
 
     fn lite_topics(&mut self, id: &str) -> Option<&mut LiteTopics> {
@@ -418,7 +458,9 @@ impl Clients {
 }
 
 impl Client {
-    fn new(caller: &Caller, page: usize) -> Client {
+    fn new(caller: &Caller, page: usize, account: &Arc<Share>) -> Client {
+        let mut memory = account.reservation();
+        memory.set(CLIENT_BYTES + caller.client_id.len());
         Client {
             scope: Scope::none(),
             settings: None,
@@ -436,6 +478,8 @@ impl Client {
             last_seen: Instant::now(),
             expiry_check: Instant::now(),
             page,
+            topics_memory: account.reservation(),
+            memory,
         }
     }
 
@@ -463,6 +507,20 @@ impl Client {
     pub(crate) fn into_lite_topics(self) -> Option<LiteTopics> {
         self.lite_topics
     }
+}
+
+/// The memory of the settings, and of the description that is derived from them.
+fn settings_bytes(settings: &Settings) -> usize {
+    let topics = match &settings.pub_sub {
+        Some(PubSub::Publishing(publishing)) => publishing.topics.len(),
+        Some(PubSub::Subscription(subscription)) => subscription.subscriptions.len(),
+        None => 0,
+    };
+    topics * TOPIC_BYTES + 3 * prost::Message::encoded_len(settings)
+}
+
+fn subscription_bytes(data: &SubscriptionData) -> usize {
+    TOPIC_BYTES + data.topic.len() + 2 * data.sub_string.len() + data.tags_set.len() * LITE_TOPIC_BYTES
 }
 
 fn connection_of(caller: &Caller) -> Connection {

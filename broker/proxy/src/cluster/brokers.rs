@@ -2,7 +2,7 @@
 
 use crate::api::refusal::{Outcome, Refusal};
 use crate::api::wire::{Code, Resource};
-use crate::cluster::cache::{Cache, is_absence};
+use crate::cluster::cache::{CONFIG_BYTES, Cache, is_absence};
 use crate::cluster::routing::{Cluster, ClusterView, OtherThreads};
 use crate::cluster::scope::Scope;
 use crate::cluster::topic_route::{Member, TopicRoute};
@@ -25,6 +25,7 @@ use protocol::response_code::ResponseCode;
 use remoting::access::{UserHost, UserSource};
 use remoting::{Connection, Connections, Handler, Limits, NoRequests, RequestError, RpcClient};
 use runtime::Instant;
+use runtime::memory::Share;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -66,14 +67,14 @@ pub(crate) struct Caches {
 }
 
 impl Caches {
-    pub(crate) fn new(limits: &crate::Limits) -> Caches {
+    pub(crate) fn new(limits: &crate::Limits, memory: &Arc<Share>) -> Caches {
         Caches {
-            view: Arc::new(ClusterView::new(limits)),
-            topics: Cache::new(limits.topics.entries_max),
+            view: Arc::new(ClusterView::new(limits, memory)),
+            topics: Cache::new(limits.topics.entries_max, memory, |_config| CONFIG_BYTES),
             topic_age_max: limits.topics.age_max,
-            groups: Cache::new(limits.groups.entries_max),
+            groups: Cache::new(limits.groups.entries_max, memory, |_config| CONFIG_BYTES),
             group_age_max: limits.groups.age_max,
-            masters: Cache::new(1),
+            masters: Cache::new(1, memory, |_masters| CONFIG_BYTES),
         }
     }
 }

@@ -10,6 +10,7 @@ use crate::config::limits::ENTRIES_MAX;
 use parking_lot::RwLock;
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
+use runtime::memory::{Reservation, Share};
 use runtime::sync::Notify;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -18,6 +19,10 @@ use std::time::Duration;
 
 /// Maximum time that callers wait for a refresh when a stale value is available.
 const STALE_WAIT: Duration = Duration::from_millis(500);
+/// The memory of the cached configuration of a topic or group.
+pub(crate) const CONFIG_BYTES: usize = 600;
+/// The memory of a running lookup, with its task and its requests.
+const LOOKUP_BYTES: usize = 6 << 10;
 /// Pause after a failed lookup.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -26,6 +31,10 @@ pub(crate) struct Cache<T>(Arc<RwLock<Table<T>>>);
 struct Table<T> {
     entries: HashMap<String, Entry<T>>,
     entries_max: usize,
+    /// The account of all entries, and the memory of one with a value.
+    memory: Arc<Share>,
+    bytes_of: fn(&T) -> usize,
+    memory_min: usize,
     /// Entries from earlier generations are treated as stale.
     generation: u64,
 }
@@ -39,6 +48,7 @@ struct Entry<T> {
     /// Whether the last lookup failed.
     is_failing: bool,
     running: Option<Arc<Lookup<T>>>,
+    memory: Reservation,
 }
 
 struct Lookup<T> {
@@ -48,10 +58,13 @@ struct Lookup<T> {
 }
 
 impl<T: Send + Sync + 'static> Cache<T> {
-    pub(crate) fn new(entries_max: usize) -> Cache<T> {
+    pub(crate) fn new(entries_max: usize, memory: &Arc<Share>, bytes_of: fn(&T) -> usize) -> Cache<T> {
         Cache(Arc::new(RwLock::new(Table {
             entries: hash_map(),
             entries_max,
+            memory: memory.account(usize::MAX),
+            bytes_of,
+            memory_min: memory.size() / 16,
             generation: 0,
         })))
     }
@@ -119,6 +132,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
         let mut table = self.0.write();
         let (generation, entry) = (table.generation, table.entry(name));
         let lookup = entry.running.get_or_insert_with(|| {
+            entry.memory.set(entry.memory.bytes() + LOOKUP_BYTES);
             let (table, name, fetched) = (Arc::clone(&self.0), name.to_owned(), fetch(entry.value.clone()));
             // A separate task continues if its callers time out or are cancelled.
             runtime::spawn(async move {
@@ -138,7 +152,9 @@ impl<T: Send + Sync + 'static> Cache<T> {
 impl<T> Table<T> {
     fn entry(&mut self, name: &str) -> &mut Entry<T> {
         let entries = &mut self.entries;
-        if entries.len() >= self.entries_max && !entries.contains_key(name) {
+        // A small cache keeps its entries, whatever else fills the share.
+        let lacks_memory = || self.memory.used() > self.memory_min && !self.memory.has_headroom();
+        if !entries.contains_key(name) && (entries.len() >= self.entries_max || lacks_memory()) {
             // Entries in use are refreshed regularly, so those checked longest ago are the idle ones.
             let newest_evicted = eviction_threshold(entries.values().map(|entry| entry.checked).collect());
             entries.retain(|_name, entry| entry.checked > newest_evicted || entry.running.is_some());
@@ -149,6 +165,7 @@ impl<T> Table<T> {
             generation: 0,
             is_failing: false,
             running: None,
+            memory: self.memory.reservation(),
         })
     }
 
@@ -160,6 +177,7 @@ impl<T> Table<T> {
             Err(refusal) if is_absence(refusal) => entry.value = None,
             Err(refusal) => tracing::debug!(name, cause = refusal.text, "lookup failed; keeping any cached value"),
         }
+        entry.memory.set(entry.value.as_deref().map_or(0, self.bytes_of));
         if let Some(lookup) = entry.running.take() {
             lookup.outcome.get_or_init(|| outcome);
             lookup.finished.notify_waiters();

@@ -6,11 +6,12 @@
 use crate::api::refusal::{Outcome, Refusal};
 use crate::api::wire::Code;
 use crate::cluster::brokers::{Brokers, REQUEST_TIMEOUT, fetch_config};
-use crate::cluster::cache::Cache;
+use crate::cluster::cache::{CONFIG_BYTES, Cache};
 use crate::cluster::scope::Scope;
 use protocol::body::group::SubscriptionGroupConfig;
 use protocol::header::group::GetSubscriptionGroupConfigRequest;
 use protocol::request_code::RequestCode;
+use runtime::memory::Share;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +23,8 @@ const AGE_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct GroupConfigs(Cache<SubscriptionGroupConfig>);
 
 impl GroupConfigs {
-    pub(crate) fn new(entries_max: usize) -> GroupConfigs {
-        GroupConfigs(Cache::new(entries_max))
+    pub(crate) fn new(entries_max: usize, memory: &Arc<Share>) -> GroupConfigs {
+        GroupConfigs(Cache::new(entries_max, memory, |_config| CONFIG_BYTES))
     }
 
     /// Returns a group's configuration on one broker. The broker creates the group if auto-creation is enabled.

@@ -28,6 +28,7 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::{Connection, Connections, Handler, NoRequests, RpcClient};
 use runtime::Instant;
+use runtime::memory::Share;
 use runtime::sync::{Notify, join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -44,6 +45,8 @@ const REFRESH_PAUSE: Duration = Duration::from_millis(100);
 const INCOMPLETE_AGE_MAX: Duration = Duration::from_millis(500);
 /// Interval at which a wait for a master inspects the route, for changes that the monitor does not report.
 const AWAIT_INTERVAL: Duration = Duration::from_secs(1);
+/// The memory of a cached route, and of each replica group in it.
+const ROUTE_BYTES: (usize, usize) = (1300, 700);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Probing of a suspect broker stops after this long without a request for it.
 const SUSPECT_IDLE_MAX: Duration = Duration::from_secs(60);
@@ -108,9 +111,11 @@ struct Suspect {
 }
 
 impl ClusterView {
-    pub(crate) fn new(limits: &Limits) -> ClusterView {
+    pub(crate) fn new(limits: &Limits, memory: &Arc<Share>) -> ClusterView {
         ClusterView {
-            routes: Cache::new(limits.routes.entries_max),
+            routes: Cache::new(limits.routes.entries_max, memory, |route| {
+                ROUTE_BYTES.0 + route.members.len() * ROUTE_BYTES.1
+            }),
             route_age_max: limits.routes.age_max,
             absence_max: limits.broker_absence_max,
             masters: Mutex::default(),

@@ -24,6 +24,8 @@ pub(crate) struct Budget {
     pub(crate) relay: Arc<Memory>,
     /// The messages whose invisible time the proxy renews.
     pub(crate) renewals: Arc<Share>,
+    /// The registered clients, and the caches of routes and configurations. They live on borrowed memory too.
+    pub(crate) tables: Arc<Share>,
     /// The account of all large requests that wait, among the small calls.
     pub(crate) waiting_uploads: Arc<Share>,
 }
@@ -54,6 +56,7 @@ impl Budget {
             brokers: Memory::new(brokers, false),
             relay: Memory::new(relay, false),
             renewals: Share::new(parts(4)),
+            tables: Share::new(parts(8)),
         })
     }
 
@@ -61,7 +64,7 @@ impl Budget {
     pub(crate) fn publish(self: &Arc<Self>) {
         self.clients.watch(Growth::Fixed);
         self.relay.watch(Growth::Fixed);
-        process::watch(Growth::Borrows, [&self.receives, &self.renewals]);
+        process::watch(Growth::Borrows, [&self.receives, &self.renewals, &self.tables]);
         *RUNNING.lock() = Arc::downgrade(self);
     }
 
@@ -73,6 +76,7 @@ impl Budget {
             Usage::of("proxy_calls", &[&self.clients.long_polls]),
             Usage::of("proxy_receives", &[&self.receives]),
             Usage::of("proxy_renewals", &[&self.renewals]),
+            Usage::of("proxy_tables", &[&self.tables]),
             Usage::of(
                 "proxy_buffers",
                 &[buffers, self.brokers.requests(), self.relay.requests()].concat(),

@@ -55,9 +55,9 @@ impl Proxy {
         let shared = Arc::new(Shared {
             threads,
             access: Access::new(options.guard.clone()),
-            caches: Arc::new(Caches::new(&options.limits)),
-            group_configs: GroupConfigs::new(options.limits.groups.entries_max),
-            clients: Mutex::new(Clients::new(options.limits.client_idle)),
+            caches: Arc::new(Caches::new(&options.limits, &memory.tables)),
+            group_configs: GroupConfigs::new(options.limits.groups.entries_max, &memory.tables),
+            clients: Mutex::new(Clients::new(options.limits.client_idle, &memory.tables)),
             in_flight: Mutex::new(InFlight::new(&memory.renewals)),
             check_slots: Semaphore::new(transactions::CHECKS_MAX),
             memory,

@@ -3,6 +3,7 @@
 use crate::service::Proxy;
 use protocol::model::names::AUTO_CREATE_TOPIC;
 use remoting::published::Published;
+use runtime::memory::Usage;
 use runtime::sync::{Either, race};
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -20,6 +21,14 @@ pub struct Status {
     pub reaches_name_server: bool,
     /// Why the proxy should receive no new clients.
     pub unready: Vec<String>,
+}
+
+impl Proxy {
+    /// The shares of this proxy's memory.
+    #[must_use]
+    pub fn memory_usage(&self) -> Vec<Usage> {
+        self.shared.memory.usage()
+    }
 }
 
 /// The servers that responded to the last probe.

@@ -81,7 +81,7 @@ fn an_idle_proxy_stops_querying_the_name_servers() {
 #[test]
 fn an_expiry_round_and_a_transaction_check_visit_the_same_entries_with_ten_times_the_clients() {
     let visited = |count: usize| {
-        let mut clients = Clients::new(IDLE_MAX);
+        let mut clients = Clients::new(IDLE_MAX, &runtime::memory::Share::new(1 << 30));
         let all: Vec<_> = (0..count)
             .map(|number| add_producer(&mut clients, number, "T"))
             .collect();
