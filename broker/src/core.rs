@@ -2,6 +2,7 @@
 
 pub(crate) mod broadcast_offsets;
 pub(crate) mod forwarder;
+pub(crate) mod listings;
 
 use crate::waiting_sends::WaitingSends;
 use broadcast_offsets::BroadcastOffsets;
@@ -37,6 +38,7 @@ pub(crate) struct Core {
     /// Reused buffers for the properties of the message that is being decoded.
     pub(crate) incoming: RefCell<Incoming>,
     pub(crate) forwarder: Forwarder,
+    pub(crate) listings: listings::Listings,
     pub(crate) broadcast_offsets: RefCell<BroadcastOffsets>,
     /// The consumer groups whose members have yet to be notified of a membership change. Used only on core 0.
     pub(crate) changed_groups: RefCell<BTreeSet<Arc<str>>>,
@@ -99,6 +101,7 @@ impl Core {
                 other_brokers,
                 incoming: RefCell::default(),
                 forwarder: Forwarder::default(),
+                listings: listings::Listings::default(),
                 changed_groups: RefCell::default(),
                 requesters: RefCell::default(),
                 tool_connections: RefCell::default(),

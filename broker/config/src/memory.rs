@@ -35,6 +35,8 @@ pub struct MemoryPlan {
     pub connections: MemorySizes,
     /// Requests that wait for another core, a quota, a handover or the master.
     pub queued: usize,
+    /// The tasks of requests that are being handled.
+    pub handlers: usize,
     /// For an embedded proxy. It is always set aside, so that enabling the proxy changes no other limit.
     pub proxy: usize,
 }
@@ -55,7 +57,7 @@ impl MemoryPlan {
         let rest = limit
             .saturating_sub(process + store + timers + statistics + tiering)
             .max(limit / 4);
-        // One part stays free for the allocator.
+        // Half a part stays free for the allocator.
         let parts = |count: usize| rest / 32 * count;
         MemoryPlan {
             limit,
@@ -73,6 +75,7 @@ impl MemoryPlan {
                 buffers: parts(3),
             },
             queued: parts(2),
+            handlers: rest / 64,
             proxy: parts(8),
         }
     }
@@ -92,7 +95,7 @@ impl MemoryPlan {
         self.shares().iter().map(|(_name, bytes)| bytes).sum()
     }
 
-    fn shares(&self) -> [(&'static str, usize); 13] {
+    fn shares(&self) -> [(&'static str, usize); 14] {
         [
             ("process", self.process),
             ("store", self.store),
@@ -106,6 +109,7 @@ impl MemoryPlan {
             ("long_polls", self.connections.long_polls),
             ("buffers", self.connections.buffers),
             ("queued", self.queued),
+            ("handlers", self.handlers),
             ("proxy", self.proxy),
         ]
     }

@@ -21,19 +21,22 @@ use protocol::lite_topic;
 use protocol::message::light_copies::{self, LMQ_LIST};
 use protocol::message::properties::names;
 use protocol::message::record::{RecordView, Records};
-use protocol::model::{QueueId, check_topic, names as topics};
+use protocol::model::{QueueId, ShardId, check_topic, names as topics};
+use shard::context::PerCore;
 use shard::core_shard::CoreShard;
 use shard::message::OwnedMessage;
 use shard::store::{MessageStore, Purpose, Sender};
+use shard::work::TASK_BYTES;
 use smallvec::SmallVec;
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// Maximum total size of all copies of a message, in bytes.
 const COPIES_SIZE_MAX: usize = 64 << 20;
-/// The size of the copies that are stored concurrently. All of them may not fit into a write buffer.
-const CONCURRENT_BYTES: usize = 4 << 20;
+/// A due message with more copies waits for its turn before they are created.
+const UNPACED_COPIES: usize = 16;
 
 /// Whether a message stored in `topic` is also dispatched to its LMQs. A pending message is dispatched when it is due.
 #[must_use]
@@ -44,7 +47,7 @@ pub fn is_dispatch_enabled(settings: &Settings, topic: &str) -> bool {
 }
 
 /// The names in `INNER_MULTI_DISPATCH`. Empty ones, as after a trailing comma, are skipped.
-pub fn names_of(lmqs: &str) -> impl Iterator<Item = &str> {
+pub fn names_of(lmqs: &str) -> impl Iterator<Item = &str> + Clone {
     lmqs.split(topics::LMQ_DISPATCH_SEPARATOR)
         .filter(|name| !name.is_empty())
 }
@@ -122,31 +125,44 @@ pub fn check(lmqs: &str, body_size: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// The LMQ copies of a message that is about to be stored in its own queue.
-#[must_use]
-pub(crate) fn copies_of(settings: &Settings, message: &OwnedMessage) -> Vec<OwnedMessage> {
+/// The distinct LMQs of a message that is about to be stored in its own queue, in order.
+fn lmqs_of<'a>(settings: &Settings, message: &'a OwnedMessage) -> Vec<&'a str> {
     let Some(lmqs) = message.property(names::INNER_MULTI_DISPATCH) else {
         return Vec::new();
     };
     if !is_dispatch_enabled(settings, &message.topic) && !is_own_lite_topic(message, lmqs) {
         return Vec::new();
     }
-    let mut lmqs: Vec<&str> = names_of(lmqs).collect();
+    let mut lmqs: Vec<&str> = names_of(lmqs)
+        .filter(|name| name.starts_with(topics::LMQ_PREFIX))
+        .collect();
     lmqs.sort_unstable();
     lmqs.dedup();
-    let properties = light_copies::copy_properties(&message.properties, &message.topic, message.queue_id);
-    let lmqs = lmqs.into_iter().filter(|name| name.starts_with(topics::LMQ_PREFIX));
-    // Cloning the original for each copy would clone the list of all LMQs each time.
-    let copy = OwnedMessage {
+    lmqs
+}
+
+/// What all copies of a message have in common: everything but the topic.
+fn common_copy(message: &OwnedMessage) -> OwnedMessage {
+    let mut properties = light_copies::copy_properties(&message.properties, &message.topic, message.queue_id);
+    properties.shrink_to_fit();
+    OwnedMessage {
+        topic: String::new(),
         queue_id: QueueId::ZERO,
+        body: message.body.clone(),
         properties,
-        ..message.clone()
-    };
-    lmqs.map(|name| OwnedMessage {
+        ..*message
+    }
+}
+
+/// The LMQ copies of a message that is about to be stored in its own queue.
+#[must_use]
+pub(crate) fn copies_of(settings: &Settings, message: &OwnedMessage) -> Vec<OwnedMessage> {
+    let mut common = None;
+    let copy = |name: &str| OwnedMessage {
         topic: name.to_owned(),
-        ..copy.clone()
-    })
-    .collect()
+        ..common.get_or_insert_with(|| common_copy(message)).clone()
+    };
+    lmqs_of(settings, message).into_iter().map(copy).collect()
 }
 
 /// Settles the queues of due messages, adds their LMQ copies, and stores those that cannot share a group commit of
@@ -164,9 +180,18 @@ pub(crate) async fn store_separate<Source: Copy + Ord>(
     // A transaction has one message, to which its caller adds the op record.
     let mut sources = SmallVec::<[_; 1]>::with_capacity(due.len());
     let mut messages = Vec::with_capacity(due.len() + 1);
+    let mut permit = None;
     for (source, mut message) in due {
+        let count = lmqs_of(&settings, &message).len();
+        if count > UNPACED_COPIES && permit.is_none() {
+            permit = Some(Box::pin(shard.copy_permit(&message, count)).await);
+        }
         avoid_removed_queue(store, &mut message);
-        let copies = copies_of(&settings, &message);
+        let copies = if count > 0 {
+            copies_of(&settings, &message)
+        } else {
+            Vec::new()
+        };
         for (number, message) in std::iter::once(message).chain(copies).enumerate() {
             if !stored_ahead.borrow().contains(&(source, number)) {
                 sources.push((source, number));
@@ -196,39 +221,51 @@ fn is_own_lite_topic(message: &OwnedMessage, lmq: &str) -> bool {
 
 /// Stores a client's message in its LMQs and then in its own queue, and sends a normal send response.
 pub fn dispatch_and_respond(store: &Rc<MessageStore>, message: OwnedMessage, sender: Sender) {
-    let copies = copies_of(&store.settings(), &message);
+    let mut by_home: BTreeMap<ShardId, Vec<&str>> = BTreeMap::new();
+    for lmq in lmqs_of(&store.settings(), &message) {
+        by_home.entry(store.map.home(lmq, QueueId::ZERO)).or_default().push(lmq);
+    }
+    let join = |(home, lmqs): (ShardId, Vec<&str>)| (home, lmqs.join(topics::LMQ_DISPATCH_SEPARATOR));
+    let copies = Arc::new(Copies {
+        common: common_copy(&message),
+        lists: by_home.into_iter().map(join).collect(),
+    });
+    let bytes = message.size() + message.properties.len() + copies.common.properties.len();
+    let work = store.start_work(&sender.to, bytes + (1 + copies.lists.len()) * TASK_BYTES);
     let store = Rc::clone(store);
     runtime::spawn(async move {
-        let stored = match count::admit(&store, &copies).await {
-            Ok(()) => store_all(&store, copies).await,
-            Err(error) => Err(error),
-        };
-        match stored {
+        match store_copies(&store, &copies).await {
             Ok(()) => store.store_and_respond(message, Purpose::Send, sender),
             Err(error) => store.refuse_send(&sender, &error),
         }
+        drop(work);
     });
 }
 
-/// Stores messages concurrently, each in its home shard.
+/// The copies of a client's message, which take no more memory than its request.
+struct Copies {
+    common: OwnedMessage,
+    /// The LMQs of each home shard, as in `INNER_MULTI_DISPATCH`.
+    lists: Vec<(ShardId, String)>,
+}
+
+/// Stores the copies in all their home shards concurrently.
 ///
 /// # Errors
-/// The first failure; other messages may be stored.
-async fn store_all(store: &Rc<MessageStore>, messages: Vec<OwnedMessage>) -> Result<(), Error> {
-    let spawn = |message| {
-        let store = Rc::clone(store);
-        runtime::spawn(async move { store.store(message, Purpose::Send).await })
+/// The first failure; other copies may be stored.
+async fn store_copies(store: &Rc<MessageStore>, copies: &Arc<Copies>) -> Result<(), Error> {
+    count::admit(store, copies).await?;
+    let store_list = |index: usize| {
+        let (copies, home) = (Arc::clone(copies), copies.lists[index].0);
+        store.call(store.map.core_of(home), move |store| async move {
+            let (shard, lmqs) = (store.shard(home).ok_or_else(Error::stopping)?, &copies.lists[index].1);
+            shard.store_copies(&copies.common, names_of(lmqs)).await
+        })
     };
-    let at_once = messages
-        .first()
-        .map_or(1, |copy| CONCURRENT_BYTES.div_ceil(copy.size().max(1)));
-    let mut messages = messages.into_iter();
-    while messages.len() > 0 {
-        for one in messages.by_ref().take(at_once).map(spawn).collect::<Vec<_>>() {
-            one.await.ok_or_else(Error::stopping)??;
-        }
-    }
-    Ok(())
+    let mut stored = runtime::sync::join_all((0..copies.lists.len()).map(store_list))
+        .await
+        .into_iter();
+    stored.try_for_each(|outcome| outcome.unwrap_or_else(|| Err(Error::stopping())))
 }
 
 #[cfg(test)]

@@ -3,9 +3,12 @@
 
 pub mod queue_locks;
 
+use metadata::error::Error;
 use metadata::meta::Meta;
 use metadata::walk::walk;
+use protocol::model::MessageQueue;
 use queue_locks::QueueLocks;
+use runtime::memory::Reservation;
 use runtime::{Instant, TimeSlice};
 use shard::context::{Context, PerCore};
 use shard::feature::{Deleted, Feature, LiveRecords, Source};
@@ -16,25 +19,65 @@ use std::rc::Rc;
 pub struct Locks {
     context: Rc<Context>,
     pub table: RefCell<QueueLocks>,
+    memory: RefCell<Reservation>,
 }
 
 impl Locks {
     pub(crate) fn new(context: Rc<Context>) -> Rc<Locks> {
         Rc::new(Locks {
+            memory: RefCell::new(context.memory.tables.for_objects()),
             context,
             table: RefCell::default(),
         })
         .register()
     }
 
+    /// Acquires or renews locks for a client, and returns the granted queues. If the tables are full, it only renews.
+    ///
+    /// # Errors
+    /// The tables are full, and the client has nothing to renew.
+    pub fn lock(
+        &self,
+        group: &str,
+        client_id: &str,
+        mut queues: Vec<MessageQueue>,
+    ) -> Result<Vec<MessageQueue>, Error> {
+        let table = self.table.borrow();
+        let added = |queue: &MessageQueue| table.added_bytes(group, client_id, queue);
+        // Nothing else limits the groups that do not exist, so they are one holder.
+        let held = |max| match self.context.tables.borrow().group(group) {
+            Some(_group) => table.bytes_of(group, max),
+            None => table.bytes(),
+        };
+        let tables = &self.context.memory.tables;
+        if let Err(error) = tables.check_essential(("queue locks", table.bytes()), queues.iter().map(added).sum(), held)
+        {
+            queues.retain(|queue| added(queue) == 0);
+            if queues.is_empty() {
+                return Err(error);
+            }
+        }
+        drop(table);
+        Ok(self.change(|table| table.lock(group, client_id, queues, Instant::now())))
+    }
+
+    /// Releases a client's locks.
+    pub fn unlock(&self, group: &str, client_id: &str, queues: &[MessageQueue]) {
+        self.change(|table| table.unlock(group, client_id, queues));
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut QueueLocks) -> T) -> T {
+        let mut table = self.table.borrow_mut();
+        let outcome = change(&mut table);
+        self.memory.borrow_mut().set(table.bytes());
+        outcome
+    }
+
     /// Removes expired locks, so that inactive groups use no memory.
     pub async fn forget_expired(&self) {
         let (mut slice, mut last) = (TimeSlice::start(), None);
         loop {
-            last = self
-                .table
-                .borrow_mut()
-                .forget_expired_after(last.as_ref(), Instant::now());
+            last = self.change(|table| table.forget_expired_after(last.as_ref(), Instant::now()));
             if last.is_none() {
                 return;
             }
@@ -57,14 +100,13 @@ impl PerCore for Locks {
 
 impl Feature for Locks {
     fn apply(&self, record: &Meta, _source: Source) {
-        let mut table = self.table.borrow_mut();
-        match record {
+        self.change(|table| match record {
             Meta::QueuesLocked(locks) => table.apply_locked(locks.clone(), Instant::now()),
             Meta::QueuesUnlocked(locks) => table.apply_unlocked(locks.clone()),
             Meta::TopicDeleted(topic) => table.remove_topic(&topic.name),
             Meta::SubscriptionGroupDeleted(group) => table.remove_group(&group.name),
             _ => {}
-        }
+        });
     }
 
     fn snapshot(&self, _records: &mut Vec<Meta>) {}
@@ -88,8 +130,8 @@ impl Feature for Locks {
         match deleted {
             // A slave has applied the deletion in log order, and may hold newer locks by now.
             _ if self.context.is_slave() => {}
-            Deleted::Topic(topic) => self.table.borrow_mut().remove_topic(topic),
-            Deleted::Group(group) => self.table.borrow_mut().remove_group(group),
+            Deleted::Topic(topic) => self.change(|table| table.remove_topic(topic)),
+            Deleted::Group(group) => self.change(|table| table.remove_group(group)),
             Deleted::Progress(_) => {}
         }
     }

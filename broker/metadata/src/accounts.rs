@@ -10,6 +10,7 @@
 use crate::copies::TableUpdate;
 use crate::error::Error;
 use crate::meta::Meta;
+use crate::table_memory::TableMemory;
 use crate::walk::entry_after;
 use auth::{Account, CompiledAccount};
 use config::settings::Settings;
@@ -21,6 +22,12 @@ use std::sync::Arc;
 /// Maximum number of accounts. Every core holds a copy of all accounts.
 pub const ACCOUNTS_MAX: usize = 100_000;
 
+/// The memory of an account and of each of its rules: in this table, and in the copy of one core.
+const ACCOUNT_BYTES: (usize, usize) = (1200, 500);
+const RULE_BYTES: (usize, usize) = (250, 100);
+/// The memory of a name in a list, without its text.
+const NAME_BYTES: usize = 50;
+
 /// The table of accounts.
 #[derive(Debug, Default)]
 pub struct Accounts {
@@ -30,6 +37,8 @@ pub struct Accounts {
     uses_files: bool,
     /// The accounts in the ACL 1.0 files, by name.
     file_accounts: BTreeMap<String, Arc<Account>>,
+    /// The memory of what the log defines: in this table, and in the copy of one core.
+    bytes: (usize, usize),
 }
 
 #[derive(Debug)]
@@ -58,6 +67,7 @@ impl Accounts {
             deleted: BTreeSet::new(),
             uses_files: settings.config.acl_enable,
             file_accounts: BTreeMap::new(),
+            bytes: (0, 0),
         }
     }
 
@@ -118,6 +128,33 @@ impl Accounts {
         Ok(())
     }
 
+    /// Checks that there is memory for a new or changed account.
+    ///
+    /// # Errors
+    /// The account grows, and the tables are full.
+    pub fn check_memory(&self, account: &Account, memory: &TableMemory) -> Result<(), Error> {
+        let total = |account: &Account| on_all_cores(bytes_of(account), memory);
+        let added = total(account).saturating_sub(self.get(&account.username).map_or(0, |before| total(before)));
+        memory.check_essential(("users or rules", self.bytes(memory)), added, |_max| self.bytes(memory))
+    }
+
+    /// The memory of the table and of its copies.
+    #[must_use]
+    pub fn bytes(&self, memory: &TableMemory) -> usize {
+        on_all_cores(self.bytes, memory)
+    }
+
+    /// Removes what the log says about a user.
+    fn forget(&mut self, username: &str) {
+        if let Some(entry) = self.accounts.remove(username).filter(|entry| entry.is_persisted) {
+            let removed = bytes_of(&entry.account);
+            self.bytes = (self.bytes.0 - removed.0, self.bytes.1 - removed.1);
+        }
+        if self.deleted.remove(username) {
+            self.bytes.0 -= NAME_BYTES + username.len();
+        }
+    }
+
     /// Applies the creation or update of an account.
     pub fn apply(&mut self, account: &Arc<Account>) {
         let entry = Entry {
@@ -125,14 +162,17 @@ impl Accounts {
             is_persisted: true,
             last_removal: None,
         };
+        self.forget(&account.username);
         self.accounts.insert(account.username.clone(), entry);
-        self.deleted.remove(&account.username);
+        let added = bytes_of(account);
+        self.bytes = (self.bytes.0 + added.0, self.bytes.1 + added.1);
     }
 
     /// Applies the deletion of an account.
     pub fn apply_deletion(&mut self, username: &str) {
-        self.accounts.remove(username);
+        self.forget(username);
         self.deleted.insert(username.to_owned());
+        self.bytes.0 += NAME_BYTES + username.len();
     }
 
     /// Replaces or removes an account of the configuration, until the next start or a record for that user.
@@ -213,6 +253,22 @@ impl Accounts {
             _ => None,
         }
     }
+}
+
+fn bytes_of(account: &Account) -> (usize, usize) {
+    let (mut own, mut copy) = ACCOUNT_BYTES;
+    own += 2 * (account.username.len() + account.password.len());
+    for rule in account.policies.iter().flat_map(|policy| &policy.entries) {
+        let resource = rule.resource.as_ref().map_or(0, String::len);
+        let addresses = rule.source_ips.as_ref().map_or(0, Vec::len) * NAME_BYTES;
+        own += RULE_BYTES.0 + resource + addresses + rule.actions.len() * NAME_BYTES;
+        copy += RULE_BYTES.1 + resource + addresses;
+    }
+    (own, copy)
+}
+
+fn on_all_cores((own, copy): (usize, usize), memory: &TableMemory) -> usize {
+    own + memory.cores() * copy
 }
 
 /// Compiles an account once for all cores, because each of its keys takes more than 1 KiB.

@@ -8,8 +8,10 @@ mod membership;
 pub mod producer_groups;
 pub mod proxied;
 
+use crate::table_memory::bytes;
 use auth::Principal;
 use protocol::body::group::Connection;
+use protocol::body::subscription::{SubscriptionData, is_tag_type};
 use protocol::language::Language;
 use protocol::version::Version;
 use remoting::ConnectionId;
@@ -58,6 +60,24 @@ impl<C> Client<C> {
             version: self.version.0,
         }
     }
+}
+
+/// The memory of a subscription as a client has sent it.
+fn sent_bytes(data: &SubscriptionData) -> usize {
+    let tags: usize = data
+        .tags_set
+        .iter()
+        .map(|tag| 2 * size_of::<String>() + tag.len())
+        .sum();
+    let nodes = usize::from(tags > 0) * bytes::TREE_NODE / 2;
+    let texts = data.topic.len() + data.sub_string.len() + data.expression_type.len();
+    size_of::<SubscriptionData>() + texts + nodes + tags + data.code_set.len() * 3 * size_of::<i32>()
+}
+
+/// The memory of a subscription that applies to a group.
+fn subscription_bytes(data: &SubscriptionData) -> usize {
+    let filter_factor = if is_tag_type(&data.expression_type) { 2 } else { 5 };
+    bytes::SUBSCRIPTION + sent_bytes(data) + 4 * data.topic.len() + filter_factor * data.sub_string.len()
 }
 
 /// Number of closed connections to remember. Far more than can close while one heartbeat waits for a log commit.

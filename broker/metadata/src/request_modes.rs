@@ -2,6 +2,7 @@
 
 use crate::meta::Meta;
 use crate::pair_map::{Pair, PairMap};
+use crate::table_memory::bytes;
 use protocol::body::assignment::{MessageRequestModes, SetMessageRequestModeRequestBody};
 
 /// The configured modes. A mode is kept until its topic or group is deleted.
@@ -47,6 +48,12 @@ impl RequestModes {
             }
         }
         self.index.remove_matching(None, Some(consumer_group));
+    }
+
+    /// The memory of the table, which has each name twice.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        2 * (self.index.bytes() + self.modes.message_request_mode_map.len() * bytes::TREE_NODE)
     }
 
     /// Returns all modes in the format that tools read.

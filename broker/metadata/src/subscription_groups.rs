@@ -9,7 +9,7 @@ use crate::copies::{LiteGroup, SubscriptionGroup, TableUpdate};
 use crate::error::Error;
 use crate::limits::Limit;
 use crate::meta::{Deletion, GroupChange, GroupForbidden, Meta};
-use crate::table_memory::TableMemory;
+use crate::table_memory::{TableMemory, attribute_bytes, bytes};
 use crate::topics::QUEUES_MAX;
 use crate::walk::key_after;
 use protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
@@ -53,6 +53,8 @@ pub struct SubscriptionGroups {
     /// The forbidden bits of RocketMQ's `PermName`, by group and then by topic.
     forbidden: BTreeMap<String, BTreeMap<String, i32>>,
     version: DataVersion,
+    /// The memory of the names, attributes, stored subscriptions and forbidden topics.
+    detail_bytes: usize,
 }
 
 /// The result of looking up a group that may be created automatically.
@@ -122,9 +124,11 @@ impl SubscriptionGroups {
     #[must_use]
     pub fn new(settings: GroupSettings, now_ms: i64) -> SubscriptionGroups {
         let group = |name: &str| (name.to_owned(), Arc::new(config(name)));
+        let table: BTreeMap<_, _> = names::PREDEFINED_GROUPS.into_iter().map(group).collect();
         SubscriptionGroups {
             settings,
-            table: names::PREDEFINED_GROUPS.into_iter().map(group).collect(),
+            detail_bytes: table.values().map(|config| detail_bytes(config)).sum(),
+            table,
             forbidden: BTreeMap::new(),
             version: DataVersion {
                 timestamp: now_ms,
@@ -196,6 +200,7 @@ impl SubscriptionGroups {
     pub fn update(&mut self, wanted: SubscriptionGroupConfig, now_ms: i64) -> Result<Option<GroupChange>, Error> {
         let after = self.updated(wanted)?;
         self.check_room(after.iter().map(|group| group.group_name.as_str()))?;
+        self.check_details(&after)?;
         Ok(after.map(|after| self.put(after, now_ms)))
     }
 
@@ -209,6 +214,7 @@ impl SubscriptionGroups {
             .map(|wanted| self.updated(wanted))
             .collect::<Result<Vec<_>, _>>()?;
         self.check_room(after.iter().flatten().map(|group| group.group_name.as_str()))?;
+        self.check_details(after.iter().flatten())?;
         Ok(after
             .into_iter()
             .flatten()
@@ -226,6 +232,28 @@ impl SubscriptionGroups {
             .filter(|name| !self.table.contains_key(*name))
             .collect();
         self.settings.check_room(self.table.len(), added.len())
+    }
+
+    fn check_details<'a>(&self, after: impl IntoIterator<Item = &'a SubscriptionGroupConfig>) -> Result<(), Error> {
+        let growth = |after: &SubscriptionGroupConfig| {
+            let before = self.table.get(&after.group_name);
+            detail_bytes(after).saturating_sub(before.map_or(0, |before| detail_bytes(before)))
+        };
+        self.check_growth(after.into_iter().map(growth).sum())
+    }
+
+    fn check_growth(&self, added: usize) -> Result<(), Error> {
+        self.settings.memory.as_ref().map_or(Ok(()), |memory| {
+            memory.check_essential(("settings of groups", self.detail_bytes), added, |_max| {
+                self.bytes(memory)
+            })
+        })
+    }
+
+    /// The memory of the table.
+    #[must_use]
+    pub fn bytes(&self, memory: &TableMemory) -> usize {
+        memory.group_bytes(self.table.len()) + self.detail_bytes
     }
 
     /// Returns the configuration that [`SubscriptionGroups::update`] would store, if it differs. Does not check the
@@ -247,8 +275,7 @@ impl SubscriptionGroups {
 
     /// Deletes a group and its forbidden-topic entries. Returns `None` if the group does not exist.
     pub fn delete(&mut self, consumer_group: &str, now_ms: i64) -> Option<Deletion> {
-        self.forbidden.remove(consumer_group);
-        self.table.remove(consumer_group)?;
+        self.remove(consumer_group)?;
         Some(Deletion {
             version: self.next_version(now_ms),
             name: consumer_group.to_owned(),
@@ -277,6 +304,9 @@ impl SubscriptionGroups {
         if bits == before {
             return Ok(None);
         }
+        if before == 0 {
+            self.check_growth(forbidden_bytes(topic))?;
+        }
         self.set_forbidden(consumer_group, topic, bits);
         Ok(Some(GroupForbidden {
             version: self.next_version(now_ms),
@@ -302,7 +332,11 @@ impl SubscriptionGroups {
     }
 
     fn set_forbidden(&mut self, consumer_group: &str, topic: &str, bits: i32) {
+        if self.forbidden_bits(consumer_group, topic) > 0 {
+            self.detail_bytes -= forbidden_bytes(topic);
+        }
         if bits > 0 {
+            self.detail_bytes += forbidden_bytes(topic);
             self.forbidden
                 .entry(consumer_group.to_owned())
                 .or_default()
@@ -315,9 +349,23 @@ impl SubscriptionGroups {
         }
     }
 
+    fn insert(&mut self, config: Arc<SubscriptionGroupConfig>) {
+        self.detail_bytes += detail_bytes(&config);
+        let replaced = self.table.insert(config.group_name.clone(), config);
+        self.detail_bytes -= replaced.as_deref().map_or(0, detail_bytes);
+    }
+
+    fn remove(&mut self, consumer_group: &str) -> Option<Arc<SubscriptionGroupConfig>> {
+        let forbidden = self.forbidden.remove(consumer_group).unwrap_or_default();
+        self.detail_bytes -= forbidden.keys().map(|topic| forbidden_bytes(topic)).sum::<usize>();
+        let config = self.table.remove(consumer_group)?;
+        self.detail_bytes -= detail_bytes(&config);
+        Some(config)
+    }
+
     fn put(&mut self, config: SubscriptionGroupConfig, now_ms: i64) -> GroupChange {
         let config = Arc::new(config);
-        self.table.insert(config.group_name.clone(), Arc::clone(&config));
+        self.insert(Arc::clone(&config));
         GroupChange {
             version: self.next_version(now_ms),
             config,
@@ -394,14 +442,13 @@ impl SubscriptionGroups {
     /// Replays a group creation or update record.
     pub fn apply(&mut self, change: GroupChange) {
         self.version = change.version;
-        self.table.insert(change.config.group_name.clone(), change.config);
+        self.insert(change.config);
     }
 
     /// Replays a group deletion record.
     pub fn apply_deletion(&mut self, deletion: &Deletion) {
         self.version = deletion.version;
-        self.forbidden.remove(&deletion.name);
-        self.table.remove(&deletion.name);
+        self.remove(&deletion.name);
     }
 
     /// Replays a record of a group's forbidden permissions.
@@ -461,6 +508,26 @@ impl SubscriptionGroups {
         }
         Ok(changes)
     }
+}
+
+fn detail_bytes(config: &SubscriptionGroupConfig) -> usize {
+    let stored = config.subscription_data_set.iter().flatten();
+    let stored =
+        stored.map(|one| 2 * size_of_val(one) + one.topic.len() + one.expression.len() + one.expression_type.len());
+    let policy = &config.group_retry_policy;
+    let delays = policy
+        .customized_retry_policy
+        .as_ref()
+        .map_or(0, |custom| size_of_val(&*custom.next));
+    3 * config.group_name.len()
+        + attribute_bytes(&config.attributes)
+        + stored.sum::<usize>()
+        + policy.kind.len()
+        + delays
+}
+
+fn forbidden_bytes(topic: &str) -> usize {
+    bytes::PAIR + 2 * topic.len()
 }
 
 impl Used {

@@ -5,6 +5,7 @@
 
 use crate::error::Error;
 use runtime::memory::{Reservation, Share, admits, room};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The measured memory of an entry with short names, in bytes.
@@ -18,6 +19,20 @@ pub mod bytes {
     pub const IN_FLIGHT_MESSAGE: usize = 200;
     /// A queue in which a group has messages in flight.
     pub const IN_FLIGHT_QUEUE: usize = 2800;
+    /// A connection's membership in a group, and a group that has members.
+    pub(crate) const MEMBER: usize = 450;
+    pub(crate) const ONLINE_GROUP: usize = 1200;
+    /// A group's subscription to a topic, with its indexes and its filter.
+    pub(crate) const SUBSCRIPTION: usize = 800;
+    /// A queue's lock, and the table of a group's locks in a topic.
+    pub const LOCK: (usize, usize) = (190, 200);
+    /// A client of lite topics, and each of its subscriptions.
+    pub const LITE: (usize, usize) = (1300, 330);
+    pub const QUOTA: usize = 850;
+    /// This includes the longest name.
+    pub const COLD_READ_LIMIT: usize = 900;
+    /// The first node of a `BTreeMap` of strings.
+    pub(crate) const TREE_NODE: usize = 550;
     /// A topic or group, and its copy on each core.
     pub(super) const CONFIG: (usize, usize) = (450, 150);
 }
@@ -29,6 +44,7 @@ pub struct TableMemory {
     /// The account of the entries that stay until they are deleted.
     objects: Arc<Share>,
     config_bytes: usize,
+    cores: usize,
 }
 
 impl TableMemory {
@@ -38,11 +54,18 @@ impl TableMemory {
         TableMemory {
             objects: all.account(limit),
             all,
+            cores,
             config_bytes: bytes::CONFIG.0 + cores * bytes::CONFIG.1,
         }
     }
 
-    /// An empty reservation for topics, groups, offsets or LMQs.
+    /// The number of copies that the cores keep of a control table.
+    #[must_use]
+    pub fn cores(&self) -> usize {
+        self.cores
+    }
+
+    /// An empty reservation for anything but in-flight pops and open transactions.
     pub fn for_objects(&self) -> Reservation {
         self.objects.reservation()
     }
@@ -114,6 +137,23 @@ impl TableMemory {
         Err(self.refusal(what))
     }
 
+    /// Like [`TableMemory::check`], for a table of `table_bytes` that clients fill again after each restart, or that an
+    /// operator needs in order to act. It may reach an eighth of the share, however large the others are.
+    ///
+    /// # Errors
+    /// The table is larger than that, and the share is too full for a holder of this size.
+    pub fn check_essential(
+        &self,
+        (what, table_bytes): (&str, usize),
+        added: usize,
+        held: impl FnOnce(usize) -> usize,
+    ) -> Result<(), Error> {
+        if table_bytes + added <= self.all.limit() / 8 {
+            return Ok(());
+        }
+        self.check(what, added, held)
+    }
+
     #[must_use]
     pub fn refusal(&self, what: &str) -> Error {
         runtime::mark!("table entry refused for memory");
@@ -124,6 +164,14 @@ impl TableMemory {
             self.all.limit() >> 20
         ))
     }
+}
+
+/// The memory of a topic's or group's attributes.
+pub(crate) fn attribute_bytes(attributes: &BTreeMap<String, String>) -> usize {
+    let texts = attributes.iter().map(|(name, value)| name.len() + value.len());
+    texts
+        .reduce(|sum, more| sum + more)
+        .map_or(0, |sum| bytes::TREE_NODE + sum)
 }
 
 /// Adds up sizes, but stops once they exceed `max`.

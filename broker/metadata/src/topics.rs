@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::limits::Limit;
 use crate::meta::{Deletion, MappingChange, Meta, TopicChange};
 use crate::static_topics::{self, StaticTopic};
-use crate::table_memory::TableMemory;
+use crate::table_memory::{TableMemory, attribute_bytes, bytes};
 use crate::walk::key_after;
 use protocol::body::lenient::{self, BodyError};
 use protocol::body::route::QueueMapping;
@@ -83,6 +83,8 @@ pub struct Topics {
     predefined: BTreeSet<String>,
     /// See [`Topics::usage`].
     usage: (usize, usize),
+    /// The memory of the names, attributes and mappings.
+    detail_bytes: usize,
 }
 
 /// The result of looking up a topic that may be created automatically.
@@ -224,6 +226,7 @@ impl Topics {
         let usage = total_usage(table.values().map(Arc::as_ref));
         Topics {
             usage,
+            detail_bytes: table.values().map(|config| detail_bytes(config)).sum(),
             settings,
             table,
             mappings: BTreeMap::new(),
@@ -439,6 +442,7 @@ impl Topics {
         }
         let mapping = static_topics::merged(&self.settings.broker_name, before, mapping, force).map_err(wrong)?;
         self.check_room([&wanted])?;
+        self.check_memory(mapping_bytes(&mapping).saturating_sub(before.map_or(0, mapping_bytes)))?;
         let queues = wanted.write_queue_nums.min(wanted.read_queue_nums);
         if let Some((queue_id, _queue)) = StaticTopic::from(&mapping)
             .own_queues()
@@ -488,7 +492,7 @@ impl Topics {
 
     fn put_mapping(&mut self, mapping: QueueMapping, now_ms: i64) -> MappingChange {
         let mapping = Arc::new(mapping);
-        self.mappings.insert(mapping.topic.clone(), Arc::clone(&mapping));
+        self.insert_mapping(Arc::clone(&mapping));
         MappingChange {
             version: self.next_version(now_ms),
             mapping,
@@ -584,27 +588,54 @@ impl Topics {
         let wanted = wanted.into_iter().map(|config| (config.topic_name.as_str(), config));
         let wanted: BTreeMap<&str, &TopicConfig> = wanted.collect();
         let before = total_usage(wanted.keys().filter_map(|name| self.table.get(*name)).map(Arc::as_ref));
-        let after = total_usage(wanted.into_values());
+        let after = total_usage(wanted.values().copied());
         let added = (after.0.saturating_sub(before.0), after.1.saturating_sub(before.1));
         Limit::Topics.check(self.usage.0, added.0, self.settings.topics_max)?;
         Limit::Queues.check(self.usage.1, added.1, self.settings.queues_max)?;
+        let Some(memory) = &self.settings.memory else {
+            return Ok(());
+        };
+        let new = wanted
+            .values()
+            .filter(|config| !self.table.contains_key(&config.topic_name));
+        let (of_groups, others): (Vec<&TopicConfig>, _) = new.partition(|config| is_of_group(&config.topic_name));
+        // A client can name any retry topic in a send. As the smallest holder, it is refused last.
+        memory.check("retry topics", memory.topic_bytes((of_groups.len(), 0)), |_max| 0)?;
+        self.check_memory(memory.topic_bytes(added) + others.into_iter().map(detail_bytes).sum::<usize>())
+    }
+
+    fn check_memory(&self, added: usize) -> Result<(), Error> {
         self.settings.memory.as_ref().map_or(Ok(()), |memory| {
-            memory.check("topics or queues", memory.topic_bytes(added), |_max| {
-                memory.topic_bytes(self.usage)
-            })
+            memory.check("topics or queues", added, |_max| self.bytes(memory, usize::MAX))
         })
+    }
+
+    /// The memory of the table. Each of the `groups` has paid for one retry topic.
+    #[must_use]
+    pub fn bytes(&self, memory: &TableMemory, groups: usize) -> usize {
+        let unpaid = (self.table.len() - self.usage.0).saturating_sub(groups);
+        memory.topic_bytes((self.usage.0 + unpaid, self.usage.1 + unpaid)) + self.detail_bytes
     }
 
     fn insert(&mut self, config: Arc<TopicConfig>) {
         let added = total_usage([&*config]);
-        let removed = total_usage(self.table.insert(config.topic_name.clone(), config).as_deref());
+        self.detail_bytes += detail_bytes(&config);
+        let replaced = self.table.insert(config.topic_name.clone(), config);
+        self.detail_bytes -= replaced.as_deref().map_or(0, detail_bytes);
+        let removed = total_usage(replaced.as_deref());
         self.usage = (self.usage.0 + added.0 - removed.0, self.usage.1 + added.1 - removed.1);
+    }
+
+    fn insert_mapping(&mut self, mapping: Arc<QueueMapping>) {
+        self.detail_bytes += mapping_bytes(&mapping);
+        let replaced = self.mappings.insert(mapping.topic.clone(), mapping);
+        self.detail_bytes -= replaced.as_deref().map_or(0, mapping_bytes);
     }
 
     /// Removes a topic and its mapping. Returns whether the topic existed.
     fn remove(&mut self, topic: &str) -> bool {
-        self.mappings.remove(topic);
-        let config = self.table.remove(topic);
+        let (mapping, config) = (self.mappings.remove(topic), self.table.remove(topic));
+        self.detail_bytes -= mapping.as_deref().map_or(0, mapping_bytes) + config.as_deref().map_or(0, detail_bytes);
         let removed = total_usage(config.as_deref());
         self.usage = (self.usage.0 - removed.0, self.usage.1 - removed.1);
         config.is_some()
@@ -668,7 +699,7 @@ impl Topics {
     /// Replays a static topic mapping record.
     pub fn apply_mapping(&mut self, change: MappingChange) {
         self.version = change.version;
-        self.mappings.insert(change.mapping.topic.clone(), change.mapping);
+        self.insert_mapping(change.mapping);
     }
 
     /// Replays a topic deletion record.
@@ -737,12 +768,25 @@ impl Topics {
 /// The number of topics and of their queues. Retry and dead letter topics are not counted: the limit on groups bounds
 /// them, and rejecting one would block a group's retries.
 fn total_usage<'a>(configs: impl IntoIterator<Item = &'a TopicConfig>) -> (usize, usize) {
-    let of_group = |name: &str| name.starts_with(names::RETRY_PREFIX) || name.starts_with(names::DLQ_PREFIX);
-    let counted = configs.into_iter().filter(|config| !of_group(&config.topic_name));
+    let counted = configs.into_iter().filter(|config| !is_of_group(&config.topic_name));
     counted.fold((0, 0), |(topics, queues), config| {
         let count = usize::try_from(config.read_queue_nums.max(config.write_queue_nums)).unwrap_or(0);
         (topics + 1, queues + count)
     })
+}
+
+fn is_of_group(topic: &str) -> bool {
+    topic.starts_with(names::RETRY_PREFIX) || topic.starts_with(names::DLQ_PREFIX)
+}
+
+fn detail_bytes(config: &TopicConfig) -> usize {
+    3 * config.topic_name.len() + attribute_bytes(&config.attributes)
+}
+
+/// Includes the copies on a few cores.
+fn mapping_bytes(mapping: &QueueMapping) -> usize {
+    let parts = mapping.hosted_queues.iter().flat_map(BTreeMap::values).flatten();
+    4 * bytes::TREE_NODE + parts.map(|part| bytes::PAIR + 3 * part.bname.len()).sum::<usize>()
 }
 
 impl Needed {

@@ -48,6 +48,7 @@ pub async fn prepare_topics(store: &MessageStore, topics: Vec<TopicConsumers>) -
         async move {
             let mut slice = runtime::TimeSlice::start();
             for one in topics.iter() {
+                check_room(&store, one)?;
                 commit_starts(&store, &one.topic, 0..one.queues, &one.groups.iter().cloned().collect());
                 slice.step().await;
             }
@@ -58,6 +59,17 @@ pub async fn prepare_topics(store: &MessageStore, topics: Vec<TopicConsumers>) -
         }
     });
     committed.await.into_iter().collect()
+}
+
+/// Checks that this core's shards may store the offsets of a future topic.
+fn check_room(store: &MessageStore, one: &TopicConsumers) -> Result<(), Error> {
+    for queue_id in (0..one.queues).filter_map(QueueId::new) {
+        if let Some(shard) = store.shard(store.map.home(&one.topic, queue_id)) {
+            let check = |group: &String| shard.check_offset_room(group, &one.topic, queue_id);
+            return one.groups.iter().try_for_each(check);
+        }
+    }
+    Ok(())
 }
 
 /// Returns the queues that the update makes readable or writable. `None` if there are none, or if the update will be

@@ -14,6 +14,7 @@ use crate::memory::Budget;
 use crate::phase::Phase;
 use crate::quotas::Quotas;
 use crate::subscription_table::RequestSubscriptions;
+use crate::work::CoreWork;
 use config::settings::Settings;
 use metadata::copies::{TableCopies, TableUpdate};
 use protocol::message::id::UniqueIdMaker;
@@ -67,6 +68,7 @@ pub struct Context {
     master_epoch: Cell<i32>,
     in_sync: RefCell<Option<Rc<[u32]>>>,
     unique_ids: RefCell<UniqueIdMaker>,
+    pub(crate) work: Rc<CoreWork>,
     mailbox: Mailbox<CoreMessage>,
     /// By core: the bytes of the requests that were forwarded since the last reservation for them.
     unreserved: Vec<Cell<usize>>,
@@ -95,6 +97,8 @@ impl Context {
             index: mailbox.core(),
             map,
             connections,
+            request_subscriptions: RefCell::new(RequestSubscriptions::new(&memory.tables)),
+            work: CoreWork::new(memory.handlers.reservation()),
             memory,
             unreserved: vec![Cell::new(0); map.cores()],
             tables: RefCell::new(tables),
@@ -102,7 +106,6 @@ impl Context {
             stats: CoreStats::default(),
             refusals: Refusals::default(),
             group_refusals: GroupRefusals::default(),
-            request_subscriptions: RefCell::default(),
             slow_reads: RefCell::default(),
             settings: RefCell::new(Arc::new(settings.clone())),
             phase: Cell::new(phase),

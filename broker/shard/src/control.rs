@@ -27,7 +27,7 @@ use metadata::meta::{ColdReadLimit, Meta};
 use metadata::pending_registration::PendingRegistration;
 use metadata::request_modes::RequestModes;
 use metadata::subscription_groups::{GroupSettings, SubscriptionGroups, forbidden_update, group_update};
-use metadata::table_memory::TableMemory;
+use metadata::table_memory::{TableMemory, bytes};
 use metadata::topics::{GroupTopic, Needed, SendHint, TopicSettings, Topics, mapping_update, topic_update};
 use metadata::walk::{entry_after, walk};
 use protocol::body::group::SubscriptionGroupConfig;
@@ -46,6 +46,7 @@ use std::time::Duration;
 
 /// Pause between attempts to append changes that the log rejected.
 const LOG_RETRY: Duration = Duration::from_millis(200);
+const SETTINGS: &str = "request modes, quotas or cold read limits";
 
 /// The control tables. The only instance is on core 0.
 #[derive(Debug)]
@@ -81,7 +82,7 @@ pub struct Control {
     refused: Notify,
     /// The group commit of the newest logged change.
     last_batch: Cell<BatchId>,
-    /// The memory of the topics and groups.
+    /// The memory of all these tables.
     memory: RefCell<Reservation>,
 }
 
@@ -192,8 +193,9 @@ impl Control {
                 self.stats.borrow_mut().forget_group(&group.name);
             }
             Meta::AccountDeleted(username) => self.store.delete_quotas(QuotaKind::User, username),
-            _ => {}
+            _ => return,
         }
+        self.count_memory();
     }
 
     /// A lazy [`walk`] over the records of the topics.
@@ -208,19 +210,39 @@ impl Control {
         walk(move |last| control.subscription_groups.borrow().records_after(last))
     }
 
-    /// The memory of the topics and of the groups.
+    /// The memory of each table, by the name under which it is reported as a holder.
     #[must_use]
-    pub fn table_bytes(&self) -> (usize, usize) {
-        let tables = &self.store.memory.tables;
-        (
-            tables.topic_bytes(self.topics.borrow().usage()),
-            tables.group_bytes(self.subscription_groups.borrow().len()),
-        )
+    pub fn table_bytes(&self) -> [(&'static str, usize); 7] {
+        let (tables, groups) = (&self.store.memory.tables, self.subscription_groups.borrow());
+        [
+            ("topics and queues", self.topics.borrow().bytes(tables, groups.len())),
+            ("groups", groups.bytes(tables)),
+            ("users", self.accounts.borrow().bytes(tables)),
+            (SETTINGS, self.setting_bytes()),
+            ("connected consumers", self.consumer_groups.borrow().bytes()),
+            ("connected producers", self.producer_groups.borrow().bytes()),
+            ("clients of proxies", self.proxied_clients.borrow().bytes()),
+        ]
     }
 
-    fn count_memory(&self) {
-        let (topics, groups) = self.table_bytes();
-        self.memory.borrow_mut().set(topics + groups);
+    fn setting_bytes(&self) -> usize {
+        let limits = self.cold_read_limits.borrow().len() * bytes::COLD_READ_LIMIT;
+        self.request_modes.borrow().bytes() + self.store.quotas.count() * bytes::QUOTA + limits
+    }
+
+    /// Checks that there is memory for one more request mode, quota or cold read limit.
+    ///
+    /// # Errors
+    /// The tables are full.
+    pub fn check_new_setting(&self) -> Result<(), Error> {
+        let (tables, held) = (&self.store.memory.tables, self.setting_bytes());
+        tables.check_essential((SETTINGS, held), bytes::QUOTA, |_max| held)
+    }
+
+    /// Reports the size of the tables. Call this after a change of the connected clients.
+    pub fn count_memory(&self) {
+        let sizes = self.table_bytes().map(|(_holder, bytes)| bytes);
+        self.memory.borrow_mut().set(sizes.iter().sum());
     }
 
     fn cold_read_limit_after(&self, last: Option<&String>) -> Option<(String, [Meta; 1])> {
@@ -297,6 +319,7 @@ impl Control {
                 let deleted = if is_topic {
                     Deleted::Topic(&name)
                 } else {
+                    store.request_subscriptions.borrow_mut().remove_group(&name);
                     Deleted::Group(&name)
                 };
                 store.own_shards().for_each(|shard| shard.on_deleted(deleted));

@@ -4,6 +4,7 @@
 pub(crate) mod append;
 mod batch_room;
 mod commits;
+mod fan_out;
 mod lifecycle;
 mod loss_point;
 mod offset_base;
@@ -36,7 +37,7 @@ use engine::{BatchId, ShardStats};
 use protocol::model::ShardId;
 use runtime::Instant;
 use runtime::memory::Reservation;
-use runtime::sync::Notify;
+use runtime::sync::{Notify, Semaphore};
 use stats::recent::RecentMax;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -52,11 +53,14 @@ pub struct CoreShard {
     pub pending_responses: PendingResponses,
     pub consumer_offsets: RefCell<ConsumerOffsets>,
     offsets_memory: RefCell<Reservation>,
+    unused_queues_memory: RefCell<Reservation>,
     /// The group commit of the newest change to delivery state.
     pub delivery_batch: Cell<BatchId>,
     /// Delivery tasks that keep failing.
     pub stalls: Stalls,
     pub key_watch: KeyWatch,
+    /// One permit for each byte of the LMQ copies that may wait for their commit.
+    copy_permits: Semaphore,
     /// Whether the features have been started in the master role.
     pub(crate) delivers: Cell<bool>,
     /// How often the features have been stopped in the master role.
@@ -94,11 +98,13 @@ impl CoreShard {
             engine: CheckedEngine::new(engine, &context.memory),
             offsets_memory: RefCell::new(context.memory.tables.for_objects()),
             offsetless_readers: RefCell::new(offsetless_readers::OffsetlessReaders::new(&context.memory.statistics)),
+            unused_queues_memory: RefCell::new(context.memory.tables.for_objects()),
             pending_responses: PendingResponses::default(),
             consumer_offsets: RefCell::default(),
             delivery_batch: Cell::default(),
             stalls: Stalls::default(),
             key_watch: KeyWatch::default(),
+            copy_permits: Semaphore::new(fan_out::UNCOMMITTED_MAX),
             delivers: Cell::new(false),
             demotions: Cell::new(0),
             demoted: Notify::new(),

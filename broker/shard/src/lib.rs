@@ -45,3 +45,4 @@ mod slow_consumers;
 pub mod stale_positions;
 pub mod store;
 mod subscription_table;
+pub mod work;

@@ -23,6 +23,8 @@ pub struct Budget {
     /// The accounts in `queued` of the mailboxes, and of the large messages that requests have looked up.
     pub(crate) mailboxes: Arc<Share>,
     pub(crate) lookups: Arc<Share>,
+    /// See [`crate::work`].
+    pub(crate) handlers: Arc<Share>,
     pub tables: TableMemory,
     /// It evicts entries instead of refusing clients, so it is no problem when it is full, and has no metrics.
     pub statistics: Arc<Share>,
@@ -39,6 +41,7 @@ impl Budget {
             mailboxes: queued.account(plan.queued / 2),
             lookups: queued.account(plan.queued / 2),
             queued,
+            handlers: Share::new(plan.handlers),
             statistics: Share::new(plan.statistics),
             tables: TableMemory::new(plan.tables, cores),
         })
@@ -47,13 +50,14 @@ impl Budget {
     /// Makes the shares follow the memory that the process really uses.
     pub fn watch(&self) {
         self.connections.watch(Growth::Borrows);
-        process::watch(Growth::Fixed, [&self.queued, &self.tables.all]);
+        process::watch(Growth::Fixed, [&self.queued, &self.handlers, &self.tables.all]);
     }
 
     #[must_use]
     pub fn usage(&self) -> Vec<Usage> {
         let own = [
             Usage::of("queued", &[&self.queued]),
+            Usage::of("handlers", &[&self.handlers]),
             Usage::of("tables", &[&self.tables.all]),
         ];
         self.connections.usage().into_iter().chain(own).collect()

@@ -227,19 +227,7 @@ impl MessageStore {
     ) -> Result<(Rc<CoreShard>, BatchId), Error> {
         let shard = self.home_shard(&message.topic, message.queue_id)?;
         let unique_id = message.unique_id();
-        let keys = message.keys(unique_id);
-        let queue = shard.queue(&message.topic, message.queue_id)?;
-        let new = message.as_new(queue, self.settings().store_host, &keys);
-        shard.check_slaves(true)?;
-        let appended = match purpose {
-            Purpose::Send => shard.engine.unchecked().append(&new),
-            Purpose::Delivery => {
-                let appended = shard.engine.append_deliveries(std::slice::from_ref(&new), &[]);
-                appended.map(|(_batch, mut all)| all.pop().expect("one message was appended"))
-            }
-        };
-        let appended = shard.count_appended(&new, appended)?;
-        shard.on_append(message, &appended);
+        let appended = shard.append_owned(message, unique_id, purpose)?;
         let info = ResponseInfo {
             recipient,
             queue_id,
@@ -281,7 +269,7 @@ impl PerCore for MessageStore {
 /// An authorized client that is waiting for its send response.
 #[derive(Clone, Copy, Debug)]
 pub struct Sender {
-    to: ReplyTo,
+    pub to: ReplyTo,
     arrived: Instant,
     /// The queue ID from the client's request.
     queue_id: QueueId,

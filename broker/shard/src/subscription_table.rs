@@ -1,13 +1,13 @@
 //! One core's bounded table of the subscriptions that requests carry.
 
+use metadata::table_memory::TableMemory;
 use protocol::body::subscription::{self, SubscriptionData};
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
+use runtime::memory::Reservation;
 use std::time::Duration;
 
-/// Memory limit per core. Further subscriptions are not recorded until others expire.
-const BYTES_MAX: usize = 16 << 20;
-/// The memory of an entry without its expression, with names of typical length.
+/// The memory of an entry without its expression, or of a group's table, with names of typical length.
 const ENTRY_BYTES: usize = 256;
 /// Minimum time between two scans for expired entries.
 const SCAN_INTERVAL: Duration = Duration::from_secs(60);
@@ -41,21 +41,22 @@ impl Entry {
 #[derive(Debug)]
 pub(crate) struct RequestSubscriptions {
     pub(crate) groups: HashMap<String, HashMap<String, Entry>>,
-    bytes: usize,
+    memory: Reservation,
+    /// Further subscriptions are not recorded until others expire.
+    bytes_max: usize,
     scanned: Option<Instant>,
 }
 
-impl Default for RequestSubscriptions {
-    fn default() -> Self {
+impl RequestSubscriptions {
+    pub(crate) fn new(tables: &TableMemory) -> RequestSubscriptions {
         RequestSubscriptions {
             groups: hash_map(),
-            bytes: 0,
+            memory: tables.for_objects(),
+            bytes_max: (tables.all.limit() / 8 / tables.cores()).min(16 << 20),
             scanned: None,
         }
     }
-}
 
-impl RequestSubscriptions {
     /// Renews an unchanged subscription without allocating. Returns false if it is new or has changed.
     pub(crate) fn renew(&mut self, group: &str, topic: &str, (is_sql, expression): (bool, &str), now: Instant) -> bool {
         let known = self.groups.get_mut(group).and_then(|topics| topics.get_mut(topic));
@@ -66,11 +67,25 @@ impl RequestSubscriptions {
     pub(crate) fn insert(&mut self, group: &str, topic: &str, entry: Entry, expiry: Duration) {
         self.remove_expired(entry.seen, expiry);
         let replaced = self.groups.get_mut(group).and_then(|topics| topics.remove(topic));
-        self.bytes -= replaced.as_ref().map_or(0, Entry::bytes);
-        if self.bytes + entry.bytes() <= BYTES_MAX {
-            self.bytes += entry.bytes();
+        let mut bytes = self.memory.bytes() - replaced.as_ref().map_or(0, Entry::bytes);
+        let added = entry.bytes()
+            + if self.groups.contains_key(group) {
+                0
+            } else {
+                ENTRY_BYTES
+            };
+        if bytes + added <= self.bytes_max {
+            bytes += added;
             let topics = self.groups.entry_ref(group).or_insert_with(hash_map);
             topics.insert(topic.to_owned(), entry);
+        }
+        self.memory.set(bytes);
+    }
+
+    pub(crate) fn remove_group(&mut self, group: &str) {
+        if let Some(topics) = self.groups.remove(group) {
+            let removed = ENTRY_BYTES + topics.values().map(Entry::bytes).sum::<usize>();
+            self.memory.set(self.memory.bytes() - removed);
         }
     }
 
@@ -85,7 +100,9 @@ impl RequestSubscriptions {
             !topics.is_empty()
         });
         metadata::split_map::trim(&mut self.groups);
-        self.bytes = self.groups.values().flat_map(HashMap::values).map(Entry::bytes).sum();
+        let entries = self.groups.values().flat_map(HashMap::values).map(Entry::bytes);
+        self.memory
+            .set(entries.sum::<usize>() + self.groups.len() * ENTRY_BYTES);
     }
 }
 
@@ -95,7 +112,9 @@ mod tests {
 
     #[test]
     fn the_table_is_bounded_and_expired_entries_make_room() {
-        let (mut table, start) = (RequestSubscriptions::default(), Instant::now());
+        const BYTES_MAX: usize = 1 << 20;
+        let mut table = RequestSubscriptions::new(&TableMemory::new(8 * BYTES_MAX, 1));
+        let start = Instant::now();
         let entry = |seen| Entry {
             is_sql: false,
             expression: "a".repeat(BYTES_MAX / 3),
@@ -106,6 +125,9 @@ mod tests {
         }
         assert_eq!(table.groups.len(), 2);
         table.insert("c", "T", entry(start + 2 * SCAN_INTERVAL), SCAN_INTERVAL);
-        assert_eq!((table.groups.len(), table.bytes), (1, ENTRY_BYTES + BYTES_MAX / 3));
+        assert_eq!(
+            (table.groups.len(), table.memory.bytes()),
+            (1, 2 * ENTRY_BYTES + BYTES_MAX / 3)
+        );
     }
 }

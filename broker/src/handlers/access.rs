@@ -231,6 +231,10 @@ fn apply_account(control: &Control, account: Account) -> Result<Meta, Error> {
     {
         safeguards::check_change(control, before, Some(&account))?;
     }
+    control
+        .accounts
+        .borrow()
+        .check_memory(&account, &control.store.memory.tables)?;
     let account = Arc::new(account);
     control.accounts.borrow_mut().apply(&account);
     Ok(Meta::Account(account))

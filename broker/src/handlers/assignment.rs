@@ -134,6 +134,14 @@ pub(crate) async fn set_mode(
         return Err(Error::TopicNotExist(mode.topic));
     }
     core.store.subscription_group(&mode.consumer_group)?;
+    if control
+        .request_modes
+        .borrow()
+        .get(&mode.topic, &mode.consumer_group)
+        .is_none()
+    {
+        control.check_new_setting()?;
+    }
     control.request_modes.borrow_mut().set(mode.clone());
     control.record_and_wait(&Meta::RequestMode(mode)).await?;
     Ok(Response::success())

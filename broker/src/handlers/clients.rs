@@ -94,14 +94,25 @@ pub(crate) async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<H
             }
         };
         let (fingerprint, without_sub) = (beat.heartbeat_fingerprint, beat.without_sub);
-        let beat = GroupHeartbeat {
+        let mut beat = GroupHeartbeat {
             client: &client,
             data,
             fingerprint,
             without_sub,
             notify,
         };
-        let registered = control.consumer_groups.borrow_mut().on_heartbeat(beat, Instant::now());
+        let mut groups = control.consumer_groups.borrow_mut();
+        if let Err(error) = groups.check_memory(&beat, &core.memory.tables) {
+            failed = failed.or(Some(error));
+            if !groups.is_member(&beat.data.group_name, client.channel) {
+                continue;
+            }
+            // The member stays, with its earlier subscriptions. Without a fingerprint, it is asked for the new ones again.
+            (beat.without_sub, beat.fingerprint) = (true, 0);
+        }
+        let registered = groups.on_heartbeat(beat, Instant::now());
+        drop(groups);
+        control.count_memory();
         subscription_changed |= registered.subscription_changed;
         apply_changes(&core, registered.changes);
     }
@@ -113,7 +124,12 @@ pub(crate) async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<H
         for group in producers.filter(|group| check_group(group).is_ok()) {
             slice.step().await;
             let mut groups = control.producer_groups.borrow_mut();
-            groups.on_heartbeat(group, &client, Instant::now());
+            match groups.check_memory(group, &client, &core.memory.tables) {
+                Ok(()) => drop(groups.on_heartbeat(group, &client, Instant::now())),
+                Err(error) => failed = failed.or(Some(error)),
+            }
+            drop(groups);
+            control.count_memory();
         }
     }
     if let Some(error) = failed {
@@ -159,7 +175,11 @@ async fn store_report(
         }
     }
     let mut table = control.proxied_clients.borrow_mut();
-    table.on_page(proxy.channel, proxy.client_id.to_string(), page, Instant::now())
+    table.check_memory(proxy.channel, &page, &core.memory.tables)?;
+    let stored = table.on_page(proxy.channel, proxy.client_id.to_string(), page, Instant::now());
+    drop(table);
+    control.count_memory();
+    stored
 }
 
 /// Creates a consumer's group and retry topic if they are missing. Returns whether members are notified of membership
@@ -206,6 +226,7 @@ pub(crate) async fn unregister(core: Rc<Core>, control: Rc<Control>, call: Call<
         let changes = control.consumer_groups.borrow_mut().unregister(&group, channel);
         apply_changes(&core, changes);
     }
+    control.count_memory();
     Ok(Response::success())
 }
 
@@ -245,6 +266,7 @@ pub(crate) fn disconnected(core: &Rc<Core>, owner_core: usize, connection: Conne
     control.proxied_clients.borrow_mut().on_close(channel);
     let changes = control.consumer_groups.borrow_mut().on_close(channel);
     apply_changes(core, changes);
+    control.count_memory();
 }
 
 /// Unregisters clients whose heartbeats have timed out, scanning several times per timeout period. Their connections
@@ -270,6 +292,7 @@ pub(crate) async fn expire(core: Rc<Core>, control: Rc<Control>) {
             runtime::yield_now().await;
         }
         control.proxied_clients.borrow_mut().expire(now, limit);
+        control.count_memory();
         core.delivery.locks.forget_expired().await;
     }
 }

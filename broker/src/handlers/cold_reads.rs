@@ -50,6 +50,9 @@ pub(crate) async fn remove_limit(_core: Rc<Core>, control: Rc<Control>, call: Ca
 }
 
 async fn set(control: &Control, consumer_group: String, bytes: u64) -> Result<(), Error> {
+    if bytes > 0 && !control.cold_read_limits.borrow().contains_key(&consumer_group) {
+        control.check_new_setting()?;
+    }
     let change = Meta::ColdReadLimit(ColdReadLimit { consumer_group, bytes });
     control.apply_change(change.clone());
     control.record_and_wait(&change).await

@@ -33,6 +33,7 @@ use shard::context::PerCore;
 use shard::control::Control;
 use shard::requests::{Call, Nothing};
 use shard::response::{Outcome, Response};
+use shard::work::TASK_BYTES;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -190,6 +191,7 @@ pub(crate) async fn consumer_status(
             "No Any Consumer online in the consumer group: [{group}]"
         )));
     }
+    let _work = core.start_work(&call.request.reply_to(), clients.len() * TASK_BYTES);
     let pending: Vec<_> = clients
         .into_iter()
         .filter(|client| wanted.is_none_or(|wanted| *client.client_id == *wanted))

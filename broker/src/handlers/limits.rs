@@ -26,7 +26,7 @@ pub(crate) async fn usage(core: &Rc<Core>, control: &Control) -> Vec<Usage> {
     };
     let for_topics = room(
         config.is_set("maxTopicCount") || config.is_set("maxQueueCount"),
-        tables.topic_bytes((topics, queues)),
+        control.topics.borrow().bytes(tables, usize::MAX),
     );
     let for_groups = room(config.is_set("maxSubscriptionGroupCount"), tables.group_bytes(groups));
     let broker_wide = [

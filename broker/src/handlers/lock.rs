@@ -9,7 +9,6 @@ use protocol::body::json::to_java_json;
 use protocol::body::queue::WireQueue;
 use protocol::model::{MessageQueue, ShardId};
 use replication::lock_quorum;
-use runtime::Instant;
 use shard::control::Control;
 use shard::requests::{Call, Json};
 use shard::response::{Outcome, Response};
@@ -23,12 +22,7 @@ pub(crate) async fn lock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<L
     let Json(body) = call.parameters;
     check_replicable(&core, &body)?;
     let (group, client_id, queues) = (&body.consumer_group, &body.client_id, checked(&core, body.mq_set)?);
-    let granted = core
-        .delivery
-        .locks
-        .table
-        .borrow_mut()
-        .lock(group, client_id, queues, Instant::now());
+    let granted = core.delivery.locks.lock(group, client_id, queues)?;
     replicate(
         &core,
         &control,
@@ -51,7 +45,7 @@ pub(crate) async fn unlock(core: Rc<Core>, control: Rc<Control>, call: Call<Json
     let Json(body) = call.parameters;
     check_replicable(&core, &body)?;
     let (group, client_id, queues) = (&body.consumer_group, &body.client_id, checked(&core, body.mq_set)?);
-    core.delivery.locks.table.borrow_mut().unlock(group, client_id, &queues);
+    core.delivery.locks.unlock(group, client_id, &queues);
     replicate(
         &core,
         &control,

@@ -50,9 +50,9 @@ pub(super) async fn put_runtime_info(core: &Rc<Core>, control: &Control, table: 
     if shares.iter().all(|share| share.used <= share.limit / 2) {
         return;
     }
-    let (mut holders, (topics, groups)) = (Holders::default(), control.table_bytes());
+    let mut holders = Holders::default();
     let lmqs = core.delivery.pops.lmq_count.usage().await.used * bytes::LMQ;
-    for (holder, bytes) in [("topics and queues", topics), ("groups", groups), ("LMQs", lmqs)] {
+    for (holder, bytes) in control.table_bytes().into_iter().chain([("LMQs", lmqs)]) {
         holders.add(TABLES, holder.to_owned(), bytes);
     }
     for ((share, holder), bytes) in core.call_all(of_core).await.into_iter().flat_map(|more| more.0) {
@@ -79,6 +79,16 @@ async fn of_core(core: Rc<Core>) -> Holders {
         }
         slice.step().await;
     }
+    holders.add(
+        TABLES,
+        "queue locks".to_owned(),
+        core.delivery.locks.table.borrow().bytes(),
+    );
+    holders.add(
+        TABLES,
+        "lite subscriptions".to_owned(),
+        core.delivery.pops.lite_topics.borrow().bytes(),
+    );
     for shard in core.delivery.shards() {
         holders.add(
             TABLES,

@@ -533,7 +533,7 @@ pub(crate) async fn clone_group(core: Rc<Core>, call: Call<CloneGroupOffsetReque
                 for shard in core.own_shards() {
                     shard.check_offsets_writable()?;
                     for topic in topics.iter() {
-                        clone_offsets(&core.delivery.of(shard).pop, topic, &from, &to);
+                        clone_offsets(&core.delivery.of(shard).pop, topic, &from, &to)?;
                     }
                     shard.save_consumer_offsets().await?;
                 }
@@ -548,7 +548,11 @@ pub(crate) async fn clone_group(core: Rc<Core>, call: Call<CloneGroupOffsetReque
 }
 
 /// Also resets the queues that the destination pops, because its acknowledgements would hide the messages to repeat.
-fn clone_offsets(shard: &PopShard, topic: &str, from: &str, to: &str) {
+fn clone_offsets(shard: &PopShard, topic: &str, from: &str, to: &str) -> Result<(), Error> {
+    let first = shard.consumer_offsets.borrow().offsets_of(topic, from).next();
+    first.map_or(Ok(()), |(queue_id, _offset)| {
+        shard.check_offset_room(to, topic, queue_id)
+    })?;
     let mut offsets = shard.consumer_offsets.borrow_mut();
     offsets.clone_group(topic, from, to);
     for (queue_id, offset) in Vec::from_iter(offsets.offsets_of(topic, from)) {
@@ -556,6 +560,9 @@ fn clone_offsets(shard: &PopShard, topic: &str, from: &str, to: &str) {
             offsets.reset(topic, to, queue_id, offset);
         }
     }
+    drop(offsets);
+    shard.count_offsets();
+    Ok(())
 }
 
 /// Removes the topics that an online group no longer subscribes to. An offline group keeps all.

@@ -373,7 +373,7 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
             settings.short_polling_time
         }
     });
-    let queue = shard.queue(&header.topic, queue_id)?;
+    let queue = shard.queue_to_read(&header.topic, queue_id)?;
     let filter = if topic.is_compacted {
         let oldest = shard.engine.bounds(queue).0.0;
         Arc::new(Filter::Kept { of: filter, oldest })

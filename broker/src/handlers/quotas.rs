@@ -29,6 +29,7 @@ pub(crate) async fn update(core: Rc<Core>, control: Rc<Control>, call: Call<Noth
     }
     if is_new {
         check_name(&core, &quota)?;
+        control.check_new_setting()?;
     }
     check(&quota)?;
     if is_new && core.quotas.count() >= QUOTAS_MAX {

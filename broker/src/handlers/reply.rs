@@ -16,6 +16,7 @@ use protocol::response_code::ResponseCode;
 use shard::admission;
 use shard::requests::Request;
 use shard::response::Response;
+use shard::work::TASK_BYTES;
 use std::rc::Rc;
 
 /// SEND_REPLY_MESSAGE (V1 and V2): pushes the reply to the requester, then stores it if storeReplyMessageEnable is set.
@@ -24,7 +25,10 @@ pub(crate) fn serve(core: &Rc<Core>, request: Request) {
         return core.refuse(&request.reply_to(), &error);
     }
     let core = Rc::clone(core);
+    // The push has its own header and task.
+    let work = core.start_work(&request.reply_to(), request.size() + 3 * TASK_BYTES);
     runtime::spawn(async move {
+        let _work = work;
         let stores = core.settings().config.store_reply_message_enable && !counterpart::is_local_only(&request);
         // Create the topic before the push: a send that creates its topic is rerouted, and would push the reply twice.
         let has_topic = if stores {

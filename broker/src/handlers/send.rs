@@ -29,6 +29,7 @@ use shard::message::{OwnedMessage, with_room};
 use shard::replies::{Recipient, ResponseInfo};
 use shard::requests::Request;
 use shard::store::{Purpose, Sender};
+use shard::work::TASK_BYTES;
 use smallvec::SmallVec;
 use std::rc::Rc;
 
@@ -440,7 +441,9 @@ impl SendRequest<'_> {
         let sender = self.sender();
         let max = self.header.max_reconsume_times;
         let max = max.filter(|_max| self.request.frame.version() >= Version::V3_4_9);
+        let work = core.start_work(&to, message.size() + TASK_BYTES);
         runtime::spawn(async move {
+            let _work = work;
             match retry_or_dead_letter(&core.store, &core.delivery.locks, &group, max, message).await {
                 Ok(message) => core.store.store_and_respond(message, Purpose::Delivery, sender),
                 Err(error) => core.refuse(&to, &error),
@@ -492,9 +495,10 @@ fn queue_of(header: &SendHeader<'_>, topic: &Topic, request: &Request) -> Result
 
 /// Auto-creates a send request's topic, then reroutes the request. Rejects the request if the topic may not be created.
 fn create_topic_and_send(core: &Rc<Core>, request: Request) {
-    let core = Rc::clone(core);
+    let (core, to) = (Rc::clone(core), request.reply_to());
+    let work = core.start_work(&to, request.size() + TASK_BYTES);
     runtime::spawn(async move {
-        let to = request.reply_to();
+        let _work = work;
         match core.create_topic_of(&request).await {
             // This core's copy of the tables received the topic before the call returned.
             Ok(()) => core.reroute(request),

@@ -2,6 +2,7 @@
 //! handler. This table is the only source for dispatch, authorization and docs/reference/broker-requests.md.
 
 use crate::core::Core;
+use crate::core::listings::Listing;
 use crate::handlers::permitted::{self, Alternative};
 use crate::handlers::{
     access, admin, assignment, backlog, bucket_takeover, clients, cold_reads, connections, delete_lists, drain, epochs,
@@ -22,8 +23,10 @@ use shard::admission;
 use shard::control::Control;
 use shard::requests::{Call, Parameters, ReplyTo, Request};
 use shard::response::Outcome;
+use shard::work::{TASK_BYTES, Work};
 use std::fmt::Write as _;
 use std::future::Future;
+use std::pin::Pin;
 use std::rc::Rc;
 
 /// The core on which a request runs.
@@ -60,6 +63,10 @@ pub struct Row {
     pub held: bool,
     /// Only tools send this request. Their reads are not checked after a loss.
     pub(crate) marks_tool: bool,
+    /// Set if the handler needs much more memory than its request, and must wait for its turn.
+    listing: Option<Listing>,
+    /// The memory of what the handler's future owns while it waits.
+    task_bytes: usize,
     /// Decodes, authorizes and handles the request on its home core.
     pub(crate) serve: Serve,
     /// Decodes and authorizes the request without handling it. Runs before the broker forwards the request with its own
@@ -79,6 +86,8 @@ const fn row(code: Code, access: Access, home: Home, (serve, check): (Serve, Che
         masters_only: false,
         held: false,
         marks_tool: false,
+        listing: None,
+        task_bytes: TASK_BYTES,
         serve,
         check,
     }
@@ -129,6 +138,21 @@ impl Row {
     const fn marks_tool(self) -> Row {
         Row {
             marks_tool: true,
+            ..self
+        }
+    }
+
+    /// For a handler that holds about as much as an index page or a small record.
+    const fn reads(self) -> Row {
+        Row {
+            task_bytes: 4 * TASK_BYTES,
+            ..self
+        }
+    }
+
+    const fn lists(self, listing: Listing) -> Row {
+        Row {
+            listing: Some(listing),
             ..self
         }
     }
@@ -209,45 +233,45 @@ const CONTROL: Home = Home::Control;
 pub const REQUESTS: &[Row] = &[
     row(Code::SEND_MESSAGE, Topic(Pub, "topic"), QUEUE, SEND),
     row(Code::PULL_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, PULL).held(),
-    row(Code::QUERY_MESSAGE, Topic(SubOrGet, "topic"), CONTROL, task!(query::query)),
+    row(Code::QUERY_MESSAGE, Topic(SubOrGet, "topic"), CONTROL, task!(query::query)).reads(),
     row(Code::QUERY_CONSUMER_OFFSET, TopicAndGroup(SubOrGet, "topic", "consumerGroup"), QUEUE, task!(offset::query)).or(permitted::READ_REDELIVERY),
     row(Code::UPDATE_CONSUMER_OFFSET, TopicAndGroup(SubOrUpdate, "topic", "consumerGroup"), QUEUE, task!(offset::update)).or(permitted::SAVE_REDELIVERY),
     row(Code::UPDATE_AND_CREATE_TOPIC, Topic(Create, "topic"), CONTROL, change!(topic::update)).masters_only(),
     row(Code::UPDATE_AND_CREATE_TOPIC_LIST, InBody(Create), CONTROL, change!(topic::update_all)).masters_only(),
-    row(Code::GET_ALL_TOPIC_CONFIG, Topics(List), CONTROL, control!(permitted::topics)).or(permitted::OWN_ENTRIES),
+    row(Code::GET_ALL_TOPIC_CONFIG, Topics(List), CONTROL, control!(permitted::topics)).or(permitted::OWN_ENTRIES).lists(Listing::Table),
     row(Code::UPDATE_BROKER_CONFIG, Cluster(Update), CONTROL, task!(admin::update_config)),
     row(Code::GET_BROKER_CONFIG, Cluster(Get), CONTROL, control!(admin::get_config)),
-    row(Code::GET_BROKER_RUNTIME_INFO, Cluster(Get), CONTROL, control!(admin::runtime_info)),
-    row(Code::SEARCH_OFFSET_BY_TIMESTAMP, Topic(SubOrGet, "topic"), QUEUE, task!(offset::search)),
+    row(Code::GET_BROKER_RUNTIME_INFO, Cluster(Get), CONTROL, control!(admin::runtime_info)).reads(),
+    row(Code::SEARCH_OFFSET_BY_TIMESTAMP, Topic(SubOrGet, "topic"), QUEUE, task!(offset::search)).reads(),
     row(Code::GET_MAX_OFFSET, Topic(SubOrGet, "topic"), QUEUE, task!(offset::max)),
     row(Code::GET_MIN_OFFSET, Topic(Get, "topic"), QUEUE, task!(offset::min)),
-    row(Code::GET_EARLIEST_MSG_STORETIME, Topic(Get, "topic"), QUEUE, task!(offset::earliest)),
-    row(Code::VIEW_MESSAGE_BY_ID, Topic(Get, "topic"), Home::Record("offset"), task!(query::view)),
+    row(Code::GET_EARLIEST_MSG_STORETIME, Topic(Get, "topic"), QUEUE, task!(offset::earliest)).reads(),
+    row(Code::VIEW_MESSAGE_BY_ID, Topic(Get, "topic"), Home::Record("offset"), task!(query::view)).reads(),
     row(Code::HEART_BEAT, InBody(Sub), CONTROL, control!(clients::heartbeat)),
     row(Code::UNREGISTER_CLIENT, GroupIfNamed(Sub, "consumerGroup"), CONTROL, control!(clients::unregister)),
-    row(Code::CONSUMER_SEND_MSG_BACK, Group(Sub, "group"), Home::Record("offset"), task!(send_back::send_back)),
+    row(Code::CONSUMER_SEND_MSG_BACK, Group(Sub, "group"), Home::Record("offset"), task!(send_back::send_back)).reads(),
     row(Code::END_TRANSACTION, Topic(Pub, "topic"), Home::Record("commitLogOffset"), task!(transaction::end)),
     row(Code::GET_CONSUMER_LIST_BY_GROUP, Group(SubOrGet, "consumerGroup"), CONTROL, control!(clients::members)),
     row(Code::LOCK_BATCH_MQ, InBody(Sub), CONTROL, control!(lock::lock)),
     row(Code::UNLOCK_BATCH_MQ, InBody(Sub), CONTROL, control!(lock::unlock)),
-    row(Code::GET_ALL_CONSUMER_OFFSET, Cluster(Get), CONTROL, task!(progress::all_offsets)),
+    row(Code::GET_ALL_CONSUMER_OFFSET, Cluster(Get), CONTROL, task!(progress::all_offsets)).lists(Listing::Table),
     row(Code::GET_ALL_DELAY_OFFSET, Cluster(Get), CONTROL, task!(admin::delay_offsets)),
     row(Code::CHECK_CLIENT_CONFIG, InBody(Sub), CONTROL, task!(clients::check)),
     row(Code::GET_TIMER_CHECK_POINT, Cluster(Get), CONTROL, task!(timer::checkpoint)),
-    row(Code::GET_TIMER_METRICS, Cluster(Get), CONTROL, task!(timer::metrics)),
+    row(Code::GET_TIMER_METRICS, Cluster(Get), CONTROL, task!(timer::metrics)).lists(Listing::Topic),
     row(Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, InBody(Create), CONTROL, change!(group::update)).masters_only(),
-    row(Code::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, Groups(List), CONTROL, control!(permitted::groups)).or(permitted::OWN_ENTRIES),
-    row(Code::GET_TOPIC_STATS_INFO, Topic(Get, "topic"), CONTROL, control!(progress::topic_stats)).or(permitted::OWN_DEAD_LETTER_COUNT),
+    row(Code::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, Groups(List), CONTROL, control!(permitted::groups)).or(permitted::OWN_ENTRIES).lists(Listing::Table),
+    row(Code::GET_TOPIC_STATS_INFO, Topic(Get, "topic"), CONTROL, control!(progress::topic_stats)).or(permitted::OWN_DEAD_LETTER_COUNT).lists(Listing::Topic),
     row(Code::GET_CONSUMER_CONNECTION_LIST, Group(Get, "consumerGroup"), CONTROL, control!(connections::consumers)),
     row(Code::GET_PRODUCER_CONNECTION_LIST, Cluster(Get), CONTROL, control!(connections::producers)),
     row(Code::DELETE_SUBSCRIPTIONGROUP, Group(Delete, "groupName"), CONTROL, change!(group::delete)).masters_only(),
-    row(Code::GET_CONSUME_STATS, Group(Get, "consumerGroup"), CONTROL, task!(progress::consume_stats)).marks_tool(),
+    row(Code::GET_CONSUME_STATS, Group(Get, "consumerGroup"), CONTROL, task!(progress::consume_stats)).lists(Listing::Table).marks_tool(),
     row(Code::DELETE_TOPIC_IN_BROKER, Topic(Delete, "topic"), CONTROL, change!(topic::delete)).masters_only(),
-    row(Code::INVOKE_BROKER_TO_RESET_OFFSET, TopicAndGroup(Update, "topic", "group"), CONTROL, control!(reset::reset)).masters_only(),
+    row(Code::INVOKE_BROKER_TO_RESET_OFFSET, TopicAndGroup(Update, "topic", "group"), CONTROL, control!(reset::reset)).masters_only().lists(Listing::Topic),
     row(Code::INVOKE_BROKER_TO_GET_CONSUMER_STATUS, TopicAndGroup(Get, "topic", "group"), CONTROL, control!(connections::consumer_status)),
     row(Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST, InBody(Create), CONTROL, change!(group::update_all)).masters_only(),
-    row(Code::QUERY_TOPIC_CONSUME_BY_WHO, Topic(Get, "topic"), CONTROL, control!(progress::groups_of_topic)),
-    row(Code::QUERY_CONSUME_TIME_SPAN, TopicAndGroup(Get, "topic", "group"), CONTROL, control!(progress::time_span)),
+    row(Code::QUERY_TOPIC_CONSUME_BY_WHO, Topic(Get, "topic"), CONTROL, control!(progress::groups_of_topic)).lists(Listing::Topic),
+    row(Code::QUERY_CONSUME_TIME_SPAN, TopicAndGroup(Get, "topic", "group"), CONTROL, control!(progress::time_span)).lists(Listing::Topic),
     row(Code::GET_SYSTEM_TOPIC_LIST_FROM_BROKER, Topics(List), CONTROL, control!(admin::system_topics)),
     row(Code::CLEAN_EXPIRED_CONSUMEQUEUE, Cluster(Update), CONTROL, task!(admin::clean_expired)),
     row(Code::GET_CONSUMER_RUNNING_INFO, Group(Get, "consumerGroup"), CONTROL, task!(connections::running_info)),
@@ -257,15 +281,15 @@ pub const REQUESTS: &[Row] = &[
     row(Code::CLONE_GROUP_OFFSET, TopicAndGroup(Update, "topic", "destGroup"), CONTROL, task!(progress::clone_group)).masters_only(),
     row(Code::VIEW_BROKER_STATS_DATA, Cluster(Get), CONTROL, control!(admin::stats_data)).or(permitted::OWN_RATE),
     row(Code::CLEAN_UNUSED_TOPIC, Cluster(Update), CONTROL, task!(admin::clean_unused_topics)).masters_only(),
-    row(Code::GET_BROKER_CONSUME_STATS, Cluster(Get), CONTROL, control!(progress::all_consume_stats)),
+    row(Code::GET_BROKER_CONSUME_STATS, Cluster(Get), CONTROL, control!(progress::all_consume_stats)).lists(Listing::Table),
     row(Code::SEND_BATCH_MESSAGE, Topic(Pub, "b"), SHORT_QUEUE, SEND),
-    row(Code::QUERY_CONSUME_QUEUE, Topic(Get, "topic"), QUEUE, task!(query::consume_queue)),
+    row(Code::QUERY_CONSUME_QUEUE, Topic(Get, "topic"), QUEUE, task!(query::consume_queue)).lists(Listing::Topic),
     row(Code::RESUME_CHECK_HALF_MESSAGE, Cluster(Update), CONTROL, task!(transaction::resume_check)).masters_only(),
     row(Code::SEND_REPLY_MESSAGE, Topic(Pub, "topic"), QUEUE, REPLY),
     row(Code::SEND_REPLY_MESSAGE_V2, Topic(Pub, "b"), SHORT_QUEUE, REPLY),
-    row(Code::GET_ALL_PRODUCER_INFO, Cluster(Get), CONTROL, control!(connections::all_producers)),
+    row(Code::GET_ALL_PRODUCER_INFO, Cluster(Get), CONTROL, control!(connections::all_producers)).lists(Listing::Table),
     row(Code::DELETE_EXPIRED_COMMITLOG, Cluster(Update), CONTROL, task!(admin::clean_expired)),
-    row(Code::QUERY_TOPICS_BY_CONSUMER, Group(Get, "group"), CONTROL, task!(progress::topics_by_group)),
+    row(Code::QUERY_TOPICS_BY_CONSUMER, Group(Get, "group"), CONTROL, task!(progress::topics_by_group)).lists(Listing::Topic),
     row(Code::QUERY_SUBSCRIPTION_BY_CONSUMER, Group(Get, "group"), CONTROL, control!(connections::subscription)),
     row(Code::GET_TOPIC_CONFIG, Topic(Get, "topic"), CONTROL, control!(topic::get)),
     row(Code::GET_SUBSCRIPTIONGROUP_CONFIG, Group(Get, "group"), CONTROL, control!(group::get)),
@@ -274,7 +298,7 @@ pub const REQUESTS: &[Row] = &[
     row(Code::RECALL_MESSAGE, Topic(Pub, "topic"), CONTROL, task!(timer::recall)),
     row(Code::QUERY_ASSIGNMENT, InBody(Sub), CONTROL, control!(assignment::query)),
     row(Code::SET_MESSAGE_REQUEST_MODE, InBody(Update), CONTROL, change!(assignment::set_mode)).masters_only(),
-    row(Code::GET_ALL_MESSAGE_REQUEST_MODE, Cluster(Get), CONTROL, control!(assignment::all_modes)),
+    row(Code::GET_ALL_MESSAGE_REQUEST_MODE, Cluster(Get), CONTROL, control!(assignment::all_modes)).lists(Listing::Table),
     row(Code::UPDATE_AND_CREATE_STATIC_TOPIC, Topic(Create, "topic"), CONTROL, change!(topic::update_static)).masters_only(),
     row(Code::NOTIFY_MIN_BROKER_ID_CHANGE, Cluster(Update), CONTROL, control!(ha::group_changed)),
     row(Code::GET_BROKER_HA_STATUS, Cluster(Get), CONTROL, task!(ha::status)),
@@ -287,12 +311,12 @@ pub const REQUESTS: &[Row] = &[
     row(Code::AUTH_UPDATE_USER, Cluster(Update), CONTROL, change!(access::update_user)).masters_only(),
     row(Code::AUTH_DELETE_USER, Cluster(Update), CONTROL, change!(access::delete_user)).masters_only(),
     row(Code::AUTH_GET_USER, Cluster(Get), CONTROL, control!(access::get_user)),
-    row(Code::AUTH_LIST_USER, Cluster(Get), CONTROL, control!(access::list_users)),
+    row(Code::AUTH_LIST_USER, Cluster(Get), CONTROL, control!(access::list_users)).lists(Listing::Table),
     row(Code::AUTH_CREATE_ACL, Cluster(Update), CONTROL, change!(access::update_acl)).masters_only(),
     row(Code::AUTH_UPDATE_ACL, Cluster(Update), CONTROL, change!(access::update_acl)).masters_only(),
     row(Code::AUTH_DELETE_ACL, Cluster(Update), CONTROL, change!(access::delete_acl)).masters_only(),
     row(Code::AUTH_GET_ACL, Cluster(Get), CONTROL, control!(access::get_acl)),
-    row(Code::AUTH_LIST_ACL, Cluster(Get), CONTROL, control!(access::list_acls)),
+    row(Code::AUTH_LIST_ACL, Cluster(Get), CONTROL, control!(access::list_acls)).lists(Listing::Table),
     row(Code::SWITCH_TIMER_ENGINE, Cluster(Update), CONTROL, task!(timer::switch_engine)),
     row(Code::DELETE_TOPIC_IN_BROKER_LIST, InBody(Delete), CONTROL, change!(delete_lists::topics)).masters_only(),
     row(Code::DELETE_SUBSCRIPTION_GROUP_LIST, InBody(Delete), CONTROL, change!(delete_lists::groups)).masters_only(),
@@ -300,15 +324,15 @@ pub const REQUESTS: &[Row] = &[
     row(Code::SKIP_TAIL_RECOVERY, Cluster(Update), CONTROL, task!(ha::skip_tail_recovery)),
     row(Code::TAKE_OVER_BUCKET, Cluster(Update), CONTROL, task!(bucket_takeover::take_over)).masters_only(),
     row(Code::SET_DRAIN, Cluster(Update), CONTROL, change!(drain::set)).masters_only(),
-    row(Code::GET_DRAIN_REPORT, Cluster(Get), CONTROL, control!(drain::report)).masters_only(),
+    row(Code::GET_DRAIN_REPORT, Cluster(Get), CONTROL, control!(drain::report)).masters_only().lists(Listing::Table),
     row(Code::INIT_CONSUMER_OFFSETS, Cluster(Update), CONTROL, change!(drain::init_offsets)).masters_only(),
     row(Code::UPDATE_QUOTA, Cluster(Update), CONTROL, change!(quotas::update)).masters_only(),
-    row(Code::LIST_QUOTAS, Cluster(Get), CONTROL, control!(quotas::list)).or(permitted::OWN_ENTRIES),
+    row(Code::LIST_QUOTAS, Cluster(Get), CONTROL, control!(quotas::list)).or(permitted::OWN_ENTRIES).lists(Listing::Table),
     row(Code::FIND_SUBSCRIPTION_GROUP, Group(Get, "group"), CONTROL, control!(group::find)),
     row(Code::GET_RATE_HISTORY, Cluster(Get), CONTROL, control!(rate_history::get)).or(permitted::OWN_RATE),
     row(Code::ACK_RECEIPTS, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::Here, pop_task!(pop::acknowledge_list)).masters_only(),
-    row(Code::GET_GROUP_BACKLOG, Group(Get, "consumerGroup"), CONTROL, control!(backlog::of_group)),
-    row(Code::GET_LMQ_LAG, Cluster(Get), CONTROL, control!(backlog::of_lmqs)),
+    row(Code::GET_GROUP_BACKLOG, Group(Get, "consumerGroup"), CONTROL, control!(backlog::of_group)).lists(Listing::Table),
+    row(Code::GET_LMQ_LAG, Cluster(Get), CONTROL, control!(backlog::of_lmqs)).lists(Listing::Table),
     row(Code::POP_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, POP).masters_only().held(),
     row(Code::ACK_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, pop_task!(pop::acknowledge)).masters_only(),
     row(Code::PEEK_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, pop_task!(pop::peek)).masters_only(),
@@ -318,11 +342,11 @@ pub const REQUESTS: &[Row] = &[
     row(Code::POP_ROLLBACK, Cluster(Update), CONTROL, pop_task!(pop::roll_back)),
     row(Code::POP_LITE_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::FirstQueue("topic"), POP_LITE).masters_only().held(),
     row(Code::LITE_SUBSCRIPTION_CTL, InBody(Sub), Home::Here, pop_task!(pop::lite::subscribe)).masters_only(),
-    row(Code::GET_BROKER_LITE_INFO, Cluster(Get), CONTROL, control!(lite_info::broker)),
+    row(Code::GET_BROKER_LITE_INFO, Cluster(Get), CONTROL, control!(lite_info::broker)).lists(Listing::Table),
     row(Code::GET_PARENT_TOPIC_INFO, Topic(Get, "topic"), CONTROL, control!(lite_info::parent)),
     row(Code::GET_LITE_TOPIC_INFO, Topic(Get, "parentTopic"), CONTROL, task!(lite_info::topic)),
     row(Code::GET_LITE_CLIENT_INFO, TopicAndGroup(Get, "parentTopic", "group"), CONTROL, task!(lite_info::client)),
-    row(Code::GET_LITE_GROUP_INFO, Group(Get, "group"), CONTROL, task!(lite_info::group)),
+    row(Code::GET_LITE_GROUP_INFO, Group(Get, "group"), CONTROL, task!(lite_info::group)).lists(Listing::Table),
     row(Code::TRIGGER_LITE_DISPATCH, Group(Update, "group"), CONTROL, task!(lite_info::dispatch)).masters_only(),
     row(Code::BATCH_ACK_MESSAGE, InBody(Sub), Home::Here, pop_task!(pop::acknowledge_batch)).masters_only(),
 ];
@@ -360,6 +384,9 @@ pub fn row_of(code: Code) -> Option<&'static Row> {
     }
 }
 
+/// A decoded body and the copies that its handler makes take about this multiple of its size.
+const DECODED_FACTOR: usize = 6;
+
 /// Spawns an async handler and sends its result as the response.
 fn run<P, F>(core: &Rc<Core>, request: Request, handler: impl FnOnce(Rc<Core>, Call<P>) -> F)
 where
@@ -372,9 +399,30 @@ where
         Err(error) => return core.refuse(&to, &error),
     };
     let audited = audit(row, &request, &parameters);
-    let work = handler(Rc::clone(core), Call { request, parameters });
+    let decoded = DECODED_FACTOR * request.frame.body().len();
+    let work = core.start_work(&to, request.size() + decoded + size_of::<F>() + row.task_bytes);
+    let handled = handler(Rc::clone(core), Call { request, parameters });
     let core = Rc::clone(core);
-    runtime::spawn(async move { respond(work.await, &core, &to, audited) });
+    if let Some(listing) = row.listing {
+        return run_in_turn(core, listing, Box::pin(handled), (to, audited, work));
+    }
+    runtime::spawn(async move {
+        respond(handled.await, &core, &to, audited);
+        drop(work);
+    });
+}
+
+fn run_in_turn(
+    core: Rc<Core>,
+    listing: Listing,
+    handled: Pin<Box<dyn Future<Output = Outcome>>>,
+    (to, audited, work): (ReplyTo, Option<Box<AuditedChange>>, Work),
+) {
+    runtime::spawn(async move {
+        let permit = core.listings.permit(listing, &core.memory).await;
+        respond(handled.await, &core, &to, audited);
+        drop((permit, work));
+    });
 }
 
 #[inline(never)]

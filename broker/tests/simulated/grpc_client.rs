@@ -16,17 +16,18 @@ use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 pub(crate) const NAME_SERVER: &str = "10.0.1.1:9876";
 pub(crate) const OK: u64 = 20_000;
 pub(crate) const MESSAGE_NOT_FOUND: u64 = 40_401;
+pub(crate) const TOO_MANY_REQUESTS: u64 = 42_900;
 
 /// An encoded protobuf message.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Proto(Vec<u8>);
+pub(crate) struct Proto(pub(crate) Vec<u8>);
 
 impl Proto {
     pub(crate) fn new() -> Proto {
@@ -92,6 +93,7 @@ impl AsRef<[u8]> for Proto {
 pub(crate) struct Cluster {
     pub(crate) world: World,
     pub(crate) proxies: [NodeId; 2],
+    pub(crate) first_proxy: Rc<RefCell<Weak<proxy::Proxy>>>,
 }
 
 impl Cluster {
@@ -123,16 +125,21 @@ impl Cluster {
             let _server = namesrv::NameServer::start(settings, None, |_name| None).await.unwrap();
             std::future::pending::<()>().await;
         });
+        let first_proxy = Rc::new(RefCell::new(Weak::new()));
         let proxies = [0, 1].map(|number| {
             let listen = proxy_address(number);
             let node = world.simulation.node(&format!("proxy{number}"), listen.ip());
             let mut options = options.clone();
             (options.listen, options.remoting) = (listen, None);
+            let first_proxy = Rc::clone(&first_proxy);
             world.simulation.start(node, move || {
-                let options = options.clone();
+                let (options, first_proxy) = (options.clone(), Rc::clone(&first_proxy));
                 async move {
                     // Each call has its own connection, so the calls of a client reach all threads.
                     let (proxy, workers) = proxy::Proxy::start(options, 3).unwrap();
+                    if number == 0 {
+                        first_proxy.replace(Rc::downgrade(&proxy));
+                    }
                     for worker in workers {
                         runtime::spawn(worker.serve());
                     }
@@ -143,7 +150,11 @@ impl Cluster {
         });
         create_topic(&world, "T", 1, "");
         world.run_for(2);
-        Cluster { world, proxies }
+        Cluster {
+            world,
+            proxies,
+            first_proxy,
+        }
     }
 
     pub(crate) fn set_group(&self, group: &str, is_fifo: bool, retries: u32) {

@@ -3,9 +3,11 @@
 mod borrowing;
 mod connections;
 mod grpc;
+mod handlers;
 mod limits;
 mod listings;
 mod peers;
+mod registrations;
 mod seeded;
 mod tables;
 

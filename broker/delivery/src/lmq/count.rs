@@ -3,6 +3,7 @@
 //! Counting scans all queues, so core 0 keeps the result and adds the LMQs that it admits. Deleted LMQs leave the count
 //! with the next scan. Concurrent sends can exceed the limit slightly.
 
+use crate::lmq::{Copies, names_of};
 use metadata::error::Error;
 use metadata::limits::{Limit, Usage};
 use metadata::table_memory::bytes;
@@ -12,7 +13,6 @@ use runtime::memory::Reservation;
 use runtime::sync::Semaphore;
 use shard::context::{Context, PerCore};
 use shard::map::CONTROL_CORE;
-use shard::message::OwnedMessage;
 use shard::queue_scan;
 use shard::store::MessageStore;
 use std::cell::{Cell, RefCell};
@@ -157,13 +157,15 @@ async fn scan(store: Rc<MessageStore>) -> (usize, u32) {
 ///
 /// # Errors
 /// They would, or the broker is stopping.
-pub(super) async fn admit(store: &Rc<MessageStore>, copies: &[OwnedMessage]) -> Result<(), Error> {
+pub(super) async fn admit(store: &Rc<MessageStore>, copies: &Arc<Copies>) -> Result<(), Error> {
     if is_far_below_limit(store) {
         return Ok(());
     }
-    let lmqs: Arc<[String]> = copies.iter().map(|copy| copy.topic.clone()).collect();
-    let new =
-        store.call_all(move |store| std::future::ready(lmqs.iter().filter(|lmq| is_new_here(&store, lmq)).count()));
+    let copies = Arc::clone(copies);
+    let new = store.call_all(move |store| {
+        let lmqs = copies.lists.iter().flat_map(|(_home, lmqs)| names_of(lmqs));
+        std::future::ready(lmqs.filter(|lmq| is_new_here(&store, lmq)).count())
+    });
     let new: usize = new.await.into_iter().sum();
     if new == 0 {
         return Ok(());

@@ -8,6 +8,7 @@
 //! no timestamp, because the clock of another machine is not trusted: the hold time starts when the record is applied.
 
 use metadata::pair_map::{Pair, PairMap};
+use metadata::table_memory::{bytes, sum_up_to};
 use protocol::body::group::{LockBatchRequestBody, UnlockBatchRequestBody};
 use protocol::body::queue::WireQueue;
 use protocol::model::MessageQueue;
@@ -27,6 +28,8 @@ const RECORD_QUEUES_MAX: usize = 64;
 pub struct QueueLocks {
     pairs: PairMap<HashMap<MessageQueue, Lock>>,
     hold_time: Duration,
+    /// The sum of [`lock_bytes`].
+    lock_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -40,11 +43,37 @@ impl Default for QueueLocks {
         QueueLocks {
             pairs: PairMap::default(),
             hold_time: HOLD_TIME,
+            lock_bytes: 0,
         }
     }
 }
 
 impl QueueLocks {
+    /// The memory of the table.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.pairs.bytes() + self.pairs.len() * bytes::LOCK.1 + self.lock_bytes
+    }
+
+    /// The memory of a group's locks. Stops counting above `max`.
+    pub(crate) fn bytes_of(&self, consumer_group: &str, max: usize) -> usize {
+        let pairs = self.pairs.of_group(consumer_group);
+        sum_up_to(
+            max,
+            pairs.map(|(_topic, locks)| bytes::PAIR + bytes::LOCK.1 + locks.len() * bytes::LOCK.0),
+        )
+    }
+
+    /// The memory that a client's lock on this queue would add. Renewing one adds none, nor does taking one over.
+    pub(crate) fn added_bytes(&self, consumer_group: &str, client_id: &str, queue: &MessageQueue) -> usize {
+        let Some(locks) = self.pairs.get(&queue.topic, consumer_group) else {
+            return bytes::PAIR + bytes::LOCK.1 + consumer_group.len() + lock_bytes(client_id, queue);
+        };
+        let known = locks.get(queue).map_or(0, |lock| lock_bytes(&lock.client_id, queue));
+        // The IDs of a group's clients differ a little in their length.
+        lock_bytes(client_id, queue).saturating_sub(2 * known)
+    }
+
     /// Acquires or renews locks for a client. Returns the granted queues in request order.
     pub fn lock(
         &mut self,
@@ -60,6 +89,7 @@ impl QueueLocks {
             match locks.get_mut(&queue) {
                 Some(lock) if *lock.client_id == *client_id => lock.renewed = now,
                 Some(lock) if lock.is_expired(now, self.hold_time) => {
+                    self.lock_bytes = self.lock_bytes + client_id.len() - lock.client_id.len();
                     *lock = Lock {
                         client_id: Arc::clone(&client_id),
                         renewed: now,
@@ -67,6 +97,7 @@ impl QueueLocks {
                 }
                 Some(_held_by_another) => continue,
                 None => {
+                    self.lock_bytes += lock_bytes(&client_id, &queue);
                     locks.insert(
                         queue.clone(),
                         Lock {
@@ -94,6 +125,7 @@ impl QueueLocks {
             };
             if locks.get(queue).is_some_and(|lock| *lock.client_id == *client_id) {
                 locks.remove(queue);
+                self.lock_bytes -= lock_bytes(client_id, queue);
             }
             if locks.is_empty() {
                 self.pairs.remove(&queue.topic, consumer_group);
@@ -105,8 +137,9 @@ impl QueueLocks {
     pub(crate) fn apply_locked(&mut self, record: LockBatchRequestBody, now: Instant) {
         let queues = queues_of(record.mq_set);
         for queue in &queues {
-            if let Some(locks) = self.pairs.get_mut(&queue.topic, &record.consumer_group) {
-                locks.remove(queue);
+            let locks = self.pairs.get_mut(&queue.topic, &record.consumer_group);
+            if let Some(lock) = locks.and_then(|locks| locks.remove(queue)) {
+                self.lock_bytes -= lock_bytes(&lock.client_id, queue);
             }
         }
         self.lock(&record.consumer_group, &record.client_id, queues, now);
@@ -155,7 +188,9 @@ impl QueueLocks {
     pub(crate) fn forget_expired_after(&mut self, last: Option<&Pair>, now: Instant) -> Option<Pair> {
         let key = self.pairs.after(last).next()?.0.clone();
         let locks = self.pairs.get_mut(&key.0, &key.1)?;
-        locks.retain(|_queue, lock| !lock.is_expired(now, self.hold_time));
+        for (queue, lock) in locks.extract_if(|_queue, lock| lock.is_expired(now, self.hold_time)) {
+            self.lock_bytes -= lock_bytes(&lock.client_id, &queue);
+        }
         if locks.is_empty() {
             self.pairs.remove(&key.0, &key.1);
         }
@@ -164,12 +199,18 @@ impl QueueLocks {
 
     /// Drops the locks of a deleted group.
     pub(crate) fn remove_group(&mut self, consumer_group: &str) {
-        self.pairs.remove_matching(None, Some(consumer_group));
+        self.remove_matching(None, Some(consumer_group));
     }
 
     /// Drops the locks on the queues of a deleted topic.
     pub(crate) fn remove_topic(&mut self, topic: &str) {
-        self.pairs.remove_matching(Some(topic), None);
+        self.remove_matching(Some(topic), None);
+    }
+
+    fn remove_matching(&mut self, topic: Option<&str>, consumer_group: Option<&str>) {
+        for (queue, lock) in self.pairs.remove_matching(topic, consumer_group).iter().flatten() {
+            self.lock_bytes -= lock_bytes(&lock.client_id, queue);
+        }
     }
 
     /// The number of locks, including expired ones.
@@ -198,6 +239,10 @@ pub fn records(
             mq_set: queues.iter().map(WireQueue::from).collect(),
             only_this_broker: false,
         })
+}
+
+fn lock_bytes(client_id: &str, queue: &MessageQueue) -> usize {
+    bytes::LOCK.0 + client_id.len() + queue.topic.len() + queue.broker_name.len()
 }
 
 fn queues_of(recorded: Vec<WireQueue>) -> Vec<MessageQueue> {

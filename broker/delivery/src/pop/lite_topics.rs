@@ -10,8 +10,10 @@ use crate::pop::held_pops::PopKey;
 use metadata::name_index::NameIndex;
 #[cfg(not(test))]
 use metadata::split_map::SplitMap;
+use metadata::table_memory::bytes;
 use runtime::Instant;
 use runtime::collections::HashMap;
+use runtime::memory::Reservation;
 use shard::requests::Origin;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,9 +37,39 @@ pub struct LiteTopics {
     subscribers: SplitMap<Arc<str>, Vec<PopKey>>,
     /// The number of subscriptions of each parent topic that has any.
     counts: HashMap<Arc<str>, usize>,
+    memory: Option<Reservation>,
+}
+
+/// The memory of a client.
+pub(crate) fn client_bytes(key: &ClientKey) -> usize {
+    bytes::LITE.0 + key.1.len()
+}
+
+/// The memory for which a subscriber polls an LMQ.
+pub(crate) fn subscription_bytes(lmq: &str) -> usize {
+    bytes::LITE.1 + lmq.len()
 }
 
 impl LiteTopics {
+    pub(crate) fn new(memory: Reservation) -> LiteTopics {
+        LiteTopics {
+            memory: Some(memory),
+            ..LiteTopics::default()
+        }
+    }
+
+    /// The memory of the table.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.memory.as_ref().map_or(0, Reservation::bytes)
+    }
+
+    fn count(&mut self, added: usize, removed: usize) {
+        if let Some(memory) = &mut self.memory {
+            memory.set(memory.bytes() + added - removed);
+        }
+    }
+
     /// Registers a client or renews its registration. Returns true if its subscriber is new.
     pub(crate) fn register_client(
         &mut self,
@@ -69,6 +101,7 @@ impl LiteTopics {
             attempt: Attempt::default(),
         };
         self.clients.insert(key.clone(), client);
+        self.count(client_bytes(key), 0);
         self.by_last_seen.insert((now, key.clone()));
         let state = self
             .states
@@ -140,13 +173,14 @@ impl LiteTopics {
         let Some(state) = self.states.get_mut(subscriber) else {
             return;
         };
+        state.ready.push_back(lmq);
         if state.watched.insert(Arc::clone(lmq)) {
+            self.count(subscription_bytes(lmq), 0);
             let subscribers = self
                 .subscribers
                 .get_or_insert_with(lmq, || (Arc::clone(lmq), Vec::with_capacity(1)));
             subscribers.push(subscriber.clone());
         }
-        state.ready.push_back(lmq);
     }
 
     /// Unsubscribes a client from a lite topic. Returns false if it was not subscribed.
@@ -170,16 +204,18 @@ impl LiteTopics {
 
     fn remove_from_lmq(&mut self, subscriber: &PopKey, lmq: &str) {
         if let Some(subscribers) = self.subscribers.get_mut(lmq) {
-            subscribers.retain(|one| one != subscriber);
+            let removed = subscribers.extract_if(.., |one| one == subscriber).count();
             if subscribers.is_empty() {
                 self.subscribers.remove(lmq);
             }
+            self.count(0, removed * subscription_bytes(lmq));
         }
     }
 
     /// Removes a client, and returns it with its subscriptions.
     pub(crate) fn remove_client(&mut self, key: &ClientKey) -> Option<Client> {
         let client = self.clients.remove(key)?;
+        self.count(0, client_bytes(key));
         self.by_last_seen.remove(&(client.last_seen, key.clone()));
         self.reduce_count(&key.0, client.lmqs.len());
         let subscriber = &client.subscriber;

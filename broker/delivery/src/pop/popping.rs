@@ -200,8 +200,7 @@ pub(super) async fn poll_local(pops: &Rc<Pops>, poll: &PollRequest, memory: &Rea
         if is_retired && !in_ledger() {
             continue;
         }
-        let slot = shard.engine.queue(&topic, queue_id.get());
-        let slot = slot.map_err(|error| Error::store("opening the queue", &error))?;
+        let slot = shard.queue_to_read(&topic, queue_id)?;
         let queue_poll = QueuePoll {
             pops,
             shard,

@@ -12,11 +12,13 @@
 //! of the same client is not a new member, and closing one of its two connections does not remove it.
 
 use crate::backlog::{Expressions, expressions};
-use crate::clients::membership::{Member, Membership};
-use crate::clients::{Channel, ChannelName, Client, ClosedChannels};
+use crate::clients::membership::{Member, Membership, member_bytes};
+use crate::clients::{Channel, ChannelName, Client, ClosedChannels, subscription_bytes};
 use crate::copies::{Subscription, Subscriptions, TableUpdate};
+use crate::error::Error;
 use crate::name_index::NameIndex;
 use crate::split_map::SplitMap;
+use crate::table_memory::{TableMemory, bytes, sum_up_to};
 use protocol::body::group::ConsumerConnection;
 use protocol::body::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel};
 use protocol::body::subscription::SubscriptionData;
@@ -34,6 +36,8 @@ pub struct ConsumerGroups<C = Channel> {
     /// The groups that subscribe to each topic.
     subscribers: NameIndex<Arc<str>>,
     closed: ClosedChannels<C>,
+    /// The sum of [`Group::bytes`].
+    group_bytes: usize,
 }
 
 #[derive(Debug, Default)]
@@ -50,6 +54,8 @@ struct Group {
     fingerprint: i32,
     /// Whether members are notified of membership changes.
     notify: bool,
+    /// Its memory, with its subscriptions.
+    bytes: usize,
 }
 
 /// The part of a heartbeat that concerns one consumer group.
@@ -108,11 +114,52 @@ impl<C: ChannelName> Default for ConsumerGroups<C> {
             members: Membership::default(),
             subscribers: NameIndex::default(),
             closed: ClosedChannels::default(),
+            group_bytes: 0,
         }
     }
 }
 
 impl<C: ChannelName> ConsumerGroups<C> {
+    /// The memory of the table.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.group_bytes + self.members.bytes()
+    }
+
+    /// Whether a connection is a member of a group.
+    #[must_use]
+    pub fn is_member(&self, consumer_group: &str, channel: C) -> bool {
+        self.members.get(consumer_group, channel).is_some()
+    }
+
+    /// Checks that there is memory for what a heartbeat adds. One that repeats the previous heartbeat always fits.
+    ///
+    /// # Errors
+    /// The tables are too full for a connection that has registered this much.
+    pub fn check_memory(&self, beat: &GroupHeartbeat<'_, C>, memory: &TableMemory) -> Result<(), Error> {
+        let (name, channel) = (&*beat.data.group_name, beat.client.channel);
+        let (group, member) = (self.groups.get(name), self.members.get(name, channel));
+        let (mut declared, mut growth) = (0, 0);
+        for data in beat.data.subscription_data_set.iter().filter(|_data| !beat.without_sub) {
+            let (bytes, old) = (subscription_bytes(data), self.subscription(name, &data.topic));
+            declared += bytes;
+            growth += match old {
+                Some(old) if old.sub_version >= data.sub_version => 0,
+                old => bytes.saturating_sub(old.map_or(0, |old| subscription_bytes(old))),
+            };
+        }
+        // A member that differs from its group keeps its own expressions.
+        let known = member
+            .map_or(0, |member| member.declared_bytes)
+            .max(group.map_or(0, |group| group.bytes));
+        let added = growth.max(declared.saturating_sub(known))
+            + member_bytes(beat.client).saturating_sub(member.map_or(0, |member| member_bytes(&member.client)))
+            + group.map_or(bytes::ONLINE_GROUP, |_group| 0);
+        let with_group = |member: &Member<C>| member.bytes() + member.declared_bytes + bytes::ONLINE_GROUP;
+        let held = |max| sum_up_to(max, self.members.of_channel(channel).map(with_group));
+        memory.check_essential(("consumers or subscriptions", self.bytes()), added, held)
+    }
+
     /// Registers a client as a member and updates the group's subscriptions. The caller must check that the group may
     /// be used. A heartbeat whose connection has already closed is ignored.
     pub fn on_heartbeat(&mut self, beat: GroupHeartbeat<'_, C>, now: Instant) -> Registered<C> {
@@ -137,6 +184,7 @@ impl<C: ChannelName> ConsumerGroups<C> {
             .get_or_insert_with(&name, || (Arc::clone(&name), Group::new(Arc::clone(&name))));
         let subscription_changed =
             fingerprint == 0 || (without_sub && !group.has_subscribed) || (!is_new && group.fingerprint != fingerprint);
+        let bytes_before = if is_new { 0 } else { group.bytes };
         let was_broadcasting = group.is_broadcasting();
         group.fingerprint = fingerprint;
         group.notify = notify;
@@ -149,9 +197,11 @@ impl<C: ChannelName> ConsumerGroups<C> {
             Subscribed::default()
         } else {
             let own = expressions(&data.subscription_data_set);
-            self.members.subscribe(&name, client.channel, own);
+            let declared = data.subscription_data_set.iter().map(subscription_bytes).sum();
+            self.members.subscribe(&name, client.channel, own, declared);
             group.subscribe(data.subscription_data_set, &mut self.subscribers)
         };
+        self.group_bytes = self.group_bytes + group.bytes - bytes_before;
         let mut changes = Changes::default();
         if is_new || subscribed.any || was_broadcasting != group.is_broadcasting() {
             changes.updates.push(group.update());
@@ -204,6 +254,7 @@ impl<C: ChannelName> ConsumerGroups<C> {
                     .notices
                     .extend(self.groups.get(name).and_then(|group| group.notice(&self.members)));
             } else if let Some(group) = self.groups.remove(name) {
+                self.group_bytes -= group.bytes;
                 for topic in group.subscriptions.keys() {
                     self.subscribers.remove(topic, Arc::clone(name));
                 }
@@ -341,6 +392,7 @@ struct Subscribed {
 impl Group {
     fn new(name: Arc<str>) -> Self {
         Group {
+            bytes: bytes::ONLINE_GROUP + 2 * name.len(),
             name,
             ..Group::default()
         }
@@ -358,19 +410,21 @@ impl Group {
         for data in all {
             match self.subscriptions.get(&data.topic) {
                 Some(old) if old.sub_version >= data.sub_version => continue,
-                Some(_older) => {}
+                Some(older) => self.bytes -= subscription_bytes(older),
                 None => {
                     subscribers.add(&data.topic, Arc::clone(&self.name));
                     subscribed.topics = true;
                 }
             }
             subscribed.any = true;
+            self.bytes += subscription_bytes(&data);
             self.subscriptions.insert(data.topic.clone(), Arc::new(data));
         }
-        for (topic, _data) in self
+        for (topic, data) in self
             .subscriptions
             .extract_if(.., |topic, _data| !topics.contains(topic))
         {
+            self.bytes -= subscription_bytes(&data);
             subscribers.remove(&topic, Arc::clone(&self.name));
             subscribed.topics = true;
         }

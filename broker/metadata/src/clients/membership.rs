@@ -5,6 +5,7 @@ use crate::backlog::Expressions;
 use crate::clients::{ChannelName, Client};
 use crate::name_index::NameIndex;
 use crate::split_map::SplitMap;
+use crate::table_memory::bytes;
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,7 @@ pub(super) struct Membership<C> {
     by_client_id: NameIndex<(Arc<str>, u64)>,
     by_last_seen: BTreeSet<(Instant, u64)>,
     last_number: u64,
+    bytes: usize,
 }
 
 /// A client in a group.
@@ -35,6 +37,20 @@ pub(super) struct Member<C> {
     pub(super) joined: Instant,
     /// A consumer's own subscriptions, which may differ from those that apply to its group.
     pub(super) subscriptions: Option<Arc<Expressions>>,
+    /// Their memory, unless they are shared.
+    subscription_bytes: usize,
+    /// What its last subscriptions would take if they applied to the group.
+    pub(super) declared_bytes: usize,
+}
+
+impl<C> Member<C> {
+    pub(super) fn bytes(&self) -> usize {
+        member_bytes(&self.client) + self.subscription_bytes
+    }
+}
+
+pub(super) fn member_bytes<C>(client: &Client<C>) -> usize {
+    bytes::MEMBER + client.client_id.len()
 }
 
 impl<C> Default for Membership<C> {
@@ -46,6 +62,7 @@ impl<C> Default for Membership<C> {
             by_client_id: NameIndex::default(),
             by_last_seen: BTreeSet::new(),
             last_number: 0,
+            bytes: 0,
         }
     }
 }
@@ -63,6 +80,7 @@ impl<C: ChannelName> Membership<C> {
             }
             self.by_last_seen.remove(&(member.last_seen, member.number));
             self.by_last_seen.insert((now, member.number));
+            self.bytes = self.bytes + member_bytes(client) - member_bytes(&member.client);
             member.client.clone_from(client);
             member.last_seen = now;
             return false;
@@ -83,19 +101,46 @@ impl<C: ChannelName> Membership<C> {
             last_seen: now,
             joined: now,
             subscriptions: None,
+            subscription_bytes: 0,
+            declared_bytes: 0,
         };
+        self.bytes += member.bytes();
         self.members.insert(number, member);
         true
     }
 
     /// Records a member's subscriptions. Those that equal the first member's share their memory.
-    pub(super) fn subscribe(&mut self, group: &str, channel: C, own: Option<Expressions>) {
+    pub(super) fn subscribe(&mut self, group: &str, channel: C, own: Option<Expressions>, declared_bytes: usize) {
         let first = self.of_group(group).next();
         let shared = first.and_then(|first| first.subscriptions.clone());
         let number = self.number_of(group, channel);
+        let is_first = first.map(|first| first.number) == number;
         if let Some(member) = number.and_then(|number| self.members.get_mut(&number)) {
-            member.subscriptions = own.map(|own| shared.filter(|all| **all == own).unwrap_or_else(|| Arc::new(own)));
+            let shared = shared.filter(|all| Some(&**all) == own.as_ref());
+            // The group counts one copy.
+            let entries = own.iter().flatten().filter(|_entry| shared.is_none() && !is_first);
+            let own_bytes = entries
+                .map(|(topic, expression)| bytes::PAIR / 3 + topic.len() + expression.len())
+                .sum();
+            self.bytes = self.bytes + own_bytes - member.subscription_bytes;
+            (member.subscription_bytes, member.declared_bytes) = (own_bytes, declared_bytes);
+            member.subscriptions = shared.or_else(|| own.map(Arc::new));
         }
+    }
+
+    /// The memory of all members.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn get(&self, group: &str, channel: C) -> Option<&Member<C>> {
+        self.members.get(&self.number_of(group, channel)?)
+    }
+
+    /// The memberships of a connection.
+    pub(super) fn of_channel(&self, channel: C) -> impl Iterator<Item = &Member<C>> {
+        let numbers = self.by_channel.get(&channel).into_iter().flat_map(BTreeMap::values);
+        numbers.filter_map(|number| self.members.get(number))
     }
 
     /// Removes a connection from one group.
@@ -154,6 +199,7 @@ impl<C: ChannelName> Membership<C> {
 
     fn remove(&mut self, number: u64) -> Option<Member<C>> {
         let member = self.members.remove(&number)?;
+        self.bytes -= member.bytes();
         self.by_group.remove(&member.group, number);
         self.by_client_id
             .remove(&member.client.client_id, (Arc::clone(&member.group), number));
@@ -173,6 +219,8 @@ impl<C: ChannelName> Membership<C> {
         let count = self.members.len();
         assert_eq!(self.by_channel.values().map(BTreeMap::len).sum::<usize>(), count);
         assert_eq!(self.by_last_seen.len(), count);
+        let sizes = self.members.iter().map(|(_number, member)| member.bytes());
+        assert_eq!(sizes.sum::<usize>(), self.bytes);
         assert_eq!(
             [self.by_group.is_empty(), self.by_client_id.is_empty()],
             [count == 0; 2]

@@ -3,8 +3,10 @@
 //! The broker needs them for transaction checks, for pushing a reply message to its requester, and for admin queries. A
 //! producer joins with a heartbeat, and leaves by unregistering, disconnecting or timing out.
 
-use crate::clients::membership::{Member, Membership};
+use crate::clients::membership::{Member, Membership, member_bytes};
 use crate::clients::{Channel, ChannelName, Client, ClosedChannels};
+use crate::error::Error;
+use crate::table_memory::{TableMemory, bytes, sum_up_to};
 use protocol::body::group::{ProducerConnection, ProducerInfo, ProducerTableInfo};
 use runtime::Instant;
 use std::collections::BTreeMap;
@@ -35,6 +37,23 @@ impl<C: ChannelName> Default for ProducerGroups<C> {
 }
 
 impl<C: ChannelName> ProducerGroups<C> {
+    /// The memory of the table.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.members.bytes() + self.groups.len() * bytes::PAIR
+    }
+
+    /// Checks that there is memory for a heartbeat. A member's always fits.
+    ///
+    /// # Errors
+    /// The tables are too full for a connection that is in this many groups.
+    pub fn check_memory(&self, producer_group: &str, client: &Client<C>, memory: &TableMemory) -> Result<(), Error> {
+        let known = self.members.get(producer_group, client.channel);
+        let added = member_bytes(client).saturating_sub(known.map_or(0, Member::bytes));
+        let held = |max| sum_up_to(max, self.members.of_channel(client.channel).map(Member::bytes));
+        memory.check_essential(("producers", self.bytes()), added, held)
+    }
+
     /// Adds or refreshes a member. Returns true if the connection is new to the group. A heartbeat whose connection has
     /// already closed is ignored.
     pub fn on_heartbeat(&mut self, producer_group: &str, client: &Client<C>, now: Instant) -> bool {

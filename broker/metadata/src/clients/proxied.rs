@@ -4,8 +4,9 @@
 //! and counting them in a rebalance would leave queues without a pull consumer. A proxy reports its clients in numbered
 //! pages, so that a change costs one page. Each page replaces the previous one with its number from that connection.
 
-use crate::clients::{Channel, ChannelName, ClosedChannels};
+use crate::clients::{Channel, ChannelName, ClosedChannels, sent_bytes};
 use crate::error::Error;
+use crate::table_memory::{TableMemory, bytes};
 use protocol::body::group::{ConsumerConnection, ProducerConnection, ProducerInfo, ProducerTableInfo};
 use protocol::body::proxied_clients::ProxiedClient;
 use runtime::Instant;
@@ -23,6 +24,8 @@ const BYTES_MAX: usize = 64 << 20;
 pub struct ProxiedClients<C = Channel> {
     reports: HashMap<C, Report>,
     closed: ClosedChannels<C>,
+    /// The sum of [`Report::bytes`].
+    bytes: usize,
 }
 
 /// A part of a proxy's client list.
@@ -34,6 +37,25 @@ pub struct ClientPage {
     pub size: usize,
 }
 
+impl ClientPage {
+    /// Its memory once it is stored.
+    fn bytes(&self) -> usize {
+        let of_client = |client: &ProxiedClient| {
+            let subscriptions = client
+                .consumer
+                .iter()
+                .flat_map(|consumer| &consumer.subscription_data_set);
+            let consumer = client.consumer.iter().map(|consumer| &consumer.group_name);
+            let groups = consumer
+                .chain(&client.producer_groups)
+                .map(|name| bytes::PAIR / 3 + 2 * name.len());
+            let texts = client.connection.client_id.len() + client.connection.client_addr.len();
+            bytes::MEMBER + texts + groups.chain(subscriptions.map(sent_bytes)).sum::<usize>()
+        };
+        bytes::PAIR + self.clients.iter().map(of_client).sum::<usize>()
+    }
+}
+
 /// Clients by group and page number.
 type Groups = BTreeMap<String, BTreeMap<u16, Vec<Arc<ProxiedClient>>>>;
 
@@ -43,6 +65,8 @@ struct Report {
     pages: BTreeMap<u16, StoredPage>,
     /// The total size of the pages.
     size: usize,
+    /// Their memory.
+    bytes: usize,
     consumers: Groups,
     producers: Groups,
 }
@@ -51,11 +75,14 @@ struct Report {
 struct StoredPage {
     clients: Vec<Arc<ProxiedClient>>,
     size: usize,
+    bytes: usize,
     received: Instant,
 }
 
 impl Report {
-    fn insert(&mut self, ClientPage { number, clients, size }: ClientPage, received: Instant) {
+    fn insert(&mut self, page: ClientPage, received: Instant) {
+        let (bytes, ClientPage { number, clients, size }) = (page.bytes(), page);
+        self.bytes += bytes;
         let clients: Vec<_> = clients.into_iter().map(Arc::new).collect();
         for client in &clients {
             let add = |groups: &mut Groups, name: &String| {
@@ -75,6 +102,7 @@ impl Report {
             StoredPage {
                 clients,
                 size,
+                bytes,
                 received,
             },
         );
@@ -83,6 +111,7 @@ impl Report {
     fn remove(&mut self, number: u16) {
         let Some(page) = self.pages.remove(&number) else { return };
         self.size -= page.size;
+        self.bytes -= page.bytes;
         let remove = |groups: &mut Groups, name: &String| {
             let Some(pages) = groups.get_mut(name) else { return };
             pages.remove(&number);
@@ -106,11 +135,31 @@ impl<C: ChannelName> Default for ProxiedClients<C> {
         ProxiedClients {
             reports: hash_map(),
             closed: ClosedChannels::default(),
+            bytes: 0,
         }
     }
 }
 
 impl<C: ChannelName> ProxiedClients<C> {
+    /// The memory of the table.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Checks that there is memory for a page. One that is no larger than its previous version always fits.
+    ///
+    /// # Errors
+    /// The tables are too full. These lists only serve admin tools, so they are one holder.
+    pub fn check_memory(&self, channel: C, page: &ClientPage, memory: &TableMemory) -> Result<(), Error> {
+        let old = self
+            .reports
+            .get(&channel)
+            .and_then(|report| report.pages.get(&page.number));
+        let added = page.bytes().saturating_sub(old.map_or(0, |old| old.bytes));
+        memory.check_essential(("clients of proxies", self.bytes), added, |_max| self.bytes)
+    }
+
     /// Stores a page of a proxy's report, unless its connection has already closed.
     ///
     /// # Errors
@@ -121,13 +170,16 @@ impl<C: ChannelName> ProxiedClients<C> {
         }
         let report = self.reports.entry(channel).or_default();
         report.proxy_id = proxy_id;
+        self.bytes -= report.bytes;
         report.remove(page.number);
+        self.bytes += report.bytes;
         if page.number >= PAGES_MAX || report.size + page.size > BYTES_MAX {
             return Err(Error::InvalidParameter(format!(
                 "the proxy's client list has more than {PAGES_MAX} pages or {} MiB; fix: add proxies",
                 BYTES_MAX >> 20
             )));
         }
+        self.bytes += page.bytes();
         report.insert(page, now);
         Ok(())
     }
@@ -135,7 +187,7 @@ impl<C: ChannelName> ProxiedClients<C> {
     /// Removes the report of a closed connection.
     pub fn on_close(&mut self, channel: C) {
         self.closed.insert(channel);
-        self.reports.remove(&channel);
+        self.bytes -= self.reports.remove(&channel).map_or(0, |report| report.bytes);
     }
 
     /// Removes the pages that are older than `limit`.
@@ -149,6 +201,7 @@ impl<C: ChannelName> ProxiedClients<C> {
             expired.into_iter().for_each(|number| report.remove(number));
             !report.pages.is_empty()
         });
+        self.bytes = self.reports.values().map(|report| report.bytes).sum();
     }
 
     /// Whether the connection belongs to a proxy that reports its clients.

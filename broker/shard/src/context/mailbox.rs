@@ -153,6 +153,10 @@ impl Context {
                 self.pause_for(core, &request.origin);
             }
         }
+        // The home core pauses a connection only after it has seen one of its requests.
+        if self.memory.handlers.is_scarce() && self.has_many_requests(&request.origin) {
+            self.pause_for(core, &request.origin);
+        }
         if let Err(CoreMessage::Request(refused)) = self.mailbox.try_send(core, CoreMessage::Request(request)) {
             self.stats.put_refused();
             let remark =

@@ -2,10 +2,12 @@
 
 use crate::core_shard::CoreShard;
 use crate::message::OwnedMessage;
+use crate::store::Purpose;
 use auth::Permit;
 use engine::{AppendError, Appended, BatchId, MetaRecord, NewMessage, NewMetadata, QueueSlot};
 use metadata::error::Error;
 use metadata::meta::Meta;
+use metadata::table_memory::bytes;
 use protocol::model::{QueueId, names as topics};
 use smallvec::SmallVec;
 
@@ -22,6 +24,28 @@ impl CoreShard {
         queue.map_err(|error| Error::store("opening the queue", &error))
     }
 
+    /// Like [`CoreShard::queue`], for a reader. It can name any LMQ, and each takes memory until it is released.
+    ///
+    /// # Errors
+    /// The LMQ is new, and the tables are full.
+    #[inline]
+    pub fn queue_to_read(&self, topic: &str, queue_id: QueueId) -> Result<QueueSlot, Error> {
+        if topic.starts_with(topics::LMQ_PREFIX) && self.engine.find_queue(topic, queue_id.get()).is_none() {
+            // LMQs are spread evenly over the shards.
+            let all = self.count_unused_queues() * usize::from(self.context.map.shards().get());
+            let tables = &self.context.memory.tables;
+            tables.check_essential(("empty LMQs", all), bytes::LMQ, |_max| all)?;
+        }
+        self.queue(topic, queue_id)
+    }
+
+    /// Reports and returns the memory of the queues that wait to be released.
+    pub fn count_unused_queues(&self) -> usize {
+        let bytes = self.engine.unused_topics() * bytes::LMQ;
+        self.unused_queues_memory.borrow_mut().set(bytes);
+        bytes
+    }
+
     /// Appends a message to the log.
     ///
     /// # Errors
@@ -31,8 +55,32 @@ impl CoreShard {
         self.count_appended(message, self.engine.append(permit, message))
     }
 
+    /// Like [`CoreShard::append`], for a message that was authorized earlier.
     #[inline]
-    pub(crate) fn count_appended(
+    pub(crate) fn append_owned(
+        &self,
+        message: &OwnedMessage,
+        unique_id: Option<&str>,
+        purpose: Purpose,
+    ) -> Result<Appended, Error> {
+        let keys = message.keys(unique_id);
+        let queue = self.queue(&message.topic, message.queue_id)?;
+        let new = message.as_new(queue, self.context.settings().store_host, &keys);
+        self.check_slaves(true)?;
+        let appended = match purpose {
+            Purpose::Send => self.engine.unchecked().append(&new),
+            Purpose::Delivery => {
+                let appended = self.engine.append_deliveries(std::slice::from_ref(&new), &[]);
+                appended.map(|(_batch, mut all)| all.pop().expect("one message was appended"))
+            }
+        };
+        let appended = self.count_appended(&new, appended)?;
+        self.on_append(message, &appended);
+        Ok(appended)
+    }
+
+    #[inline]
+    fn count_appended(
         &self,
         message: &NewMessage<'_>,
         appended: Result<Appended, AppendError>,

@@ -13,7 +13,7 @@ use protocol::model::names::LMQ_PREFIX;
 const BATCH_BYTES: usize = 256 << 10;
 /// Per-record overhead: the fixed fields, the topic, the properties that a task adds, and the record's share of the
 /// progress record.
-const RECORD_OVERHEAD: usize = 512;
+pub(super) const RECORD_OVERHEAD: usize = 512;
 
 /// The remaining capacity of one group commit.
 #[derive(Clone, Copy, Debug)]

@@ -80,7 +80,7 @@ impl CoreShard {
 
     /// Reports the size of the consumer offsets after they may have changed.
     #[inline(always)]
-    pub(super) fn count_offsets(&self) {
+    pub fn count_offsets(&self) {
         let of_losses = self.unread_losses.borrow().bytes() + self.stale_positions.borrow().bytes();
         self.offsets_memory
             .borrow_mut()

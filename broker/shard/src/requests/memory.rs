@@ -11,6 +11,10 @@ use std::sync::Arc;
 /// A frame shares its connection's read buffer, of up to this size.
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
+/// Only a filter expression makes a pull or pop larger than this. Its parsed form takes up to this multiple of its size.
+const USUAL_POLL_BYTES: usize = 1 << 10;
+const PARSED_FILTER_FACTOR: usize = 5;
+
 /// The reservations of a request.
 #[derive(Debug, Default)]
 pub struct RequestMemory {
@@ -90,7 +94,8 @@ impl RequestData {
     pub fn reserve_held(&mut self, all: &Share, state_bytes: usize, is_admitted: bool) -> bool {
         self.was_held = true;
         self.read_memory().clear();
-        let mut bytes = self.size() + state_bytes;
+        let parsed_filter = self.frame.size().saturating_sub(USUAL_POLL_BYTES) * PARSED_FILTER_FACTOR;
+        let mut bytes = self.size() + state_bytes + parsed_filter;
         // While few requests are held, they keep their read buffers instead of being copied.
         if !self.memory.is_detached && !self.memory.has_frame() && all.used() + READ_BUFFER_BYTES < all.size() / 32 {
             bytes += READ_BUFFER_BYTES;

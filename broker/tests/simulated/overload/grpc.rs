@@ -1,10 +1,8 @@
 //! A proxy with tiny shares in front of a real broker.
 
-use crate::grpc_client::{Cluster, Proto};
+use crate::grpc_client::{Cluster, Proto, TOO_MANY_REQUESTS};
 use protocol::request_code::RequestCode;
 use std::time::Duration;
-
-const TOO_MANY_REQUESTS: u64 = 42_900;
 
 /// Delivers one message to each of the waiting groups. Returns how many receives fetched it before they had the memory.
 fn take_turns(groups: usize) -> u64 {

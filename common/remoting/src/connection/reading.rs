@@ -164,7 +164,8 @@ async fn take_frames(
 ) -> Result<bool, CloseReason> {
     connection.update_in_flight_max();
     loop {
-        if let Some(resumption) = connection.resumption.take() {
+        // Another pause can be requested during this one.
+        while let Some(resumption) = connection.resumption.take() {
             race(wait_while(connection, |_open| true), resumption).await;
         }
         if must_pause(connection) {

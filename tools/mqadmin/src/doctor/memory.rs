@@ -46,6 +46,11 @@ fn full_share(about: &str, statistics: &Statistics, share: &str) -> Option<Findi
         "requests" | "proxy_requests" => ("producers of large messages", "check the network of these producers"),
         "long_polls" | "proxy_calls" | "proxy_receives" => ("waiting consumers", "use fewer queues or consumers"),
         "queued" => ("waiting sends", "check the quotas and the master"),
+        "handlers" => (
+            "requests that wait for the disk or a slave",
+            "check the disk and the slaves",
+        ),
+        "proxy_tables" => ("registered clients", "add proxies"),
         "proxy_renewals" => ("push consumers", "make these consumers acknowledge their messages"),
         _ => ("slow clients", "check that these clients read their responses"),
     };

@@ -6,7 +6,7 @@
 
 use crate::pop::Pops;
 use crate::pop::held_pops::PopKey;
-use crate::pop::lite_topics::ClientKey;
+use crate::pop::lite_topics::{self, ClientKey};
 use crate::pop::popping::{PollRequest, PollResult};
 use crate::pop::requests::{
     MESSAGES_MAX, Pop, base_header, begin, default_poll, instant_of, invisible_ms, new_pop, poll_core, readable,
@@ -367,6 +367,9 @@ async fn change_here(
         wanted.push(Arc::<str>::from(lite_topic::light_queue(&change.topic, name)));
     }
     let subscriber = subscriber(&key, &change.group, &group);
+    if pops.lite_topics.borrow().client(&key).is_none() {
+        check_memory(pops, &key, lite_topics::client_bytes(&key))?;
+    }
     let is_new = pops
         .lite_topics
         .borrow_mut()
@@ -502,14 +505,31 @@ fn check_quota(pops: &Pops, key: &ClientKey, wanted: &[Arc<str>]) -> Result<(), 
     let lite_topics = pops.lite_topics.borrow();
     let parent = &key.0;
     let has = |one: &&Arc<str>| lite_topics.client(key).is_some_and(|client| client.lmqs.contains(*one));
-    let new = wanted.iter().filter(|one| !has(one)).count();
+    let sizes = wanted
+        .iter()
+        .filter(|one| !has(one))
+        .map(|lmq| lite_topics::subscription_bytes(lmq));
+    let (new, bytes) = sizes.fold((0, 0), |(count, sum), bytes| (count + 1, sum + bytes));
     if new == 0 || lite_topics.count_of(parent) + new <= max {
-        return Ok(());
+        return check_memory(pops, key, bytes);
     }
     Err(Error::LiteSubscriptionQuota(format!(
         "clients have subscribed to {} lite topics of {parent}, and {new} more would exceed maxLiteSubscriptionCount={max}",
         lite_topics.count_of(parent)
     )))
+}
+
+/// Nothing limits the number of clients, so those of a parent topic's core are one holder. An explicit
+/// `maxLiteSubscriptionCount` replaces this check for the subscriptions of known clients.
+fn check_memory(pops: &Pops, key: &ClientKey, added: usize) -> Result<(), Error> {
+    let lite_topics = pops.lite_topics.borrow();
+    if pops.settings().config.is_set("maxLiteSubscriptionCount") && lite_topics.client(key).is_some() {
+        return Ok(());
+    }
+    let held = lite_topics.bytes();
+    pops.memory
+        .tables
+        .check_essential(("lite subscriptions", held), added, |_max| held)
 }
 
 /// Resets a group's offset in an LMQ.

@@ -246,8 +246,7 @@ impl<'a> ReceiptQueue<'a> {
         protocol::model::check_group(consumer_group)?;
         let shard = pops.pop_shard(pops.map.home(topic, queue_id)).cloned();
         let shard = shard.ok_or_else(|| Error::System("the home shard of the queue is on another core".to_owned()))?;
-        let slot = shard.engine.queue(topic, queue_id.get());
-        let slot = slot.map_err(|error| Error::store("opening the queue", &error))?;
+        let slot = shard.queue_to_read(topic, queue_id)?;
         let (min, max) = shard.engine.bounds(slot);
         Ok(ReceiptQueue {
             pops,
