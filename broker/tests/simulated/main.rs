@@ -2,6 +2,7 @@
 //! milliseconds.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
+mod accounting;
 mod accounts;
 mod admin;
 mod apache_master;
