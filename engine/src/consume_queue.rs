@@ -199,6 +199,8 @@ struct State {
     first_offset: i64,
     /// The topics that may be ready for release (see `release`).
     unused: VecDeque<Unused>,
+    /// How many of them the last release during recovery had to keep.
+    kept_unused: usize,
     /// Incremented by each release. A handle holds the value at the creation of its queue.
     era: u32,
     /// Every deletion that was released is below this position.
@@ -872,6 +874,7 @@ impl State {
             log_min: 0,
             first_offset: 0,
             unused: VecDeque::new(),
+            kept_unused: 0,
             era: 0,
             released_below: 0,
             no_topic: Topic::new(Arc::default()),

@@ -628,6 +628,8 @@ struct OpenedIndexes {
     keys_from: u64,
     queues_end: u64,
     keys_end: u64,
+    /// Whether deleted topics are released.
+    releases: bool,
 }
 
 impl OpenedIndexes {
@@ -673,6 +675,7 @@ impl OpenedIndexes {
             queues_end: queues.end_position,
             keys_from: found.end,
             keys_end: 0,
+            releases,
         };
         if options.key_index {
             let keys = KeyIndex::open(KeyIndexOptions {

@@ -31,6 +31,9 @@ const PAGES_AT_ONCE: u32 = 32;
 /// Next offsets of queues, by topic and queue id.
 type NextOffsets = BTreeMap<(String, u32), i64>;
 
+/// Selects the deleted topics that are released, by name.
+type MayRelease<'a> = Option<&'a dyn Fn(&str) -> bool>;
+
 impl ConsumeQueues {
     /// Opens the directory of a shard's consume queues. `log_min` is the first kept position of the commitlog.
     ///
@@ -40,12 +43,12 @@ impl ConsumeQueues {
         ConsumeQueues::open_releasing(options, log_min, None).await
     }
 
-    /// Like [`ConsumeQueues::open`], but releases the deleted topics that `may_release` accepts after each file. The
+    /// Like [`ConsumeQueues::open`], but releases the deleted topics that `may_release` accepts as it goes. The
     /// files can name many more of them than fit in memory.
     pub(crate) async fn open_releasing(
         options: ConsumeQueueOptions,
         log_min: u64,
-        may_release: Option<&dyn Fn(&str) -> bool>,
+        may_release: MayRelease<'_>,
     ) -> Result<OpenedConsumeQueues, IndexError> {
         let directory = options.directory.clone();
         file::create_directory(&directory)
@@ -144,29 +147,25 @@ impl Opening {
         }
     }
 
-    async fn load(
-        &mut self,
-        manifest: &Manifest,
-        may_release: Option<&dyn Fn(&str) -> bool>,
-    ) -> Result<(), IndexError> {
+    async fn load(&mut self, manifest: &Manifest, may_release: MayRelease<'_>) -> Result<(), IndexError> {
         self.rebuilt_from = manifest.rebuilt_from;
         self.queues.log.set_next_page(manifest.durable_end);
+        let may_release = match may_release {
+            // Without the last file, the replay starts earlier, and needs earlier deletions.
+            Some(_) if !self.is_last_file_intact(manifest).await? => None,
+            may_release => may_release,
+        };
         let mut directories_rebuilt_from = 0;
         for (index, &first_page) in manifest.files.iter().enumerate() {
             let is_last = index + 1 == manifest.files.len();
             match self.load_file(first_page, manifest.durable_end).await? {
                 Ok(Some(rebuilt_from)) => {
                     directories_rebuilt_from = rebuilt_from;
-                    self.replay_directory(first_page).await?;
-                    if let Some(may_release) = may_release {
-                        // The replay needs the deletions after its start, also if a later file is discarded.
-                        let below = rebuilt_from.min(manifest.rebuilt_from);
-                        self.queues.state.borrow_mut().release_loaded(below, may_release);
-                    }
+                    self.replay_directory(first_page, may_release).await?;
                 }
                 Ok(None) => {
                     directories_rebuilt_from = 0;
-                    self.replay_pages(first_page, manifest.durable_end).await?;
+                    self.replay_pages(first_page, manifest.durable_end, may_release).await?;
                 }
                 Err(reason) if is_last => {
                     let path = self.queues.log.path(first_page);
@@ -187,6 +186,18 @@ impl Opening {
             runtime::yield_now().await;
         }
         Ok(())
+    }
+
+    async fn is_last_file_intact(&mut self, manifest: &Manifest) -> Result<bool, IndexError> {
+        // A single file has no earlier one whose deletions could be missed.
+        let [_, .., last] = manifest.files[..] else {
+            return Ok(true);
+        };
+        let reports = self.reports.len();
+        let loaded = self.load_file(last, manifest.durable_end).await?;
+        self.queues.log.files.borrow_mut().clear();
+        self.reports.truncate(reports);
+        Ok(loaded.is_ok())
     }
 
     /// Verifies a file and adds it to the log. Returns the `rebuilt_from` of its directory if that is intact, or the
@@ -250,7 +261,7 @@ impl Opening {
     }
 
     /// Loads the runs of a verified directory. If its second reading differs from the first, the start fails.
-    async fn replay_directory(&mut self, first_page: u32) -> Result<(), IndexError> {
+    async fn replay_directory(&mut self, first_page: u32, may_release: MayRelease<'_>) -> Result<(), IndexError> {
         let path = self.queues.log.directory_path(first_page);
         let failed = |error| match error {
             DirectoryError::Unavailable(error) => IndexError::io("read", &path)(error),
@@ -258,37 +269,57 @@ impl Opening {
         };
         let reader = DirectoryReader::open(&path, self.queues.log.shard, first_page).await;
         let mut reader = reader.map_err(failed)?;
-        let topics = self.intern(&reader.head)?;
+        let mut topics = vec![None; reader.head.topics.len()];
         while let Some(runs) = reader.next_runs().await.map_err(failed)? {
-            self.replay_runs(first_page, &topics, &runs)?;
+            self.replay_runs(first_page, (&reader.head.topics, &mut topics), &runs)?;
+            if self.release(may_release) {
+                topics.fill(None);
+            }
             self.queues.log.groups.write().await;
         }
         Ok(())
     }
 
     /// Like [`Opening::replay_directory`], for the verified pages of a file without a directory.
-    async fn replay_pages(&mut self, first_page: u32, durable_end: u32) -> Result<(), IndexError> {
+    async fn replay_pages(
+        &mut self,
+        first_page: u32,
+        durable_end: u32,
+        may_release: MayRelease<'_>,
+    ) -> Result<(), IndexError> {
         for pages in self.parts_of(first_page, durable_end) {
             let (directory, damaged) = self.queues.read_directory(pages).await?;
             if let Some((_, reason)) = damaged {
                 let path = self.queues.log.path(first_page);
                 return Err(IndexError::io("read", &path)(io::Error::other(reason)));
             }
-            self.replay_runs(first_page, &self.intern(&directory)?, &directory.runs)?;
+            let mut topics = vec![None; directory.topics.len()];
+            self.replay_runs(first_page, (&directory.topics, &mut topics), &directory.runs)?;
+            self.release(may_release);
             self.queues.log.groups.write().await;
         }
         Ok(())
     }
 
-    fn intern(&self, directory: &Directory) -> Result<Vec<u32>, IndexError> {
+    /// Releases the deleted topics that the replay of the log does not need. Returns whether topic numbers may have changed.
+    fn release(&self, may_release: MayRelease<'_>) -> bool {
         let mut state = self.queues.state.borrow_mut();
-        directory.topics.iter().map(|topic| state.intern(topic)).collect()
+        may_release.is_some_and(|accepts| state.release_recovered(self.rebuilt_from, accepts, &self.queues.log))
     }
 
-    fn replay_runs(&mut self, first_page: u32, topics: &[u32], runs: &[ListedRun]) -> Result<(), IndexError> {
+    /// `numbers` caches the topic number of each of the directory's `names`.
+    fn replay_runs(
+        &mut self,
+        first_page: u32,
+        (names, numbers): (&[String], &mut [Option<u32>]),
+        runs: &[ListedRun],
+    ) -> Result<(), IndexError> {
         let mut state = self.queues.state.borrow_mut();
         for run in runs {
-            let topic = topics[run.topic as usize];
+            let topic = match &mut numbers[index(run.topic)] {
+                Some(topic) => *topic,
+                unknown => *unknown.insert(state.intern(&names[index(run.topic)])?),
+            };
             let page = first_page + run.page_in_file;
             if let Listed::Deleted { position, queue_alone } = run.listed {
                 let queue_id = queue_alone.then_some(run.queue_id);

@@ -9,8 +9,9 @@
 
 use super::page::{self, Content};
 use super::queue::Queue;
-use super::{ConsumeQueues, NO_TOPIC, QueueSlot, State, Topic};
+use super::{ConsumeQueues, NO_TOPIC, PageLog, QueueSlot, State, Topic};
 use crate::IndexError;
+use crate::index_file::index;
 use protocol::lite_topic;
 use protocol::model::names::{LMQ_PREFIX, is_system_topic};
 use runtime::Instant;
@@ -81,6 +82,14 @@ impl ConsumeQueues {
         }
         state.trim();
         released
+    }
+
+    /// Releases the deleted topics while the log is replayed, which has reached `position`.
+    pub(crate) fn release_replayed(&self, position: u64) {
+        let mut state = self.state.borrow_mut();
+        if state.release_recovered(position, &|_topic| true, &self.log) {
+            state.stage_deletions(&self.log);
+        }
     }
 
     /// The known deletions within these ranges of the log. Released ones are read from the pages.
@@ -173,8 +182,17 @@ impl State {
         last + u64::from(last > 0)
     }
 
-    /// Releases the topics whose deletion is below `position`, while the files are loaded.
-    pub(super) fn release_loaded(&mut self, position: u64, may_release: &dyn Fn(&str) -> bool) {
+    /// Releases the topics whose deletion is below `position` during recovery, if enough were listed since the last time.
+    /// Returns whether it has.
+    pub(super) fn release_recovered(
+        &mut self,
+        position: u64,
+        may_release: &dyn Fn(&str) -> bool,
+        log: &PageLog,
+    ) -> bool {
+        if self.unused.len() < 2 * self.kept_unused + index(log.file_pages / 4) {
+            return false;
+        }
         for _ in 0..self.unused.len() {
             let Some((unused, slots)) = self.next_unused() else {
                 continue;
@@ -185,6 +203,8 @@ impl State {
                 self.unused.push_back(unused);
             }
         }
+        self.kept_unused = self.unused.len();
+        true
     }
 
     /// Removes an unused topic that is no longer listed, and returns its name.

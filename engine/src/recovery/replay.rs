@@ -102,6 +102,10 @@ impl<'a> Replay<'a> {
             match walk.batch(position, None).await {
                 Ok(batch) => {
                     self.batch(&batch, found).await?;
+                    // The log can name many more deleted topics than fit in memory.
+                    if self.indexes.releases && self.passed == 0 {
+                        self.indexes.queues.release_replayed(batch.next);
+                    }
                     self.write_indexes().await;
                     position = batch.next;
                 }

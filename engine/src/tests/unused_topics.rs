@@ -62,3 +62,61 @@ fn a_deleted_queue_with_an_uncommitted_message_is_not_released() {
         assert_eq!((inspect(&shard), shard.unused_topics()), (0, 0));
     });
 }
+
+#[test]
+fn a_rebuild_of_the_index_does_not_hold_all_deleted_topics() {
+    const TOPICS: usize = 3000;
+    let root = tempfile::tempdir().unwrap();
+    run(async {
+        let options = options(root.path());
+        let (shard, _) = open(&options).await;
+        for number in 0..TOPICS {
+            append(&shard, &format!("t{number}"), 0, b"deleted").await;
+            shard.delete_queues(&format!("t{number}")).unwrap();
+            if number % 100 == 0 {
+                send(&shard, "kept", 0, b"m").await;
+            }
+        }
+        send(&shard, "t0", 0, b"recreated").await;
+        let index = shard.0.indexes.queues_directory();
+        shard.close().await.unwrap();
+        drop(shard);
+        for path in runtime::file::list(&index).await.unwrap() {
+            runtime::file::remove(&path).await.unwrap();
+        }
+        let limits = ResourceLimits {
+            releases_deleted_topics: true,
+            ..ResourceLimits::default()
+        };
+        let layout = prepare_store_with_limits(&options, limits).await.unwrap();
+        let (shard, _) = Shard::open(&layout, ShardId::ZERO, Hooks::default()).await.unwrap();
+        assert!(shard.0.indexes.queues().slot_count() < TOPICS / 2);
+        assert_eq!(shard.stats().queues.queues, 2);
+        assert_eq!(read_all(&shard, "t0", 0).await, [(0, b"recreated".to_vec())]);
+        assert_eq!(read_all(&shard, "kept", 0).await.len(), TOPICS / 100);
+    });
+}
+
+#[test]
+fn the_floor_of_a_released_topic_does_not_return_after_a_restart() {
+    let root = tempfile::tempdir().unwrap();
+    run(async {
+        let mut options = options(root.path());
+        (options.retention.reserved, options.retention.delete_hours) = (Duration::ZERO, Vec::new());
+        let (shard, _) = open(&options).await;
+        send_large(&shard, "T", 4).await;
+        send_large(&shard, "other", 8).await;
+        for _checkpoint in 0..4 {
+            shard.checkpoint().await.unwrap();
+        }
+        shard.clean_expired().await.unwrap();
+        assert_eq!(shard.bounds(shard.queue("T", 0).unwrap()).0.0, 4);
+        delete(&shard, "T").await;
+        assert_eq!([inspect(&shard), inspect(&shard)], [0, 1]);
+        shard.close().await.unwrap();
+        drop(shard);
+        let (shard, _) = open(&options).await;
+        assert_eq!(shard.find_queue("T", 0), None);
+        assert_eq!(send(&shard, "T", 0, b"new").await.queue_offset.0, 0);
+    });
+}

@@ -40,7 +40,8 @@ proptest! {
         steps in prop::collection::vec(
             (prop_oneof![3 => step(), 1 => (0..3_usize).prop_map(|topic| Step::Delete { topic, queue_id: None })], any::<bool>()),
             1..30,
-        )
+        ),
+        (file, bit) in any::<(prop::sample::Index, prop::sample::Index)>(),
     ) {
         let directory = tempfile::tempdir().unwrap();
         block_on(async {
@@ -53,6 +54,9 @@ proptest! {
                 }
                 assert_eq!(check(&queues, &model, true).await, 0, "holes after {step:?}");
             }
+            drop(queues);
+            flip_a_bit(directory.path(), file.index(1 << 20), bit.index(1 << 30)).await;
+            check(&start(directory.path(), &model).await.0, &model, true).await;
         });
     }
 }
@@ -73,7 +77,7 @@ fn short_lived_topics_use_no_memory_now_or_after_a_restart() {
         drop(queues);
         let opened = ConsumeQueues::open_releasing(options(directory.path()), 0, Some(&|name| !name.ends_with("$7")));
         let queues = opened.await.unwrap().queues;
-        assert!(queues.slot_count() < 1000, "{}", queues.slot_count());
+        assert!(queues.slot_count() < 400, "{}", queues.slot_count());
         assert_eq!(queues.stats().queues, 0);
         assert_eq!(queues.deleted_at("%LMQ%$parent$7", 0), 1500);
     });
