@@ -64,7 +64,8 @@ impl Budget {
     pub(crate) fn publish(self: &Arc<Self>) {
         self.clients.watch(Growth::Fixed);
         self.relay.watch(Growth::Fixed);
-        process::watch(Growth::Borrows, [&self.receives, &self.renewals, &self.tables]);
+        process::watch(Growth::Borrows, [&self.receives]);
+        process::watch(Growth::Expands, [&self.renewals, &self.tables]);
         *RUNNING.lock() = Arc::downgrade(self);
     }
 

@@ -42,8 +42,10 @@ static CACHES_MUST_SHRINK: Notify = Notify::const_new();
 pub enum Growth {
     /// It never exceeds its planned size.
     Fixed,
-    /// It grows into the memory that nothing else uses.
+    /// It grows into the memory that nothing else uses, and its holders obey a [`super::Recall`].
     Borrows,
+    /// It grows too, but cannot be recalled. It therefore leaves enough for the other shares to fill.
+    Expands,
 }
 
 struct Watched {
@@ -171,7 +173,7 @@ impl Watcher {
         let has_borrowed = |one: &Watched| one.share.upgrade().is_some_and(|share| share.used() > share.size() / 2);
         let may_borrow = watched()
             .iter()
-            .any(|one| one.growth == Growth::Borrows && has_borrowed(one));
+            .any(|one| one.growth != Growth::Fixed && has_borrowed(one));
         let free = may_borrow.then(machine::free_memory).flatten();
         let reachable = free.and_then(|free| usize::try_from(free).ok()?.checked_add(self.anonymous().ok()?));
         self.levels.set_reachable(reachable);
@@ -180,9 +182,12 @@ impl Watcher {
     /// Returns the time until the next measurement.
     fn adjust(&mut self) -> io::Result<Duration> {
         let mut used = self.anonymous()?;
-        // Memory that is already freed must not cause a refusal.
-        let begins_shortage = self.levels.is_short(used) && self.short_until.is_none();
-        if begins_shortage || (self.levels.is_high(used) && self.released_at.elapsed() >= RELEASE_PAUSE) {
+        // Memory that is already freed must not cause a refusal, or another eviction.
+        if self.levels.is_high(used) {
+            let begins_shortage = self.levels.is_short(used) && self.short_until.is_none();
+            if !begins_shortage && self.released_at.elapsed() < RELEASE_PAUSE {
+                return Ok(self.levels.pause(used));
+            }
             allocator::release_all_memory();
             self.released_at = Instant::now();
             used = self.anonymous()?;

@@ -73,6 +73,7 @@ impl Levels {
         let least = if is_short { size / KEPT_DIVISOR } else { size };
         let wanted = match growth {
             Growth::Borrows => (share.used() + self.lendable).saturating_sub(used),
+            Growth::Expands => (share.used() + self.lendable.min(self.limit / 8 * 5)).saturating_sub(used),
             // At 7/8 of its limit, a share refuses its large holders and admits the small ones. It must not follow
             // their growth.
             Growth::Fixed => (share.used() / 7 * 8).min(share.limit()).min(size),
@@ -84,7 +85,7 @@ impl Levels {
     pub(super) fn cache_excess(&self, share: &Share, growth: Growth, used: usize) -> usize {
         let lacking = match growth {
             Growth::Borrows => (share.used() / 2 * 3).saturating_sub(share.limit()),
-            Growth::Fixed => 0,
+            Growth::Fixed | Growth::Expands => 0,
         };
         lacking.max(used.saturating_sub(self.high()))
     }
@@ -118,6 +119,7 @@ mod tests {
         assert_eq!(limit_mib(&levels, Growth::Borrows, 200, 436), 180);
         assert_eq!(limit_mib(&levels, Growth::Borrows, 10, 436), 32);
         assert_eq!(limit_mib(&levels, Growth::Fixed, 20, 30), 32);
+        assert_eq!(limit_mib(&levels, Growth::Expands, 20, 30), 310);
         levels.set_reachable(Some(162 * MIB));
         assert_eq!(limit_mib(&levels, Growth::Borrows, 0, 30), 100);
     }
