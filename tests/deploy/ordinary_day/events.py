@@ -13,6 +13,7 @@ from consumers import TOPIC
 from day import EARLY, NEW, Day
 from deployment import AS_MASTER, AS_SLAVE, Broker, version_of
 from host import run
+from memory import MEMORY_EVENTS
 from producer import QUEUES
 from remoting import MAX_OFFSET
 from session import Session
@@ -211,4 +212,4 @@ async def upgrade_and_roll_back(day: Day) -> None:
 
 
 EVENTS = {event.__name__: event for event in (copied_store, deleted_group, cleaning, scaled_queues, power_cut, restore,
-                                              promotion, restart, upgrade, upgrade_of_copied_store)}
+                                              promotion, restart, upgrade, upgrade_of_copied_store, *MEMORY_EVENTS)}

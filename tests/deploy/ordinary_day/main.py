@@ -36,7 +36,8 @@ def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     for side in SIDES:
         parser.add_argument(side, type=absolute, help="a directory of programs")
-    parser.add_argument("--short", action="store_true", help="runs no published client, except Java for `copied_store`")
+    parser.add_argument("--short", action="store_true",
+                        help="runs fewer waiting consumers, and no published client except Java for `copied_store`")
     parser.add_argument("--only", choices=EVENTS, nargs="+", default=list(EVENTS))
     parser.add_argument("--clients", type=absolute, default="target/clients", help="the builds of tests/clients")
     parser.add_argument("--jobs", type=int, default=4, help="the number of brokers that run at once")

@@ -8,11 +8,13 @@ from pathlib import Path
 OWN = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
 VERSION = 1 if "memory" in OWN else 2
 PARENT = Path(f"/sys/fs/cgroup/memory{OWN['memory']}" if VERSION == 1 else f"/sys/fs/cgroup{OWN['']}")
+# For a process that is not alone in its cgroup. In v2, only the root can have both processes and limited children.
+SHARED_PARENT = PARENT if VERSION == 1 or OWN[""] == "/" else PARENT.parent
 
 
 class Cgroup:
-    def __init__(self, name: str, limit_bytes: int, cleanup: ExitStack) -> None:
-        self.path = PARENT / f"ringmq-{os.getpid()}-{name}"
+    def __init__(self, name: str, limit_bytes: int, cleanup: ExitStack, parent: Path = PARENT) -> None:
+        self.path = parent / f"ringmq-{os.getpid()}-{name}"
         self.path.mkdir()
         cleanup.callback(self.path.rmdir)
         limit, swap = ("limit_in_bytes", "swappiness") if VERSION == 1 else ("max", "swap.max")

@@ -44,13 +44,21 @@ class Grpc(Connection):
         await self.pop(group, topic, 1)
 
     async def pop(self, group: str, topic: str, count: int = 32) -> int:
+        return len(await self.receive(group, topic, count, 5))
+
+    async def receive(self, group: str, topic: str, count: int, polling_seconds: int) -> list[memoryview]:
         queue = nested(2, resource(topic), nested(4, nested(1, self.broker_name.encode())))
         all_tags = nested(3, number(1, 1), nested(2, b"*"))
-        invisible, polling = nested(5, number(1, INVISIBLE_SECONDS)), nested(7, number(1, 5))
+        invisible, polling = nested(5, number(1, INVISIBLE_SECONDS)), nested(7, number(1, polling_seconds))
         request = resource(group) + queue + all_tags + number(4, count) + invisible + polling
         if popped := await self._call("ReceiveMessage", request):
             return popped
         raise Refused("no messages", True)
+
+    async def acknowledge(self, group: str, topic: str, message: memoryview) -> None:
+        properties = decode(decode(message)[3])
+        entry = nested(3, nested(1, properties[3]), nested(2, properties[12]))
+        await self._call("AckMessage", resource(group) + nested(2, nested(2, topic.encode())) + entry)
 
     async def upload(self, topic: str, queue: int, label: bytes, zeros: int, step_bytes: int) -> None:
         message_id, identity_encoding, normal_type = nested(3, uuid.uuid4().hex.encode()), number(5, 1), number(6, 1)
@@ -80,7 +88,7 @@ class Grpc(Connection):
         elif kind == PING and not flags & ACK:
             self._frame(PING, ACK, 0, payload)
 
-    async def _call(self, method: str, request: bytes, zeros: int = 0, step_bytes: int = 1) -> int:
+    async def _call(self, method: str, request: bytes, zeros: int = 0, step_bytes: int = 1) -> list[memoryview]:
         headers = {":method": "POST", ":scheme": "http", ":path": f"/apache.rocketmq.v2.MessagingService/{method}",
                    ":authority": HOST, "content-type": "application/grpc", "te": "trailers", "grpc-timeout": "600S",
                    "x-mq-client-id": self.client_id}
@@ -96,7 +104,7 @@ class Grpc(Connection):
         if not response.done():
             self._frame(DATA, END_STREAM, stream, b"")
         outcome = await response
-        if isinstance(outcome, int):
+        if isinstance(outcome, list):
             return outcome
         raise outcome or ConnectionResetError
 
@@ -119,17 +127,18 @@ def resource(name: str) -> bytes:
     return nested(1, nested(2, name.encode()))
 
 
-def outcome_of(responses: memoryview, trailers: bytes) -> int | Refused:
-    """Returns the number of received messages, or the error."""
+def outcome_of(responses: memoryview, trailers: bytes) -> list[memoryview] | Refused:
+    """Returns the received messages, or the error."""
     if not responses:
         literal = re.search(rb"grpc-status[\x01\x02](\d+)", trailers)
         code = int(literal[1]) if literal else None
         return Refused(f"grpc-status {code}", code == RESOURCE_EXHAUSTED, repr(trailers))
-    messages = 0
+    messages = []
     while responses:
         end = 5 + int.from_bytes(responses[1:5])
         response, responses = responses[5:end], responses[end:]
-        messages += response[0] == MESSAGE_KEY
+        if response[0] == MESSAGE_KEY:
+            messages.append(decode(response)[2])
         if response[0] == STATUS_KEY and (status := decode(decode(response)[1]))[1] != OK:
             remark = bytes(status.get(2, b"")).decode()
             return Refused(RETRYABLE.get(status[1], f"code {status[1]}"), status[1] in RETRYABLE, remark)

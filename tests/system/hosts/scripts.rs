@@ -98,9 +98,10 @@ fn running_consumers_receive_every_stored_message() {
 #[ignore = "ci: runs earlier releases"]
 fn a_short_day_is_no_worse_than_with_the_previous_release() {
     assert_succeeds(ordinary_day(Release::previous(), &current_programs()).arg("--short"));
-    // The readers that need dense offsets already fail with 0.4.0, so that comparison cannot protect them.
-    let losses = ["--short", "--only", "copied_store", "power_cut"];
-    assert_succeeds(ordinary_day(Release::FOURTH, &current_programs()).args(losses));
+    // These events already harm readers with 0.4.0, so that comparison cannot protect them.
+    let events = "copied_store power_cut waiting_pulls waiting_pops waiting_receives large_beside_slow";
+    let mut command = ordinary_day(Release::FOURTH, &current_programs());
+    assert_succeeds(command.args(["--short", "--only"]).args(events.split(' ')));
 }
 
 #[test]
@@ -133,6 +134,10 @@ fn an_ordinary_day_reveals_the_faults_of_the_fifth_release() {
         "promotion, promoted: subtraction: miscounted",
         "cleaning, cleaned: go_send_backs: unanswered send-backs",
         "deleted_group, cleaned: alert: losses of a deleted group",
+        "waiting_pulls, limited memory: pull consumers: refused",
+        "waiting_pops, limited memory: pop consumers: refused",
+        "waiting_receives, limited memory: gRPC consumers: refused",
+        "large_beside_slow, limited memory: pull consumers: starved",
     ] {
         assert!(report.contains(&format!("WORSE {finding}")), "{finding}:\n{report}");
     }
