@@ -10,7 +10,7 @@
 use crate::controller_client::GroupState;
 use crate::persisted_sync_state::PersistedSyncState;
 use crate::wire::{Handshake, HandshakeStatus, Purpose};
-use crate::{connection, known_controllers};
+use crate::{connection, known_controllers, resync};
 use config::settings::Settings;
 use engine::{LogPosition, Shard, StoreIdentity};
 use std::io;
@@ -66,16 +66,22 @@ impl Comparison<'_> {
 
     /// Returns the last of the sorted `points` up to which the two logs match.
     async fn last_match(&self, shard: &Shard, points: &[LogPosition]) -> io::Result<Option<LogPosition>> {
-        // All positions below `low` match; none from `high` on does.
-        let (mut low, mut high) = (0, points.len());
+        // All positions below `low` match, or the master has deleted them; none from `high` on does.
+        let (mut low, mut high, mut deleted) = (0, points.len(), None);
         while low < high {
             let middle = low + (high - low) / 2;
             let Some(point) = points.get(middle) else { break };
-            if self.matches_at(shard, *point).await? {
-                low = middle + 1;
-            } else {
-                high = middle;
+            match self.matches_at(shard, *point).await {
+                Ok(true) => (low, deleted) = (middle + 1, None),
+                Ok(false) => high = middle,
+                // Each replica applies retention by itself, so this log can start long before the master's.
+                Err(error) if error.to_string().contains(resync::REMARK) => (low, deleted) = (middle + 1, Some(error)),
+                Err(error) => return Err(error),
             }
+        }
+        // Only a position that the master has confirmed counts as a match.
+        if let Some(error) = deleted {
+            return Err(error);
         }
         Ok(low.checked_sub(1).and_then(|last| points.get(last).copied()))
     }

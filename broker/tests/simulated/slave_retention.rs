@@ -3,9 +3,9 @@
 use crate::admin::{create_topic, delay_progress, lists, max_offset, min_offset, ok};
 use crate::live_records::{SMALL_SEGMENTS, fill};
 use crate::pending_messages::bodies;
-use crate::replication::await_slave;
+use crate::replication::{await_slave, diverge};
 use crate::store_editor::truncate_slave;
-use crate::world::World;
+use crate::world::{World, has_truncated};
 use protocol::model::names;
 use protocol::request_code::RequestCode;
 
@@ -97,4 +97,21 @@ fn a_truncated_slave_keeps_compacted_values_while_it_lacks_the_topic_table() {
     for queue_id in 0..2 {
         assert_eq!(bodies(&world, "compacted", queue_id), ["value"], "queue {queue_id}");
     }
+}
+
+#[test]
+fn a_diverged_slave_truncates_although_its_master_has_deleted_most_of_their_common_log() {
+    let master = format!(
+        "{}writePath=buffered\nflushIntervalCommitLog=1000000\n",
+        hourly_retention()
+    );
+    let world = World::with_slave(&master, SMALL_SEGMENTS);
+    for _round in 0..6 {
+        fill(&world);
+    }
+    await_slave(&world);
+    skip_retention_period(&world);
+    let world = diverge(world);
+    await_slave(&world);
+    assert!(has_truncated(&world.simulation, world.slave.unwrap()));
 }
