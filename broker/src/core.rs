@@ -95,7 +95,7 @@ impl Core {
                 tiering: Arc::clone(tiering),
                 tiered: store.map.shards().shards().map(|_shard| OnceCell::new()).collect(),
                 waiting_sends: WaitingSends::new(&store.memory.queued),
-                broadcast_offsets: RefCell::new(BroadcastOffsets::new(store.memory.tables.for_objects())),
+                broadcast_offsets: RefCell::new(BroadcastOffsets::new(store.memory.tables.clients.reservation())),
                 store,
                 delivery,
                 other_brokers,

@@ -25,17 +25,17 @@ pub struct Locks {
 impl Locks {
     pub(crate) fn new(context: Rc<Context>) -> Rc<Locks> {
         Rc::new(Locks {
-            memory: RefCell::new(context.memory.tables.for_objects()),
+            memory: RefCell::new(context.memory.tables.clients.reservation()),
             context,
             table: RefCell::default(),
         })
         .register()
     }
 
-    /// Acquires or renews locks for a client, and returns the granted queues. If the tables are full, it only renews.
+    /// Acquires or renews locks for a client, and returns the granted queues. If the share `clients` is full, it only renews.
     ///
     /// # Errors
-    /// The tables are full, and the client has nothing to renew.
+    /// The share `clients` is full, and the client has nothing to renew.
     pub fn lock(
         &self,
         group: &str,
@@ -50,8 +50,7 @@ impl Locks {
             None => table.bytes(),
         };
         let tables = &self.context.memory.tables;
-        if let Err(error) = tables.check_essential(("queue locks", table.bytes()), queues.iter().map(added).sum(), held)
-        {
+        if let Err(error) = tables.check_clients("queue locks", queues.iter().map(added).sum(), held) {
             queues.retain(|queue| added(queue) == 0);
             if queues.is_empty() {
                 return Err(error);

@@ -89,7 +89,7 @@ impl Pops {
             drained: RefCell::default(),
             retrying: RefCell::default(),
             reading: RefCell::new(hash_map()),
-            lite_topics: RefCell::new(LiteTopics::new(store.memory.tables.for_objects())),
+            lite_topics: RefCell::new(LiteTopics::new(store.memory.tables.clients.reservation())),
             lmq_count: LmqCount::new(store),
             proxied_readers: RefCell::new(hash_map()),
         })

@@ -43,6 +43,9 @@ pub struct TableMemory {
     pub all: Arc<Share>,
     /// The account of the entries that stay until they are deleted.
     objects: Arc<Share>,
+    /// A separate share for what exists only while its clients do, such as registrations and queue locks. It grows into
+    /// free memory, and a full store does not keep clients from connecting.
+    pub clients: Arc<Share>,
     config_bytes: usize,
     cores: usize,
 }
@@ -53,6 +56,7 @@ impl TableMemory {
         let all = Share::new(limit);
         TableMemory {
             objects: all.account(limit),
+            clients: Share::new(limit / 4),
             all,
             cores,
             config_bytes: bytes::CONFIG.0 + cores * bytes::CONFIG.1,
@@ -65,7 +69,7 @@ impl TableMemory {
         self.cores
     }
 
-    /// An empty reservation for anything but in-flight pops and open transactions.
+    /// An empty reservation for entries that stay until they are deleted.
     pub fn for_objects(&self) -> Reservation {
         self.objects.reservation()
     }
@@ -137,8 +141,8 @@ impl TableMemory {
         Err(self.refusal(what))
     }
 
-    /// Like [`TableMemory::check`], for a table of `table_bytes` that clients fill again after each restart, or that an
-    /// operator needs in order to act. It may reach an eighth of the share, however large the others are.
+    /// Like [`TableMemory::check`], for a table of `table_bytes` that an operator needs in order to act. It may reach
+    /// an eighth of the share, however large the others are.
     ///
     /// # Errors
     /// The table is larger than that, and the share is too full for a holder of this size.
@@ -152,6 +156,23 @@ impl TableMemory {
             return Ok(());
         }
         self.check(what, added, held)
+    }
+
+    /// Checks that a holder may add to [`TableMemory::clients`]. `what` names the entries.
+    ///
+    /// # Errors
+    /// The share is too full for a holder of this size.
+    pub fn check_clients(&self, what: &str, added: usize, held: impl FnOnce(usize) -> usize) -> Result<(), Error> {
+        let (limit, used) = (self.clients.limit(), self.clients.used());
+        if added == 0 || admits(limit, used, added, held) {
+            return Ok(());
+        }
+        Err(Error::Busy(format!(
+            "[OVERLOAD]this broker has no memory for more {what}: the state of its clients uses {} of {} MiB; \
+             fix: run mqadmin doctor to find the largest holder, or give the broker more memory",
+            used >> 20,
+            limit >> 20
+        )))
     }
 
     #[must_use]

@@ -82,8 +82,9 @@ pub struct Control {
     refused: Notify,
     /// The group commit of the newest logged change.
     last_batch: Cell<BatchId>,
-    /// The memory of all these tables.
+    /// The memory of the logged tables, and of the connected clients.
     memory: RefCell<Reservation>,
+    clients_memory: RefCell<Reservation>,
 }
 
 impl Control {
@@ -107,6 +108,7 @@ impl Control {
             proxied_clients: RefCell::default(),
             stats: RefCell::new(BrokerStats::new(cluster, now_ms, utc_offset_ms).within(store.memory.plan.statistics)),
             memory: RefCell::new(store.memory.tables.for_objects()),
+            clients_memory: RefCell::new(store.memory.tables.clients.reservation()),
             pending_registration: PendingRegistration::default(),
             started_ms: now_ms,
             drain: RefCell::default(),
@@ -212,13 +214,20 @@ impl Control {
 
     /// The memory of each table, by the name under which it is reported as a holder.
     #[must_use]
-    pub fn table_bytes(&self) -> [(&'static str, usize); 7] {
+    pub fn table_bytes(&self) -> [(&'static str, usize); 4] {
         let (tables, groups) = (&self.store.memory.tables, self.subscription_groups.borrow());
         [
             ("topics and queues", self.topics.borrow().bytes(tables, groups.len())),
             ("groups", groups.bytes(tables)),
             ("users", self.accounts.borrow().bytes(tables)),
             (SETTINGS, self.setting_bytes()),
+        ]
+    }
+
+    /// Like [`Control::table_bytes`], for the share `clients`.
+    #[must_use]
+    pub fn client_bytes(&self) -> [(&'static str, usize); 3] {
+        [
             ("connected consumers", self.consumer_groups.borrow().bytes()),
             ("connected producers", self.producer_groups.borrow().bytes()),
             ("clients of proxies", self.proxied_clients.borrow().bytes()),
@@ -239,8 +248,13 @@ impl Control {
         tables.check_essential((SETTINGS, held), bytes::QUOTA, |_max| held)
     }
 
-    /// Reports the size of the tables. Call this after a change of the connected clients.
-    pub fn count_memory(&self) {
+    /// Call this after a change of the connected clients.
+    pub fn count_clients(&self) {
+        let sizes = self.client_bytes().map(|(_holder, bytes)| bytes);
+        self.clients_memory.borrow_mut().set(sizes.iter().sum());
+    }
+
+    fn count_memory(&self) {
         let sizes = self.table_bytes().map(|(_holder, bytes)| bytes);
         self.memory.borrow_mut().set(sizes.iter().sum());
     }

@@ -98,7 +98,7 @@ impl CoreShard {
             engine: CheckedEngine::new(engine, &context.memory),
             offsets_memory: RefCell::new(context.memory.tables.for_objects()),
             offsetless_readers: RefCell::new(offsetless_readers::OffsetlessReaders::new(&context.memory.statistics)),
-            unused_queues_memory: RefCell::new(context.memory.tables.for_objects()),
+            unused_queues_memory: RefCell::new(context.memory.tables.clients.reservation()),
             pending_responses: PendingResponses::default(),
             consumer_offsets: RefCell::default(),
             delivery_batch: Cell::default(),

@@ -4,7 +4,7 @@ use crate::store::MessageStore;
 use config::memory::MemoryPlan;
 use metadata::table_memory::TableMemory;
 use runtime::memory::process::{self, Growth};
-use runtime::memory::{Share, Usage};
+use runtime::memory::{Reservation, Share, Usage};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +50,15 @@ impl Budget {
     /// Makes the shares follow the memory that the process really uses.
     pub fn watch(&self) {
         self.connections.watch(Growth::Borrows);
-        process::watch(Growth::Fixed, [&self.queued, &self.handlers, &self.tables.all]);
+        process::watch(Growth::Fixed, [&self.queued, &self.tables.all]);
+        process::watch(Growth::Expands, [&self.handlers, &self.tables.clients]);
+    }
+
+    /// Reserves in the share `handlers`, unless that would come near to slowing other requests.
+    #[must_use]
+    pub fn spare_for_handler(&self, bytes: usize) -> Option<Reservation> {
+        let is_spare = self.handlers.used() + bytes <= self.handlers.limit() / 2;
+        is_spare.then(|| self.handlers.try_reserve(bytes)).flatten()
     }
 
     #[must_use]
@@ -59,6 +67,7 @@ impl Budget {
             Usage::of("queued", &[&self.queued]),
             Usage::of("handlers", &[&self.handlers]),
             Usage::of("tables", &[&self.tables.all]),
+            Usage::of("clients", &[&self.tables.clients]),
         ];
         self.connections.usage().into_iter().chain(own).collect()
     }

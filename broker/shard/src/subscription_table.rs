@@ -7,6 +7,8 @@ use runtime::collections::{HashMap, hash_map};
 use runtime::memory::Reservation;
 use std::time::Duration;
 
+/// Memory limit per core. Further subscriptions are not recorded until others expire.
+const BYTES_MAX: usize = 16 << 20;
 /// The memory of an entry without its expression, or of a group's table, with names of typical length.
 const ENTRY_BYTES: usize = 256;
 /// Minimum time between two scans for expired entries.
@@ -42,8 +44,6 @@ impl Entry {
 pub(crate) struct RequestSubscriptions {
     pub(crate) groups: HashMap<String, HashMap<String, Entry>>,
     memory: Reservation,
-    /// Further subscriptions are not recorded until others expire.
-    bytes_max: usize,
     scanned: Option<Instant>,
 }
 
@@ -51,8 +51,7 @@ impl RequestSubscriptions {
     pub(crate) fn new(tables: &TableMemory) -> RequestSubscriptions {
         RequestSubscriptions {
             groups: hash_map(),
-            memory: tables.for_objects(),
-            bytes_max: (tables.all.limit() / 8 / tables.cores()).min(16 << 20),
+            memory: tables.clients.reservation(),
             scanned: None,
         }
     }
@@ -74,7 +73,10 @@ impl RequestSubscriptions {
             } else {
                 ENTRY_BYTES
             };
-        if bytes + added <= self.bytes_max {
+        // Only admin tools need these, so they leave half of the share to the other state of clients.
+        let share = self.memory.share();
+        let of_others = share.used() - self.memory.bytes();
+        if bytes + added <= BYTES_MAX && of_others + bytes + added <= share.limit() / 2 {
             bytes += added;
             let topics = self.groups.entry_ref(group).or_insert_with(hash_map);
             topics.insert(topic.to_owned(), entry);
@@ -112,7 +114,6 @@ mod tests {
 
     #[test]
     fn the_table_is_bounded_and_expired_entries_make_room() {
-        const BYTES_MAX: usize = 1 << 20;
         let mut table = RequestSubscriptions::new(&TableMemory::new(8 * BYTES_MAX, 1));
         let start = Instant::now();
         let entry = |seen| Entry {

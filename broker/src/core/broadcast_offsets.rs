@@ -84,7 +84,9 @@ impl Core {
         if table.offset(&queue, client).is_none() {
             let added = MEMBER_BYTES + client.len() + usize::from(is_new_queue) * QUEUE_BYTES;
             let held = table.memory.bytes();
-            self.memory.tables.check("broadcast offsets", added, |_max| held)?;
+            self.memory
+                .tables
+                .check_clients("broadcast offsets", added, |_max| held)?;
             table.memory.set(held + added);
         }
         if is_new_queue {

@@ -112,7 +112,7 @@ pub(crate) async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<H
         }
         let registered = groups.on_heartbeat(beat, Instant::now());
         drop(groups);
-        control.count_memory();
+        control.count_clients();
         subscription_changed |= registered.subscription_changed;
         apply_changes(&core, registered.changes);
     }
@@ -129,7 +129,7 @@ pub(crate) async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<H
                 Err(error) => failed = failed.or(Some(error)),
             }
             drop(groups);
-            control.count_memory();
+            control.count_clients();
         }
     }
     if let Some(error) = failed {
@@ -178,7 +178,7 @@ async fn store_report(
     table.check_memory(proxy.channel, &page, &core.memory.tables)?;
     let stored = table.on_page(proxy.channel, proxy.client_id.to_string(), page, Instant::now());
     drop(table);
-    control.count_memory();
+    control.count_clients();
     stored
 }
 
@@ -226,7 +226,7 @@ pub(crate) async fn unregister(core: Rc<Core>, control: Rc<Control>, call: Call<
         let changes = control.consumer_groups.borrow_mut().unregister(&group, channel);
         apply_changes(&core, changes);
     }
-    control.count_memory();
+    control.count_clients();
     Ok(Response::success())
 }
 
@@ -266,7 +266,7 @@ pub(crate) fn disconnected(core: &Rc<Core>, owner_core: usize, connection: Conne
     control.proxied_clients.borrow_mut().on_close(channel);
     let changes = control.consumer_groups.borrow_mut().on_close(channel);
     apply_changes(core, changes);
-    control.count_memory();
+    control.count_clients();
 }
 
 /// Unregisters clients whose heartbeats have timed out, scanning several times per timeout period. Their connections
@@ -292,7 +292,7 @@ pub(crate) async fn expire(core: Rc<Core>, control: Rc<Control>) {
             runtime::yield_now().await;
         }
         control.proxied_clients.borrow_mut().expire(now, limit);
-        control.count_memory();
+        control.count_clients();
         core.delivery.locks.forget_expired().await;
     }
 }

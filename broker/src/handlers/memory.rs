@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 const TABLES: &str = "tables";
+const CLIENTS: &str = "clients";
 
 /// Bytes by share and holder.
 #[derive(Default)]
@@ -55,6 +56,9 @@ pub(super) async fn put_runtime_info(core: &Rc<Core>, control: &Control, table: 
     for (holder, bytes) in control.table_bytes().into_iter().chain([("LMQs", lmqs)]) {
         holders.add(TABLES, holder.to_owned(), bytes);
     }
+    for (holder, bytes) in control.client_bytes() {
+        holders.add(CLIENTS, holder.to_owned(), bytes);
+    }
     for ((share, holder), bytes) in core.call_all(of_core).await.into_iter().flat_map(|more| more.0) {
         holders.add(share, holder, bytes);
     }
@@ -80,16 +84,17 @@ async fn of_core(core: Rc<Core>) -> Holders {
         slice.step().await;
     }
     holders.add(
-        TABLES,
+        CLIENTS,
         "queue locks".to_owned(),
         core.delivery.locks.table.borrow().bytes(),
     );
     holders.add(
-        TABLES,
+        CLIENTS,
         "lite subscriptions".to_owned(),
         core.delivery.pops.lite_topics.borrow().bytes(),
     );
     for shard in core.delivery.shards() {
+        holders.add(CLIENTS, "empty LMQs".to_owned(), shard.pop.count_unused_queues());
         holders.add(
             TABLES,
             "consumer offsets".to_owned(),

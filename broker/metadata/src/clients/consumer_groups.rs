@@ -135,7 +135,7 @@ impl<C: ChannelName> ConsumerGroups<C> {
     /// Checks that there is memory for what a heartbeat adds. One that repeats the previous heartbeat always fits.
     ///
     /// # Errors
-    /// The tables are too full for a connection that has registered this much.
+    /// The share is too full for a connection that has registered this much.
     pub fn check_memory(&self, beat: &GroupHeartbeat<'_, C>, memory: &TableMemory) -> Result<(), Error> {
         let (name, channel) = (&*beat.data.group_name, beat.client.channel);
         let (group, member) = (self.groups.get(name), self.members.get(name, channel));
@@ -157,7 +157,7 @@ impl<C: ChannelName> ConsumerGroups<C> {
             + group.map_or(bytes::ONLINE_GROUP, |_group| 0);
         let with_group = |member: &Member<C>| member.bytes() + member.declared_bytes + bytes::ONLINE_GROUP;
         let held = |max| sum_up_to(max, self.members.of_channel(channel).map(with_group));
-        memory.check_essential(("consumers or subscriptions", self.bytes()), added, held)
+        memory.check_clients("consumers or subscriptions", added, held)
     }
 
     /// Registers a client as a member and updates the group's subscriptions. The caller must check that the group may

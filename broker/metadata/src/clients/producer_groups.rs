@@ -46,12 +46,12 @@ impl<C: ChannelName> ProducerGroups<C> {
     /// Checks that there is memory for a heartbeat. A member's always fits.
     ///
     /// # Errors
-    /// The tables are too full for a connection that is in this many groups.
+    /// The share is too full for a connection that is in this many groups.
     pub fn check_memory(&self, producer_group: &str, client: &Client<C>, memory: &TableMemory) -> Result<(), Error> {
         let known = self.members.get(producer_group, client.channel);
         let added = member_bytes(client).saturating_sub(known.map_or(0, Member::bytes));
         let held = |max| sum_up_to(max, self.members.of_channel(client.channel).map(Member::bytes));
-        memory.check_essential(("producers", self.bytes()), added, held)
+        memory.check_clients("producers", added, held)
     }
 
     /// Adds or refreshes a member. Returns true if the connection is new to the group. A heartbeat whose connection has

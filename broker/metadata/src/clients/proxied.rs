@@ -150,14 +150,14 @@ impl<C: ChannelName> ProxiedClients<C> {
     /// Checks that there is memory for a page. One that is no larger than its previous version always fits.
     ///
     /// # Errors
-    /// The tables are too full. These lists only serve admin tools, so they are one holder.
+    /// The share is too full. These lists only serve admin tools, so they are one holder.
     pub fn check_memory(&self, channel: C, page: &ClientPage, memory: &TableMemory) -> Result<(), Error> {
         let old = self
             .reports
             .get(&channel)
             .and_then(|report| report.pages.get(&page.number));
         let added = page.bytes().saturating_sub(old.map_or(0, |old| old.bytes));
-        memory.check_essential(("clients of proxies", self.bytes), added, |_max| self.bytes)
+        memory.check_clients("clients of proxies", added, |_max| self.bytes)
     }
 
     /// Stores a page of a proxy's report, unless its connection has already closed.

@@ -27,14 +27,14 @@ impl CoreShard {
     /// Like [`CoreShard::queue`], for a reader. It can name any LMQ, and each takes memory until it is released.
     ///
     /// # Errors
-    /// The LMQ is new, and the tables are full.
+    /// The LMQ is new, and the share `clients` is full.
     #[inline]
     pub fn queue_to_read(&self, topic: &str, queue_id: QueueId) -> Result<QueueSlot, Error> {
         if topic.starts_with(topics::LMQ_PREFIX) && self.engine.find_queue(topic, queue_id.get()).is_none() {
             // LMQs are spread evenly over the shards.
             let all = self.count_unused_queues() * usize::from(self.context.map.shards().get());
             let tables = &self.context.memory.tables;
-            tables.check_essential(("empty LMQs", all), bytes::LMQ, |_max| all)?;
+            tables.check_clients("empty LMQs", bytes::LMQ, |_max| all)?;
         }
         self.queue(topic, queue_id)
     }

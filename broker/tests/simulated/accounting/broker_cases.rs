@@ -276,7 +276,12 @@ const DELETE_TOPICS: Step = times(
     "",
     r#"{"topicList":[<2000,"t^">]}"#,
 );
-const DELETE_GROUPS: Step = step(Code::DELETE_SUBSCRIPTIONGROUP, "groupName=g# cleanOffset=true", "");
+const DELETE_GROUPS: Step = times(
+    1,
+    Code::DELETE_SUBSCRIPTION_GROUP_LIST,
+    "",
+    r#"{"groupNameList":[<1000,"g^">],"cleanOffset":true}"#,
+);
 const DELETE_T: Step = times(1, Code::DELETE_TOPIC_IN_BROKER, "", "");
 const DELETE_G: Step = times(1, Code::DELETE_SUBSCRIPTIONGROUP, "groupName=g cleanOffset=true", "");
 const DELETE_U: Step = times(1, Code::AUTH_DELETE_USER, "username=u", "");
@@ -297,7 +302,7 @@ pub(super) const GROWING: &[Case] = &[
         .undone_by(&[times(20, Code::DELETE_TOPIC_IN_BROKER_LIST, "", r##"{"topicList":[<100,"t#-^-<10_0123456789>">]}"##)]),
     case(Code::UPDATE_AND_CREATE_STATIC_TOPIC, "topic=t#", r##"{"topic":"t#","bname":"broker-a","epoch":1,"scope":"__global__","totalQueues":8,"hostedQueues":{<8,"^":[{"bname":"broker-a","gen":0,"queueId":^,"logicOffset":0,"startOffset":0,"endOffset":-1}]>}}"##).times(300).undone_by(&[DELETE_TOPICS]),
     case(Code::UPDATE_AND_CREATE_TOPIC, "topic=%RETRY%g# readQueueNums=1 writeQueueNums=1", "").times(2000)
-        .undone_by(&[times(2000, Code::DELETE_TOPIC_IN_BROKER, "topic=%RETRY%g#", "")]),
+        .undone_by(&[times(1, Code::DELETE_TOPIC_IN_BROKER_LIST, "", r#"{"topicList":[<2000,"%RETRY%g^">]}"#)]),
     case(Code::POP_MESSAGE, "topic=%LMQ%u# pollTime=0", "").times(3000).gets(Response::POLLING_TIMEOUT, "").undone_by(&[DELETE_G]),
     case(Code::SEND_MESSAGE, "topic=t#", "x").uses(WRITES).undone_by(&[DELETE_TOPICS]),
     case(Code::SEND_MESSAGE, "properties=INNER_MULTI_DISPATCH\u{1}<50,%LMQ%u#-^>\u{2}", "x").times(60).uses(WRITES)

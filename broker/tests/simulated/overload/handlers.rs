@@ -4,6 +4,7 @@ use super::peers::{Peer, request, run};
 use crate::admin::{create_group, ok};
 use crate::world::World;
 use protocol::request_code::RequestCode;
+use runtime::sim::{FaultKind, Faults, MILLION};
 use std::time::Duration;
 
 const SENDS: usize = 1000;
@@ -72,4 +73,36 @@ fn requests_that_wait_slow_their_connections_on_every_core_and_no_others() {
     (0..20).for_each(|offset| drop(ok(world.commit("other", "T", 0, offset % 2))));
     assert!(world.simulation.now() - started < Duration::from_millis(500));
     assert_peak_below(&world, 2 << 20);
+}
+
+#[test]
+fn admin_requests_that_wait_for_a_stalled_disk_stop_no_listing_from_memory() {
+    let world = World::new("flushDiskType=SYNC_FLUSH\n", &[]);
+    world.adjust_memory(|plan| plan.handlers = 256 << 10);
+    ok(world.send("T", 0, b"first"));
+    create_group(&world, "g");
+    ok(world.commit("g", "T", 0, 1));
+    let stalling = Faults::none().with(FaultKind::DiskStall, MILLION);
+    world.simulation.set_faults(world.broker, stalling);
+    let _peer = world.simulation.spawn(world.client, async {
+        let reset = request(
+            RequestCode::INVOKE_BROKER_TO_RESET_OFFSET,
+            "topic=T group=g timestamp=0 isForce=true",
+            b"",
+        );
+        let mut peer = Peer::connect(0).await;
+        peer.write(&reset.repeat(16)).await;
+        let started = runtime::Instant::now();
+        peer.read().await;
+        assert!(
+            started.elapsed() >= Duration::from_secs(1),
+            "the resets did not wait for the disk"
+        );
+        std::future::pending::<()>().await;
+    });
+    world.simulation.run_for(Duration::from_millis(100));
+    let started = world.simulation.now();
+    ok(world.request(RequestCode::GET_ALL_TOPIC_CONFIG, &[], b""));
+    assert!(world.simulation.now() - started < Duration::from_millis(100));
+    world.run_for(120);
 }

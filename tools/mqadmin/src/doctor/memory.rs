@@ -50,6 +50,7 @@ fn full_share(about: &str, statistics: &Statistics, share: &str) -> Option<Findi
             "requests that wait for the disk or a slave",
             "check the disk and the slaves",
         ),
+        "clients" => ("connected clients", "use fewer clients, subscriptions or queue locks"),
         "proxy_tables" => ("registered clients", "add proxies"),
         "proxy_renewals" => ("push consumers", "make these consumers acknowledge their messages"),
         _ => ("slow clients", "check that these clients read their responses"),

@@ -529,7 +529,7 @@ fn check_memory(pops: &Pops, key: &ClientKey, added: usize) -> Result<(), Error>
     let held = lite_topics.bytes();
     pops.memory
         .tables
-        .check_essential(("lite subscriptions", held), added, |_max| held)
+        .check_clients("lite subscriptions", added, |_max| held)
 }
 
 /// Resets a group's offset in an LMQ.
