@@ -8,6 +8,7 @@ use runtime::memory::Reservation;
 use runtime::memory::process::Growth;
 use runtime::sync::oneshot;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// More memory than this enlarges no share. It is also assumed if the limit is unknown.
 const PLANNED_MAX: u64 = 8 << 30;
@@ -15,6 +16,9 @@ const PLANNED_MAX: u64 = 8 << 30;
 const CONNECTION_BYTES: usize = 8 << 10;
 /// The read buffer that a small request keeps allocated, and then a response that is never refused.
 const PENDING_BYTES: usize = 64 << 10;
+/// A connection with this few pending requests can be a broker's, whose heartbeats must not wait for a stalled commit.
+const FEW_PENDING: usize = 16;
+const SHORT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The server that a port belongs to.
 #[derive(Clone, Copy, Debug)]
@@ -85,8 +89,13 @@ impl PendingRequest {
         memory.set(PENDING_BYTES);
         let pause = (!memory.share().has_headroom()).then(|| {
             let (pause, finished) = oneshot::channel();
+            let has_few = memory.share().used() <= FEW_PENDING * PENDING_BYTES;
             connection.pause_until(async move {
-                let _dropped = finished.await;
+                if has_few {
+                    let _dropped_or_late = runtime::timeout(SHORT_PAUSE, finished).await;
+                } else {
+                    let _dropped = finished.await;
+                }
             });
             pause
         });
