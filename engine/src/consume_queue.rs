@@ -201,6 +201,8 @@ struct State {
     unused: VecDeque<Unused>,
     /// How many of them the last release during recovery had to keep.
     kept_unused: usize,
+    /// How many of them an archive needs.
+    needed_unused: usize,
     /// Incremented by each release. A handle holds the value at the creation of its queue.
     era: u32,
     /// Every deletion that was released is below this position.
@@ -875,6 +877,7 @@ impl State {
             first_offset: 0,
             unused: VecDeque::new(),
             kept_unused: 0,
+            needed_unused: 0,
             era: 0,
             released_below: 0,
             no_topic: Topic::new(Arc::default()),

@@ -171,6 +171,7 @@ impl Usage {
         if self.next_sweep.get().is_none_or(|due| due <= now) {
             self.next_sweep.set(Some(now + PERIOD));
             groups.retain(|_name, group| now - group.period_began < IDLE_EXPIRY + PERIOD);
+            metadata::split_map::trim(&mut groups);
         }
         let group = groups.entry(Arc::clone(consumer_group)).or_insert(GroupReads {
             bytes: 0,

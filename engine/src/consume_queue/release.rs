@@ -26,6 +26,8 @@ pub(super) struct Unused {
     topic: u32,
     /// The time and the end of the log at the first inspection after its last use.
     since: Option<(Instant, u64)>,
+    /// The last inspection found that an archive needs its deletion.
+    is_needed: bool,
 }
 
 /// The conditions of a release.
@@ -49,6 +51,10 @@ impl ConsumeQueues {
         if state.first_offset > 0 { 0 } else { state.unused.len() }
     }
 
+    pub(crate) fn needed_count(&self) -> usize {
+        self.state.borrow().needed_unused
+    }
+
     pub(crate) async fn unused_listed(&self) {
         self.unused_listed.notified().await;
     }
@@ -64,19 +70,19 @@ impl ConsumeQueues {
             if std::mem::take(&mut state.topics[unused.topic as usize].was_used) {
                 unused.since = None;
             }
+            unused.is_needed = state.deletions_end(unused.topic) > rules.deletions_needed_from;
             let is_ready = unused.since.is_some_and(|(since, log_end)| {
                 let is_idle = |&slot: &QueueSlot| {
                     (!state.queue(slot).exists || now - since >= rules.lmq_idle_min) && !(rules.is_awaited)(slot)
                 };
-                log_end <= rules.uncommitted.start
-                    && state.deletions_end(unused.topic) <= rules.deletions_needed_from
-                    && slots.iter().all(is_idle)
+                log_end <= rules.uncommitted.start && !unused.is_needed && slots.iter().all(is_idle)
             });
             if is_ready {
                 let name = state.release(unused.topic, &slots);
                 released.extend(slots.into_iter().map(|slot| (slot, Arc::clone(&name))));
             } else {
                 unused.since.get_or_insert((now, rules.uncommitted.end));
+                state.needed_unused += usize::from(unused.is_needed);
                 state.unused.push_back(unused);
             }
         }
@@ -159,13 +165,15 @@ impl State {
             self.unused.push_back(Unused {
                 topic: index,
                 since: None,
+                is_needed: false,
             });
         }
     }
 
     /// Takes the first topic from the list, and returns it with its queues if it is unused.
     fn next_unused(&mut self) -> Option<(Unused, Vec<QueueSlot>)> {
-        let unused = self.unused.pop_front()?;
+        let mut unused = self.unused.pop_front()?;
+        self.needed_unused -= usize::from(std::mem::take(&mut unused.is_needed));
         let slots = self.slots(unused.topic, None).into_iter();
         let slots: Vec<QueueSlot> = slots.map(|slot| self.handle(slot)).collect();
         let is_lmq = self.topic(unused.topic).name.starts_with(LMQ_PREFIX);

@@ -13,6 +13,12 @@ impl Shard {
         self.0.indexes.queues().unused_count()
     }
 
+    /// How many of the [`Shard::unused_topics`] were kept for the archive at their last inspection.
+    #[must_use]
+    pub fn topics_kept_for_archive(&self) -> usize {
+        self.0.indexes.queues().needed_count()
+    }
+
     /// Waits until a topic is deleted or an LMQ is created. Only one task may wait.
     pub async fn await_unused_topics(&self) {
         self.0.indexes.queues().unused_listed().await;

@@ -79,7 +79,9 @@ impl Drained {
         let progress = queue.map_or((committed, committed), |queue| (queue.first_unacked(), queue.next()));
         let is_drained = progress == (committed, shard.engine.bounds(slot).1.0)
             && !offsets.is_reset_pending(topic, &poll.consumer_group, queue_id)
-            && !shard.engine.follows();
+            && !shard.engine.follows()
+            // An empty queue may have been released during the poll, and its messages will get another slot.
+            && (committed > 0 || !shard.engine.queue_name(slot).0.is_empty());
         is_drained.then(|| Drained {
             versions: Arc::clone(&shard.versions),
             queue: QueueKey {

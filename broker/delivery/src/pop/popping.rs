@@ -200,7 +200,11 @@ pub(super) async fn poll_local(pops: &Rc<Pops>, poll: &PollRequest, memory: &Rea
         if is_retired && !in_ledger() {
             continue;
         }
-        let slot = shard.queue_to_read(&topic, queue_id)?;
+        // Subscriptions bound the lite topics that are polled, and a refusal would fail the pop of the client's others.
+        let slot = match &poll.waits {
+            Some((_core, key)) if key.lite_client.is_some() => shard.queue(&topic, queue_id)?,
+            _ => shard.queue_to_read(&topic, queue_id)?,
+        };
         let queue_poll = QueuePoll {
             pops,
             shard,

@@ -5,7 +5,6 @@
 use crate::long_polling::LongPolling;
 use crate::pop::{PopShard, Pops, requests};
 use engine::QueueSlot;
-use metadata::table_memory::bytes;
 use protocol::lite_topic;
 use runtime::TimeSlice;
 use runtime::sync::race;
@@ -57,7 +56,7 @@ pub(crate) async fn run(pops: Rc<Pops>, shard: Rc<PopShard>, pulls: Rc<LongPolli
 async fn inspect(pops: &Rc<Pops>, shard: &PopShard, pulls: &LongPolling) {
     let (count, mut slice) = (shard.engine.unused_topics(), TimeSlice::start());
     let room = pops.memory.plan.statistics / usize::from(pops.map.shards().get());
-    let idle_min = if count * bytes::LMQ > room {
+    let idle_min = if shard.count_unused_queues() > room {
         Duration::ZERO
     } else {
         LMQ_IDLE_MIN
@@ -72,6 +71,7 @@ async fn inspect(pops: &Rc<Pops>, shard: &PopShard, pulls: &LongPolling) {
         }
         slice.step().await;
     }
+    shard.count_unused_queues();
 }
 
 fn key_of(shard: &PopShard, slot: QueueSlot) -> QueueKey {

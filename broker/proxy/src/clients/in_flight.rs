@@ -19,6 +19,8 @@ use std::time::Duration;
 
 /// The memory of a tracked message.
 const ENTRY_BYTES: usize = 512;
+/// The table keeps room for this many, so that ordinary batches cause no allocations.
+const KEPT_ENTRIES: usize = 256;
 
 /// An in-flight message's owning client and the data needed to renew its invisible time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,6 +118,9 @@ impl InFlight {
     fn remove(&mut self, original: &Key) -> Option<Entry> {
         work::visit();
         let entry = self.entries.remove(original)?;
+        if self.entries.len().max(KEPT_ENTRIES) < self.entries.capacity() / 8 {
+            self.entries.shrink_to(self.entries.len().max(KEPT_ENTRIES) * 2);
+        }
         self.memory.shrink_to(self.entries.len() * ENTRY_BYTES);
         self.by_expiry.remove(&(entry.until, entry.serial));
         self.by_client

@@ -40,8 +40,10 @@ impl CoreShard {
     }
 
     /// Reports and returns the memory of the queues that wait to be released.
+    ///
+    /// Those that tiered storage needs are omitted. They would refuse all new objects for hours, and no deletion helps.
     pub fn count_unused_queues(&self) -> usize {
-        let bytes = self.engine.unused_topics() * bytes::LMQ;
+        let bytes = (self.engine.unused_topics() - self.engine.topics_kept_for_archive()) * bytes::LMQ;
         self.unused_queues_memory.borrow_mut().set(bytes);
         bytes
     }
