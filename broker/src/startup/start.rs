@@ -144,13 +144,17 @@ fn activate_overrides(config: &BrokerConfig) -> io::Result<()> {
 /// The store is in use, has another format, or is in an unusable directory.
 pub async fn open_store(settings: &Settings, store: &mut StoreOptions) -> Result<(StoreLayout, Origin), StartError> {
     store.copy_of = join_master(settings, &store.root).await?;
-    let layout = engine::prepare_store_on_paths(
-        store,
-        engine::ResourceLimits::default(),
-        settings.config.commitlog_paths(),
-    )
-    .await?;
+    let layout = prepare_store(&settings.config, store, engine::ResourceLimits::default()).await?;
     Ok((layout, origin_of(settings, &store.root).await?))
+}
+
+async fn prepare_store(
+    config: &BrokerConfig,
+    store: &StoreOptions,
+    mut limits: engine::ResourceLimits,
+) -> Result<StoreLayout, engine::Error> {
+    limits.releases_deleted_topics = matches!(config.bucket(), Ok(None));
+    engine::prepare_store_on_paths(store, limits, config.commitlog_paths()).await
 }
 
 /// Completes a requested resynchronization. On a slave without a store, waits for the master and returns the
@@ -207,8 +211,7 @@ async fn open_planned_store(settings: &Settings) -> Result<(ResourcePlan, StoreL
     }
     runtime::descriptors::reserve(plan.reserve);
     plan.store.copy_of = master;
-    plan.limits.releases_deleted_topics = matches!(config.bucket(), Ok(None));
-    let layout = engine::prepare_store_on_paths(&plan.store, plan.limits, settings.config.commitlog_paths()).await?;
+    let layout = prepare_store(config, &plan.store, plan.limits).await?;
     Ok((plan, layout, origin_of(settings, root).await?))
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// A message of a lite topic, as Apache's proxy reads it.
 #[derive(Debug)]
-struct Popped {
+pub(crate) struct Popped {
     text: String,
     lite_topic: String,
     queue_offset: String,
@@ -29,7 +29,7 @@ fn world(lines: &str, topic_attributes: &str, group_attributes: &str) -> World {
     with_topic_and_group(World::new(lines, &[]), topic_attributes, group_attributes)
 }
 
-fn with_topic_and_group(world: World, topic_attributes: &str, group_attributes: &str) -> World {
+pub(crate) fn with_topic_and_group(world: World, topic_attributes: &str, group_attributes: &str) -> World {
     let attributes = format!("+message.type=LITE{topic_attributes}");
     let fields = [
         ("topic", "P"),
@@ -49,20 +49,20 @@ fn with_topic_and_group(world: World, topic_attributes: &str, group_attributes: 
     world
 }
 
-fn send(world: &World, lite_topic: &str, body: &str) -> Response {
+pub(crate) fn send(world: &World, lite_topic: &str, body: &str) -> Response {
     let mut text = String::new();
     properties::push(&mut text, names::LITE_TOPIC, lite_topic);
     world.send_with("P", 2, &text, body.as_bytes())
 }
 
-fn subscribe(world: &World, client_id: &str, action: &str, lite_topics: &str) -> Response {
+pub(crate) fn subscribe(world: &World, client_id: &str, action: &str, lite_topics: &str) -> Response {
     let body = format!(
         r#"{{"subscriptionSet":[{{"action":"{action}","clientId":"{client_id}","group":"g","liteTopicSet":[{lite_topics}],"topic":"P","version":0}}]}}"#
     );
     world.request(RequestCode::LITE_SUBSCRIPTION_CTL, &[], body.as_bytes())
 }
 
-fn pop(world: &World, client_id: &str, more: &[(&str, &str)]) -> (ResponseCode, Vec<Popped>) {
+pub(crate) fn pop(world: &World, client_id: &str, more: &[(&str, &str)]) -> (ResponseCode, Vec<Popped>) {
     let mut fields = vec![
         ("clientId", client_id),
         ("consumerGroup", "g"),
@@ -111,7 +111,7 @@ fn pop(world: &World, client_id: &str, more: &[(&str, &str)]) -> (ResponseCode, 
     (response.code(), popped)
 }
 
-fn texts(popped: &[Popped]) -> Vec<&str> {
+pub(crate) fn texts(popped: &[Popped]) -> Vec<&str> {
     popped.iter().map(|one| one.text.as_str()).collect()
 }
 
@@ -128,7 +128,7 @@ fn of_receipt(world: &World, code: RequestCode, message: &Popped, more: &[(&str,
     world.request(code, &fields, b"").code()
 }
 
-fn acknowledge(world: &World, message: &Popped) {
+pub(crate) fn acknowledge(world: &World, message: &Popped) {
     let code = of_receipt(world, RequestCode::ACK_MESSAGE, message, &[]);
     assert_eq!(code, ResponseCode::SUCCESS, "{message:?}");
 }

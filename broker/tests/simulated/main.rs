@@ -10,6 +10,7 @@ mod backup;
 mod broker_names;
 mod cached_backlogs;
 mod checkpoints;
+mod churn;
 mod clients;
 mod clock_steps;
 mod controller_mode;

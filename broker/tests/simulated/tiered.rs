@@ -3,6 +3,7 @@
 mod copies;
 mod copy_matrix;
 mod damaged_restore;
+mod deleted_topics;
 mod failures;
 mod missing_catalog;
 mod recorded_retention;

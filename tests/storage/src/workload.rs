@@ -254,6 +254,10 @@ impl Worker {
         self.note(Event::DeletionSent(topic, self.next_number()));
         shard.committed(batch).await?;
         self.note(Event::DeletionAcknowledged(topic));
+        // As in a broker, the topic's slots are reused, while other writers may hold their handles.
+        for _inspection in 0..2 {
+            shard.release_unused_topics(usize::MAX, Duration::ZERO, &|_slot| false);
+        }
         Ok(())
     }
 
