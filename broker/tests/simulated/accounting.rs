@@ -114,10 +114,11 @@ fn no_request_grows_the_tables_beyond_their_share() {
     let exceeds = |case: &Case| {
         let world = start(|plan| plan.tables = 1200 << 10, SMALL_FIXTURE);
         let earlier = flood::prepare(&world, case.before, Vec::new());
-        let tables = &world.memory().tables.all;
-        let limit = tables.limit().max(tables.used()) / 4 * 5;
+        let tables = &world.memory().tables;
+        let limits = [&tables.all, &tables.clients].map(|share| (share, share.limit().max(share.used()) / 4 * 5));
         Clients::start(&world, &case.step, &earlier).wait(&world);
-        (tables.peak() > limit).then(|| format!("{}: {} bytes", case.step, tables.peak()))
+        let exceeded = limits.into_iter().find(|(share, limit)| share.peak() > *limit);
+        exceeded.map(|(share, _limit)| format!("{}: {} of {} bytes", case.step, share.peak(), share.limit()))
     };
     let exceeding: Vec<String> = GROWING.iter().filter_map(exceeds).collect();
     assert!(exceeding.is_empty(), "{exceeding:#?}");

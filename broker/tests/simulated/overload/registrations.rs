@@ -1,4 +1,4 @@
-//! Registrations and queue locks count as tables. A client that has too many gets no more, and keeps those that it has.
+//! Registrations and queue locks count in the share `clients`. A client that has too many gets no more, and keeps those that it has.
 
 use super::peers::{Peer, request, run, tiny_world};
 use crate::admin::{create_group, ok};
