@@ -1,19 +1,25 @@
-//! A churn soak: topics, groups, connections, pops, timers and transactions are created and deleted on a master with a
-//! slave.
+//! Churn soaks: clients, topics, groups, pops, timers and transactions come and go, and no server may keep growing.
 //!
-//! Every round removes all that it created, so tables, metric series, files, descriptors and memory must level off on
-//! both brokers. The test runs for a minute; `RINGMQ_TEST_MINUTES` (`cargo xtask soak`) makes it run for that long.
+//! This test fills the disks of a master and a slave with fixed roles. [`failovers`] has elections, expiry by age and
+//! clients that leave their state behind. Each runs for a minute; `RINGMQ_TEST_MINUTES` (`cargo xtask soak`) makes them
+//! run for that long.
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
+#![expect(clippy::print_stdout, reason = "the samples are the soak's report")]
 
 mod churn;
+mod failovers;
+mod growth;
+mod node;
 mod usage;
+mod visitors;
 
+use growth::Growth;
+use node::Node;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use tests::disks::Tmpfs;
-use tests::harness::{Config, PortBlock, Process, minutes};
+use tests::harness::{Config, PortBlock, minutes};
 use tests::load::run_on_loop;
-use usage::Usage;
 
 const SAMPLES: u32 = 30;
 /// Sessions that run at the same time in one round.
@@ -32,40 +38,36 @@ const SHORT_WARM_UP_ROUNDS: u64 = 30;
 const ROUNDS_PER_SAMPLE: u64 = 3;
 const MIB: u64 = 1 << 20;
 
-struct Broker {
-    process: Process,
-    ports: PortBlock,
-    /// Small, so that forced cleaning deletes segments throughout the run. Dropped after the process.
-    disk: Tmpfs,
-}
-
-impl Broker {
-    fn start(dir: &Path, role: &str, id: u8, namesrv: &str) -> Broker {
-        let (ports, disk) = (PortBlock::free(), Tmpfs::mount(DISK_SIZE));
-        let config = Config::broker("soak", ports, &disk.path().join("store"))
-            .role(role, id)
-            .set("namesrvAddr", namesrv)
-            .http_port(ports.grpc)
-            .lines("cores=2\ntransactionCheckInterval=2000\nmaxMessageSize=65536")
-            .lines("mappedFileSizeCommitLog=1048576\ntailCacheBytes=8388608")
-            .lines(RETENTION);
-        let process = config.write(dir, role).boot();
-        Broker { process, ports, disk }
-    }
+/// The disk is small, so that forced cleaning deletes segments throughout the run.
+fn start_broker(dir: &Path, (role, id): (&str, u8), disk: &Tmpfs, namesrv: &str) -> Node {
+    let ports = PortBlock::free();
+    let config = Config::broker(churn::BROKER_NAME, ports, &disk.path().join("store"))
+        .role(role, id)
+        .set("namesrvAddr", namesrv)
+        .http_port(Node::http_port(ports))
+        .lines("cores=2\ntransactionCheckInterval=2000\nmaxMessageSize=65536")
+        .lines("mappedFileSizeCommitLog=1048576\ntailCacheBytes=8388608")
+        .lines(RETENTION);
+    Node::broker(role, config.write(dir, role).boot(), ports, disk.path())
 }
 
 #[test]
 fn resource_use_levels_off_under_churn() {
     let length = Duration::from_secs(60 * minutes().unwrap_or(0));
-    let dir = tempfile::tempdir().unwrap();
-    let ports = PortBlock::free();
-    let _namesrv = Config::name_server(ports).write(dir.path(), "namesrv").boot();
-    let namesrv = ports.namesrv_address();
-    let brokers = [("SYNC_MASTER", 0), ("SLAVE", 1)].map(|(role, id)| Broker::start(dir.path(), role, id, &namesrv));
+    let (dir, disks) = (tempfile::tempdir().unwrap(), [DISK_SIZE; 2].map(Tmpfs::mount));
+    let name_server = Node::name_server(dir.path());
+    let namesrv = name_server.ports.namesrv_address();
+    let mut nodes = [
+        start_broker(dir.path(), ("SYNC_MASTER", 0), &disks[0], &namesrv),
+        start_broker(dir.path(), ("SLAVE", 1), &disks[1], &namesrv),
+        name_server,
+    ];
     let cluster = churn::Cluster {
         namesrv,
-        master: brokers[0].ports.broker_address(),
+        master: nodes[0].ports.broker_address(),
         long_delay: (length / 10).max(Duration::from_secs(1)),
+        awaits_timer: true,
+        pending_delay: Duration::from_secs(60),
     };
     let samples = run_on_loop(async {
         cluster.await_slave().await;
@@ -79,7 +81,7 @@ fn resource_use_levels_off_under_churn() {
             cluster.round(rounds * SESSIONS..(rounds + 1) * SESSIONS).await;
             rounds += 1;
         }
-        for broker in &brokers {
+        for broker in &nodes[..2] {
             churn::await_abandoned_transaction(&broker.ports.broker_address()).await;
         }
         let (begin, mut samples) = (Instant::now(), Vec::new());
@@ -90,49 +92,25 @@ fn resource_use_levels_off_under_churn() {
                 cluster.round(rounds * SESSIONS..(rounds + 1) * SESSIONS).await;
                 rounds += 1;
             }
-            let (master, slave) = (Usage::of(&brokers[0]).await, Usage::of(&brokers[1]).await);
-            let (seconds, sessions) = (begin.elapsed().as_secs(), rounds * SESSIONS);
-            println!("{seconds:5} s, {sessions:6} sessions; master: {master}; slave: {slave}");
-            samples.push([master, slave]);
+            samples.push(usage::sample(&mut nodes, begin, rounds * SESSIONS).await);
         }
         cluster.await_long_timers(rounds * SESSIONS).await;
         samples
     });
-    assert_levels_off(&samples, !length.is_zero());
-}
-
-/// The least value in the last third of the run is compared with the greatest in the first third, so that a sample
-/// taken just before a periodic cleanup does not count as growth.
-fn assert_levels_off(samples: &[[Usage; 2]], long: bool) {
     let (early, late) = (&samples[..samples.len() / 3], &samples[2 * samples.len() / 3..]);
-    for (broker, name) in ["master", "slave"].into_iter().enumerate() {
-        let check = |what: &str, value: fn(&Usage) -> u64, allowed: fn(u64) -> u64| {
-            let before = early.iter().map(|sample| value(&sample[broker])).max().unwrap();
-            let after = late.iter().map(|sample| value(&sample[broker])).min().unwrap();
-            assert!(after <= allowed(before), "{name}: {what} grew from {before} to {after}");
-        };
-        check("topics", |usage| usage.topics, |before| before);
-        check("groups", |usage| usage.groups, |before| before);
-        check("metric series", |usage| usage.series, |before| before + before / 20);
-        check("memory", |usage| usage.memory, |before| before + before / 10 + 4 * MIB);
-        check(
-            "other descriptors",
-            |usage| usage.other_descriptors,
-            |before| before + 16,
-        );
-        check("other files", |usage| usage.other_files, |before| before + 16);
-        // Only a long run fills the disks.
-        if long {
-            check("descriptors", |usage| usage.descriptors, |before| before + 16);
-            check("files", |usage| usage.files, |before| before + before / 4);
-        }
-    }
-    if long {
-        let peak = |broker: usize| late.iter().map(|sample| sample[broker].memory).max().unwrap();
+    let mut growth = Growth::between(early, late);
+    growth.check_leaks();
+    growth.check_resident_memory();
+    growth.check("topics", |usage| usage.topics, |before| before);
+    // Only a long run fills the disks.
+    if !length.is_zero() {
+        growth.check_segments();
+        let peak = |broker: usize| late.iter().map(|sample| sample[broker].resident).max().unwrap();
         let (master, slave) = (peak(0), peak(1));
         assert!(
             slave * 10 <= master * 13,
             "the slave uses {slave} bytes, the master {master}"
         );
     }
+    growth.assert_none();
 }

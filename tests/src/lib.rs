@@ -18,6 +18,7 @@
 
 pub mod disks;
 pub mod fake_clock;
+pub mod grpc;
 pub mod harness;
 pub mod hosts;
 pub mod load;

@@ -13,9 +13,11 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-const LIMIT: Duration = Duration::from_secs(120);
+pub(crate) const CLUSTER_NAME: &str = "DefaultCluster";
+pub(crate) const BROKER_NAME: &str = "soak";
+pub(crate) const LIMIT: Duration = Duration::from_secs(120);
 /// Never deleted. It receives one timer message per session, often due only after retention has reached it.
-const PERMANENT: &str = "soak_permanent";
+pub(crate) const PERMANENT: &str = "soak_permanent";
 const PLAIN_MESSAGES: usize = 8;
 
 #[derive(Clone, Debug)]
@@ -24,10 +26,14 @@ pub(crate) struct Cluster {
     pub(crate) master: String,
     /// The delay of the timer messages on the permanent topic.
     pub(crate) long_delay: Duration,
+    /// Whether each session waits for a timer message. After a step of the clock, that can take 10 s.
+    pub(crate) awaits_timer: bool,
+    /// A delay that does not end during a session.
+    pub(crate) pending_delay: Duration,
 }
 
 impl Cluster {
-    fn client(&self) -> Client {
+    pub(crate) fn client(&self) -> Client {
         let client = Client::new(&self.namesrv).unwrap();
         client.set_request_limit(LIMIT);
         client
@@ -36,7 +42,7 @@ impl Cluster {
     /// Creates the permanent topic and waits until the slave acknowledges messages.
     pub(crate) async fn await_slave(&self) {
         let client = self.client();
-        self.create_topic(&client, PERMANENT).await;
+        self.create_topic(&client, PERMANENT, &[]).await;
         let (producer, queue) = (Producer::new(&client, "soak"), queue(PERMANENT, 1));
         until("the slave replicates", async || {
             let sent = producer.send_to(&queue, &Message::new(PERMANENT, "probe")).await;
@@ -67,8 +73,12 @@ impl Cluster {
         assert_eq!(delivered().await, sessions, "timer messages were duplicated");
     }
 
-    async fn create_topic(&self, client: &Client, topic: &str) {
+    pub(crate) async fn create_topic(&self, client: &Client, topic: &str, attributes: &[(&str, &str)]) {
         let config = TopicConfig {
+            attributes: attributes
+                .iter()
+                .map(|&(key, value)| (key.into(), value.into()))
+                .collect(),
             topic_name: topic.to_owned(),
             read_queue_nums: 4,
             write_queue_nums: 4,
@@ -82,13 +92,13 @@ impl Cluster {
     }
 
     /// Runs one application from start to finish, on its own connections.
-    async fn session(self, number: u64) {
+    pub(crate) async fn session(self, number: u64) {
         let (client, topic) = (self.client(), format!("soak_{number}"));
         let (admin, groups) = (
             Admin::new(&client),
             ["pop", "pull"].map(|mode| format!("{topic}_{mode}")),
         );
-        self.create_topic(&client, &topic).await;
+        self.create_topic(&client, &topic, &[]).await;
         for group in &groups {
             let config = SubscriptionGroupConfig {
                 group_name: group.clone(),
@@ -103,23 +113,22 @@ impl Cluster {
         let producers = std::slice::from_ref(&topic);
         client.heartbeat(&self.master, producers, &members).await.unwrap();
         let popper = PopConsumer::new(&client, &groups[0]);
-        let expected = produce(
-            &Producer::new(&client, &topic),
-            &topic,
-            &self.long_delay.as_millis().to_string(),
-        )
-        .await;
-        pop_all(&popper, &topic, expected).await;
+        let expected = produce(&Producer::new(&client, &topic), &topic, &self).await;
+        pop_all(&popper, &topic, expected, LIMIT.max(self.pending_delay)).await;
         let held = hold_pull(PullConsumer::new(&client, &groups[1]), queue(&topic, 0)).await;
         for group in &groups {
-            admin.delete_group(&self.master, group, true).await.unwrap();
-            admin
-                .delete_topic("DefaultCluster", &format!("%RETRY%{group}"))
-                .await
-                .unwrap();
+            self.delete_group(&admin, group).await;
         }
-        admin.delete_topic("DefaultCluster", &topic).await.unwrap();
+        admin.delete_topic(CLUSTER_NAME, &topic).await.unwrap();
         held.await.unwrap();
+    }
+
+    pub(crate) async fn delete_group(&self, admin: &Admin, group: &str) {
+        admin.delete_group(&self.master, group, true).await.unwrap();
+        admin
+            .delete_topic(CLUSTER_NAME, &format!("%RETRY%{group}"))
+            .await
+            .unwrap();
     }
 }
 
@@ -134,22 +143,23 @@ pub(crate) async fn await_abandoned_transaction(broker: &str) {
     .await;
 }
 
-fn queue(topic: &str, queue_id: i32) -> RouteQueue {
+pub(crate) fn queue(topic: &str, queue_id: i32) -> RouteQueue {
     RouteQueue {
         topic: topic.into(),
-        broker_name: "soak".into(),
+        broker_name: BROKER_NAME.into(),
         queue_id,
     }
 }
 
-async fn send(producer: &Producer, queue: RouteQueue, message: Message) -> SendResult {
+pub(crate) async fn send(producer: &Producer, queue: RouteQueue, message: Message) -> SendResult {
     let sent = producer.send_to(&queue, &message).await.unwrap();
     assert_eq!(sent.status, SendStatus::Ok);
     sent
 }
 
 /// Sends every message type and returns the tags that must be delivered. One timer and one transaction stay pending.
-async fn produce(producer: &Producer, topic: &str, delay_ms: &str) -> BTreeSet<String> {
+async fn produce(producer: &Producer, topic: &str, cluster: &Cluster) -> BTreeSet<String> {
+    let [long_ms, pending_ms] = [cluster.long_delay, cluster.pending_delay].map(|delay| delay.as_millis().to_string());
     let message = |tag: &str| {
         Message::new(topic, vec![b'x'; 16 << 10])
             .tag(tag)
@@ -159,7 +169,8 @@ async fn produce(producer: &Producer, topic: &str, delay_ms: &str) -> BTreeSet<S
     for (tag, queue_id) in expected.iter().zip((0..4).cycle()) {
         send(producer, queue(topic, queue_id), message(tag)).await;
     }
-    for (tag, delay_ms) in [("timer", "50"), ("pending", "60000")] {
+    let timer = cluster.awaits_timer.then_some(("timer", "50"));
+    for (tag, delay_ms) in timer.into_iter().chain([("pending", pending_ms.as_str())]) {
         send(
             producer,
             queue(topic, 1),
@@ -167,22 +178,23 @@ async fn produce(producer: &Producer, topic: &str, delay_ms: &str) -> BTreeSet<S
         )
         .await;
     }
-    let long_timer = Message::new(PERMANENT, "timer").property(names::TIMER_DELAY_MS, delay_ms);
+    let long_timer = Message::new(PERMANENT, "timer").property(names::TIMER_DELAY_MS, &long_ms);
     send(producer, queue(PERMANENT, 0), long_timer).await;
     for (tag, decision) in [("committed", Decision::Commit), ("undone", Decision::Rollback)] {
         let half = send(producer, queue(topic, 2), producer.half(message(tag))).await;
         producer.end_transaction(&half, decision).await.unwrap();
     }
     send(producer, queue(topic, 3), producer.half(message("open"))).await;
-    expected.extend(["timer", "committed"].map(str::to_owned));
+    expected.extend(timer.map(|(tag, _delay_ms)| tag.to_owned()));
+    expected.insert("committed".to_owned());
     expected
 }
 
 /// Pops until every expected message has arrived. The last one stays in flight.
-async fn pop_all(consumer: &PopConsumer, topic: &str, mut expected: BTreeSet<String>) {
+async fn pop_all(consumer: &PopConsumer, topic: &str, mut expected: BTreeSet<String>, invisible: Duration) {
     let options = PopOptions {
         max: 4,
-        invisible: LIMIT,
+        invisible,
         hold: Duration::from_secs(1),
     };
     let begin = Instant::now();
@@ -210,7 +222,7 @@ async fn hold_pull(consumer: PullConsumer, queue: RouteQueue) -> runtime::JoinHa
     runtime::spawn(async move { drop(consumer.pull(&queue, end, &options).await) })
 }
 
-async fn until(what: &str, mut done: impl AsyncFnMut() -> bool) {
+pub(crate) async fn until(what: &str, mut done: impl AsyncFnMut() -> bool) {
     let begin = Instant::now();
     while !done().await {
         assert!(begin.elapsed() < LIMIT, "timed out waiting until {what}");

@@ -171,6 +171,12 @@ impl Process {
         lines[lines.len().saturating_sub(count)..].join("\n")
     }
 
+    /// The size of all output so far. Later waits do not see it.
+    pub fn output_bytes(&mut self) -> u64 {
+        self.seen.extend(self.arriving.try_iter());
+        self.seen.iter().map(|line| line.len() as u64 + 1).sum()
+    }
+
     fn tail(&self) -> String {
         self.seen[self.seen.len().saturating_sub(TAIL_LINES)..].join("\n")
     }

@@ -60,6 +60,12 @@ impl Server {
         self
     }
 
+    /// Adds a command-line option without a value.
+    pub fn flag(mut self, name: &str) -> Server {
+        self.arguments.push(name.to_owned());
+        self
+    }
+
     /// Adds environment variables.
     pub fn variables(mut self, variables: impl IntoIterator<Item = (impl Into<String>, String)>) -> Server {
         let variables = variables.into_iter().map(|(name, value)| (name.into(), value));

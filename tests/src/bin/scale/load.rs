@@ -1,6 +1,5 @@
 //! The requests from which the dimensions are built. Each panics if it fails.
 
-use crate::grpc::Grpc;
 use bytes::Bytes;
 use client::{Admin, Client, Message, Producer, PullConsumer, PullOptions, RouteQueue, SendStatus};
 use protocol::body::group::SubscriptionGroupConfig;
@@ -16,6 +15,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 use tests::fake_clock::FakeClock;
+use tests::grpc::Grpc;
 use tests::harness::PortBlock;
 
 pub(crate) const STEADY_TOPIC: &str = "steady";

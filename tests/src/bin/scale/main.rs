@@ -13,7 +13,6 @@
 #[cfg(test)]
 mod counted_work;
 mod dimensions;
-mod grpc;
 mod load;
 mod measure;
 mod relay;

@@ -1,6 +1,7 @@
-//! A minimal gRPC client for the proxy's unary calls. All its client IDs share one connection.
+//! A minimal gRPC client for the proxy. All its client IDs share one connection.
+#![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http2::{self, SendRequest};
 use prost::Message as _;
@@ -10,11 +11,11 @@ use std::net::SocketAddr;
 
 const OK: i32 = 20_000;
 
-/// The field that all responses have.
+/// The field that all responses have. In a stream, only one of them has it.
 #[derive(prost::Message)]
 struct Response {
-    #[prost(message, required, tag = "1")]
-    status: Status,
+    #[prost(message, optional, tag = "1")]
+    status: Option<Status>,
 }
 
 #[derive(prost::Message)]
@@ -26,31 +27,47 @@ struct Status {
 }
 
 #[derive(Debug)]
-pub(crate) struct Grpc {
+pub struct Grpc {
     address: SocketAddr,
     connection: RefCell<Option<SendRequest<Full<Bytes>>>>,
 }
 
 impl Grpc {
-    pub(crate) fn new(port: u16) -> Grpc {
+    pub fn new(port: u16) -> Grpc {
         Grpc {
             address: ([127, 0, 0, 1], port).into(),
             connection: RefCell::new(None),
         }
     }
 
-    pub(crate) async fn send(&self, client_id: &str, topic: &str) {
+    pub async fn send(&self, client_id: &str, topic: &str) {
         let id = format!("{:034X}", runtime::rng::random_u64());
         let system_properties = [field(3, id), number(6, 1)].concat();
         let message = [resource(1, topic), field(3, system_properties), field(4, "x")].concat();
         self.call(client_id, "SendMessage", field(1, message)).await;
     }
 
-    pub(crate) async fn route(&self, client_id: &str, topic: &str) {
+    pub async fn route(&self, client_id: &str, topic: &str) {
         let address = [field(1, "127.0.0.1"), number(2, self.address.port().into())].concat();
         let endpoints = [number(1, 1), field(2, address)].concat();
         let request = [resource(1, topic), field(2, endpoints)].concat();
         self.call(client_id, "QueryRoute", request).await;
+    }
+
+    /// Receives messages, of which there must be one, and leaves them in flight.
+    pub async fn receive(&self, client_id: &str, group: &str, topic: &str, broker_name: &str) {
+        let queue = [resource(1, topic), field(4, field(1, broker_name))].concat();
+        let all_tags = [number(1, 1), field(2, "*")].concat();
+        let (invisible, polling) = (field(5, number(1, 3600)), field(7, number(1, 20)));
+        let request = [
+            resource(1, group),
+            field(2, queue),
+            field(3, all_tags),
+            number(4, 32),
+            invisible,
+            polling,
+        ];
+        self.call(client_id, "ReceiveMessage", request.concat()).await;
     }
 
     async fn call(&self, client_id: &str, method: &str, message: Vec<u8>) {
@@ -64,10 +81,14 @@ impl Grpc {
             .header("x-mq-client-version", "5.1.2")
             .body(Full::from([&[0][..], &size, &message].concat()));
         let response = self.connection().await.send_request(request.unwrap()).await.unwrap();
-        let body = response.into_body().collect().await.unwrap().to_bytes();
-        let status = Response::decode(body.get(5..).expect("the response has a message"))
-            .unwrap()
-            .status;
+        let mut body = response.into_body().collect().await.unwrap().to_bytes();
+        let status = loop {
+            assert!(!body.is_empty(), "{method}: the response has no status");
+            let (_is_compressed, size) = (body.get_u8(), body.get_u32());
+            if let Some(status) = Response::decode(body.split_to(size as usize)).unwrap().status {
+                break status;
+            }
+        };
         assert_eq!(status.code, OK, "{method}: {}", status.message);
     }
 
