@@ -2,7 +2,10 @@
 //! limits there, and any ancestor cgroup may set a lower one.
 
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The directories of a cgroup and of its ancestors.
+type Hierarchy = Vec<PathBuf>;
 
 /// Files that hold a limit in bytes, in v2 and v1. Above `memory.high`, a cgroup is throttled until its usage drops.
 const MEMORY_LIMITS: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
@@ -15,45 +18,42 @@ const MEMORY_USED: [&str; 2] = ["memory.current", "memory.usage_in_bytes"];
 
 /// The lowest memory limit among this process's cgroups, in bytes; `None` without a limit.
 pub(crate) fn memory_limit() -> Option<u64> {
-    least(&read(Path::new("/proc/self/cgroup"))?, mounts()?, read)
+    least(&own_hierarchies()?, read)
 }
 
 /// The smallest headroom among this process's cgroups, in bytes. Page cache counts as free.
 pub(crate) fn free_memory() -> Option<u64> {
-    least_free(&read(Path::new("/proc/self/cgroup"))?, mounts()?, read)
+    least_free(&own_hierarchies()?, read)
 }
 
 fn read(path: &Path) -> Option<String> {
     std::fs::read_to_string(path).ok()
 }
 
-/// The mounts of cgroups. They are read once, because a host can have thousands of others.
-fn mounts() -> Option<&'static str> {
-    static MOUNTS: OnceLock<String> = OnceLock::new();
-    if MOUNTS.get().is_none() {
-        let all = read(Path::new("/proc/self/mountinfo"))?;
-        MOUNTS.get_or_init(|| {
-            all.split_inclusive('\n')
-                .filter(|mount| mount.contains(" - cgroup"))
-                .collect()
-        });
+/// The directories of this process's cgroups. They are resolved again only if the process has moved, because the limit
+/// is read every second, and a host can have thousands of mounts.
+fn own_hierarchies() -> Option<Arc<[Hierarchy]>> {
+    static KNOWN: Mutex<Option<(String, Arc<[Hierarchy]>)>> = Mutex::new(None);
+    let groups = read(Path::new("/proc/self/cgroup"))?;
+    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    if known.as_ref().is_none_or(|(before, _found)| *before != groups) {
+        let found = hierarchies(&groups, &read(Path::new("/proc/self/mountinfo"))?);
+        *known = Some((groups, found));
     }
-    MOUNTS.get().map(String::as_str)
+    known.as_ref().map(|(_groups, found)| Arc::clone(found))
 }
 
-fn least(groups: &str, mounts: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let limits = all_directories(groups, mounts).filter_map(|directory| limit(&directory, &read));
+fn least(all: &[Hierarchy], read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let limits = all.iter().flatten().filter_map(|directory| limit(directory, &read));
     // The statistics of a high cgroup take long to read, and the process's own has the lowest value.
-    let own = groups
-        .lines()
-        .filter_map(|line| directories(line, mounts)?.into_iter().next());
+    let own = all.iter().filter_map(|directories| directories.first());
     let inherited = own.filter_map(|directory| stat_value(&read(&directory.join("memory.stat"))?, INHERITED_LIMIT));
     limits.chain(inherited).min()
 }
 
-fn least_free(groups: &str, mounts: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let free = |directory: PathBuf| {
-        let limit = limit(&directory, &read)?;
+fn least_free(all: &[Hierarchy], read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let free = |directory: &PathBuf| {
+        let limit = limit(directory, &read)?;
         let used = MEMORY_USED.iter().find_map(|file| read(&directory.join(file)))?;
         let stat = read(&directory.join("memory.stat")).unwrap_or_default();
         let limit = limit.min(stat_value(&stat, INHERITED_LIMIT).unwrap_or(limit));
@@ -68,7 +68,7 @@ fn least_free(groups: &str, mounts: &str, read: impl Fn(&Path) -> Option<String>
         let used = used.trim().parse::<u64>().ok()?.saturating_sub(cached);
         Some(limit.saturating_sub(used))
     };
-    all_directories(groups, mounts).filter_map(free).min()
+    all.iter().flatten().filter_map(free).min()
 }
 
 fn stat_value(stat: &str, name: &str) -> Option<u64> {
@@ -78,11 +78,8 @@ fn stat_value(stat: &str, name: &str) -> Option<u64> {
     value.trim().parse().ok()
 }
 
-fn all_directories(groups: &str, mounts: &str) -> impl Iterator<Item = PathBuf> {
-    groups
-        .lines()
-        .filter_map(move |line| directories(line, mounts))
-        .flatten()
+fn hierarchies(groups: &str, mounts: &str) -> Arc<[Hierarchy]> {
+    groups.lines().filter_map(|line| directories(line, mounts)).collect()
 }
 
 fn limit(directory: &Path, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
@@ -91,9 +88,8 @@ fn limit(directory: &Path, read: impl Fn(&Path) -> Option<String>) -> Option<u64
     limits.filter_map(|text| text.trim().parse::<u64>().ok()).min()
 }
 
-/// The directories of a cgroup and its ancestors. `group` is a line of /proc/self/cgroup, `number:controllers:path`; in
-/// v2 the controller list is empty.
-fn directories(group: &str, mounts: &str) -> Option<Vec<PathBuf>> {
+/// `group` is a line of /proc/self/cgroup, `number:controllers:path`. In v2 the controller list is empty.
+fn directories(group: &str, mounts: &str) -> Option<Hierarchy> {
     let (controllers, path) = group.split_once(':')?.1.split_once(':')?;
     let is_v2 = controllers.is_empty();
     if !is_v2 && !controllers.split(',').any(|controller| controller == "memory") {
@@ -127,7 +123,7 @@ mod tests {
     const V2: &str = "31 23 0:27 / /sys/fs/cgroup rw,nosuid shared:9 - cgroup2 cgroup2 rw,nsdelegate\n";
 
     fn limit(groups: &str, mounts: &str, files: &[(&str, &str)]) -> Option<u64> {
-        least(groups, mounts, |path| {
+        least(&hierarchies(groups, mounts), |path| {
             let found = files.iter().find(|(name, _text)| Path::new(name) == path);
             found.map(|(_name, text)| (*text).to_owned())
         })
@@ -160,7 +156,7 @@ mod tests {
             ),
         ];
         let free = |files: &[(&str, &str)]| {
-            least_free("0::/a\n", V2, |path| {
+            least_free(&hierarchies("0::/a\n", V2), |path| {
                 let found = files.iter().find(|(name, _text)| Path::new(name) == path);
                 found.map(|(_name, text)| (*text).to_owned())
             })
