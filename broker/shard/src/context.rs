@@ -4,6 +4,7 @@
 
 mod mailbox;
 mod responses;
+pub mod work;
 
 pub use mailbox::{CoreMessage, PerCore};
 pub(crate) use responses::HEADER_SIZE;
@@ -14,7 +15,6 @@ use crate::memory::Budget;
 use crate::phase::Phase;
 use crate::quotas::Quotas;
 use crate::subscription_table::RequestSubscriptions;
-use crate::work::CoreWork;
 use config::settings::Settings;
 use metadata::copies::{TableCopies, TableUpdate};
 use protocol::message::id::UniqueIdMaker;
@@ -28,6 +28,7 @@ use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use work::CoreWork;
 
 /// By group, shard and queue slot: since when the reads have been beyond the threshold. `None` once they have caught
 /// up. Each entry has one task, which removes it.

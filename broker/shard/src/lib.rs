@@ -8,6 +8,7 @@
 pub mod added_queues;
 pub mod addressee;
 pub mod admission;
+pub mod caches;
 pub mod checked_engine;
 pub mod consumer_offsets;
 pub mod context;
@@ -45,4 +46,3 @@ mod slow_consumers;
 pub mod stale_positions;
 pub mod store;
 mod subscription_table;
-pub mod work;

@@ -1,18 +1,10 @@
 //! The shares of a running broker's memory, which all cores use.
 
-use crate::store::MessageStore;
 use config::memory::MemoryPlan;
 use metadata::table_memory::TableMemory;
 use runtime::memory::process::{self, Growth};
 use runtime::memory::{Reservation, Share, Usage};
-use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The most that a shard frees at a time, because that blocks its core.
-const CACHE_STEP: usize = 32 << 20;
-/// The time in which freed memory shows in the next measurement.
-const CACHE_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub struct Budget {
@@ -23,7 +15,7 @@ pub struct Budget {
     /// The accounts in `queued` of the mailboxes, and of the large messages that requests have looked up.
     pub(crate) mailboxes: Arc<Share>,
     pub(crate) lookups: Arc<Share>,
-    /// See [`crate::work`].
+    /// See [`crate::context::work`].
     pub(crate) handlers: Arc<Share>,
     pub tables: TableMemory,
     /// It evicts entries instead of refusing clients, so it is no problem when it is full, and has no metrics.
@@ -70,17 +62,5 @@ impl Budget {
             Usage::of("clients", &[&self.tables.clients]),
         ];
         self.connections.usage().into_iter().chain(own).collect()
-    }
-}
-
-/// Shrinks the caches of this core's shards whenever the process needs their memory. Never returns.
-pub async fn shrink_caches(store: Rc<MessageStore>) {
-    loop {
-        let bytes = process::cache_excess().await / usize::from(store.map.shards().get());
-        for shard in store.own_shards() {
-            shard.engine.shrink_caches(bytes.min(CACHE_STEP));
-        }
-        runtime::allocator::release_memory();
-        runtime::sleep(CACHE_PAUSE).await;
     }
 }

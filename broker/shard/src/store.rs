@@ -1,5 +1,7 @@
 //! The message store as one core sees it: its own shards, and appends to the home shard of any queue.
 
+pub use crate::core_shard::append::Purpose;
+
 use crate::context::{Context, PerCore};
 use crate::core_shard::{AppendReceipt, CoreShard};
 use crate::message::OwnedMessage;
@@ -21,15 +23,6 @@ pub struct MessageStore {
     pub context: Rc<Context>,
     /// Indexed by shard number; `None` for shards owned by other cores. Set once, after the shards have been opened.
     shards: OnceCell<Vec<Option<Rc<CoreShard>>>>,
-}
-
-/// Why a message is stored, which decides whether a full disk accepts it.
-#[derive(Clone, Copy, Debug)]
-pub enum Purpose {
-    /// A producer's new message.
-    Send,
-    /// The next step of a stored message: its delivery when it is due, a retry or a dead letter.
-    Delivery,
 }
 
 impl MessageStore {

@@ -14,9 +14,9 @@ use protocol::message::properties::{self, names};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use shard::admission;
+use shard::context::work::TASK_BYTES;
 use shard::requests::Request;
 use shard::response::Response;
-use shard::work::TASK_BYTES;
 use std::rc::Rc;
 
 /// SEND_REPLY_MESSAGE (V1 and V2): pushes the reply to the requester, then stores it if storeReplyMessageEnable is set.

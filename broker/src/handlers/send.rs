@@ -25,11 +25,11 @@ use protocol::model::{QueueId, names as topics};
 use protocol::request_code::RequestCode;
 use protocol::version::Version;
 use shard::admission;
+use shard::context::work::TASK_BYTES;
 use shard::message::{OwnedMessage, with_room};
 use shard::replies::{Recipient, ResponseInfo};
 use shard::requests::Request;
 use shard::store::{Purpose, Sender};
-use shard::work::TASK_BYTES;
 use smallvec::SmallVec;
 use std::rc::Rc;
 

@@ -274,7 +274,7 @@ impl Broker {
         self.listen(core, replica_state)?;
         runtime::spawn(send_quotas::release_due(Rc::clone(core), dispatch::proceed));
         core.delivery.start();
-        runtime::spawn(shard::memory::shrink_caches(Rc::clone(&core.store)));
+        runtime::spawn(shard::caches::shrink_on_demand(Rc::clone(&core.store)));
         for shard in core.own_shards() {
             runtime::spawn(orphan_queues::run(Rc::clone(shard)));
             runtime::spawn(Rc::clone(shard).expire_stale_positions());

@@ -2,7 +2,6 @@
 
 use crate::core_shard::CoreShard;
 use crate::message::OwnedMessage;
-use crate::store::Purpose;
 use auth::Permit;
 use engine::{AppendError, Appended, BatchId, MetaRecord, NewMessage, NewMetadata, QueueSlot};
 use metadata::error::Error;
@@ -10,6 +9,15 @@ use metadata::meta::Meta;
 use metadata::table_memory::bytes;
 use protocol::model::{QueueId, names as topics};
 use smallvec::SmallVec;
+
+/// Why a message is stored, which decides whether a full disk accepts it.
+#[derive(Clone, Copy, Debug)]
+pub enum Purpose {
+    /// A producer's new message.
+    Send,
+    /// The next step of a stored message: its delivery when it is due, a retry or a dead letter.
+    Delivery,
+}
 
 pub(crate) type EngineAppend =
     fn(&engine::Shard, &[NewMessage<'_>], &[NewMetadata<'_>]) -> Result<(BatchId, Vec<Appended>), AppendError>;

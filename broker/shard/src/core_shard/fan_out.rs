@@ -1,11 +1,11 @@
 //! Stores the copies of a message in many queues. A small request can have megabytes of them, so they are created only
 //! when it is their turn to be appended.
 
+use crate::core_shard::append::Purpose;
 use crate::core_shard::batch_room::RECORD_OVERHEAD;
 use crate::core_shard::{AppendReceipt, CoreShard};
 use crate::message::OwnedMessage;
 use crate::replies::{Recipient, ResponseInfo};
-use crate::store::Purpose;
 use metadata::error::Error;
 use runtime::Instant;
 use std::rc::Rc;
