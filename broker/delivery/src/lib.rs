@@ -10,6 +10,7 @@ mod compaction;
 pub mod delayed_messages;
 pub mod destination;
 pub mod filters;
+mod held_room;
 pub mod incoming;
 pub mod lmq;
 pub mod locks;

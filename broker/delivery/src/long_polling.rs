@@ -3,6 +3,7 @@
 mod held_pulls;
 mod paged_slab;
 
+use crate::held_room::HeldRoom;
 use engine::{Arrival, QueueSlot};
 use filter::Filter;
 use held_pulls::HeldPulls;
@@ -31,6 +32,7 @@ const NO_MEMORY: &str = "no memory for more held pulls of this connection";
 pub struct LongPolling {
     context: Rc<Context>,
     held: RefCell<HeldPulls<HeldPull>>,
+    room: HeldRoom,
     /// When the task that expires pulls wakes next. The pull with that deadline may be gone.
     next_expiry: Cell<Option<Instant>>,
     first_deadline_changed: Notify,
@@ -43,6 +45,7 @@ impl LongPolling {
         Rc::new(LongPolling {
             context,
             held: RefCell::default(),
+            room: HeldRoom::default(),
             next_expiry: Cell::default(),
             first_deadline_changed: Notify::new(),
             resume,
@@ -58,7 +61,12 @@ impl LongPolling {
     #[must_use]
     pub fn usage(&self) -> Usage {
         let max = match self.context.settings().config.max_held_pulls_per_core {
-            0 => self.count() + self.context.memory.connections.long_polls.headroom() / TYPICAL_BYTES,
+            0 => {
+                self.count()
+                    + self
+                        .room
+                        .requests(&self.context.memory.connections.long_polls, TYPICAL_BYTES)
+            }
             explicit => explicit,
         };
         Limit::HeldPulls.usage(self.count(), max)
@@ -76,6 +84,7 @@ impl LongPolling {
         } else if request.reserve_held(share, STATE_BYTES, explicit > 0) {
             return Ok(());
         } else {
+            self.room.note_refusal();
             NO_MEMORY.to_owned()
         };
         Err(overloaded(&problem))
@@ -95,6 +104,7 @@ impl LongPolling {
                         .take_if(key, |pull| pull.request.is_recalled(&recall));
                     if let Some(pull) = evicted {
                         runtime::mark!("held pull evicted");
+                        self.room.note_refusal();
                         self.context.refuse(&pull.request.reply_to(), &overloaded(NO_MEMORY));
                     }
                     slice.step().await;

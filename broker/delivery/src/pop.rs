@@ -23,6 +23,7 @@ pub mod requests;
 mod retry_share;
 pub(crate) mod unused_queues;
 
+use crate::held_room::HeldRoom;
 use crate::lmq::LmqCount;
 use cached_backlog::CachedBacklog;
 use drained::{DrainedQueues, QueueVersions};
@@ -63,6 +64,7 @@ pub struct Pops {
     held_pops: RefCell<HeldPops<Pop>>,
     /// Notified when the first timer of `held_pops` changes.
     held_pops_changed: Notify,
+    held_room: HeldRoom,
     /// The cores to notify when one of this core's queues gets a message.
     interests: RefCell<Interests>,
     /// The queues on other cores that the pops of this core need not visit.
@@ -85,6 +87,7 @@ impl Pops {
             shards: store.map.shards().shards().map(|_shard| OnceCell::new()).collect(),
             held_pops: RefCell::default(),
             held_pops_changed: Notify::new(),
+            held_room: HeldRoom::default(),
             interests: RefCell::default(),
             drained: RefCell::default(),
             retrying: RefCell::default(),

@@ -41,9 +41,13 @@ pub(crate) async fn usage(core: &Rc<Core>, control: &Control) -> Vec<Usage> {
     let mut fullest: BTreeMap<Limit, Usage> = BTreeMap::new();
     for usage in per_core.into_iter().flatten().chain(broker_wide) {
         let entry = fullest.entry(usage.limit).or_insert(usage);
-        if usage.used > entry.used {
-            *entry = usage;
-        }
+        let (fuller, other) = if usage.used > entry.used {
+            (usage, *entry)
+        } else {
+            (*entry, usage)
+        };
+        // A core can be refusing although it does not have the most.
+        *entry = fuller.with_room(other.max.saturating_sub(other.used));
     }
     fullest.into_values().collect()
 }

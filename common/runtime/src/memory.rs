@@ -194,11 +194,11 @@ impl Share {
         self.class(self.used(), 0).admits(limit, used, limit / 32)
     }
 
-    /// The bytes that can be added before the largest holders lose their [headroom](Share::has_headroom).
+    /// The bytes that can be added before a holder of `held` loses its [headroom](Share::has_headroom).
     #[must_use]
-    pub fn headroom(&self) -> usize {
+    pub fn headroom(&self, held: usize) -> usize {
         let limit = self.whole().limit();
-        room(limit, self.whole().used() + limit / 32, limit)
+        room(limit, self.whole().used() + limit / 32, held)
     }
 
     /// A reservation of no bytes.
@@ -494,7 +494,7 @@ impl Usage {
             limit: sum(Share::limit),
             is_refusing: parts
                 .iter()
-                .any(|part| part.is_awaited() || part.headroom() < part.limit() / 64),
+                .any(|part| part.is_awaited() || part.headroom(usize::MAX) < part.limit() / 64),
         }
     }
 }

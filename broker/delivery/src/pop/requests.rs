@@ -95,7 +95,7 @@ fn begin(pops: &Rc<Pops>, request: Request, accept: fn(&Rc<Pops>, Request) -> Re
         Err(error) => return pops.refuse(&to, &error),
     };
     if !pop.request.reserve_poll(STATE_BYTES) {
-        return respond_overloaded(pops, &pop, "more pops of this connection");
+        return refuse_for_memory(pops, &pop);
     }
     pop.request.read_memory().accept_offer(&pop.request.frame);
     runtime::spawn(run(Rc::clone(pops), pop));
@@ -382,7 +382,7 @@ fn hold(pops: &Pops, mut pop: Pop, wakeups: u64, first_deadline_ms: Option<i64>)
         .reserve_held(&pops.memory.connections.long_polls, STATE_BYTES, false)
     {
         pops.held_pops.borrow_mut().end_poll(&pop.key);
-        respond_overloaded(pops, &pop, "more held pops of this connection");
+        refuse_for_memory(pops, &pop);
         return None;
     }
     let limits = hold_limits(pops);
@@ -423,7 +423,9 @@ pub fn usage(pops: &Pops) -> impl Iterator<Item = Usage> {
         .pop_shards()
         .map(|shard| shard.pop_ledger.borrow().in_flight_count());
     let (held, tables) = (pops.held_pops.borrow().len(), &pops.memory.tables);
-    let room = pops.memory.connections.long_polls.headroom() / TYPICAL_BYTES;
+    let room = pops
+        .held_room
+        .requests(&pops.memory.connections.long_polls, TYPICAL_BYTES);
     let of_core = [
         Limit::HeldPops.usage(held, hold_limits(pops).all).with_room(room),
         Limit::LiteSubscriptions.usage(pops.lite_topics.borrow().highest_count(), lite::subscriptions_max(pops)),
@@ -570,6 +572,12 @@ fn respond_empty(pops: &Pops, pop: &Pop, code: ResponseCode, rest: i64) {
         Response::header(base_header(&pop.poll, rest)).with_code(code, remark)
     };
     response.send(pops, &pop.request.reply_to());
+}
+
+/// The share `long_polls` has no room for this pop.
+fn refuse_for_memory(pops: &Pops, pop: &Pop) {
+    pops.held_room.note_refusal();
+    respond_overloaded(pops, pop, "more pops of this connection");
 }
 
 /// Makes the client pop again after a pause.
@@ -767,7 +775,7 @@ pub(crate) async fn evict_held_pops(pops: Rc<Pops>) {
             {
                 if let Some(pop) = evicted {
                     runtime::mark!("held pop evicted");
-                    respond_overloaded(&pops, &pop, "more held pops of this connection");
+                    refuse_for_memory(&pops, &pop);
                 }
                 slice.step().await;
             }

@@ -74,7 +74,19 @@ fn the_gauge_is_at_its_limit_while_clients_are_refused() {
         assert!(used == 0 && max > 100, "{used}/{max}");
         assert!(hold(&world, &request, WAITERS).borrow().contains(&refusal));
         let (used, max) = gauge(&world, key);
-        assert!(used > 100 && used + 1 >= max, "{used}/{max}");
+        assert!(used > 100 && used == max, "{used}/{max}");
+    }
+}
+
+#[test]
+fn the_gauge_is_below_its_limit_while_small_holders_are_admitted() {
+    for (request, _refusal, key) in kinds() {
+        let world = drained_world();
+        let share = &world.memory().connections.long_polls;
+        let _taken = share.try_reserve(share.limit() / 4 * 3).unwrap();
+        assert_eq!(*hold(&world, &request, 1).borrow(), []);
+        let (used, max) = gauge(&world, key);
+        assert!(used == 1 && max > 10, "{used}/{max}");
     }
 }
 

@@ -12,7 +12,7 @@ use super::Share;
 use crate::sync::Notify;
 use crate::world::is_simulated;
 use crate::{allocator, machine};
-use levels::Levels;
+use levels::{Levels, Sample};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -107,7 +107,7 @@ fn start(limit: usize) -> io::Result<Thread> {
         last_reading: limit,
         logged_limit: limit,
         short_until: None,
-        released_at: Instant::now(),
+        released: (Instant::now(), 0),
     };
     watcher.anonymous()?;
     let thread = std::thread::Builder::new().name("memory".to_owned());
@@ -122,7 +122,8 @@ struct Watcher {
     last_reading: usize,
     logged_limit: usize,
     short_until: Option<Instant>,
-    released_at: Instant,
+    /// When freed memory was last released near the limit, and how much remained in use.
+    released: (Instant, usize),
 }
 
 impl Watcher {
@@ -181,17 +182,6 @@ impl Watcher {
 
     /// Returns the time until the next measurement.
     fn adjust(&mut self) -> io::Result<Duration> {
-        let mut used = self.anonymous()?;
-        // Memory that is already freed must not cause a refusal, or another eviction.
-        if self.levels.is_high(used) {
-            let begins_shortage = self.levels.is_short(used) && self.short_until.is_none();
-            if !begins_shortage && self.released_at.elapsed() < RELEASE_PAUSE {
-                return Ok(self.levels.pause(used));
-            }
-            allocator::release_all_memory();
-            self.released_at = Instant::now();
-            used = self.anonymous()?;
-        }
         let mut all = watched();
         all.retain(|one| one.share.strong_count() > 0);
         let shares = Vec::from_iter(
@@ -199,18 +189,40 @@ impl Watcher {
                 .filter_map(|one| Some((one.share.upgrade()?, one.growth, one.planned_for))),
         );
         drop(all);
+        let borrowers = shares
+            .iter()
+            .filter(|(_share, growth, _limit)| *growth == Growth::Borrows);
+        let borrowed = borrowers
+            .map(|(share, ..)| share.used().saturating_sub(share.size()))
+            .sum();
+        let mut used = self.anonymous()?;
+        // Memory that is already freed must not cause a refusal, or another eviction.
+        if used > self.levels.first(borrowed) {
+            let has_grown = used > self.released.1 + self.levels.step() / 2;
+            if !has_grown && self.released.0.elapsed() < RELEASE_PAUSE {
+                return Ok(self.levels.pause(used, borrowed));
+            }
+            allocator::release_all_memory();
+            used = self.anonymous()?;
+            self.released = (Instant::now(), used);
+        }
         let is_short = self.note_shortage(used, shares.iter().map(|(share, ..)| share.used()).sum());
+        let sample = Sample {
+            used,
+            borrowed,
+            is_short,
+        };
         let mut excess = 0;
         for (share, growth, planned_for) in shares {
             let size = self.levels.scaled(share.size(), planned_for);
-            share.set_limit(self.levels.limit_of(&share, (growth, size), used, is_short));
+            share.set_limit(self.levels.limit_of(&share, (growth, size), sample));
             excess = excess.max(self.levels.cache_excess(&share, growth, used));
         }
         if excess > 0 {
             CACHE_EXCESS.store(excess, Relaxed);
             CACHES_MUST_SHRINK.notify_waiters();
         }
-        Ok(self.levels.pause(used))
+        Ok(self.levels.pause(used, borrowed))
     }
 
     /// Returns whether the backstop is active.
