@@ -1,11 +1,12 @@
-//! The loads that have a consumer. Those that also send fail unless it receives as many messages as were accepted.
+//! The loads that have a consumer. [`backlog`] and [`deliver`] fail unless it receives as many messages as were
+//! accepted.
 
 use crate::connection::{Connection, RESPONSE_LIMIT};
 use crate::meter::{self, Progress, Usage, Worker};
 use crate::options::Options;
 use crate::producers;
-use crate::protocol::{Counter, Protocol};
-use serde_json::Value;
+use crate::protocol::{Counter, OffsetKind, Protocol};
+use serde_json::{Value, json};
 use std::ops::ControlFlow;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -70,6 +71,47 @@ pub(crate) fn deliver(options: &'static Options, protocol: &'static dyn Protocol
     })?;
     consumer.commit()?;
     Ok(usage.report(&sent))
+}
+
+/// Sends while a consumer follows at a distance. The lag and the deletions in each period's report come from the
+/// broker's offsets, so they show that it stores the commits and that its retention runs.
+pub(crate) fn sustain(options: &'static Options, protocol: &'static dyn Protocol) -> io::Result<Value> {
+    let consumer = follow(options, protocol)?;
+    let mut workers = producers::closed_loop(options, protocol)?;
+    workers.push(consumer);
+    // Apache closes a connection that is idle for two minutes.
+    let sum = |kind| -> io::Result<u64> {
+        let queue_offsets = protocol.query_offsets(&mut protocol.connect(options.port)?, kind)?;
+        Ok(queue_offsets.iter().sum())
+    };
+    let mut deleted = sum(OffsetKind::Min)?;
+    let periods = meter::measure_periods(workers, options, |report| {
+        let committed = sum(OffsetKind::Committed)?;
+        report["lag_messages"] = sum(OffsetKind::Max)?.saturating_sub(committed).into();
+        let earlier = std::mem::replace(&mut deleted, sum(OffsetKind::Min)?);
+        report["deleted_messages"] = deleted.saturating_sub(earlier).into();
+        Ok(())
+    })?;
+    Ok(json!({ "periods": periods }))
+}
+
+/// Starts `--lag` messages before the end of the topic, and reads no faster than the producers send.
+fn follow(options: &Options, protocol: &'static dyn Protocol) -> io::Result<Worker> {
+    let mut connection = protocol.connect(options.port)?;
+    let mut queue_offsets = protocol.query_offsets(&mut connection, OffsetKind::Max)?;
+    for queue_offset in &mut queue_offsets {
+        *queue_offset = queue_offset.saturating_sub(options.lag_messages / u64::from(options.queues));
+    }
+    Ok(Box::new(move |sent: &Progress| {
+        let mut received = 0;
+        loop {
+            if received <= sent.messages() {
+                received += protocol.pull_once(&mut connection, &mut queue_offsets)?;
+            } else {
+                thread::sleep(POLL_INTERVAL);
+            }
+        }
+    }))
 }
 
 fn run_to_end(workers: Vec<Worker>, progress: &Progress) -> io::Result<()> {

@@ -2,6 +2,7 @@
 //!
 //! The report uses the field names of `mqbench`.
 
+use crate::options::Options;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -41,8 +42,17 @@ impl Progress {
         *lock(&self.errors_by_cause).entry(cause).or_default() += 1;
     }
 
-    pub(crate) fn add_latencies(&self, latencies: Vec<Duration>) {
+    pub(crate) fn add_latencies(&self, latencies: impl IntoIterator<Item = Duration>) {
         lock(&self.latencies).extend(latencies);
+    }
+
+    /// Removes the errors and latencies, so that the workers do not wait while those are reported.
+    fn take_period(&self) -> Progress {
+        Progress {
+            messages: AtomicU64::default(),
+            errors_by_cause: Mutex::new(std::mem::take(&mut lock(&self.errors_by_cause))),
+            latencies: Mutex::new(std::mem::take(&mut lock(&self.latencies))),
+        }
     }
 }
 
@@ -55,12 +65,7 @@ pub(crate) fn measure(
 ) -> io::Result<Value> {
     let progress = Arc::new(Progress::default());
     let mut first = (Sample::take(pids)?, Instant::now(), 0);
-    let (sender, outcomes) = mpsc::channel();
-    for worker in workers {
-        let (progress, sender) = (Arc::clone(&progress), sender.clone());
-        thread::Builder::new().spawn(move || sender.send(worker(&progress)))?;
-    }
-    drop(sender);
+    let outcomes = spawn_workers(workers, &progress)?;
     if !warmup.is_zero() {
         await_workers(&outcomes, warmup)?;
         lock(&progress.errors_by_cause).clear();
@@ -77,6 +82,29 @@ pub(crate) fn measure(
     Ok(usage.report(&progress))
 }
 
+/// Reports `--cycles` periods that follow the warm-up without gaps. `extend` adds to each report when its period ends.
+pub(crate) fn measure_periods(
+    workers: Vec<Worker>,
+    options: &Options,
+    mut extend: impl FnMut(&mut Value) -> io::Result<()>,
+) -> io::Result<Vec<Value>> {
+    let progress = Arc::new(Progress::default());
+    let outcomes = spawn_workers(workers, &progress)?;
+    await_workers(&outcomes, options.warmup)?;
+    drop(progress.take_period());
+    let mut first = (Sample::take(&options.pids)?, Instant::now(), progress.messages());
+    let measure = |_period| {
+        await_workers(&outcomes, options.duration.saturating_sub(first.1.elapsed()))?;
+        let last = (Sample::take(&options.pids)?, Instant::now(), progress.messages());
+        let mut usage = Usage::default();
+        usage.add(last.2 - first.2, last.1 - first.1, &first.0, &last.0);
+        first = last;
+        let mut report = usage.report(&progress.take_period());
+        extend(&mut report).map(|()| report)
+    };
+    (0..options.cycles).map(measure).collect()
+}
+
 /// Returns after a few seconds even if the broker stays busy.
 pub(crate) fn await_idle(pids: &[String]) -> io::Result<()> {
     for _check in 0..IDLE_CHECKS_MAX {
@@ -87,6 +115,15 @@ pub(crate) fn await_idle(pids: &[String]) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+fn spawn_workers(workers: Vec<Worker>, progress: &Arc<Progress>) -> io::Result<Receiver<io::Result<()>>> {
+    let (sender, outcomes) = mpsc::channel();
+    for worker in workers {
+        let (progress, sender) = (Arc::clone(progress), sender.clone());
+        thread::Builder::new().spawn(move || sender.send(worker(&progress)))?;
+    }
+    Ok(outcomes)
 }
 
 /// Returns early if one worker fails, or if all have ended.
@@ -130,7 +167,7 @@ impl Usage {
                 "cpu_us_per_message": self.cpu_us as f64 / messages,
                 "disk_read_bytes_per_message": self.disk_read_bytes as f64 / messages,
             },
-            "latency_ms": { "p50": at(500), "p90": at(900), "p99": at(990), "p99.9": at(999) },
+            "latency_ms": { "p50": at(500), "p90": at(900), "p99": at(990), "p99.9": at(999), "max": at(1000) },
             "errors": errors_by_cause.values().sum::<u64>(),
             "errors_by_cause": *errors_by_cause,
         })

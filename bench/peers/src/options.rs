@@ -18,6 +18,7 @@ Commands:
   read     Read the queues repeatedly from the start, for --seconds or until --quantity
   backlog  In a topic that was just created, send --quantity messages and read them once; measure only the reading
   deliver  In a topic that was just created, send for --seconds while reading; measure until all messages have arrived
+  sustain  RocketMQ only: send in a closed loop while reading --lag messages behind; report each of --cycles periods
 
 Options:
   --topic NAME      The topic, and its consumer group [default: bench]
@@ -26,7 +27,8 @@ Options:
   --depth N         Requests in flight on each connection of a closed loop [default: 1]
   --batch N         Messages per request; NATS allows only 1 [default: 1]
   --pull-max N      Messages per pull and queue; Kafka fetches their size, up to 1 MiB [default: 32]
-  --cycles N        How often `backlog` sends and reads [default: 1]
+  --cycles N        How often `backlog` sends and reads, or the periods of --seconds in `sustain` [default: 1]
+  --lag N           Messages by which the consumer of `sustain` lags; the topic must hold them [default: 0]
   --new-group       The consumer of `backlog` does not read before the first sends
   --feature NAME    RocketMQ only: pop, delay (level 1), timer (1 s) or transaction
   --sync DIR        Sync this file system before each measurement of `backlog` and `deliver`
@@ -52,6 +54,7 @@ pub(crate) enum Command {
     Read,
     Backlog,
     Deliver,
+    Sustain,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +90,7 @@ pub(crate) struct Options {
     pub(crate) batch: u16,
     pub(crate) pull_max: u16,
     pub(crate) cycles: u16,
+    pub(crate) lag_messages: u64,
     pub(crate) topic: String,
     pub(crate) is_new_group: bool,
     pub(crate) feature: Option<Feature>,
@@ -112,6 +116,7 @@ impl Options {
             batch: count("--batch")?.unwrap_or(1),
             pull_max: count("--pull-max")?.unwrap_or(32),
             cycles: count("--cycles")?.unwrap_or(1),
+            lag_messages: value(&mut arguments, "--lag")?.unwrap_or(0),
             topic: value(&mut arguments, "--topic")?.unwrap_or_else(|| "bench".to_owned()),
             is_new_group: arguments.contains("--new-group"),
             feature: value(&mut arguments, "--feature")?,
@@ -131,6 +136,9 @@ impl Options {
         }
         if broker != Broker::RocketMq && options.feature.is_some() {
             return Err("--feature needs the protocol rocketmq".to_owned());
+        }
+        if command == Command::Sustain && options.depth > 1 {
+            return Err("sustain times one send per connection; omit --depth".to_owned());
         }
         if broker == Broker::Nats && options.batch > 1 {
             return Err("NATS publishes one message per request; use --depth instead of --batch".to_owned());
@@ -155,6 +163,7 @@ fn parse_words(arguments: &mut Arguments) -> Result<(Broker, Command), String> {
         "read" => Command::Read,
         "backlog" => Command::Backlog,
         "deliver" => Command::Deliver,
+        "sustain" => Command::Sustain,
         other => return Err(format!("unknown command {other:?}")),
     };
     Ok((broker, command))

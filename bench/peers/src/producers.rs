@@ -100,6 +100,8 @@ struct Producer {
     /// The requests that the broker has yet to accept, including those in flight.
     unacknowledged: u64,
     rejections_in_a_row: u32,
+    /// With one request in flight, the next send starts here. Its latency thus includes its rejected attempts.
+    last_accepted: Instant,
 }
 
 impl Producer {
@@ -116,6 +118,7 @@ impl Producer {
             in_flight: 0,
             unacknowledged: options.quantity.map_or(u64::MAX, share),
             rejections_in_a_row: 0,
+            last_accepted: Instant::now(),
         })
     }
 
@@ -144,6 +147,10 @@ impl Producer {
             if self.check(response, progress)? {
                 self.unacknowledged -= 1;
                 messages += u64::from(self.options.batch);
+                if self.options.command == Command::Sustain {
+                    let start = std::mem::replace(&mut self.last_accepted, Instant::now());
+                    progress.add_latencies([self.last_accepted - start]);
+                }
             }
         }
         Ok(messages)

@@ -16,6 +16,14 @@ pub(crate) type Response = Result<(), String>;
 /// Counts the messages that a consumer has read, and decides whether it continues.
 pub(crate) type Counter<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
 
+/// An offset that the broker keeps for each queue.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum OffsetKind {
+    Min,
+    Max,
+    Committed,
+}
+
 pub(crate) trait Protocol: Sync {
     fn connect(&self, port: u16) -> io::Result<Connection> {
         Connection::open(port)
@@ -38,6 +46,20 @@ pub(crate) trait Protocol: Sync {
         queue_offsets: &mut [u64],
         count: Counter,
     ) -> io::Result<ControlFlow<()>>;
+
+    /// Pulls once from each queue, which commits its offset, and advances the offsets. Returns the number of messages.
+    fn pull_once(&self, _connection: &mut Connection, _queue_offsets: &mut [u64]) -> io::Result<u64> {
+        Err(needs_rocketmq())
+    }
+
+    /// Returns this offset of each queue.
+    fn query_offsets(&self, _connection: &mut Connection, _kind: OffsetKind) -> io::Result<Vec<u64>> {
+        Err(needs_rocketmq())
+    }
+}
+
+fn needs_rocketmq() -> io::Error {
+    io::Error::other("this command needs the protocol rocketmq")
 }
 
 pub(crate) fn prepare(options: &Options) -> Box<dyn Protocol> {

@@ -25,7 +25,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// Rows to measure [default: all except `quota`].
+    /// Rows to measure [default: all except `quota` and `sustained`].
     #[arg(long, value_enum, value_delimiter = ',')]
     rows: Vec<Row>,
     /// Brokers to measure. Each is measured in the rows that apply to it.
@@ -65,6 +65,12 @@ pub(crate) struct Options {
     /// Values of `cores` in the rows `cores` and `cores-batch` [default: the powers of two below the number of CPUs, and that number].
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=1024))]
     cores: Vec<u16>,
+    /// Length of the row `sustained`. RingMQ begins to scrub ten minutes after its start.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=1440))]
+    minutes: u16,
+    /// Size of the store above which the brokers delete segments in the row `sustained`.
+    #[arg(long, default_value_t = 8192, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1024..=24_576))]
+    retained: u32,
     /// Write results.md to this directory, which must have no results yet [default: a new one in target/bench].
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,

@@ -4,7 +4,7 @@
 
 mod pop;
 
-use super::{BODY_BYTES, Counter, Protocol, Response, leading_number, length_field, now_ms};
+use super::{BODY_BYTES, Counter, OffsetKind, Protocol, Response, leading_number, length_field, now_ms};
 use crate::connection::{Connection, hexadecimal};
 use crate::options::{Feature, Options};
 use memchr::memmem::{self, Finder};
@@ -15,7 +15,10 @@ use std::ops::ControlFlow;
 use std::sync::LazyLock;
 
 const PULL_MESSAGE: u32 = 11;
+const QUERY_CONSUMER_OFFSET: u32 = 14;
 const UPDATE_AND_CREATE_TOPIC: u32 = 17;
+const GET_MAX_OFFSET: u32 = 30;
+const GET_MIN_OFFSET: u32 = 31;
 const END_TRANSACTION: u32 = 37;
 const SEND_MESSAGE_V2: u32 = 310;
 const SEND_BATCH_MESSAGE: u32 = 320;
@@ -27,6 +30,7 @@ const ID_PLACEHOLDER: &str = "################################";
 
 static CODE: LazyLock<Finder> = LazyLock::new(|| Finder::new(r#""code":"#));
 static OPAQUE: LazyLock<Finder> = LazyLock::new(|| Finder::new(r#""opaque":"#));
+static OFFSET: LazyLock<Finder> = LazyLock::new(|| Finder::new(r#""offset":""#));
 static NEXT_OFFSET: LazyLock<Finder> = LazyLock::new(|| Finder::new(r#""nextBeginOffset":""#));
 static MAX_OFFSET: LazyLock<Finder> = LazyLock::new(|| Finder::new(r#""maxOffset":""#));
 
@@ -165,6 +169,29 @@ impl Protocol for RocketMq {
             }
         }
         Ok(ControlFlow::Continue(()))
+    }
+
+    fn pull_once(&self, connection: &mut Connection, queue_offsets: &mut [u64]) -> io::Result<u64> {
+        for (queue, queue_offset) in queue_offsets.iter().enumerate() {
+            self.append_pull(&mut connection.output, queue, queue, *queue_offset)?;
+        }
+        (0..queue_offsets.len())
+            .map(|_pull| Ok(Frame::parse(connection.await_frame()?)?.pulled(queue_offsets)?.messages))
+            .sum()
+    }
+
+    fn query_offsets(&self, connection: &mut Connection, kind: OffsetKind) -> io::Result<Vec<u64>> {
+        let code = match kind {
+            OffsetKind::Min => GET_MIN_OFFSET,
+            OffsetKind::Max => GET_MAX_OFFSET,
+            OffsetKind::Committed => QUERY_CONSUMER_OFFSET,
+        };
+        let query = |queue: usize| {
+            let fields = json!({ "consumerGroup": self.topic, "topic": self.topic, "queueId": queue.to_string() });
+            connection.output.extend(frame_head(code, &fields, 0));
+            Frame::parse(connection.await_frame()?)?.number(&OFFSET)
+        };
+        (0..self.heads.len()).map(query).collect()
     }
 }
 

@@ -14,7 +14,7 @@ use std::process::Command;
 const REQUESTS_PER_SECOND: u32 = 3000;
 const BYTES_PER_SECOND: u32 = 125 << 20;
 /// The image is a sparse file.
-const IMAGE_BYTES: u64 = 64 << 30;
+pub(super) const IMAGE_BYTES: u64 = 64 << 30;
 const SECTOR_BYTES: u64 = 512;
 const CGROUPS_V1: &str = "/sys/fs/cgroup/blkio";
 const CGROUPS_V2: &str = "/sys/fs/cgroup";

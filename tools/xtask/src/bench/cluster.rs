@@ -39,6 +39,7 @@ impl<'a> Cluster<'a> {
                 home,
                 first_port: free_ports(options.first_port)?,
                 heap_mib: options.jvm_heap,
+                retained_mib: options.retained,
             },
             disk: disk.transpose()?,
             sandbox,

@@ -4,6 +4,7 @@ mod consuming;
 mod minimal;
 mod mix;
 mod mqbench;
+mod sustained;
 
 use super::Options;
 use super::cluster::Cluster;
@@ -63,6 +64,7 @@ impl<'a> Load<'a> {
             Row::Cores | Row::CoresBatch => (Table::Cores, self.send_to_cores()?),
             Row::Latency => return self.latency(),
             Row::Mix => return self.mix(),
+            Row::Sustained => return self.sustained(),
             Row::Quota => return self.quota(),
         };
         self.record("measured", &report)?;

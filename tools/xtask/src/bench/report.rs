@@ -104,6 +104,10 @@ impl<'a> Report<'a> {
             Table::Mix => "Production mix on a master and its slave".to_owned(),
             Table::Grpc => "gRPC".to_owned(),
             Table::CloudDisk => "Cloud disk".to_owned(),
+            Table::Sustained => format!(
+                "Sustained load on the cloud disk for {} min, with {} MiB retained",
+                self.options.minutes, self.options.retained
+            ),
             Table::JavaClient => "Java client".to_owned(),
             Table::Cores => "Cores".to_owned(),
             Table::Quota => format!("Send p99 at {rate} messages/s beside a tenant with a quota"),

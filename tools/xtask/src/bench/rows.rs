@@ -4,6 +4,9 @@ use super::{Broker, Options, cpus, name_of};
 use clap::ValueEnum;
 use std::fmt;
 
+/// RingMQ's `cores` in [`Row::Sustained`], whatever the number of CPUs.
+pub(super) const SUSTAINED_CORES: u16 = 32;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Row {
     /// 64 producers, 1 message in flight each.
@@ -44,6 +47,9 @@ pub(super) enum Row {
     CloudFsync,
     /// A backlog in 8 of 80 queues, read from a modeled cloud disk (RingMQ and Apache; needs root).
     CloudBacklog,
+    /// 64 producers with SYNC_FLUSH and a lagging consumer on a modeled cloud disk, for --minutes (RingMQ with 32
+    /// cores, and Apache; needs root).
+    Sustained,
     /// 64 threads that send through Apache's Java client (RingMQ and Apache).
     JavaSend,
     /// The same, with a push consumer (RingMQ and Apache).
@@ -77,6 +83,7 @@ impl Row {
             Row::Mix => "Production mix",
             Row::Grpc => "Send, receive and acknowledge",
             Row::CloudBacklog => "Backlog in 8 of 80 queues, from disk",
+            Row::Sustained => "Sustained load",
             Row::JavaSend => "64 threads, synchronous sends",
             Row::JavaE2e => "64 threads and a push consumer",
             Row::Quota => "Quota",
@@ -99,14 +106,15 @@ impl Row {
         matches!(self, Row::Delay | Row::Timer | Row::Transaction)
     }
 
-    /// On a shared machine, `quota` shows only noise.
+    /// On a shared machine, `quota` shows only noise. `sustained` takes about as long as all other rows together.
     fn selected(options: &Options) -> impl Iterator<Item = Row> {
         let rows = Row::value_variants().iter().copied();
-        rows.filter(|row| options.rows.contains(row) || (options.rows.is_empty() && *row != Row::Quota))
+        let is_default = |row: &Row| !matches!(row, Row::Quota | Row::Sustained);
+        rows.filter(move |row| options.rows.contains(row) || (options.rows.is_empty() && is_default(row)))
     }
 
     pub(super) fn needs_cloud_disk(self) -> bool {
-        matches!(self, Row::CloudFsync | Row::CloudBacklog)
+        matches!(self, Row::CloudFsync | Row::CloudBacklog | Row::Sustained)
     }
 
     pub(super) fn needs_fsync(self) -> bool {
@@ -146,12 +154,14 @@ impl Case {
     /// A broker inherits the disk activity of the one before it, so their order rotates from round to round.
     pub(super) fn selected(options: &Options, round: u32) -> Vec<Case> {
         let cases_of = |row: Row| {
-            let cores = match row {
+            let cores = |broker| match row {
+                Row::Sustained if broker == Broker::Ringmq => vec![Some(SUSTAINED_CORES)],
                 Row::Cores | Row::CoresBatch => core_counts(options).into_iter().map(Some).collect(),
                 _ => vec![None],
             };
             let brokers = options.brokers.iter().filter(|broker| row.applies_to(**broker));
-            let cases = brokers.flat_map(|&broker| cores.iter().map(move |&cores| Case { row, broker, cores }));
+            let cases =
+                brokers.flat_map(|&broker| cores(broker).into_iter().map(move |cores| Case { row, broker, cores }));
             let mut cases: Vec<Case> = cases.collect();
             let shift = (round as usize - 1) % cases.len().max(1);
             cases.rotate_left(shift);
@@ -194,6 +204,7 @@ impl Case {
         let long_s = u64::from(latency_seconds(options));
         let further_s = |row| match row {
             Row::CloudBacklog => options.backlog / fill_rate + 2 * start_s,
+            Row::Sustained => 60 * u64::from(options.minutes) + u64::from(options.retained) / 50,
             Row::Latency => long_s - seconds,
             Row::Mix => u64::from(options.search_seconds) + start_s,
             Row::Grpc => 20,
@@ -274,6 +285,12 @@ mod tests {
     fn the_quota_row_runs_only_on_request() {
         assert!(!round("--brokers ringmq", 1).contains("quota"));
         assert_eq!(round("--rows quota", 1), "quota-ringmq");
+    }
+
+    #[test]
+    fn the_sustained_row_runs_only_on_request_and_sets_only_ringmqs_cores() {
+        assert!(!round("--brokers ringmq,apache", 1).contains("sustained"));
+        assert_eq!(round("--rows sustained", 1), "sustained-32-ringmq sustained-apache");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! Unless a row needs an fsync, every broker acknowledges a message when it is in the page cache. Settings that are not
 //! named here keep their defaults.
 
+use super::cloud_disk::IMAGE_BYTES;
 use super::programs::Programs;
 use super::rows::{Case, Row};
 use super::{Broker, jit};
@@ -44,6 +45,7 @@ pub(super) struct Servers<'a> {
     pub(super) data: PathBuf,
     pub(super) first_port: u16,
     pub(super) heap_mib: u32,
+    pub(super) retained_mib: u32,
 }
 
 impl Servers<'_> {
@@ -140,6 +142,7 @@ impl Servers<'_> {
             // A start reads the last segments into the page cache, so they must be a small part of the backlog.
             (Row::CloudBacklog, _) => "mappedFileSizeCommitLog=16777216",
             (Row::BacklogUncached, _) if self.case.broker == Broker::Ringmq => "tailCacheBytes=8388608",
+            (Row::Sustained, _) => &sustained_settings(self.retained_mib),
             (row, _) if row.needs_fsync() => "flushDiskType=SYNC_FLUSH",
             _ => "",
         };
@@ -219,4 +222,15 @@ impl Servers<'_> {
         std::fs::write(&path, text).map_err(run::failed_to("write", &path))?;
         Ok(path)
     }
+}
+
+/// Messages cannot expire in less than an hour, so both brokers get a share of the disk and delete what exceeds it.
+/// Segments are a 64th of that size, because each of 32 shards needs two, and Apache deletes ten at a time.
+fn sustained_settings(retained_mib: u32) -> String {
+    let threshold = (u64::from(retained_mib) << 20) as f64 / (IMAGE_BYTES / 2) as f64;
+    format!(
+        "flushDiskType=SYNC_FLUSH\nmappedFileSizeCommitLog={}\nreplicasPerDiskPartition=2\n\
+         logicalDiskSpaceCleanForciblyThreshold={threshold}",
+        (retained_mib / 64) << 20
+    )
 }

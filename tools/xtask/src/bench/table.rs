@@ -14,6 +14,7 @@ pub(super) enum Table {
     Mix,
     Grpc,
     CloudDisk,
+    Sustained,
     JavaClient,
     Cores,
     Quota,
@@ -43,6 +44,17 @@ pub(super) struct Spread {
     pub(super) min: f64,
     pub(super) median: f64,
     pub(super) max: f64,
+}
+
+impl Spread {
+    pub(super) fn of(mut values: Vec<f64>) -> Option<Spread> {
+        values.sort_by(f64::total_cmp);
+        Some(Spread {
+            min: *values.first()?,
+            median: f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2]),
+            max: *values.last()?,
+        })
+    }
 }
 
 #[derive(Debug, Default)]
@@ -75,13 +87,7 @@ impl Results {
     }
 
     pub(super) fn spread(&self, metric: &Metric, broker: Broker) -> Option<Spread> {
-        let mut values: Vec<f64> = self.rounds(metric, broker).into_iter().flatten().collect();
-        values.sort_by(f64::total_cmp);
-        Some(Spread {
-            min: *values.first()?,
-            median: f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2]),
-            max: *values.last()?,
-        })
+        Spread::of(self.rounds(metric, broker).into_iter().flatten().collect())
     }
 
     /// A unit that all lines share heads the first column, instead of having its own.

@@ -36,7 +36,7 @@ impl Load<'_> {
 
     /// Reads a tenth of the queues once. It stops at 60% of them, before the segments that a start has read.
     pub(super) fn read_from_disk(&mut self) -> Result<Value, String> {
-        self.fill(80, "--depth 1")?;
+        self.fill(80, "--depth 1", self.options.backlog)?;
         self.cluster.restart_with_empty_cache()?;
         let (warmup_s, seconds) = (self.whole_warmup_s().max(1), self.options.seconds);
         // The warm-up pulls from another topic, so that the backlog stays on disk.
@@ -68,21 +68,21 @@ impl Load<'_> {
         ["p50", "p90", "p99", "p99.9"].into_iter().map(value).collect()
     }
 
-    fn fill(&self, queues: u16, arguments: &str) -> Result<(), String> {
+    pub(super) fn fill(&self, queues: u16, arguments: &str, quantity: u64) -> Result<(), String> {
         self.cluster.create_topic("bench", queues)?;
-        let command = format!("fill --queues {queues} {arguments} --quantity {}", self.options.backlog);
+        let command = format!("fill --queues {queues} {arguments} --quantity {quantity}");
         eprintln!("  minimal-client {command}");
         self.cluster.minimal_client(&command).map(drop)
     }
 
-    fn warm_jvm(&self, command: &str) -> Result<(), String> {
+    pub(super) fn warm_jvm(&self, command: &str) -> Result<(), String> {
         self.jvm_warmup_runs_s().try_for_each(|seconds| {
             let command = format!("{command} --seconds {seconds}");
             self.cluster.minimal_client(&command).map(drop)
         })
     }
 
-    fn run_timed(&self, command: &str, seconds: u32) -> Result<Value, String> {
+    pub(super) fn run_timed(&self, command: &str, seconds: u32) -> Result<Value, String> {
         self.cluster.sync()?;
         let command = format!(
             "{} --warmup {} --seconds {seconds}",
