@@ -512,18 +512,21 @@ async fn stream(
                     sender.send_frame(&DataFrame::Heartbeat, positions()).await?;
                 }
             }
-            let now = positions();
-            for (frame, next) in batches {
+            let mut parts = Vec::with_capacity(batches.len());
+            for (part, next) in batches {
                 assert_sendable(shard, position, next);
                 // Record this before sending: the slave may acknowledge it before this task resumes.
                 shard.slaves.note_sent(name, next);
-                let frame = match &start.renumbering {
-                    Some(renumbering) => renumbering.apply(&frame),
-                    None => frame,
-                };
-                sender.send_frame(&DataFrame::Batches(frame), now).await?;
-                announced = now.acknowledged;
+                parts.push(match &start.renumbering {
+                    Some(renumbering) => renumbering.apply(&part),
+                    None => part,
+                });
                 position = next;
+            }
+            if !parts.is_empty() {
+                let now = positions();
+                sender.send_batches(&parts, now).await?;
+                announced = now.acknowledged;
             }
             if position < shard.engine.committed_position() {
                 continue;

@@ -528,7 +528,7 @@ impl Sender<'_> {
         let chain;
         let (kind, head, body): (u8, &[u8], &[u8]) = match frame {
             DataFrame::Heartbeat => (0, &[], &[]),
-            DataFrame::Batches(batches) => (1, &[], batches),
+            DataFrame::Batches(batches) => return self.send_batches(std::slice::from_ref(batches), positions).await,
             DataFrame::Metadata { kind, payload } => (2, &kind.to_be_bytes(), payload),
             DataFrame::OffsetsAck(up_to) => {
                 number = up_to.to_be_bytes();
@@ -545,6 +545,19 @@ impl Sender<'_> {
             }
         };
         self.send_frame_start(kind, [head, body], 0, positions).await
+    }
+
+    /// Sends each part as a [`DataFrame::Batches`], with as few writes as possible.
+    pub(crate) async fn send_batches(&self, parts: &[Bytes], positions: MasterPositions) -> io::Result<()> {
+        let mut headers = BytesMut::with_capacity(parts.len() * FRAME_HEADER_SIZE);
+        for part in parts {
+            put_frame_header(&mut headers, 1, part.len(), positions)?;
+        }
+        let mut buffers = Vec::with_capacity(2 * parts.len());
+        for (header, part) in headers.chunks(FRAME_HEADER_SIZE).zip(parts) {
+            buffers.extend([header, part]);
+        }
+        write_all(self.stream, &buffers).await
     }
 
     /// Sends a span of the log as [`DataFrame::Unverified`], from the page cache to the socket.
@@ -583,21 +596,8 @@ impl Sender<'_> {
         following: usize,
         positions: MasterPositions,
     ) -> io::Result<()> {
-        let length = u32::try_from(head.len() + body.len() + following)
-            .map_err(|_too_long| protocol_error("frame of more than 4 GiB"))?;
-        let unacknowledged = positions
-            .committed
-            .saturating_sub(positions.acknowledged)
-            .saturating_add(1);
         let mut out = BytesMut::with_capacity(FRAME_HEADER_SIZE);
-        let layout = FrameLayout {
-            kind,
-            zero: [0; 3],
-            content_size: U32::new(length),
-            confirm_offset: U64::new(positions.committed),
-            unacknowledged: U32::new(u32::try_from(unacknowledged).unwrap_or(0)),
-        };
-        put(&mut out, &layout);
+        put_frame_header(&mut out, kind, head.len() + body.len() + following, positions)?;
         write_all(self.stream, &[&out, head, body]).await
     }
 
@@ -623,6 +623,23 @@ impl Sender<'_> {
         put(&mut out, &layout);
         write_all(self.stream, &[&out, &content]).await
     }
+}
+
+fn put_frame_header(out: &mut BytesMut, kind: u8, content_size: usize, positions: MasterPositions) -> io::Result<()> {
+    let length = u32::try_from(content_size).map_err(|_too_long| protocol_error("frame of more than 4 GiB"))?;
+    let unacknowledged = positions
+        .committed
+        .saturating_sub(positions.acknowledged)
+        .saturating_add(1);
+    let layout = FrameLayout {
+        kind,
+        zero: [0; 3],
+        content_size: U32::new(length),
+        confirm_offset: U64::new(positions.committed),
+        unacknowledged: U32::new(u32::try_from(unacknowledged).unwrap_or(0)),
+    };
+    put(out, &layout);
+    Ok(())
 }
 
 /// Error: the peer broker closed the connection.
