@@ -3,6 +3,7 @@
 use crate::core::Core;
 use crate::handlers::{self, static_topics};
 use crate::serving::broker_names::BrokerNames;
+use crate::serving::core_loads::CoreLoads;
 use crate::serving::request_table::{self, Home, Row};
 use crate::serving::{admission, forwarding, send_quotas};
 use auth::{Peer, Principal};
@@ -22,6 +23,7 @@ use shard::requests::{Origin, Request, RequestData, RequestMemory};
 use shard::response::Response;
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// Receives the requests on a core's connections.
 #[derive(Debug)]
@@ -31,14 +33,21 @@ pub(crate) struct Service {
     /// Maps each connection opened by a proxy to the client whose traffic it relays.
     relayed: RefCell<HashMap<ConnectionId, Peer>>,
     broker_names: BrokerNames,
+    loads: Arc<CoreLoads>,
 }
 
 impl Service {
     /// Creates the service for one port.
     #[must_use]
-    pub(crate) fn new(core: Rc<Core>, fast_port: bool, broker_names: BrokerNames) -> Rc<Service> {
+    pub(crate) fn new(
+        core: &Rc<Core>,
+        fast_port: bool,
+        broker_names: BrokerNames,
+        loads: &Arc<CoreLoads>,
+    ) -> Rc<Service> {
         Rc::new(Service {
-            core,
+            core: Rc::clone(core),
+            loads: Arc::clone(loads),
             fast_port,
             relayed: RefCell::new(hash_map()),
             broker_names,
@@ -118,6 +127,7 @@ impl Handler for Service {
 
     fn on_close(&self, connection: &Rc<Connection>, _reason: &CloseReason) {
         let (core, id) = (self.core.index, connection.id());
+        self.loads.remove(core);
         self.relayed.borrow_mut().remove(&id);
         self.core.tool_connections.borrow_mut().remove(&id);
         self.broker_names.forget(id);

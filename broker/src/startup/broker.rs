@@ -11,8 +11,9 @@
 use crate::core::Core;
 use crate::handlers::{admin, clients, drain, pull};
 use crate::metrics::Monitor;
-use crate::serving::broker_names::BrokerNames;
-use crate::serving::dispatch::{self, Service};
+use crate::serving::client_ports::ClientPorts;
+use crate::serving::core_loads::CoreLoads;
+use crate::serving::dispatch;
 use crate::serving::send_quotas;
 use crate::startup::ports::SharedPorts;
 use crate::startup::{StartError, plain_acl};
@@ -81,6 +82,7 @@ pub struct Broker {
     lost_reads: AtomicBool,
     origin: Origin,
     ports: SharedPorts,
+    loads: Arc<CoreLoads>,
     /// The source of metrics requests, if any.
     metrics_requests: OnceLock<Monitor>,
 }
@@ -164,6 +166,7 @@ impl Broker {
             lost_reads: AtomicBool::new(false),
             origin,
             ports: SharedPorts::default(),
+            loads: Arc::new(CoreLoads::new(cores)),
             metrics_requests: OnceLock::new(),
         })
     }
@@ -629,11 +632,9 @@ impl Broker {
 
     fn listen(&self, core: &Rc<Core>, state: &ReplicaState) -> Result<(), StartError> {
         let config = &self.settings.config;
-        for (port, fast) in [(config.listen_port, false), (config.vip_port(), true)] {
-            let listener = self.ports.bind(&config.bind_address, port)?;
-            let service = Service::new(Rc::clone(core), fast, BrokerNames::new(state.has_new_address));
-            runtime::spawn(remoting::serve(listener, core.connections.clone(), service));
-        }
+        let bind = |port| self.ports.bind(&config.bind_address, port);
+        let listeners = [bind(config.listen_port)?, bind(config.vip_port())?];
+        ClientPorts::start(core, listeners, &self.loads, state.has_new_address);
         Ok(())
     }
 

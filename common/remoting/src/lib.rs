@@ -38,7 +38,7 @@ pub use memory::{Memory, MemorySizes, Uploads};
 pub use pending::{Invocation, RequestError};
 pub use persisted_settings::{PersistedSettings, UpdateError, update_remark};
 pub use rpc_client::{NoRequests, RpcClient};
-pub use server::serve;
+pub use server::{accept_all, serve};
 pub use sniff::OtherProtocol;
 
 #[cfg(test)]

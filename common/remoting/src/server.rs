@@ -2,9 +2,10 @@
 
 use crate::connection::Handler;
 use crate::connections::Connections;
-use runtime::{TcpListener, sleep};
+use runtime::{TcpListener, TcpStream, sleep};
 use std::convert::Infallible;
 use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,6 +16,16 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// Accepts connections from `listener` and passes their requests to `handler`. Runs until dropped; accepted connections
 /// stay open in `connections`. Several listeners of a core may share one `connections`.
 pub async fn serve(listener: TcpListener, connections: Connections, handler: Rc<dyn Handler>) -> Infallible {
+    let add = move |stream, peer| {
+        if let Err(error) = connections.accept(stream, peer, Rc::clone(&handler)) {
+            tracing::warn!(%peer, %error, "rejected an incoming connection");
+        }
+    };
+    accept_all(listener, &add).await
+}
+
+/// Like [`serve`], but passes each connection to `add`.
+pub async fn accept_all(listener: TcpListener, add: &dyn Fn(TcpStream, SocketAddr)) -> Infallible {
     let mut wait = WAIT_MIN;
     // A thread that accepts connections serves clients.
     runtime::stalls::watch();
@@ -26,9 +37,7 @@ pub async fn serve(listener: TcpListener, connections: Connections, handler: Rc<
                     tracing::debug!(%peer, %error, "failed to disable TCP_USER_TIMEOUT; keeping the timeout");
                 }
                 let is_scarce = stream.has_scarce_descriptor();
-                if let Err(error) = connections.accept(stream, peer, Rc::clone(&handler)) {
-                    tracing::warn!(%peer, %error, "rejected an incoming connection");
-                }
+                add(stream, peer);
                 // A connection that was closed to make room releases its descriptor in its own task.
                 if is_scarce {
                     runtime::yield_now().await;
