@@ -163,7 +163,8 @@ pub struct StoreOptions {
     /// A checkpoint is taken after this time if anything was appended. A large metadata snapshot postpones a checkpoint
     /// until the log has grown by four times its size, but for at most 60 intervals.
     pub checkpoint_interval: Duration,
-    /// The rate at which each shard scans its log in the background for corruption; 0 disables the scrubber.
+    /// The highest rate at which all shards together scan their logs for corruption in the background; 0 disables the
+    /// scrubber.
     pub scrub_bytes_per_second: u64,
 }
 

@@ -13,7 +13,8 @@ mod iteration_budget;
 mod lookup;
 mod ranges;
 mod read_ahead;
-pub(crate) mod scrub;
+mod scrub;
+pub(crate) mod scrubber;
 
 use crate::QueueSlot;
 use crate::consume_queue::StoredEntry;

@@ -19,7 +19,7 @@ use crate::message::{Appended, Arrival, BatchId, Hooks, NewMessage, NewMetadata,
 use crate::options::{FlushMode, Retention, StoreIdentity, TransferLimit};
 use crate::read::{Boundary, KeyRequest, KeyResult, KeySelector, ReadRequest, ReadResult, ReserveRead};
 use crate::reader::cold::size::run_cold_sizer;
-use crate::reader::scrub;
+use crate::reader::scrubber;
 use crate::recovery::{Damage, Recovered, open_shard};
 use crate::stats::ShardStats;
 use crate::store::StoreLayout;
@@ -495,7 +495,7 @@ impl Shard {
     /// Verifies the whole durable log at full speed, and marks corrupt ranges. Returns the number of new ranges. The
     /// background scrubber does the same at a limited rate.
     pub async fn scrub(&self) -> usize {
-        self.0.reader.scrub(u64::MAX).await
+        self.0.reader.scrub().await
     }
 
     /// The known corrupt ranges of the log.
@@ -648,6 +648,6 @@ fn spawn_tasks(components: &Components) -> Vec<JoinHandle<()>> {
     tasks.push(spawn(checkpointer::run_checkpointer(components.checkpointer.clone())));
     tasks.push(spawn(run_merger(components.indexes.clone())));
     tasks.push(spawn(retention::run_retention(components.retention.clone())));
-    tasks.push(spawn(scrub::run_scrubber(reader.clone())));
+    tasks.push(spawn(scrubber::run_scrubber(reader.clone())));
     tasks
 }

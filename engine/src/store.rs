@@ -24,6 +24,7 @@ use crate::store_state::StoreState;
 use crate::writer::preallocation::allocation_step;
 use protocol::model::{OffsetForm, ShardCount, ShardId};
 use runtime::file::{self, DirectoryLock};
+use runtime::sync::Semaphore;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -85,6 +86,8 @@ struct Layout {
     shared_disk: SharedDisk,
     read_admission: ReadAdmission,
     commit_admission: CommitAdmission,
+    /// Held by the shard whose scrubber is reading.
+    scrub_turn: Semaphore,
     _locks: Vec<DirectoryLock>,
 }
 
@@ -148,6 +151,10 @@ impl StoreLayout {
 
     pub(crate) fn commit_admission(&self) -> &CommitAdmission {
         &self.0.commit_admission
+    }
+
+    pub(crate) fn scrub_turn(&self) -> &Semaphore {
+        &self.0.scrub_turn
     }
 
     pub(crate) fn shared_disk(&self) -> &SharedDisk {
@@ -323,6 +330,7 @@ pub async fn prepare_store_on_paths(
         shared_disk: SharedDisk::new(description.shards),
         read_admission: ReadAdmission::default(),
         commit_admission: CommitAdmission::new(description.shards),
+        scrub_turn: Semaphore::new(1),
         _locks: locks,
     })))
 }

@@ -57,6 +57,8 @@ pub const CHECKPOINT: &str = "checkpoint";
 pub const PREVIOUS_CHECKPOINT: &str = "checkpoint.previous";
 /// In a shard's directory: the offsets of the queues at the start of the log.
 pub const QUEUE_FLOORS: &str = "queue-floors";
+/// In a shard's directory: where its scrubber continues.
+pub(crate) const SCRUB_POSITION: &str = "scrub-position";
 /// In a shard's directory: the directories of its two indexes.
 pub const CONSUME_QUEUES: &str = "consumequeue";
 pub const KEY_INDEX: &str = "index";
@@ -136,6 +138,7 @@ pub const FILES: &[StoreFile] = &[
     file("shard-*/queue-floors", Carried, Carried, Dropped),
     file("shard-*/consumequeue", Recreated, Recreated, Recreated),
     file("shard-*/index", Recreated, Recreated, Recreated),
+    file("shard-*/scrub-position", Recreated, Recreated, Dropped),
     file("shard-*/reserve", Recreated, Recreated, Dropped),
     file("shard-*/metadata-wanted", Refused, Refused, Refused),
     file("shard-*/metadata-lost", Refused, Refused, Refused),

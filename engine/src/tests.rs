@@ -31,6 +31,7 @@ mod reading;
 mod recycled;
 mod released;
 mod retention;
+mod scrubber;
 mod several_paths;
 mod shared_disk;
 mod simulated;
@@ -65,7 +66,7 @@ impl Machine {
     /// Runs one process, which is killed when `process` returns.
     fn run<T: 'static>(&self, process: impl AsyncFnOnce(Machine) -> T + 'static) -> T {
         let machine = self.clone();
-        let limit = Duration::from_secs(48 * 3600);
+        let limit = Duration::from_secs(72 * 3600);
         let outcome = self
             .world
             .block_on(self.node, async move { process(machine).await }, limit);

@@ -109,6 +109,7 @@ pub(super) fn full_store_options(config: &BrokerConfig, shards: u8, memory: u64)
         in_memory_distance: in_memory_distance(config, shards, memory),
         limit_in_memory: limit_in_memory(config),
         limit_on_disk: limit_on_disk(config),
+        scrub_bytes_per_second: config.scrub_bytes_per_second,
         ..StoreOptions::new(&config.store_path_root_dir, shards)
     }
 }

@@ -631,6 +631,9 @@ used_keys! {
     /// 32 MiB (less on a host with little memory), growing by up to 512 MiB while consumers reread the same records and
     /// memory is free. It does not grow if tailCacheBytes is set.
     cold_cache_bytes: usize = "coldCacheBytes", Kind::Int { min: 0, max: 1_099_511_627_776 }, "0";
+    /// RingMQ only. The highest rate at which the broker reads its stored messages in the background to find corruption,
+    /// in bytes per second for all shards together. 0 turns this off.
+    scrub_bytes_per_second: u64 = "scrubBytesPerSecond", NOT_NEGATIVE, "4194304";
 
     /// RingMQ only. Turns on tiered storage: s3://BUCKET/PREFIX, https://HOST:PORT/BUCKET/PREFIX or an existing directory.
     /// All brokers of a cluster can have the same value.

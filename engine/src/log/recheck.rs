@@ -1,4 +1,4 @@
-//! Verifying ranges again that are marked as corrupt, at every start and in every scrubber round.
+//! Verifying ranges again that are marked as corrupt, at every start and regularly by the scrubber.
 //!
 //! Earlier releases also marked ranges that they merely failed to read, and an operator may have restored a segment
 //! since.

@@ -1,5 +1,5 @@
-//! The scrubber: slowly reads the whole durable log, so that corruption is found and reported before a consumer reads
-//! it.
+//! Verifies the durable log, so that corruption is found and reported before a consumer reads it.
+//! [`super::scrubber`] does this in the background.
 //!
 //! A range that fails verification twice is marked as corrupt, as recovery does it: readers get an error with the
 //! reason, checkpoints remember the range, and nothing is truncated. A range that cannot be read is never marked.
@@ -11,84 +11,94 @@ use crate::log::log_walk::{LogWalk, Unsound};
 use crate::log::recheck::recheck;
 use crate::reader::Reader;
 use runtime::sync::race;
-use std::rc::Rc;
-use std::time::Duration;
+use std::ops::Range;
 
 /// The read size in bytes. It is small because each window is verified on the shard's core without yielding.
 const WINDOW_SIZE: usize = 256 << 10;
-/// The pause between rounds. It also precedes the first round, so that scrubbing does not compete with broker startup
-/// for disk I/O.
-const PAUSE: Duration = Duration::from_secs(600);
 /// The maximum number of read attempts at one position. After that, the rest of the segment is deferred to the next
 /// round.
 const READ_ATTEMPTS: u32 = 8;
 
-/// Background task that scrubs the log repeatedly at the configured rate.
-pub(crate) async fn run_scrubber(reader: Rc<Reader>) {
-    let rate = reader.log.options().scrub_bytes_per_second;
-    if rate == 0 {
-        return;
-    }
-    while !reader.log.stopping() {
-        race(runtime::sleep(PAUSE), reader.log.stopped()).await;
-        let found = reader.scrub(rate).await;
-        if found > 0 {
-            tracing::error!(
-                shard = reader.log.id().get(),
-                found,
-                "the scrubber found corrupt ranges in the commitlog"
-            );
-        }
-    }
+/// One pass over the log.
+#[derive(Debug)]
+pub(super) struct Round {
+    /// It must start at a batch. Anything else would be marked as corrupt.
+    pub(super) remaining: Range<u64>,
+    /// The number of new corrupt ranges.
+    pub(super) found: usize,
+    /// A part of the log could not be read.
+    pub(super) has_skipped: bool,
 }
 
 impl Reader {
-    /// Scans all durable data once, at the given rate. Returns the number of new corrupt ranges.
-    pub(crate) async fn scrub(&self, bytes_per_second: u64) -> usize {
+    /// Scans all durable data once, at full speed. Returns the number of new corrupt ranges.
+    pub(crate) async fn scrub(&self) -> usize {
         if !self.log.stopping() {
             self.recheck_marks().await;
         }
-        let mut walk = self.scrub_walk();
-        let (mut found, mut attempts, mut backoff) = (0, 0, Backoff::default());
-        let mut position = self.log.min();
-        while !self.log.stopping() && position < self.log.synced() {
-            position = position.max(self.log.min());
-            if let Some(to) = self.log.quarantined(position) {
-                position = to;
-                continue;
+        let (mut round, mut walk) = (self.round_from(0), self.scrub_walk());
+        while !self.log.stopping() && !round.remaining.is_empty() {
+            self.scrub_window(&mut round, &mut walk).await;
+        }
+        round.found
+    }
+
+    /// The round ends at the current durable end, so that a growing log does not prolong it.
+    pub(super) fn round_from(&self, position: u64) -> Round {
+        Round {
+            remaining: position.max(self.log.min())..self.log.synced(),
+            found: 0,
+            has_skipped: false,
+        }
+    }
+
+    /// Verifies batches until one needs a read from the disk. Returns the number of bytes read.
+    pub(super) async fn scrub_window<'a>(&'a self, round: &mut Round, walk: &mut LogWalk<'a>) -> u64 {
+        let before = walk.bytes_read;
+        while walk.bytes_read == before {
+            round.remaining.start = round.remaining.start.max(self.log.min());
+            let position = round.remaining.start;
+            if round.remaining.is_empty() {
+                break;
+            } else if let Some(to) = self.log.quarantined(position) {
+                round.remaining.start = to;
+            } else if let Ok(batch) = walk.batch(position, None).await {
+                round.remaining.start = batch.next;
+            } else {
+                *walk = self.scrub_walk();
+                self.pass_failed_batch(round).await;
+                return WINDOW_SIZE as u64;
             }
-            let before = walk.bytes_read;
-            if let Ok(batch) = walk.batch(position, None).await {
-                position = batch.next;
-                let read = walk.bytes_read - before;
-                if read > 0 {
-                    let pause = Duration::from_nanos(read.saturating_mul(1_000_000_000) / bytes_per_second.max(1));
-                    race(runtime::sleep(pause), self.log.stopped()).await;
-                }
-                continue;
-            }
-            walk = self.scrub_walk();
+        }
+        walk.bytes_read - before
+    }
+
+    async fn pass_failed_batch(&self, round: &mut Round) {
+        let (position, mut backoff) = (round.remaining.start, Backoff::default());
+        let mut attempts = 0;
+        while !self.log.stopping() {
             match self.verify_and_mark(position).await {
                 Ok((to, is_new)) => {
-                    found += usize::from(is_new);
-                    position = to;
+                    round.remaining.start = to;
+                    round.found += usize::from(is_new);
+                    return;
                 }
+                // Retention has deleted the segment.
+                Err(_) if position < self.log.min() => return,
                 Err(_) if attempts < READ_ATTEMPTS => {
                     attempts += 1;
                     race(runtime::sleep(backoff.next_pause()), self.log.stopped()).await;
-                    continue;
                 }
                 Err(error) => {
                     tracing::error!(shard = self.log.id().get(), %error, "the scrubber failed to read a segment; will retry in its next round");
-                    position = self.log.end_of(position);
+                    (round.remaining.start, round.has_skipped) = (self.log.end_of(position), true);
+                    return;
                 }
             }
-            (attempts, backoff) = (0, Backoff::default());
         }
-        found
     }
 
-    fn scrub_walk(&self) -> LogWalk<'_> {
+    pub(super) fn scrub_walk(&self) -> LogWalk<'_> {
         LogWalk::with_window(
             self.log.segments(),
             self.log.layout().log_identity(self.log.id()),
@@ -131,7 +141,7 @@ impl Reader {
     }
 
     /// Re-verifies the ranges marked as corrupt, and unmarks those that pass.
-    async fn recheck_marks(&self) {
+    pub(super) async fn recheck_marks(&self) {
         let marked = self.log.damage().clone();
         let remaining = recheck(&mut self.scrub_walk(), &marked, self.log.min()).await;
         if remaining == marked {
