@@ -324,9 +324,7 @@ impl Writer {
             if self.log_writer.is_direct() {
                 self.advance_synced(end);
                 add(&self.counters.syncs, 1);
-                if self.zeros_ahead.wanted(end) {
-                    self.zeros_ahead.wake();
-                }
+                self.zeros_ahead.note_write(together[0].start..end);
             }
         }
         self.wake_writeback();

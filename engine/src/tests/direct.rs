@@ -428,3 +428,37 @@ fn the_tail_cache_of_a_direct_log_grows_into_free_memory() {
         }
     });
 }
+
+#[test]
+fn zero_filling_pauses_for_large_commits_and_resumes_for_small_ones() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path();
+    run(async {
+        let options = StoreOptions {
+            segment_size: 64 << 20,
+            ..direct_store(root, FlushMode::Sync).await
+        };
+        let (shard, _) = open(&options).await;
+        send(&shard, "t", 0, b"first").await;
+        let path = root.join("shard-00/commitlog").join(format!("{:020}", 0));
+        let file = runtime::File::open(&path, runtime::OpenOptions::read_write()).await;
+        let file = file.unwrap();
+        let filled_ahead = async || {
+            let ranges = file.data_ranges(0..64 << 20).await.unwrap();
+            ranges.last().unwrap().end.saturating_sub(shard.log_end().position)
+        };
+        for _ in 0..160 {
+            send(&shard, "t", 0, &vec![7; 128 << 10]).await;
+        }
+        assert!(filled_ahead().await < 1 << 20);
+        for _ in 0..128 {
+            send(&shard, "t", 0, &[7; 32 << 10]).await;
+        }
+        let resumed = async {
+            while filled_ahead().await < 8 << 20 {
+                runtime::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        runtime::timeout(Duration::from_secs(60), resumed).await.unwrap();
+    });
+}

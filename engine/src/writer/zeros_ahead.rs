@@ -26,8 +26,11 @@ const AHEAD: u64 = 16 << 20;
 const RETRY: Duration = Duration::from_secs(60);
 /// Bytes per zero-fill write. Kept small because it can delay log writes.
 const SIZE: usize = 256 << 10;
-/// The average write size at which zero filling costs more than it saves.
-const LARGE_WRITE: u64 = SIZE as u64;
+/// The average write size from which zero filling costs more than it saves. It writes every byte twice, and saves about
+/// two requests per write. On a cloud volume, a request is worth some 40 KiB of bandwidth.
+const LARGE_WRITE: u64 = 64 << 10;
+/// The log bytes over which the average is taken.
+const SAMPLE_BYTES: u64 = 2 << 20;
 
 /// A buffer of zeros. It is page-aligned, so that direct writes need no copy.
 #[repr(align(4096))]
@@ -40,35 +43,38 @@ static ZEROS: Zeros = Zeros([0; SIZE]);
 pub(super) struct ZerosAhead {
     /// The position up to which the segment has been scanned for unwritten space.
     position: Cell<u64>,
+    /// The bytes and the number of the log's writes in the current sample.
+    sample: Cell<(u64, u64)>,
+    has_large_writes: Cell<bool>,
     wake: Notify,
 }
 
 impl ZerosAhead {
-    /// Wakes the zero-fill task after the log's end or the allocated space has advanced.
+    /// Wakes the zero-fill task after the allocated space has advanced.
     pub(super) fn wake(&self) {
         self.wake.notify_one();
     }
 
-    /// Whether more zero filling is needed when the log is written up to `end`.
-    pub(crate) fn wanted(&self, end: u64) -> bool {
-        self.position.get() < end + AHEAD / 2
+    /// Call this after each write of the log.
+    pub(super) fn note_write(&self, written: Range<u64>) {
+        let (bytes, writes) = self.sample.take();
+        let (bytes, writes) = (bytes + (written.end - written.start), writes + 1);
+        if bytes < SAMPLE_BYTES {
+            self.sample.set((bytes, writes));
+        } else {
+            self.has_large_writes.set(bytes / writes >= LARGE_WRITE);
+        }
+        if !self.has_large_writes.get() && self.position.get() < written.end + AHEAD / 2 {
+            self.wake();
+        }
     }
 }
 
 /// Zero-fills the space ahead of the log's end in the background.
 pub(crate) async fn run_zeros_ahead(writer: Rc<Writer>) {
     let mut space = Space::default();
-    let (mut end, mut writes) = (writer.end(), writer.counters.syncs.get());
     while !writer.log.stopping() {
-        let (last_end, last_writes) = (end, writes);
-        (end, writes) = (writer.end(), writer.counters.syncs.get());
-        let done = if (end - last_end) / (writes - last_writes).max(1) >= LARGE_WRITE {
-            writer.zeros_ahead.position.set(end + AHEAD);
-            Ok(())
-        } else {
-            writer.write_zeros_ahead(&mut space).await
-        };
-        if let Err(error) = done {
+        if let Err(error) = writer.write_zeros_ahead(&mut space).await {
             tracing::warn!(
                 shard = writer.log.id().get(), %error,
                 "failed to zero-fill preallocated log space; durable writes may be slower until a retry succeeds"
@@ -88,7 +94,7 @@ struct Space {
 
 impl Writer {
     async fn write_zeros_ahead(&self, space: &mut Space) -> io::Result<()> {
-        while !self.log.stopping() {
+        while !self.log.stopping() && !self.zeros_ahead.has_large_writes.get() {
             let from = self.zeros_ahead.position.get().max(self.end());
             if from >= (self.end() + AHEAD).min(self.allocation.prepared.get()) {
                 return Ok(());
