@@ -79,14 +79,14 @@ pub(crate) async fn run_checkpointer(checkpointer: Rc<Checkpointer>) {
     if checkpoint_due.is_some() {
         checkpointer.signal.set_dirty(true);
     }
-    let mut intervals = 0;
+    let (mut intervals, mut last_taken) = (0, None);
     while !checkpointer.log.stopping() {
         let mut retry = checkpointer.write_indexes().await.is_err();
         let now = Instant::now();
         let (signal, confirmed) = (&checkpointer.signal, checkpointer.log.confirmed());
         let options = checkpointer.log.options();
         if signal.is_dirty() {
-            checkpoint_due.get_or_insert(now + options.checkpoint_interval);
+            checkpoint_due.get_or_insert_with(|| now + checkpointer.delay_after(last_taken));
         }
         let mut is_due = signal.is_due_by_size(confirmed, options.checkpoint_bytes);
         if !is_due && checkpoint_due.is_some_and(|due| due <= now) {
@@ -103,6 +103,7 @@ pub(crate) async fn run_checkpointer(checkpointer: Rc<Checkpointer>) {
                 checkpoint_due = Some(now);
                 retry = true;
             }
+            last_taken = Some(Instant::now());
         }
         if retry {
             checkpointer.reserve.release_if_needed().await;
@@ -163,6 +164,16 @@ impl Checkpointer {
             indexes,
             log,
         }
+    }
+
+    /// The time from a change to its checkpoint. A load usually reaches all shards at once, so after a pause each takes
+    /// a different part of the interval. Their checkpoints then stay apart.
+    fn delay_after(&self, last_taken: Option<Instant>) -> Duration {
+        let interval = self.log.options().checkpoint_interval;
+        if last_taken.is_some_and(|time| time.elapsed() < interval) {
+            return interval;
+        }
+        interval - interval / self.log.layout().shards().get().into() * self.log.id().get().into()
     }
 
     /// The position at which recovery from the last checkpoint starts.

@@ -158,3 +158,19 @@ fn a_master_without_checkpoints_starts_only_with_its_whole_log_or_with_consent()
     world.restart();
     assert!(lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "late"));
 }
+
+#[test]
+fn shards_under_the_same_load_take_their_checkpoints_at_different_times() {
+    let world = World::new("shards=8\n", &[]);
+    create_topic(&world, "T", 8, "");
+    world.run_for(30);
+    let taken_in_second = |_second| {
+        let before = marks(&world, "checkpoint taken");
+        (0..8).for_each(|queue_id| drop(ok(world.send("T", queue_id, b"m"))));
+        world.run_for(1);
+        marks(&world, "checkpoint taken") - before
+    };
+    let taken: Vec<u64> = (0..35).map(taken_in_second).collect();
+    assert!(taken.iter().all(|count| *count <= 2), "{taken:?}");
+    assert!((24..=32).contains(&taken.iter().sum::<u64>()), "{taken:?}");
+}
