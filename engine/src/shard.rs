@@ -492,6 +492,24 @@ impl Shard {
         Ok(self.0.writer.sync_to(self.0.log.written()).await?)
     }
 
+    /// Whether every commit is a request to the disk, as in sync flush mode or with direct writes.
+    #[must_use]
+    pub fn commits_durably(&self) -> bool {
+        self.0.writer.commits_durably()
+    }
+
+    /// Waits until other appends are about to be written. What the caller appends before its next await shares their
+    /// write. A second call ends the wait of the first.
+    pub async fn next_write(&self) {
+        self.0.writer.next_write().await;
+    }
+
+    /// The time since most durable writes of the store last waited for its disk. `None` if they never have.
+    #[must_use]
+    pub fn since_disk_saturated(&self) -> Option<std::time::Duration> {
+        Some(self.0.log.layout().commit_admission().saturated_at()?.elapsed())
+    }
+
     /// Verifies the whole durable log at full speed, and marks corrupt ranges. Returns the number of new ranges. The
     /// background scrubber does the same at a limited rate.
     pub async fn scrub(&self) -> usize {

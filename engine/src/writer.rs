@@ -40,7 +40,7 @@ use crate::signals::{CheckpointSignal, RetentionSignal};
 use crate::stats::{ShardStats, add};
 use disk_pressure::DiskPressure;
 use preallocation::Allocation;
-use runtime::sync::{Notify, Semaphore, race};
+use runtime::sync::{Notify, Semaphore, oneshot, race};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
@@ -62,6 +62,8 @@ pub(crate) struct Writer {
     log_writer: LogWriter,
     /// The writer's task has been woken and has not run yet.
     woken: Cell<bool>,
+    /// The task in [`crate::Shard::next_write`]. The writer continues when that task drops what it receives.
+    next_write: Cell<Option<oneshot::Sender<oneshot::Sender<()>>>>,
     /// Held while writing to the log or to its preallocated space.
     write_lock: Semaphore,
     /// Held while the log is synced.
@@ -126,6 +128,13 @@ struct WriteCounters {
 /// Writes appended batches until the shard closes or is fenced.
 pub(crate) async fn run_writer(writer: Rc<Writer>) {
     loop {
+        if writer.end() > writer.log.written()
+            && let Some(waiting) = writer.next_write.take()
+        {
+            let (resume, resumed) = oneshot::channel();
+            drop(waiting.send(resume));
+            let _dropped = resumed.await;
+        }
         let commit = writer.commit_staged();
         let committed = if writer.waits_for_turn() {
             writer.log.layout().commit_admission().run(commit).await
@@ -188,6 +197,7 @@ impl Writer {
             next_offsets: RefCell::default(),
             log_writer: start.log_writer,
             woken: Cell::new(false),
+            next_write: Cell::default(),
             write_lock: Semaphore::new(1),
             sync_lock: Semaphore::new(1),
             flusher_wake: Notify::new(),
@@ -257,9 +267,18 @@ impl Writer {
 
     /// Whether the next commit is a small durable write, for which the disk's requests are scarcer than its bandwidth.
     fn waits_for_turn(&self) -> bool {
-        let is_durable = self.log.options().flush == FlushMode::Sync || self.log_writer.is_direct();
         let staged = self.end().saturating_sub(self.log.written());
-        is_durable && (1..LARGE_WRITE).contains(&staged)
+        self.commits_durably() && (1..LARGE_WRITE).contains(&staged)
+    }
+
+    pub(crate) fn commits_durably(&self) -> bool {
+        self.log.options().flush == FlushMode::Sync || self.log_writer.is_direct()
+    }
+
+    pub(crate) async fn next_write(&self) {
+        let (sender, receiver) = oneshot::channel();
+        self.next_write.set(Some(sender));
+        drop(receiver.await);
     }
 
     /// Writes and commits all appended batches. Returns false if there are none.

@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::memory::{MemoryPlan, shard_bytes};
 use crate::{BrokerConfig, Finding, Severity, plan};
 use engine::store_files::STORE_JSON;
-use engine::{ResourceLimits, StoreOptions};
+use engine::{FlushMode, ResourceLimits, StoreOptions, WritePath};
 use runtime::descriptors::{Peers, Reserve};
 use runtime::file::{self, DiskSpace};
 use runtime::machine::{self, DirectoryState};
@@ -21,6 +21,9 @@ const HOST_MEMORY_PER_CORE: u64 = 64 * MIB;
 const FULL_SHARE: u64 = 16;
 /// Host memory required per shard. It limits the default shard count of a new store.
 const HOST_MEMORY_PER_SHARD: u64 = 116 * MIB;
+/// The most shards that a new store gets by default if each commit is a durable write. Shards divide the messages in
+/// flight, so more of them need more disk requests for the same messages.
+pub const DURABLE_SHARDS_MAX: u8 = 4;
 /// The full size of the consume queue pages that may wait while the disk fails.
 const UNWRITTEN_PAGES_BYTES: usize = 16 << 20;
 
@@ -163,7 +166,12 @@ impl StoreShape {
                     Some(size) => volume / (size * EXPLICIT_SEGMENTS_PER_SHARD),
                     None => volume / (SEGMENT_MIN * SEGMENTS_PER_SHARD),
                 };
-                (cores as u64).min(by_memory).min(by_descriptors).min(by_disk).max(1)
+                let by_requests = match commits_durably(&plan::full_store_options(config, 1, 0)) {
+                    true => DURABLE_SHARDS_MAX.into(),
+                    false => u64::MAX,
+                };
+                let fitting = by_memory.min(by_descriptors).min(by_disk).min(by_requests);
+                (cores as u64).min(fitting).max(1)
             }
             explicit => explicit,
         };
@@ -341,14 +349,15 @@ impl ResourcePlan {
         let reserved = host.open_files - self.reserve.ceiling(host.open_files, Peers::Clients);
         [
             format!(
-                "resource plan: {} cores on {} CPUs, {shards} shards ({})",
+                "resource plan: {} cores on {} CPUs, {shards} shards ({}){}",
                 self.cores,
                 host.cpus,
                 if self.is_fixed {
                     "fixed by the store"
                 } else {
                     "new store"
-                }
+                },
+                self.shard_advice()
             ),
             format!(
                 "memory: at most {} MiB for messages ({shards} shards of {} MiB); {}{growth}",
@@ -369,6 +378,15 @@ impl ResourcePlan {
         ]
     }
 
+    fn shard_advice(&self) -> &'static str {
+        let has_spare_cores = self.cores > usize::from(self.store.shards);
+        if commits_durably(&self.store) && self.store.shards == DURABLE_SHARDS_MAX && has_spare_cores {
+            "; more shards need more disk requests, and help only above about 200,000 messages per second on a local SSD"
+        } else {
+            ""
+        }
+    }
+
     fn shards(&self) -> u64 {
         u64::from(self.store.shards)
     }
@@ -385,6 +403,10 @@ fn misfit(config: &BrokerConfig, key: Option<&str>, problem: &str, fix: &str) ->
         ),
         None => Finding::new(Severity::Warning, format_args!("under full load {problem}; fix: {fix}")),
     }
+}
+
+fn commits_durably(store: &StoreOptions) -> bool {
+    store.flush == FlushMode::Sync || store.write_path == WritePath::Direct
 }
 
 fn explicit_segment_size(config: &BrokerConfig) -> Option<u64> {

@@ -604,8 +604,8 @@ used_keys! {
     console_names: String = "consoleNames", Kind::Text, "";
 
     /// RingMQ only. Number of shards of a new store. Each shard has its own commitlog and is served by one core. 0
-    /// means one per core, or fewer if memory, disk space or file descriptors are limited. An existing store keeps its
-    /// shard count.
+    /// means one per core, or fewer if memory, disk space or file descriptors are limited, and at most 4 with SYNC_FLUSH
+    /// or direct writes. An existing store keeps its shard count.
     shards: u16 = "shards", Kind::Int { min: 0, max: 64 }, "0", important;
     /// RingMQ only. Number of cores (event loop threads) that serve requests. 0 means one per available CPU, but at
     /// most one per 64 MiB of memory and one per 48 file descriptors. With exactly two CPUs it means one, which leaves

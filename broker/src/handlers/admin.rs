@@ -1,6 +1,7 @@
 //! Broker administration: statistics, configuration and on-demand maintenance. Runs on core 0.
 
 use crate::core::Core;
+use config::resources::DURABLE_SHARDS_MAX;
 use engine::ShardStats;
 use metadata::error::Error;
 use protocol::body::json::to_java_json;
@@ -22,6 +23,17 @@ use stats::StatName;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Reports a store whose shards have recently needed more requests than its disk serves.
+fn put_excess_shards(core: &Core, table: &mut BTreeMap<String, String>) {
+    const RECENT: Duration = Duration::from_secs(600);
+    let shards = core.map.shards().get();
+    let since = core.own_shards().find_map(|shard| shard.engine.since_disk_saturated());
+    if shards > DURABLE_SHARDS_MAX && since.is_some_and(|since| since < RECENT) {
+        put(table, "excessShards", format_args!("{shards}/{DURABLE_SHARDS_MAX}"));
+    }
+}
 
 /// GET_BROKER_RUNTIME_INFO: reports every key that RocketMQ's tools read.
 pub(crate) async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
@@ -33,6 +45,7 @@ pub(crate) async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Ca
     }
     put_store_stats(&core, &mut table).await;
     put_delay_offsets(&core, &mut table).await;
+    put_excess_shards(&core, &mut table);
     for usage in super::limits::usage(&core, &control).await {
         let name = usage.limit.name();
         put(

@@ -30,10 +30,13 @@ const SLOWDOWN_MAX: u32 = 3;
 const BASE_PERIOD: Duration = Duration::from_secs(10);
 /// If no write has started alone for this long, the next one does, so that the base latency includes no queueing.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// The disk is saturated if most of this many consecutive writes have waited. That takes a few seconds on such a disk.
+const SAMPLE_WRITES: u32 = 4096;
 
 #[derive(Debug)]
 pub(crate) struct CommitAdmission {
     pacing: Mutex<Pacing>,
+    waits: Mutex<Waits>,
     /// `None` for a single shard, which has only one commit in flight anyway.
     turns: Option<Turns>,
 }
@@ -42,6 +45,7 @@ impl CommitAdmission {
     pub(crate) fn new(shards: u8) -> CommitAdmission {
         CommitAdmission {
             pacing: Mutex::default(),
+            waits: Mutex::default(),
             turns: (shards > 1).then(|| Turns::new(shards)),
         }
     }
@@ -49,6 +53,8 @@ impl CommitAdmission {
     /// Runs `commit` in its turn. It must take its batches only then.
     pub(crate) async fn run<T, E>(&self, commit: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         let delay = lock(&self.pacing).schedule(Instant::now());
+        let lacks_turn = self.turns.as_ref().is_some_and(|turns| turns.slots.free() == 0);
+        lock(&self.waits).add(lacks_turn || !delay.is_zero());
         if !delay.is_zero() {
             runtime::sleep(delay).await;
         }
@@ -61,6 +67,31 @@ impl CommitAdmission {
         match &self.turns {
             Some(turns) => turns.run(measured).await,
             None => measured.await,
+        }
+    }
+
+    /// When writes last had to wait for the disk for some time.
+    pub(crate) fn saturated_at(&self) -> Option<Instant> {
+        lock(&self.waits).saturated_at
+    }
+}
+
+/// Counts the writes that wait, in samples of [`SAMPLE_WRITES`].
+#[derive(Debug, Default)]
+struct Waits {
+    writes: u32,
+    waited: u32,
+    saturated_at: Option<Instant>,
+}
+
+impl Waits {
+    fn add(&mut self, has_waited: bool) {
+        (self.writes, self.waited) = (self.writes + 1, self.waited + u32::from(has_waited));
+        if self.writes == SAMPLE_WRITES {
+            if self.waited > SAMPLE_WRITES / 2 {
+                self.saturated_at = Some(Instant::now());
+            }
+            (self.writes, self.waited) = (0, 0);
         }
     }
 }

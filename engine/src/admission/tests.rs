@@ -267,3 +267,18 @@ fn a_hundred_lagging_consumers_fill_the_disk_but_not_its_queue() {
         });
     }
 }
+
+#[test]
+fn a_disk_counts_as_saturated_only_if_most_writes_wait() {
+    for (parallel, producers, is_saturated) in [(1, 64, true), (8, 64, false), (1, 1, false)] {
+        simulate(async move {
+            let admission = CommitAdmission::new(SHARDS);
+            produce(Some(&admission), &Disk::new(parallel, 1_000), producers, 10).await;
+            assert_eq!(
+                admission.saturated_at().is_some(),
+                is_saturated,
+                "{parallel}, {producers}"
+            );
+        });
+    }
+}

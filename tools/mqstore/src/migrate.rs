@@ -68,7 +68,7 @@ pub struct ImportArgs {
     to: PathBuf,
     #[command(flatten)]
     source: SourceArgs,
-    /// Number of shards of the new store (default: the number of CPUs)
+    /// Number of shards of the new store (default: the number of CPUs); for SYNC_FLUSH on a cloud volume, use at most 4
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=128))]
     shards: Option<u8>,
     /// Segment size of the new store, in bytes

@@ -140,3 +140,21 @@ fn explicit_caches_are_kept_and_counted() {
         "{line}"
     );
 }
+
+#[test]
+fn a_new_store_with_durable_commits_gets_at_most_four_shards() {
+    let large = |cpus| host(cpus, 64 * GIB, 1024 * GIB, 655_350);
+    for durable in ["flushDiskType=SYNC_FLUSH", "writePath=direct"] {
+        let (plan, findings) = planned(durable, large(32), None);
+        assert_eq!((plan.cores, plan.store.shards, findings), (32, 4, vec![]));
+        assert!(plan.lines()[0].contains("local SSD"), "{:?}", plan.lines());
+        assert_eq!(planned(durable, large(3), None).0.store.shards, 3);
+        let explicit = format!("{durable}\nshards=16");
+        assert_eq!(planned(&explicit, large(32), None).0.store.shards, 16);
+        let existing = StoreShape {
+            shards: 32,
+            segment_size: GIB,
+        };
+        assert_eq!(planned(durable, large(32), Some(existing)).0.store.shards, 32);
+    }
+}

@@ -1,5 +1,5 @@
-//! Checks whether a broker is at its limits: full tables, stalled cores and incomplete registrations. Apache RocketMQ
-//! and earlier releases report none of these statistics, and get no findings.
+//! Checks whether a broker is at its limits: full tables, stalled cores, a saturated disk and incomplete registrations.
+//! Apache RocketMQ and earlier releases report none of these statistics, and get no findings.
 
 use super::{Finding, error, warning};
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ type Statistics = BTreeMap<String, String>;
 
 pub(super) fn findings(about: &str, statistics: &Statistics) -> Vec<Finding> {
     let limits = statistics.keys().filter_map(|key| limit(about, statistics, key));
-    let others = [registration(about, statistics), stall(about, statistics)];
+    let others = [registration, stall, excess_shards].map(|check| check(about, statistics));
     limits.chain(others.into_iter().flatten()).collect()
 }
 
@@ -69,4 +69,15 @@ fn stall(about: &str, statistics: &Statistics) -> Option<Finding> {
             .with("task", task)
             .with("milliseconds", cpu_ms),
     )
+}
+
+/// Checks an entry of the form `excessShards=SHARDS/ADVISED`.
+fn excess_shards(about: &str, statistics: &Statistics) -> Option<Finding> {
+    let (shards, advised) = statistics.get("excessShards")?.split_once('/')?;
+    let cause = format!(
+        "its {shards} shards needed more requests than its disk serves in the last ten minutes; fewer shards write more messages per request"
+    );
+    let fix = format!("change the store to {advised} shards (docs/operating/resharding.md), or use a faster disk");
+    let finding = warning("shards_saturate_disk", about, cause, fix);
+    Some(finding.with("shards", shards).with("advised", advised))
 }
