@@ -31,7 +31,8 @@ pub(super) const ACCEPTED: &[Key] = &[
         "flushConsumerOffsetInterval",
         I32,
         "5000",
-        "Consumer offsets are written to the commitlog within 50 ms of a commit, and exported to \
+        "Consumer offsets are written to the commitlog within 50 ms of a commit. With SYNC_FLUSH, an offset that \
+         moves forward waits up to 1 s for the write of a message. Offsets are exported to \
          config/consumerOffset.json within 5 s, or within 5 minutes if there are more than 4,096 pairs of topic and \
          group.",
     ),

@@ -72,6 +72,9 @@ pub struct CoreShard {
     pub slaves: Slaves,
     /// Notified when consumer offsets change.
     pub offsets_changed: Notify,
+    /// An offset is not logged yet whose loss would make a group skip messages instead of repeating them.
+    has_urgent_offsets: Cell<bool>,
+    offsets_became_urgent: Notify,
     pub lost: LostMessages,
     pub unread_losses: RefCell<unread_losses::UnreadLosses>,
     pub stale_positions: RefCell<StalePositions>,
@@ -113,6 +116,8 @@ impl CoreShard {
             slave_state: SlaveState::default(),
             slaves: Slaves::default(),
             offsets_changed: Notify::new(),
+            has_urgent_offsets: Cell::new(false),
+            offsets_became_urgent: Notify::new(),
             lost: LostMessages::default(),
             unread_losses: RefCell::default(),
             stale_positions: RefCell::default(),

@@ -19,7 +19,8 @@ use shard::response::{Outcome, Response};
 use shard::stale_positions::{GroupQueue, ReaderId};
 use std::rc::Rc;
 
-/// UPDATE_CONSUMER_OFFSET: commits a group's offset. A two-way request gets its response after the offset is saved.
+/// UPDATE_CONSUMER_OFFSET: commits a group's offset. A two-way request gets its response after the offset is saved,
+/// unless it only moves the offset forward and would need a request to the disk for that.
 ///
 /// With `reset=true`, a master replaces an existing offset as a reset does, and returns the same field. A plain commit
 /// yields to a pending reset and to online consumers, and keeps the acknowledgements of a pop group.
@@ -52,7 +53,7 @@ pub(crate) async fn update(core: Rc<Core>, call: Call<UpdateConsumerOffsetReques
         // The master also merges this slave's offsets, but later, and only those that advance.
         counterpart::repeat(&core, &call.request).await;
     }
-    if !call.request.frame.is_oneway() {
+    if !call.request.frame.is_oneway() && (is_reset || !shard.offsets_await_write()) {
         shard.save_consumer_offsets().await?;
     }
     Ok(Response::success())

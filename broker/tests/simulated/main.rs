@@ -32,6 +32,7 @@ mod live_records;
 mod loss_points;
 mod master_lookup;
 mod offset_bases;
+mod offset_writes;
 mod overload;
 mod pending_messages;
 mod pop;

@@ -9,11 +9,15 @@ use metadata::meta::Meta;
 use metadata::table_memory::bytes;
 use protocol::model::QueueId;
 use protocol::model::names::LMQ_PREFIX;
+use runtime::sync::race;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// Consumer offset changes within this interval are batched into one record.
 const OFFSETS_GATHER: Duration = Duration::from_millis(50);
+
+/// With `SYNC_FLUSH`, changes wait this long for a message whose write they can share.
+const OFFSETS_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// Pause after the log rejected a record.
 const OFFSETS_RETRY: Duration = Duration::from_secs(1);
@@ -44,6 +48,10 @@ impl CoreShard {
                 to = queue_offset,
                 "a consumer offset moved backward"
             );
+        }
+        if is_first || matches!(committed, Committed::Backward { .. }) {
+            self.has_urgent_offsets.set(true);
+            self.offsets_became_urgent.notify_waiters();
         }
         self.count_offsets();
         self.offsets_changed.notify_one();
@@ -94,12 +102,22 @@ impl CoreShard {
             && (context.settings().assigned_identity.is_some() || context.advertised_broker_id() == 0)
     }
 
+    /// Whether the changed offsets wait for another write, because their own would cost a request to the disk.
+    #[must_use]
+    pub fn offsets_await_write(&self) -> bool {
+        self.engine.commits_durably() && !self.has_urgent_offsets.get()
+    }
+
     /// Logs consumer offsets shortly after they change. Never returns.
     pub async fn run_offset_flusher(self: Rc<Self>) {
         loop {
             self.offsets_changed.notified().await;
             // Collect further changes into the same record.
             runtime::sleep(OFFSETS_GATHER).await;
+            if self.offsets_await_write() {
+                let sooner = race(self.offsets_became_urgent.notified(), self.engine.next_write());
+                let _elapsed = runtime::timeout(OFFSETS_DELAY_MAX - OFFSETS_GATHER, sooner).await;
+            }
             if let Err(error) = self.append_consumer_offsets(engine::Shard::append_together) {
                 tracing::warn!(shard = self.id.get(), %error, "failed to save consumer offsets; will retry");
                 runtime::sleep(OFFSETS_RETRY).await;
@@ -169,6 +187,7 @@ impl CoreShard {
                 }
             }
         }
+        self.has_urgent_offsets.set(false);
         Ok(last)
     }
 

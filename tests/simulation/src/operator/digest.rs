@@ -164,8 +164,8 @@ impl Site {
 
     /// Restarts one member or rebuilds its indexes; neither may change the state.
     pub(super) fn verify_equal_state(&mut self) -> Result<(), Stop> {
-        // Consumer offsets reach the log within 50 ms.
-        self.wait(Duration::from_millis(200));
+        // Consumer offsets reach the log within a second.
+        self.wait(Duration::from_millis(1150));
         let before = self.verify_replicas_agree()?;
         let index = self.pick(&self.members()).unwrap_or(0);
         let step = self.pick(&["kill", "restart", "rebuild"]).unwrap_or_default();
