@@ -38,9 +38,9 @@ impl Request {
         self.fields.insert("Signature", signature);
     }
 
-    fn encode(&self, opaque: u32, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, opaque: u32, out: &mut Vec<u8>) {
         let mut fields: Vec<_> = self.fields.iter().collect();
-        fields.sort_by_key(|(name, _value)| bucket_in_java(name));
+        fields.sort_by_cached_key(|(name, _value)| bucket_in_java(name));
         let fields: Vec<_> = fields
             .iter()
             .map(|(name, value)| format!("\"{name}\":{}", json!(value)))
@@ -102,7 +102,14 @@ impl Client {
 
     /// Sends the requests in one write, and returns their responses in the order of arrival. Fails unless all succeed.
     pub(crate) fn call(&mut self, requests: impl IntoIterator<Item = Request>) -> io::Result<Vec<Response>> {
-        let (mut bytes, first) = (Vec::new(), self.opaque);
+        let first = self.opaque;
+        self.submit(requests)?;
+        (first..self.opaque).map(|_opaque| self.receive()).collect()
+    }
+
+    /// Sends the requests in one write, without waiting for their responses.
+    pub(crate) fn submit(&mut self, requests: impl IntoIterator<Item = Request>) -> io::Result<()> {
+        let mut bytes = Vec::new();
         for mut request in requests {
             if let Some(user) = &self.user {
                 request.sign(user);
@@ -110,11 +117,15 @@ impl Client {
             request.encode(self.opaque, &mut bytes);
             self.opaque += 1;
         }
-        self.stream.get_mut().write_all(&bytes)?;
-        (first..self.opaque).map(|_opaque| self.receive()).collect()
+        self.write(&bytes)
     }
 
-    fn receive(&mut self) -> io::Result<Response> {
+    pub(crate) fn write(&mut self, frames: &[u8]) -> io::Result<()> {
+        self.stream.get_mut().write_all(frames)
+    }
+
+    /// Returns the next response. Fails unless it reports success.
+    pub(crate) fn receive(&mut self) -> io::Result<Response> {
         loop {
             let (frame_length, header_length) = (self.read_length()?, self.read_length()?);
             let mut rest = vec![0; frame_length.saturating_sub(4)];

@@ -1,10 +1,13 @@
 //! `cargo xtask counts`: runs the workloads against a broker under Valgrind, and prints its work per message.
+//! With `--scaling`, it prints the table of [`scaling`] instead.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
     reason = "a command-line tool prints its results"
 )]
 
+mod process;
+mod scaling;
 mod valgrind;
 
 use clap::{Parser, ValueEnum};
@@ -37,6 +40,11 @@ struct Options {
     /// Keep Callgrind's profiles in this directory.
     #[arg(long, value_name = "DIR")]
     profiles: Option<PathBuf>,
+    /// Instead, count disk requests, disk bytes and system calls for these values of `cores` [default: 1,8,32]. Needs
+    /// root and perf, but not Valgrind.
+    #[arg(long, value_name = "CORES", exclusive = true, num_args = 0..=1, value_delimiter = ',')]
+    #[arg(default_missing_values = ["1", "8", "32"], value_parser = clap::value_parser!(u8).range(1..=64))]
+    scaling: Option<Vec<u8>>,
 }
 
 /// The broker of some rows.
@@ -122,9 +130,12 @@ fn stay_on_one_cpu() -> io::Result<()> {
 }
 
 fn run(options: &Options) -> io::Result<()> {
-    stay_on_one_cpu()?;
     let directory = std::env::var_os("RINGMQ_BIN_DIR").unwrap_or_else(|| "target/release".into());
     let program = &std::path::absolute(Path::new(&directory).join("mqbroker"))?;
+    if let Some(cores) = &options.scaling {
+        return scaling::print_table(program, cores);
+    }
+    stay_on_one_cpu()?;
     let mut workloads = Workload::value_variants().to_vec();
     workloads.retain(|workload| options.only.is_empty() || options.only.contains(workload));
     println!(

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The number of queues of the topic. Requests rotate over them.
+/// The number of queues of the topic of [`Session::open`]. Requests rotate over them.
 pub const QUEUES: usize = 8;
 /// The size of each shard's tail cache, in bytes. It is small, so that a backlog is quick to write.
 pub(crate) const TAIL_CACHE_SIZE: usize = 4 << 20;
@@ -24,13 +24,21 @@ const TIMER_DELAY: Duration = Duration::from_millis(200);
 /// The properties file of the broker to count.
 #[must_use]
 pub fn broker_config(address: SocketAddr, store: &Path, cores: usize, signed: bool) -> String {
-    let (ip, port) = (address.ip(), address.port());
     format!(
-        "brokerName={BROKER}\nbrokerIP1={ip}\nbindAddress={ip}\nlistenPort={port}\nstorePathRootDir={}\n\
-         cores={cores}\nshards={cores}\ntailCacheBytes={TAIL_CACHE_SIZE}\nmappedFileSizeCommitLog=134217728\n\
+        "{}shards={cores}\ntailCacheBytes={TAIL_CACHE_SIZE}\nmappedFileSizeCommitLog=134217728\n\
          authenticationEnabled={signed}\nauthorizationEnabled={signed}\n\
          initAuthenticationUser={{\"username\":\"{ADMIN}\",\"password\":\"{PASSWORD}\"}}\n",
-        store.display()
+        default_broker_config(address, store, cores)
+    )
+}
+
+/// The properties file of a broker that has default settings, except for its cores.
+#[must_use]
+pub fn default_broker_config(address: SocketAddr, store: &Path, cores: usize) -> String {
+    let (ip, port, store) = (address.ip(), address.port(), store.display());
+    format!(
+        "brokerName={BROKER}\nbrokerIP1={ip}\nbindAddress={ip}\nlistenPort={port}\nstorePathRootDir={store}\n\
+         cores={cores}\n"
     )
 }
 
@@ -42,7 +50,7 @@ pub struct Session {
     group: String,
     messages: u64,
     /// The next offset to pull from each queue.
-    pulled: [usize; QUEUES],
+    pulled: Vec<usize>,
     /// The acknowledgements of the messages that were popped.
     pub(crate) receipts: Vec<Request>,
 }
@@ -54,9 +62,13 @@ impl Session {
     /// # Errors
     /// The broker is unreachable, or rejects a request.
     pub fn open(address: SocketAddr, name: &str, signed: bool) -> io::Result<Session> {
+        Session::with_queues(address, name, signed, QUEUES)
+    }
+
+    pub(crate) fn with_queues(address: SocketAddr, name: &str, signed: bool, queues: usize) -> io::Result<Session> {
         let (topic, group) = (format!("orders-{name}"), format!("billing-{name}"));
         let mut admin = Client::connect(address, signed.then(|| (ADMIN.to_owned(), PASSWORD)))?;
-        admin.call([create_topic(&topic)])?;
+        admin.call([create_topic(&topic, queues)])?;
         let user = (format!("application-{name}"), PASSWORD);
         if signed {
             create_user(
@@ -72,9 +84,13 @@ impl Session {
             topic,
             group,
             messages: 0,
-            pulled: [0; QUEUES],
+            pulled: vec![0; queues],
             receipts: Vec::new(),
         })
+    }
+
+    fn queue_id(&self, queue: usize) -> usize {
+        queue % self.pulled.len()
     }
 
     pub(crate) fn send(&mut self, queue: usize) -> Request {
@@ -92,11 +108,12 @@ impl Session {
         let timer = format!("TIMER_DELIVER_MS\u{1}{}\u{2}", due.as_millis());
         let sends: Vec<Request> = (0..count).map(|_timer| self.send_with(queue, &timer)).collect();
         self.client.call(sends)?;
-        let end = self.pulled[queue % QUEUES] + count;
-        while self.pulled[queue % QUEUES] < end {
+        let queue = self.queue_id(queue);
+        let end = self.pulled[queue] + count;
+        while self.pulled[queue] < end {
             let pull = self.pull(queue, count);
             for response in self.client.call([pull])? {
-                self.pulled[queue % QUEUES] = response.field("nextBeginOffset")?.parse().map_err(io::Error::other)?;
+                self.pulled[queue] = response.field("nextBeginOffset")?.parse().map_err(io::Error::other)?;
             }
         }
         Ok(())
@@ -156,7 +173,7 @@ impl Session {
             ("b", &self.topic),
             ("c", "TBW102"),
             ("d", "4"),
-            ("e", &(queue % QUEUES).to_string()),
+            ("e", &self.queue_id(queue).to_string()),
             ("f", if properties.contains("TRAN_MSG") { "4" } else { "0" }),
             ("g", TIMESTAMP),
             ("h", "0"),
@@ -171,7 +188,8 @@ impl Session {
 
     /// The pull of a push consumer: it commits the earlier messages, and may be held.
     pub(crate) fn pull(&mut self, queue: usize, messages: usize) -> Request {
-        let pulled = &mut self.pulled[queue % QUEUES];
+        let queue = self.queue_id(queue);
+        let pulled = &mut self.pulled[queue];
         let offset = std::mem::replace(pulled, *pulled + messages).to_string();
         let fields = [
             ("bname", BROKER),
@@ -180,7 +198,7 @@ impl Session {
             ("expressionType", "TAG"),
             ("maxMsgBytes", "262144"),
             ("maxMsgNums", &messages.to_string()),
-            ("queueId", &(queue % QUEUES).to_string()),
+            ("queueId", &queue.to_string()),
             ("queueOffset", &offset),
             ("subVersion", TIMESTAMP),
             ("suspendTimeoutMillis", "15000"),
@@ -192,7 +210,7 @@ impl Session {
 
     /// Pops one message, and keeps its receipt.
     pub(crate) fn pop(&mut self, queue: usize, is_orderly: bool) -> io::Result<()> {
-        let request = self.pop_request(&(queue % QUEUES).to_string(), 1, is_orderly);
+        let request = self.pop_request(&self.queue_id(queue).to_string(), 1, is_orderly);
         for response in self.client.call([request])? {
             self.receipts.push(self.acknowledgement(&response)?);
         }
@@ -236,8 +254,8 @@ impl Session {
     }
 }
 
-fn create_topic(topic: &str) -> Request {
-    let queues = QUEUES.to_string();
+fn create_topic(topic: &str, queues: usize) -> Request {
+    let queues = queues.to_string();
     let fields = [
         ("defaultTopic", "TBW102"),
         ("order", "false"),
