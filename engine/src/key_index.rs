@@ -14,6 +14,7 @@
 
 mod chains;
 pub(crate) mod inspect;
+pub(crate) mod merge_pace;
 mod open;
 mod run;
 
@@ -22,6 +23,7 @@ use crate::index_file::{count_u32, index, seal};
 use crate::open_files::OpenFiles;
 use crate::page_cache::PageCache;
 use chains::Chains;
+use merge_pace::MergePace;
 use run::{KeyEntry, Run, RunEncoder, RunError};
 use runtime::file::{self, File, OpenOptions};
 use runtime::sync::Semaphore;
@@ -31,7 +33,6 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 const MANIFEST_NAME: &str = "manifest";
 const MANIFEST_MAGIC: u32 = 0x524d_4b4d; // RMKM
@@ -54,7 +55,7 @@ pub struct KeyIndexOptions {
     pub table_entries: usize,
     /// The size of the page cache for queries, in bytes.
     pub cache_bytes: usize,
-    /// The limit on the combined read and write rate of merges.
+    /// The limit on the combined read and write rate of merges. New entries raise a limit that is below 32 MiB.
     pub merge_bytes_per_second: u64,
 }
 
@@ -135,6 +136,8 @@ struct State {
     refed: Vec<Range<u64>>,
     /// The store time in seconds and the position of the last entry.
     last: Option<(u32, u64)>,
+    /// The number of entries added since the index was opened.
+    added: u64,
 }
 
 #[derive(Debug)]
@@ -189,6 +192,7 @@ impl KeyIndex {
         if state.last.is_none_or(|(_, last)| last <= position) {
             state.last = Some((entry.second, position));
         }
+        state.added += 1;
         state.active.entries.push(entry);
         if state.active.entries.len() >= self.table_entries {
             state.end_table(self.table_entries);
@@ -612,12 +616,12 @@ impl KeyIndex {
         let mut encoder = RunEncoder::new(self.shard, sequence, entries_max);
         let file = self.create_run(sequence).await?;
         let mut inputs: Vec<Input<'_>> = runs.iter().map(|run| Input::new(run)).collect();
-        let mut limiter = RateLimiter::new(self.merge_bytes_per_second);
+        let mut pace = MergePace::new(self.merge_bytes_per_second, self.state.borrow().added);
         let mut previous = None;
         loop {
             for input in &mut inputs {
                 match input.fill().await {
-                    Ok(pages) => limiter.spent(index(pages) * run::PAGE_SIZE),
+                    Ok(pages) => pace.spent(index(pages) * run::PAGE_SIZE),
                     Err(RunError::Unavailable(error)) => return Err(error),
                     Err(RunError::Corrupt(damage)) => {
                         self.discard_run(input.run, &damage);
@@ -629,9 +633,10 @@ impl KeyIndex {
             if !merge_some(&mut inputs, &mut previous, log_min, &mut encoder) {
                 break;
             }
-            limiter.spent(encoder.out.iter().map(|(_, bytes)| bytes.len()).sum());
+            pace.spent(encoder.out.iter().map(|(_, bytes)| bytes.len()).sum());
             write_chunks(&file, encoder.out.drain(..).collect()).await?;
-            limiter.wait().await;
+            let added = self.state.borrow().added;
+            pace.wait(added).await;
         }
         let head = encoder.finish();
         write_chunks(&file, std::mem::take(&mut encoder.out)).await?;
@@ -732,39 +737,6 @@ fn merge_some(
         }
     }
     true
-}
-
-/// A rate limiter in bytes per second.
-#[derive(Debug)]
-struct RateLimiter {
-    began: runtime::Instant,
-    bytes: u64,
-    bytes_per_second: u64,
-}
-
-impl RateLimiter {
-    fn new(bytes_per_second: u64) -> RateLimiter {
-        RateLimiter {
-            began: runtime::Instant::now(),
-            bytes: 0,
-            bytes_per_second: bytes_per_second.max(1),
-        }
-    }
-
-    fn spent(&mut self, bytes: usize) {
-        self.bytes += bytes as u64;
-    }
-
-    async fn wait(&self) {
-        let due = Duration::from_nanos(
-            u64::try_from(u128::from(self.bytes) * 1_000_000_000 / u128::from(self.bytes_per_second))
-                .unwrap_or(u64::MAX),
-        );
-        match due.checked_sub(self.began.elapsed()) {
-            Some(early) if early > Duration::from_millis(1) => runtime::sleep(early).await,
-            _ => runtime::yield_now().await,
-        }
-    }
 }
 
 impl State {

@@ -23,6 +23,7 @@ use crate::checkpointer::ages::Ages;
 use crate::components::Components;
 use crate::consume_queue::{ConsumeQueueOptions, ConsumeQueues};
 use crate::error::{Error, ReadError};
+use crate::key_index::merge_pace::MERGE_BYTES_PER_SECOND;
 use crate::key_index::{KeyIndex, KeyIndexOptions};
 use crate::log::batches::LogPosition;
 use crate::log::control_record::{CLOSING_SIZE, Seal};
@@ -89,8 +90,6 @@ pub struct Recovered {
     pub took: Duration,
 }
 
-/// The limit on the combined read and write rate of key index merges.
-const KEY_MERGE_BYTES_PER_SECOND: u64 = 32 << 20;
 /// The number of 4 KiB pages per consume queue file.
 pub(crate) const QUEUE_FILE_PAGES: u32 = 4096;
 /// The maximum number of reports; the replay drops further ones.
@@ -683,7 +682,7 @@ impl OpenedIndexes {
                 shard: id.get(),
                 table_entries: layout.limits().key_table_entries.max(1),
                 cache_bytes: layout.limits().key_cache_bytes,
-                merge_bytes_per_second: KEY_MERGE_BYTES_PER_SECOND,
+                merge_bytes_per_second: MERGE_BYTES_PER_SECOND / u64::from(layout.shards().get()),
             })
             .await?;
             keys.index.open_files().set_limit(layout.limits().open_index_files_max);

@@ -189,7 +189,7 @@ impl Writer {
             end,
             chain: log.confirmed_crc(),
         });
-        let (throttle, writeback) = (Throttle::default(), Writeback::default());
+        let (throttle, writeback) = (Throttle::new(layout.shards().get()), Writeback::default());
         throttle.move_to(end);
         writeback.move_to(end);
         Writer {

@@ -14,7 +14,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Minimum throttle window: a backlog large enough to keep a disk busy. Smaller backlogs are not monitored.
+/// The minimum window of all shards together: a backlog large enough to keep a disk busy.
 const WINDOW_MIN: u64 = 8 * PART_SIZE;
 /// Approximate number of samples in the moving average of the writeback time per chunk.
 const SAMPLES: u32 = 16;
@@ -26,6 +26,8 @@ pub(super) struct Throttle {
     part_time: Cell<Duration>,
     /// Maximum number of bytes that may be awaiting writeback.
     window: Cell<u64>,
+    /// This shard's part of [`WINDOW_MIN`]. Smaller backlogs are not monitored.
+    window_min: u64,
     /// Writeback is known to have completed up to this position.
     written_back: Cell<u64>,
     /// Notified when the backlog is large enough to be monitored.
@@ -34,19 +36,18 @@ pub(super) struct Throttle {
     taken: Notify,
 }
 
-impl Default for Throttle {
-    fn default() -> Throttle {
+impl Throttle {
+    pub(super) fn new(shards: u8) -> Throttle {
         Throttle {
             part_time: Cell::default(),
             window: Cell::new(u64::MAX),
+            window_min: (WINDOW_MIN / u64::from(shards)).max(PART_SIZE),
             written_back: Cell::default(),
             behind: Notify::new(),
             taken: Notify::new(),
         }
     }
-}
 
-impl Throttle {
     pub(super) fn move_to(&self, position: u64) {
         self.written_back.set(position);
     }
@@ -63,7 +64,7 @@ impl Throttle {
             .get()
             .min(ahead)
             .saturating_sub(PART_SIZE / 2)
-            .max(WINDOW_MIN);
+            .max(self.window_min);
         self.window.set(u64::try_from(fits).unwrap_or(u64::MAX).max(least));
     }
 }
@@ -122,7 +123,7 @@ impl Writer {
     }
 
     fn is_disk_behind(&self) -> bool {
-        self.ahead() > self.window().min(WINDOW_MIN)
+        self.ahead() > self.window().min(self.throttle.window_min)
     }
 
     fn taken(&self) -> u64 {
@@ -150,8 +151,18 @@ mod tests {
     const INTERVAL: Duration = Duration::from_millis(500);
 
     #[test]
+    fn the_shards_of_a_slow_disk_divide_the_minimum_window() {
+        let window_mib = |shards| {
+            let throttle = Throttle::new(shards);
+            (0..100).for_each(|_part| throttle.note(2 * INTERVAL, PART_SIZE, INTERVAL));
+            throttle.window.get() >> 20
+        };
+        assert_eq!([1, 4, 32].map(window_mib), [32, 8, 4]);
+    }
+
+    #[test]
     fn a_burst_drains_evenly_to_one_interval_of_disk_throughput() {
-        let (throttle, mut ahead) = (Throttle::default(), 100 * PART_SIZE);
+        let (throttle, mut ahead) = (Throttle::new(1), 100 * PART_SIZE);
         for _part in 0..400 {
             throttle.note(INTERVAL / 20, ahead, INTERVAL);
             let sent = (throttle.window.get() + PART_SIZE - ahead).min(5 * PART_SIZE);
