@@ -89,6 +89,12 @@ impl ReadMemory {
         self.lacking.get() > 0
     }
 
+    /// Whether another request of the same connection is waiting for memory.
+    #[must_use]
+    pub fn has_queue(&self) -> bool {
+        self.reserved.borrow().share().has_waiters()
+    }
+
     #[inline]
     fn fits(&self, bytes: usize) -> bool {
         let (mut reserved, total) = (self.reserved.borrow_mut(), self.used.get() + bytes);

@@ -175,7 +175,13 @@ impl Share {
     #[must_use]
     #[inline]
     pub fn is_awaited(&self) -> bool {
-        self.whole().waiting.load(SeqCst) > 0
+        self.whole().has_waiters()
+    }
+
+    /// Whether a task is waiting for this account.
+    #[must_use]
+    pub fn has_waiters(&self) -> bool {
+        self.waiting.load(SeqCst) > 0
     }
 
     /// Whether the whole share is refusing holders, or is about to.
@@ -284,7 +290,7 @@ impl Share {
     #[inline]
     fn has_queue(&self, class: Class) -> bool {
         let mut ahead = self.queues.iter().take(class as usize + 1);
-        self.waiting.load(SeqCst) > 0 && ahead.any(|queue| queue.available_permits() == 0)
+        self.has_waiters() && ahead.any(|queue| queue.available_permits() == 0)
     }
 
     #[inline]

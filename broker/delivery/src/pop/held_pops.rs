@@ -220,11 +220,17 @@ impl<P> HeldPops<P> {
 
     /// Wakes the oldest pop with this key, because a message may be available.
     pub(super) fn wake(&mut self, key: &PopKey) -> WakeResult<P> {
+        self.wake_if(key, |_pop| true)
+    }
+
+    /// Like [`HeldPops::wake`], but only for a pop for which `wanted` returns true.
+    pub(super) fn wake_if(&mut self, key: &PopKey, wanted: impl Fn(&P) -> bool) -> WakeResult<P> {
         let Some(waiting) = self.waiting.get_mut(key) else {
             return WakeResult::NoWaiters;
         };
         waiting.wakeups += 1;
-        let Some((timer, pop)) = waiting.pops.pop_front() else {
+        let oldest = waiting.pops.iter().position(|(_timer, pop)| wanted(pop));
+        let Some((timer, pop)) = oldest.and_then(|index| waiting.pops.remove(index)) else {
             return WakeResult::Polling;
         };
         self.count -= 1;

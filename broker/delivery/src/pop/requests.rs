@@ -58,10 +58,12 @@ const BYTES_MAX: usize = 256 * 1024;
 const FROM_NEWEST: i32 = 1;
 /// Maximum time for which a pop is held. No client waits longer for a response.
 const POLL_TIME_MAX_MS: u64 = 3_600_000;
-/// The memory of a running or held pop, without its request.
+/// The memory of a new or held pop, without its request.
 const STATE_BYTES: usize = 3 << 10;
 /// The same with a typical request.
 const TYPICAL_BYTES: usize = STATE_BYTES + (1 << 10);
+/// The memory of a pop whose task may take long, or is one of thousands that a commit has woken.
+const TASK_STATE_BYTES: usize = STATE_BYTES + (6 << 10);
 /// If a proxy has not returned for a large message by then, the next held pop is woken for it.
 const PROXY_RETRY_TIME: Duration = Duration::from_millis(50);
 
@@ -338,6 +340,7 @@ async fn run(pops: Rc<Pops>, mut pop: Pop) {
             if Box::pin(wait_for_memory(&pops, &mut pop, deadline)).await {
                 continue;
             }
+            wake_one(&pops, &pop.key);
             return respond_overloaded(&pops, &pop, "more responses on this connection");
         }
         if !nothing || pop.deadline <= Instant::now() {
@@ -368,8 +371,15 @@ async fn run(pops: Rc<Pops>, mut pop: Pop) {
 
 /// Waits until the next message fits into the response. Returns whether the pop should poll again.
 async fn wait_for_memory(pops: &Rc<Pops>, pop: &mut Pop, deadline: Instant) -> bool {
-    // Another consumer of the group may have the memory.
-    wake_one(pops, &pop.key);
+    if !pop.request.reserve_poll(TASK_STATE_BYTES) {
+        return false;
+    }
+    // Another consumer of the group may have the memory. The pops of those that already wait for it would only join them.
+    let may_fit = |other: &Pop| other.request.origin != pop.request.origin && !other.request.read_memory().has_queue();
+    let woken = pops.held_pops.borrow_mut().wake_if(&pop.key, may_fit);
+    if let WakeResult::Poll(other) = woken {
+        spawn_resumed(pops, other);
+    }
     pop.request.was_held = true;
     pop.request.detach_frame();
     pop.request.read_memory().wait(deadline).await && is_connected(pops, pop.request.origin).await
@@ -715,7 +725,7 @@ fn wake_one(pops: &Rc<Pops>, key: &PopKey) -> bool {
     let woken = pops.held_pops.borrow_mut().wake(key);
     match woken {
         WakeResult::Poll(pop) => {
-            runtime::spawn(resume(Rc::clone(pops), pop));
+            spawn_resumed(pops, pop);
             true
         }
         WakeResult::Polling => true,
@@ -730,6 +740,19 @@ fn wake_at(pops: &Pops, key: &PopKey, due: Instant) {
     if held_pops.first_timer() != first_timer {
         pops.held_pops_changed.notify_one();
     }
+}
+
+/// One commit can wake every held pop, so a task allocates its state only when it runs.
+fn spawn_resumed(pops: &Rc<Pops>, mut pop: Pop) {
+    let pops = Rc::clone(pops);
+    runtime::spawn(async move {
+        if pop.request.reserve_poll(TASK_STATE_BYTES) {
+            Box::pin(resume(pops, pop)).await;
+        } else {
+            refuse_for_memory(&pops, &pop);
+            wake_one(&pops, &pop.key);
+        }
+    });
 }
 
 /// Resumes a held pop unless its client has disconnected, in which case no consumer would receive the messages.
@@ -798,7 +821,7 @@ pub(crate) async fn expire_held_pops(pops: Rc<Pops>) {
         for due in due {
             match due {
                 Due::TimeOut(pop) => respond_empty(&pops, &pop, ResponseCode::POLLING_TIMEOUT, 0),
-                Due::Poll(pop) => drop(runtime::spawn(resume(Rc::clone(&pops), pop))),
+                Due::Poll(pop) => spawn_resumed(&pops, pop),
             }
         }
         // More timers may have expired than one call returns.

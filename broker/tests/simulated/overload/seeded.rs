@@ -8,7 +8,7 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::rng::random_below;
 use runtime::sim::Report;
-use runtime::sync::join_all;
+use runtime::sync::{join_all, race};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -140,6 +140,14 @@ async fn never_acknowledge(group: usize) {
     }
 }
 
+/// Its filter matches nothing, so it nearly always has a held pop.
+async fn wait_in_vain() {
+    let mut client = Client::new().await;
+    loop {
+        client.call(&pop("idle expType=TAG exp=none", false)).await;
+    }
+}
+
 /// Stops reading its responses, or stops within a request.
 async fn freeze() {
     runtime::sleep(Duration::from_millis(random_below(20_000))).await;
@@ -169,7 +177,7 @@ fn overload(seed: u64) -> Report {
         healthy.push(runtime::spawn(consume_by_pop(Rc::clone(&sent), "orderly", true)));
         let load = async {
             let (careless, frozen) = ((0..CARELESS_GROUPS).map(never_acknowledge), (0..16).map(|_| freeze()));
-            runtime::sync::race(join_all(careless), join_all(frozen)).await;
+            race(wait_in_vain(), race(join_all(careless), join_all(frozen))).await;
         };
         (healthy, runtime::spawn(runtime::timeout(Duration::from_secs(70), load)))
     });
@@ -186,7 +194,7 @@ fn overload(seed: u64) -> Report {
     assert_no_share_exceeded(&world);
     let careless = (0..CARELESS_GROUPS).map(|group| format!("careless{group}"));
     world.run_for(30);
-    for group in careless.chain(["any", "orderly", "pulling"].map(String::from)) {
+    for group in careless.chain(["any", "idle", "orderly", "pulling"].map(String::from)) {
         world.request(
             RequestCode::DELETE_SUBSCRIPTIONGROUP,
             &[("groupName", &group), ("cleanOffset", "true")],
