@@ -95,6 +95,11 @@ impl LongPolling {
     pub(crate) async fn evict(self: Rc<Self>) {
         loop {
             let mut recall = self.context.memory.connections.long_polls.recall().await;
+            // Pulls that an explicit limit has admitted yield only to the backstop.
+            let is_explicit = self.context.settings().config.max_held_pulls_per_core > 0;
+            if is_explicit && runtime::memory::process::shortage().is_none() {
+                continue;
+            }
             while recall.next_round().await {
                 let (keys, mut slice) = (self.held.borrow().keys(), TimeSlice::start());
                 for key in keys.rev().take_while(|_key| recall.is_due()) {

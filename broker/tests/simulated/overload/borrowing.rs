@@ -1,6 +1,6 @@
 //! Held pulls and pops in a share whose limit follows the free memory.
 
-use super::peers::{Peer, pop, pull, run, tiny_world};
+use super::peers::{LARGE, Peer, pop, pull, run, tiny_world};
 use crate::admin::runtime_info;
 use crate::world::World;
 use protocol::response_code::ResponseCode;
@@ -64,6 +64,51 @@ fn borrowed_memory_is_taken_back_from_the_largest_holder() {
         assert_eq!(*small.borrow(), []);
         assert_eq!(*large.borrow(), vec![refusal; WAITERS + 2 - gauge(&world, key).0]);
     }
+}
+
+#[test]
+fn pulls_within_an_explicit_limit_are_not_taken_back() {
+    let world = World::new("maxHeldPullsPerCore=5000\n", &[]);
+    world.send("T", 0, b"old");
+    let refusals = hold(&world, &pull(0, 1), WAITERS);
+    let share = &world.memory().connections.long_polls;
+    share.set_limit(share.used() / 2);
+    world.run_for(1);
+    assert_eq!(*refusals.borrow(), []);
+    assert_eq!(gauge(&world, "limit.held_pulls"), (WAITERS, 5000));
+}
+
+#[test]
+fn a_pop_that_waits_for_memory_wakes_only_the_pops_of_other_consumers() {
+    let world = drained_world();
+    let (connections, request) = (&world.memory().connections, pop("popping", false));
+    connections.long_polls.set_limit(16 * connections.long_polls.size());
+    let codes = [hold(&world, &request, 300), hold(&world, &request, 300)];
+    let mut taken = connections.responses.reservation();
+    taken.set(connections.responses.limit() - LARGE / 2);
+    let before = connections.long_polls.used();
+    world.send("T", 0, &vec![b'x'; LARGE]);
+    world.run_for(1);
+    assert_eq!(gauge(&world, "limit.held_pops").0, 598);
+    assert!(connections.long_polls.used() >= before + 2 * (4 << 10), "tasks count");
+    drop(taken);
+    world.run_for(1);
+    let delivered = [codes[0].borrow().clone(), codes[1].borrow().clone()].concat();
+    assert_eq!(delivered, [ResponseCode::SUCCESS]);
+}
+
+#[test]
+fn a_message_is_delivered_after_the_pop_that_waited_for_its_memory_has_given_up() {
+    let world = drained_world();
+    let codes = hold(&world, &pop("popping", false), 2);
+    let responses = &world.memory().connections.responses;
+    let mut taken = responses.reservation();
+    taken.set(responses.limit() - LARGE / 2);
+    world.send("T", 0, &vec![b'x'; LARGE]);
+    world.run_for(10);
+    drop(taken);
+    world.run_for(1);
+    assert_eq!(*codes.borrow(), [ResponseCode::POLLING_FULL, ResponseCode::SUCCESS]);
 }
 
 #[test]
