@@ -141,7 +141,7 @@ impl Reader {
         let rest = bytes.saturating_sub(cold - self.cached_bytes());
         self.log
             .tail_mut()
-            .evict_to(tail.saturating_sub(rest).max(options.tail_cache_bytes / 8));
+            .shrink_to(tail.saturating_sub(rest).max(options.tail_cache_bytes / 8));
     }
 
     /// Evicts the cached blocks that start below `position`.

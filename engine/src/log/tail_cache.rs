@@ -66,6 +66,13 @@ impl TailCache {
         }
     }
 
+    /// Like [`TailCache::evict_to`], but also frees the blocks that are kept for reuse. After large messages, they can
+    /// exceed the cached batches.
+    pub(crate) fn shrink_to(&mut self, bytes: usize) {
+        self.evict_to(bytes);
+        self.free.clear();
+    }
+
     /// Sets the size limit to `bytes_max` bytes.
     pub(crate) fn resize(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;

@@ -9,7 +9,7 @@ const STEP_MAX: usize = 512 << 20;
 /// A burst of large messages takes about this much before evictions have freed anything. In a small process, the shares
 /// that admit it are small too, but each admits one message of any size.
 const BURST_MAX: usize = 128 << 20;
-const BURST_MIN: usize = 32 << 20;
+const BURST_MIN: usize = 24 << 20;
 /// The fastest growth of a process, in bytes per millisecond.
 const GROWTH_PER_MS: usize = 2 << 20;
 const PAUSE_MIN_MS: usize = 25;
@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn a_small_process_keeps_room_for_a_burst_of_large_messages() {
         let lendable_mib = [32, 128, 256, 512, 4096].map(|mib| Levels::new(mib * MIB).lendable() / MIB);
-        assert_eq!(lendable_mib, [0, 64, 160, 384, 3328]);
+        assert_eq!(lendable_mib, [0, 72, 168, 384, 3328]);
     }
 
     #[test]
