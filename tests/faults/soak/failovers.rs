@@ -143,9 +143,10 @@ impl Soak {
             }
             samples.push(usage::sample(&mut self.nodes, begin, self.sessions).await);
             if sample % SAMPLES_PER_FAILOVER == 1 {
-                // A pause takes long. It can also make a broker reopen its store, so none is near the compared samples.
+                // A pause takes long. It can also make a broker reopen its store, so none is near the compared samples. In a
+                // long run, each broker has one before the early samples, and only what a further one adds counts as growth.
                 let failover = sample / SAMPLES_PER_FAILOVER;
-                self.fail_over(failover == 1 || (!length.is_zero() && failover == 4))
+                self.fail_over(failover == 1 || (!length.is_zero() && [0, 4].contains(&failover)))
                     .await;
             }
         }
