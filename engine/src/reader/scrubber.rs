@@ -8,6 +8,7 @@
 //! ```
 
 use crate::index_file::{seal, unseal};
+use crate::log::log_walk::LogWalk;
 use crate::reader::Reader;
 use crate::reader::scrub::Round;
 use crate::store_files::SCRUB_POSITION;
@@ -40,6 +41,7 @@ pub(crate) async fn run_scrubber(reader: Rc<Reader>) {
         return;
     }
     let (mut round, mut began) = (reader.round_from(reader.saved_position().await), Instant::now());
+    let mut walk = reader.scrub_walk();
     while !log.stopping() {
         let period_end = Instant::now() + PERIOD;
         reader.recheck_marks().await;
@@ -47,8 +49,12 @@ pub(crate) async fn run_scrubber(reader: Rc<Reader>) {
             (round, began) = (reader.round_from(0), Instant::now());
         }
         if !round.remaining.is_empty() {
-            reader.scrub_until(&mut round, period_end).await;
+            reader.scrub_until(&mut round, &mut walk, period_end).await;
             reader.save_position(&round).await;
+        }
+        if round.remaining.is_empty() {
+            // The next round must read the disk, not this window.
+            walk = reader.scrub_walk();
         }
         if let found @ 1.. = std::mem::take(&mut round.found) {
             tracing::error!(
@@ -62,18 +68,17 @@ pub(crate) async fn run_scrubber(reader: Rc<Reader>) {
 }
 
 impl Reader {
-    async fn scrub_until(&self, round: &mut Round, deadline: Instant) {
+    async fn scrub_until<'a>(&'a self, round: &mut Round, walk: &mut LogWalk<'a>, deadline: Instant) {
         let store_rate = self.log.options().scrub_bytes_per_second;
         let size = self.log.synced().saturating_sub(self.log.min());
         let own_rate = (size / ROUND.as_secs()).max(store_rate / RATE_PARTS);
-        let mut walk = self.scrub_walk();
         while !round.remaining.is_empty() && Instant::now() < deadline {
             let turn = self.log.layout().scrub_turn().acquire();
             let Either::Second(turn) = race(self.log.stopped(), turn).await else {
                 return;
             };
             let began = Instant::now();
-            let bytes = self.scrub_window(round, &mut walk).await;
+            let bytes = self.scrub_window(round, walk).await;
             let yielding = (began.elapsed() * PAUSE_PER_READ_TIME).min(PAUSE_MAX);
             let pauses = async {
                 runtime::sleep_until(began + time_for(bytes, store_rate).max(yielding)).await;

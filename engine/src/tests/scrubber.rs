@@ -140,3 +140,18 @@ fn a_round_that_failed_to_read_is_repeated_soon() {
         assert!(time_to_find(&shards).await < 10 * MINUTE);
     });
 }
+
+#[test]
+fn a_rate_below_one_read_per_period_is_still_reached() {
+    Machine::new().run(async |machine| {
+        const RATE: u64 = 256;
+        let shards = open_all(&store(1, 16 * RATE)).await;
+        for _ in 0..500 {
+            send(&shards[0], "t", 0, &[7; 1000]).await;
+        }
+        let last = fill(&shards[0], 1).await[0];
+        corrupt(&machine, &shards[0], last);
+        let time = time_to_find(&shards).await;
+        assert!(time < 10 * MINUTE + 3 * Duration::from_secs(last / RATE), "{time:?}");
+    });
+}
