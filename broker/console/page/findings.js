@@ -45,7 +45,7 @@ const CHINESE = {
   consumer_group_throttled: ["已积压 {lag} 条消息，在 {brokers} 上受配额限制：{quota}", "如非有意设置，请在配额页面或用 `mqadmin quota update` 调高配额；增加消费者没有帮助"],
   controller_no_quorum: ["未形成多数派（{all} 个中有 {responding} 个响应），主节点故障时无法切换", "使用原有存储启动多数 Controller，并检查它们之间的网络"],
   controller_unreachable: ["请求失败：{error}", "启动它，并确认本机可以访问；`mqadmin controller set-peers` 可替换它"],
-  shards_saturate_disk: ["最近十分钟内，其 {shards} 个分片所需的请求数超过了磁盘的处理能力；分片越少，每个请求写入的消息越多", "将存储调整为 {advised} 个分片（docs/operating/resharding.md），或使用更快的磁盘"],
+  excess_shards: ["最近十分钟内，由于磁盘或 CPU 饱和，其 {shards} 个分片的大部分提交在相互等待", "如果 CPU 尚有余量，请使用更快的磁盘，或将存储调整为 {advised} 个分片以减少磁盘请求（docs/operating/resharding.md）"],
   core_stalled: ["最近十分钟内，{task} 使一个核心停顿了 {milliseconds} ms", "在其日志中搜索 `a task stalled its core`；如果其中指出了某种请求，请减小或减少这类请求"],
   disk_full: ["磁盘已满，拒绝写入", DISK_FIX],
   disk_usage_high: ["CommitLog 磁盘已使用 {percent}%", DISK_FIX],

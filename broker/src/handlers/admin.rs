@@ -25,7 +25,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Reports a store whose shards have recently needed more requests than its disk serves.
+/// Reports a store with many shards whose commits have recently waited for each other.
 fn put_excess_shards(core: &Core, table: &mut BTreeMap<String, String>) {
     const RECENT: Duration = Duration::from_secs(600);
     let shards = core.map.shards().get();

@@ -1,4 +1,4 @@
-//! Checks whether a broker is at its limits: full tables, stalled cores, a saturated disk and incomplete registrations.
+//! Checks whether a broker is at its limits: full tables, stalled cores, too many shards and incomplete registrations.
 //! Apache RocketMQ and earlier releases report none of these statistics, and get no findings.
 
 use super::{Finding, error, warning};
@@ -75,9 +75,27 @@ fn stall(about: &str, statistics: &Statistics) -> Option<Finding> {
 fn excess_shards(about: &str, statistics: &Statistics) -> Option<Finding> {
     let (shards, advised) = statistics.get("excessShards")?.split_once('/')?;
     let cause = format!(
-        "its {shards} shards needed more requests than its disk serves in the last ten minutes; fewer shards write more messages per request"
+        "most commits of its {shards} shards waited for each other within the last ten minutes, because the disk or the CPUs were saturated"
     );
-    let fix = format!("change the store to {advised} shards (docs/operating/resharding.md), or use a faster disk");
-    let finding = warning("shards_saturate_disk", about, cause, fix);
+    let fix = format!(
+        "if the CPUs have spare capacity, use a faster disk, or change the store to {advised} shards, which need fewer disk requests (docs/operating/resharding.md)"
+    );
+    let finding = warning("excess_shards", about, cause, fix);
     Some(finding.with("shards", shards).with("advised", advised))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn excess_shards_are_reported_with_the_advised_count() {
+        let statistics = Statistics::from([("excessShards".to_owned(), "32/4".to_owned())]);
+        let found = findings("broker b", &statistics);
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|finding| finding.code)),
+            ["excess_shards"]
+        );
+        assert!(found[0].cause.contains("32 shards") && found[0].fix.contains("to 4 shards"));
+    }
 }
