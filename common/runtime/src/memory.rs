@@ -180,6 +180,7 @@ impl Share {
 
     /// Whether a task is waiting for this account.
     #[must_use]
+    #[inline]
     pub fn has_waiters(&self) -> bool {
         self.waiting.load(SeqCst) > 0
     }
