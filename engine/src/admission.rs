@@ -97,6 +97,11 @@ impl Drop for Held<'_> {
 }
 
 /// The locks of this module are held only to update a few numbers.
+/// The time that a transfer takes at a rate.
+pub(crate) fn time_for(bytes: u64, bytes_per_second: u64) -> Duration {
+    Duration::from_micros(bytes.saturating_mul(1_000_000) / bytes_per_second.max(1))
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

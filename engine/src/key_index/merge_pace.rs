@@ -3,6 +3,7 @@
 //! Shards with an even load reach their large merges together, so each has only a part of the store's rate. That would
 //! be too little for a busy shard, whose new entries therefore pay for a faster merge.
 
+use crate::admission::time_for;
 use runtime::Instant;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ impl MergePace {
         MergePace {
             began: Instant::now(),
             bytes: 0,
-            bytes_per_second: bytes_per_second.max(1),
+            bytes_per_second,
             added_before,
         }
     }
@@ -42,12 +43,11 @@ impl MergePace {
     }
 
     fn duration_min(&self, added: u64) -> Duration {
-        let time = |bytes: u64, rate: u64| Duration::from_micros(bytes.saturating_mul(1_000_000) / rate);
         let unpaid = self
             .bytes
             .saturating_sub((added - self.added_before) * BYTES_PER_NEW_ENTRY);
         let fastest = self.bytes_per_second.max(MERGE_BYTES_PER_SECOND);
-        time(unpaid, self.bytes_per_second).max(time(self.bytes, fastest))
+        time_for(unpaid, self.bytes_per_second).max(time_for(self.bytes, fastest))
     }
 }
 

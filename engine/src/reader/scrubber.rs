@@ -7,6 +7,7 @@
 //! magic u32 | CRC-32 of the rest u32 | position u64 (big-endian; 0 after a complete round)
 //! ```
 
+use crate::admission::time_for;
 use crate::index_file::{seal, unseal};
 use crate::log::log_walk::LogWalk;
 use crate::reader::Reader;
@@ -112,8 +113,4 @@ impl Reader {
             tracing::debug!(shard = self.log.id().get(), %error, "failed to save the scrubber's position");
         }
     }
-}
-
-fn time_for(bytes: u64, bytes_per_second: u64) -> Duration {
-    Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / bytes_per_second.max(1))
 }
