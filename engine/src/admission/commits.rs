@@ -35,8 +35,7 @@ const SAMPLE_WRITES: u32 = 4096;
 
 #[derive(Debug)]
 pub(crate) struct CommitAdmission {
-    pacing: Mutex<Pacing>,
-    waits: Mutex<Waits>,
+    schedule: Mutex<Schedule>,
     /// `None` for a single shard, which has only one commit in flight anyway.
     turns: Option<Turns>,
 }
@@ -44,24 +43,22 @@ pub(crate) struct CommitAdmission {
 impl CommitAdmission {
     pub(crate) fn new(shards: u8) -> CommitAdmission {
         CommitAdmission {
-            pacing: Mutex::default(),
-            waits: Mutex::default(),
+            schedule: Mutex::default(),
             turns: (shards > 1).then(|| Turns::new(shards)),
         }
     }
 
     /// Runs `commit` in its turn. It must take its batches only then.
     pub(crate) async fn run<T, E>(&self, commit: impl Future<Output = Result<T, E>>) -> Result<T, E> {
-        let delay = lock(&self.pacing).schedule(Instant::now());
         let lacks_turn = self.turns.as_ref().is_some_and(|turns| turns.slots.free() == 0);
-        lock(&self.waits).add(lacks_turn || !delay.is_zero());
+        let delay = lock(&self.schedule).add(lacks_turn);
         if !delay.is_zero() {
             runtime::sleep(delay).await;
         }
         let measured = pin!(async {
             let began = Instant::now();
             let outcome = commit.await?;
-            lock(&self.pacing).add(began, Instant::now());
+            lock(&self.schedule).pacing.add(began, Instant::now());
             Ok(outcome)
         });
         match &self.turns {
@@ -72,20 +69,24 @@ impl CommitAdmission {
 
     /// When writes last had to wait for the disk for some time.
     pub(crate) fn saturated_at(&self) -> Option<Instant> {
-        lock(&self.waits).saturated_at
+        lock(&self.schedule).saturated_at
     }
 }
 
-/// Counts the writes that wait, in samples of [`SAMPLE_WRITES`].
+/// Spaces the writes, and counts those that wait, in samples of [`SAMPLE_WRITES`].
 #[derive(Debug, Default)]
-struct Waits {
+struct Schedule {
+    pacing: Pacing,
     writes: u32,
     waited: u32,
     saturated_at: Option<Instant>,
 }
 
-impl Waits {
-    fn add(&mut self, has_waited: bool) {
+impl Schedule {
+    /// Returns how long the write must wait.
+    fn add(&mut self, lacks_turn: bool) -> Duration {
+        let delay = self.pacing.schedule(Instant::now());
+        let has_waited = lacks_turn || !delay.is_zero();
         (self.writes, self.waited) = (self.writes + 1, self.waited + u32::from(has_waited));
         if self.writes == SAMPLE_WRITES {
             if self.waited > SAMPLE_WRITES / 2 {
@@ -93,6 +94,7 @@ impl Waits {
             }
             (self.writes, self.waited) = (0, 0);
         }
+        delay
     }
 }
 
