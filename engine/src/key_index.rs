@@ -634,7 +634,14 @@ impl KeyIndex {
                 break;
             }
             pace.spent(encoder.out.iter().map(|(_, bytes)| bytes.len()).sum());
-            write_chunks(&file, encoder.out.drain(..).collect()).await?;
+            for (position, bytes) in encoder.out.drain(..) {
+                let size = bytes.len() as u64;
+                write_chunks(&file, vec![(position, bytes)]).await?;
+                // Otherwise the final sync would write the whole run at once, and delay the log's commits for seconds.
+                if let Err(error) = file.start_writeback(position, size).await {
+                    tracing::debug!(%error, "failed to start early writeback; the final sync writes the data");
+                }
+            }
             let added = self.state.borrow().added;
             pace.wait(added).await;
         }
