@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::memory::{MemoryPlan, shard_bytes};
 use crate::{BrokerConfig, Finding, Severity, plan};
 use engine::store_files::STORE_JSON;
-use engine::{FlushMode, ResourceLimits, StoreOptions, WritePath};
+use engine::{FlushMode, ResourceLimits, StoreOptions};
 use runtime::descriptors::{Peers, Reserve};
 use runtime::file::{self, DiskSpace};
 use runtime::machine::{self, DirectoryState};
@@ -406,7 +406,7 @@ fn misfit(config: &BrokerConfig, key: Option<&str>, problem: &str, fix: &str) ->
 }
 
 fn commits_durably(store: &StoreOptions) -> bool {
-    store.flush == FlushMode::Sync || store.write_path == WritePath::Direct
+    store.flush == FlushMode::Sync || store.write_path.is_direct(store.flush)
 }
 
 fn explicit_segment_size(config: &BrokerConfig) -> Option<u64> {

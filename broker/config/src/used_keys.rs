@@ -505,7 +505,7 @@ used_keys! {
     enable_compaction: bool = "enableCompaction", Kind::Bool, "true", updatable;
     /// Interval between checks of disk usage and segment age, in milliseconds.
     clean_resource_interval_ms: u64 = "cleanResourceInterval", POSITIVE, "10000", updatable;
-    /// Maximum number of segments deleted in one retention pass.
+    /// Maximum number of segments that each shard deletes in one retention pass.
     delete_file_batch_max: u32 = "deleteFileBatchMax", POSITIVE, "10", updatable;
     /// Index messages by key and unique ID, for queryMsgByKey and queryMsgByUniqueKey.
     message_index_enable: bool = "messageIndexEnable", Kind::Bool, "true";
