@@ -95,18 +95,19 @@ impl ReadMemory {
         self.reserved.borrow().share().has_waiters()
     }
 
+    /// An account admits any amount until it has reached its limit. Only a single message may rely on that.
     #[inline]
-    fn fits(&self, bytes: usize) -> bool {
+    fn fits(&self, bytes: usize, is_single: bool) -> bool {
         let (mut reserved, total) = (self.reserved.borrow_mut(), self.used.get() + bytes);
         let keeps_up = || reserved.share().used() - reserved.bytes() < reserved.share().limit() / 4;
         let is_offered =
             matches!(self.offer.get(), Offer::UpTo { bytes, is_strict } if total <= bytes || !is_strict && keeps_up());
-        // An empty share admits any amount. Only a single message may rely on that, after its wait.
-        is_offered && total <= reserved.bytes().max(reserved.share().limit()) && reserved.try_grow_to(total)
+        let is_within_limit = total <= reserved.bytes().max(reserved.share().limit());
+        is_offered && (is_within_limit || is_single && total == bytes) && reserved.try_grow_to(total)
     }
 
-    fn reserve(&self, bytes: usize) -> bool {
-        let fits = self.fits(bytes);
+    fn reserve(&self, bytes: usize, is_single: bool) -> bool {
+        let fits = self.fits(bytes, is_single);
         if !fits {
             self.lacking.set(bytes);
         }
@@ -116,7 +117,7 @@ impl ReadMemory {
     /// Adds a record that was read in another way. Returns false if it must be left out.
     #[must_use]
     pub fn add(&self, bytes: usize) -> bool {
-        let fits = self.reserve(bytes);
+        let fits = self.reserve(bytes, true);
         self.note_read(if fits { bytes } else { 0 });
         fits
     }
@@ -128,7 +129,7 @@ impl ReadMemory {
         let mut result = engine.read_hot(request);
         match result.as_ref().map_or(0, |result| result.size) {
             0 => {}
-            size if self.fits(size) => self.used.update(|used| used + size),
+            size if self.fits(size, false) => self.used.update(|used| used + size),
             _ => result = None,
         }
         result
@@ -139,9 +140,23 @@ impl ReadMemory {
     /// # Errors
     /// The store cannot be read.
     pub async fn read(&self, engine: &engine::Shard, request: &ReadRequest) -> Result<ReadResult, ReadError> {
-        let result = engine.read_reserving(request, &mut |bytes| self.reserve(bytes)).await?;
-        self.note_read(result.size);
-        Ok(result)
+        let mut is_repeated = false;
+        loop {
+            let mut is_refused = false;
+            let mut reserve = |bytes| {
+                let fits = self.reserve(bytes, false);
+                is_refused |= !fits;
+                fits
+            };
+            let result = engine.read_reserving(request, &mut reserve).await?;
+            // A pop waits only if it finds nothing, so it would pass over this message while other queues have any.
+            let fits_alone = is_refused && result.size == 0 && !is_repeated && self.fits(self.lacking.get(), true);
+            if !fits_alone {
+                self.note_read(result.size);
+                return Ok(result);
+            }
+            is_repeated = true;
+        }
     }
 
     /// When a request whose polling time ends at `polling_end` stops waiting.

@@ -133,9 +133,10 @@ impl PollResult {
         }
     }
 
-    /// Whether the response to `poll` has no room for another message.
-    pub(super) fn is_full(&self, poll: &PollRequest) -> bool {
-        self.count >= poll.messages_max || self.size >= poll.bytes_max
+    /// Whether the response to `poll` has no room for another message. An empty one that lacks memory may still fit a
+    /// smaller message of another queue.
+    pub(super) fn is_full(&self, poll: &PollRequest, memory: &ReadMemory) -> bool {
+        self.count >= poll.messages_max || self.size >= poll.bytes_max || (self.count > 0 && memory.is_lacking())
     }
 
     pub(super) fn note_deadline(&mut self, end_ms: Option<i64>) {
@@ -216,7 +217,7 @@ pub(super) async fn poll_local(pops: &Rc<Pops>, poll: &PollRequest, memory: &Rea
             is_retired,
             removals: shard.pop_ledger.borrow().removals(),
         };
-        if found.is_full(poll) && queue_poll.count_only(&mut found) {
+        if found.is_full(poll, memory) && queue_poll.count_only(&mut found) {
             continue;
         }
         match queue_poll.visit(kind, &mut found).await {

@@ -348,8 +348,8 @@ async fn run(pops: Rc<Pops>, mut pop: Pop) {
             match found {
                 Ok(found) if nothing => respond_empty(&pops, &pop, ResponseCode::POLLING_TIMEOUT, found.rest),
                 Ok(found) => {
-                    let (more, first_deadline_ms) =
-                        (found.is_full(&pop.poll) || found.rest > 0, found.first_deadline_ms);
+                    let more = found.is_full(&pop.poll, pop.request.read_memory()) || found.rest > 0;
+                    let first_deadline_ms = found.first_deadline_ms;
                     respond(&pops, &pop, found);
                     if more {
                         wake_one(&pops, &pop.key);
@@ -499,7 +499,7 @@ async fn poll_queues(pops: &Rc<Pops>, pop: &mut Pop) -> Result<PollResult, Error
         }
         // A new group gets its offset in every queue at once, or it would skip what is sent before its next visit
         // there.
-        if found.is_full(&pop.poll) && !found.is_first_visit {
+        if found.is_full(&pop.poll, pop.request.read_memory()) && !found.is_first_visit {
             break;
         }
     }

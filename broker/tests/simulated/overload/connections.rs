@@ -96,6 +96,45 @@ fn responses_shrink_and_are_then_refused_without_a_change_of_state() {
 }
 
 #[test]
+fn a_pop_that_has_used_up_its_memory_reads_no_further_queue() {
+    for cores in [1, 2] {
+        let world = tiny_world(seed(), cores);
+        for queue in (0..4).cycle().take(32) {
+            world.send("T", queue, &[b'x'; 1000]);
+        }
+        // A group's first pop visits every queue.
+        assert_eq!(crate::pop::pop(&world, &[("maxMsgNums", "1")]).1.len(), 1);
+        let share = &world.memory().connections.responses;
+        let _taken = share.try_reserve(share.limit() / 8 * 7).unwrap();
+        let shrunk_reads = || world.simulation.report().marks.get("read shrunk for memory").copied();
+        let [of_one, of_all] = ["1", "-1"].map(|queue| {
+            let before = shrunk_reads().unwrap_or(0);
+            let (response, popped) = crate::pop::pop(&world, &[("queueId", queue)]);
+            assert!(popped.len() == 1 && response.number("restNum") > 0);
+            shrunk_reads().unwrap() - before
+        });
+        assert!(of_all < 2 * of_one, "{of_all} for four queues, {of_one} for one");
+    }
+}
+
+#[test]
+fn a_pop_does_not_pass_over_a_message_that_exceeds_the_limit_of_its_connection() {
+    let world = tiny_world(seed(), 2);
+    let size = 2 * LARGE;
+    world.send("T", 0, &vec![b'x'; size]);
+    assert!(size > world.memory().connections.responses.size() / 4);
+    for queue in (1..4).cycle().take(600) {
+        world.send("T", queue, b"small");
+    }
+    for earlier_deliveries in [0, 1] {
+        let pops = (0..280).flat_map(|_pop| crate::pop::pop(&world, &[("maxMsgNums", "1")]).1);
+        let mut large = pops.filter(|message| message.body.len() == size);
+        assert_eq!(large.next().map(|one| one.reconsume_times), Some(earlier_deliveries));
+        world.simulation.run_for(61 * SECOND);
+    }
+}
+
+#[test]
 fn one_large_message_reaches_many_groups_over_one_connection() {
     let world = tiny_world(seed(), 2);
     world.send("T", 0, b"first");
