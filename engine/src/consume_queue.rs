@@ -912,6 +912,7 @@ impl State {
     }
 
     /// Opens a queue for use, which recreates it after a deletion.
+    #[inline]
     fn revive(&mut self, slot: u32) -> QueueSlot {
         let queue = &mut self.queues[slot as usize];
         if !queue.exists {

@@ -96,6 +96,7 @@ impl Shard {
     ///
     /// # Errors
     /// [`crate::IndexError::TopicTooLong`], [`crate::IndexError::UsedUp`].
+    #[inline]
     pub fn queue(&self, topic: &str, queue_id: u32) -> Result<QueueSlot, Error> {
         Ok(self.0.indexes.queues().queue(topic, queue_id)?)
     }

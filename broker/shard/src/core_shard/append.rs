@@ -27,6 +27,7 @@ impl CoreShard {
     ///
     /// # Errors
     /// The engine cannot open the queue.
+    #[inline]
     pub fn queue(&self, topic: &str, queue_id: QueueId) -> Result<QueueSlot, Error> {
         let queue = self.engine.queue(topic, queue_id.get());
         queue.map_err(|error| Error::store("opening the queue", &error))

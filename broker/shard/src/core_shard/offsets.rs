@@ -52,8 +52,8 @@ impl CoreShard {
         if is_first || matches!(committed, Committed::Backward { .. }) {
             self.has_urgent_offsets.set(true);
             self.offsets_became_urgent.notify_waiters();
+            self.count_offsets();
         }
-        self.count_offsets();
         self.offsets_changed.notify_one();
         matches!(committed, Committed::Accepted | Committed::Backward { .. })
     }
