@@ -1,40 +1,34 @@
-//! The training load for profile-guided optimization: sends at several depths and sizes, tail and backlog reads,
-//! gRPC calls, and replication to a slave, in both flush modes. It does not measure speed, so the machine may be busy.
+//! The training load for profile-guided optimization. Code that it does not run is optimized for size, so it covers
+//! every common kind of traffic. It does not measure speed, so the machine may be busy.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
-/// Messages per step: enough for the profile to distinguish hot paths from cold ones.
-const MESSAGES: &str = "200000";
+/// The settings of the clusters that get the load, and whether they require authentication.
+const CLUSTERS: [(&str, bool); 3] = [
+    ("flushDiskType=ASYNC_FLUSH\ncores=1", false),
+    ("flushDiskType=SYNC_FLUSH\ncores=1", false),
+    ("flushDiskType=ASYNC_FLUSH\ncores=2", true),
+];
 
-/// The `mqbench` commands, in order.
-const STEPS: [&[&str]; 5] = [
-    &["produce", "--connections", "64", "--depth", "1", "--quantity", MESSAGES],
-    &[
-        "produce",
-        "--connections",
-        "64",
-        "--depth",
-        "16",
-        "--quantity",
-        MESSAGES,
-    ],
-    &[
-        "produce",
-        "--connections",
-        "16",
-        "--depth",
-        "4",
-        "--size",
-        "100..4000",
-        "--quantity",
-        MESSAGES,
-    ],
-    &["e2e", "--connections", "16", "--depth", "8", "--quantity", MESSAGES],
-    &["consume", "--from-first", "--group", "training", "--quantity", MESSAGES],
+/// The `mqbench` commands, in order. They have enough messages for the profile to distinguish hot paths from cold ones.
+const STEPS: [&str; 11] = [
+    "produce --connections 64 --depth 1 --quantity 200000",
+    "produce --connections 64 --depth 16 --quantity 200000",
+    "produce --connections 16 --depth 4 --size 100..4000 --keys 1000 --tags 10 --quantity 200000",
+    "e2e --connections 16 --depth 8 --quantity 200000",
+    "consume --from-first --group training --quantity 200000",
+    "produce --connections 8 --batch 100 --size 100 --quantity 200000",
+    "e2e --topic pops --pop --connections 16 --depth 4 --quantity 50000",
+    "produce --topic transactions --transactions --connections 32 --quantity 50000",
+    // These become due during the later steps.
+    "produce --topic timers --timer 1..3 --connections 16 --depth 4 --quantity 50000",
+    "produce --topic levels --delay-level 1 --connections 16 --depth 4 --quantity 50000",
+    "mix --rate 5000 --duration 4",
 ];
 
 /// The `mqbench` commands for the master's proxy. A gRPC message runs several times as much code, so fewer of them
@@ -43,6 +37,12 @@ const GRPC_STEPS: [&str; 2] = [
     "e2e --connections 16 --depth 4 --quantity 50000",
     "e2e --connections 4 --depth 16 --size 100..4000 --keys 1000 --tags 10 --ack-batch 32 --quantity 20000",
 ];
+
+/// The longest wait for the slave to connect.
+const SLAVE_WAIT: Duration = Duration::from_secs(60);
+
+/// The super user of the cluster with authentication, which listens only on loopback.
+const USER: &str = "training";
 
 /// A server that is stopped and awaited on drop. It writes its profile only when it exits.
 struct Server(Child);
@@ -82,49 +82,62 @@ impl Drop for Server {
 
 /// Runs the training load. The servers keep their stores in `data`, and write their profiles on exit.
 pub(super) fn run(programs: &Path, data: &Path) -> Result<(), String> {
-    for flush in ["ASYNC_FLUSH", "SYNC_FLUSH"] {
-        let [name_server, master, slave, grpc, proxy_remoting] = free_ports()?;
-        let address = format!("127.0.0.1:{name_server}");
-        let folder = data.join(flush);
+    for (number, (settings, is_signed)) in CLUSTERS.into_iter().enumerate() {
+        let folder = data.join(number.to_string());
         fs::create_dir(&folder).map_err(|error| format!("cannot create {}: {error}", folder.display()))?;
-        let write = |name: &str, text: String| {
-            let path = folder.join(name);
-            fs::write(&path, text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
-            Ok::<_, String>(path.display().to_string())
-        };
-        let broker = |id: u32, role: &str, port: u16| {
-            format!(
-                "brokerClusterName=training\nbrokerName=training\nbrokerId={id}\nbrokerRole={role}\nflushDiskType={flush}\n\
-                 bindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nlistenPort={port}\nnamesrvAddr={address}\nstorePathRootDir={}\n",
-                folder.join(id.to_string()).display()
-            )
-        };
-        let names = format!(
-            "bindAddress=127.0.0.1\nlistenPort={name_server}\nkvConfigPath={}\n",
-            folder.join("kv.json").display()
-        );
-        let names = write("namesrv.properties", names)?;
-        let first = write("master.properties", broker(0, "ASYNC_MASTER", master))?;
-        let second = write("slave.properties", broker(1, "SLAVE", slave))?;
-        let proxy = write("rmq-proxy.json", proxy_config(grpc, proxy_remoting))?;
-        let _names = Server::start(&programs.join("mqnamesrv"), &["-c", &names])?;
-        let _master = Server::start(
-            &programs.join("mqbroker"),
-            &["-c", &first, "--enable-proxy", "-pc", &proxy],
-        )?;
-        let _slave = Server::start(&programs.join("mqbroker"), &["-c", &second])?;
-        for step in STEPS {
-            load(&programs.join("mqbench"), step, &address, data)?;
+        train(programs, &folder, settings, is_signed)?;
+    }
+    Ok(())
+}
+
+fn train(programs: &Path, folder: &Path, settings: &str, is_signed: bool) -> Result<(), String> {
+    let [name_server, master, slave, grpc, proxy_remoting] = free_ports()?;
+    let address = format!("127.0.0.1:{name_server}");
+    let write = |name: &str, text: String| {
+        let path = folder.join(name);
+        fs::write(&path, text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+        Ok::<_, String>(path.display().to_string())
+    };
+    let access = format!(
+        "authenticationEnabled=true\nauthorizationEnabled=true\n\
+         initAuthenticationUser={{\"username\":\"{USER}\",\"password\":\"{USER}\"}}\n\
+         innerClientAuthenticationCredentials={{\"accessKey\":\"server\",\"secretKey\":\"server\"}}"
+    );
+    let access = if is_signed { access.as_str() } else { "" };
+    let broker = |id: u32, role: &str, port: u16| {
+        format!(
+            "brokerClusterName=training\nbrokerName=training\nbrokerId={id}\nbrokerRole={role}\n{settings}\n{access}\n\
+             bindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nlistenPort={port}\nnamesrvAddr={address}\n\
+             storePathRootDir={}\n",
+            folder.join(id.to_string()).display()
+        )
+    };
+    let names = format!(
+        "bindAddress=127.0.0.1\nlistenPort={name_server}\nkvConfigPath={}\n",
+        folder.join("kv.json").display()
+    );
+    let names = write("namesrv.properties", names)?;
+    let first = write("master.properties", broker(0, "SYNC_MASTER", master))?;
+    let second = write("slave.properties", broker(1, "SLAVE", slave))?;
+    let proxy = write("rmq-proxy.json", proxy_config(grpc, proxy_remoting))?;
+    let _names = Server::start(&programs.join("mqnamesrv"), &["-c", &names])?;
+    let _master = Server::start(
+        &programs.join("mqbroker"),
+        &["-c", &first, "--enable-proxy", "-pc", &proxy],
+    )?;
+    let _slave = Server::start(&programs.join("mqbroker"), &["-c", &second])?;
+    let run_step = |step: &str| load(programs, &format!("{step} --namesrv {address}"), folder, is_signed);
+    let deadline = Instant::now() + SLAVE_WAIT;
+    // A send gets SLAVE_NOT_AVAILABLE until the slave has connected.
+    while let Err(error) = run_step("produce --connections 1 --quantity 1 --slo errors<1") {
+        if Instant::now() > deadline {
+            return Err(error);
         }
-        for step in GRPC_STEPS {
-            let line = format!("{step} --grpc 127.0.0.1:{grpc}");
-            load(
-                &programs.join("mqbench"),
-                &Vec::from_iter(line.split(' ')),
-                &address,
-                data,
-            )?;
-        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    let grpc_steps = GRPC_STEPS.map(|step| format!("{step} --grpc 127.0.0.1:{grpc}"));
+    for step in STEPS.map(str::to_owned).into_iter().chain(grpc_steps) {
+        run_step(&step)?;
     }
     Ok(())
 }
@@ -137,21 +150,22 @@ fn proxy_config(grpc_port: u16, remoting_port: u16) -> String {
     )
 }
 
-fn load(generator: &Path, step: &[&str], address: &str, data: &Path) -> Result<(), String> {
-    println!("+ mqbench {}", step.join(" "));
-    let done = Command::new(generator)
-        .args(step)
-        .args(["--namesrv", address])
-        // Exclude the generator's profile, because its hot paths would make those of the servers look cold.
-        .env("LLVM_PROFILE_FILE", data.join("generator.profraw"))
-        .output()
-        .map_err(|error| format!("cannot start {}: {error}", generator.display()))?;
+fn load(programs: &Path, step: &str, folder: &Path, is_signed: bool) -> Result<(), String> {
+    println!("+ mqbench {step}");
+    let generator = programs.join("mqbench");
+    let mut command = Command::new(&generator);
+    // Exclude the generator's profile, because its hot paths would make those of the servers look cold.
+    command.env("LLVM_PROFILE_FILE", folder.join("generator.profraw"));
+    if is_signed {
+        command.env("RINGMQ_ACCESS_KEY", USER).env("RINGMQ_SECRET_KEY", USER);
+    }
+    let done = command.args(step.split(' ')).output();
+    let done = done.map_err(|error| format!("cannot start {}: {error}", generator.display()))?;
     if done.status.success() {
         return Ok(());
     }
     Err(format!(
-        "mqbench {} failed with {}: {}",
-        step.join(" "),
+        "mqbench {step} failed with {}: {}",
         done.status,
         String::from_utf8_lossy(&done.stderr)
     ))
