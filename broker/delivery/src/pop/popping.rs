@@ -377,7 +377,7 @@ impl QueuePoll<'_> {
         // Retry topics and retired queues have only retries, and the polling order gives them their share.
         let preference = poll
             .preference
-            .filter(|_preference| kind == PopTopic::Normal && !self.is_retired);
+            .filter(|_preference| kind == PopTopic::Normal && !self.is_retired && !plan.has_returned);
         self.read_messages(&plan, preference, (room, bytes_max), &mut taken)
             .await?;
         drop(admitted);
@@ -581,6 +581,7 @@ impl QueuePoll<'_> {
             None => {
                 plan.redelivered = queue.due(poll.now_ms, room);
                 plan.due = queue.due_count(poll.now_ms, DUE_COUNTED_MAX);
+                plan.has_returned = plan.redelivered.iter().any(|&at| queue.is_returned(at));
             }
             Some(attempt) => {
                 plan.blocked_until_ms = queue.blocked_until_ms(attempt, poll.now_ms);
@@ -752,6 +753,8 @@ struct Plan {
     redelivered: Vec<i64>,
     /// The number of messages that await a redelivery, including those that do not fit.
     due: usize,
+    /// Whether `redelivered` has a message that no consumer has received. It must not wait like a retry.
+    has_returned: bool,
     /// The offset of the first new message.
     next: i64,
     new_allowed: bool,

@@ -1,8 +1,10 @@
 //! The mix of retries and new messages.
 
-use super::pop;
+use super::{pop, receipt_fields, request};
 use crate::admin::{create_topic, ok};
 use crate::world::World;
+use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
 use std::ops::Range;
 
 const POPS: usize = 200;
@@ -44,4 +46,23 @@ fn the_share_of_retries_follows_the_configuration() {
     assert_eq!(retries("", priority, 3..4, 0..1), 0);
     let count = retries("popFromRetryProbabilityForPriority=50\n", priority, 0..1, 3..4);
     assert!((60..140).contains(&count), "{count}");
+}
+
+#[test]
+fn a_message_that_a_proxy_returns_undelivered_does_not_wait_like_a_retry() {
+    for (is_undelivered, next) in [(true, "m0"), (false, "m1")] {
+        let world = World::new("popFromRetryProbability=0\n", &[]);
+        for body in ["m0", "m1"] {
+            world.send("T", 0, body.as_bytes());
+        }
+        let pop_one = || pop(&world, &[("maxMsgNums", "1")]).1.remove(0);
+        let mut fields = receipt_fields(&pop_one());
+        fields.extend([
+            ("invisibleTime", "0".to_owned()),
+            ("suspend", is_undelivered.to_string()),
+        ]);
+        let returned = request(&world, RequestCode::CHANGE_MESSAGE_INVISIBLETIME, &fields);
+        assert_eq!(returned.code(), ResponseCode::SUCCESS);
+        assert_eq!(pop_one().body, next);
+    }
 }

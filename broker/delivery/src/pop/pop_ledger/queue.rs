@@ -122,6 +122,13 @@ impl QueueLedger {
         due
     }
 
+    /// Whether a proxy has returned this message without ever delivering it.
+    #[must_use]
+    pub(crate) fn is_returned(&self, queue_offset: i64) -> bool {
+        let entry = self.messages.get(&queue_offset);
+        entry.is_some_and(|entry| entry.delivery_count == 0 && entry.invisible_ms == 0)
+    }
+
     /// Counts the messages whose invisible time has expired, up to `max`.
     #[must_use]
     pub(crate) fn due_count(&self, now_ms: i64, max: usize) -> usize {
