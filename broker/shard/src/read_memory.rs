@@ -89,6 +89,12 @@ impl ReadMemory {
         self.lacking.get() > 0
     }
 
+    /// Whether no record has been read.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.used.get() == 0
+    }
+
     /// Whether another request of the same connection is waiting for memory.
     #[must_use]
     pub fn has_queue(&self) -> bool {

@@ -38,6 +38,10 @@ const DUE_COUNTED_MAX: usize = 1024;
 /// How soon a held pop polls again after the tables had no room for its messages.
 const TABLES_RETRY_MS: i64 = 250;
 
+/// One in this many pops waits for the memory of its first message, although other queues may have smaller ones.
+/// Otherwise that message would be passed over for as long as the memory is scarce.
+const POPS_PER_WAIT: u64 = 16;
+
 type Offsets = SmallVec<[i64; 8]>;
 
 /// The parameters for polling the queues of one core.
@@ -71,6 +75,8 @@ pub(super) struct PollRequest {
     pub reader: Option<shard::queue_reads::Reader>,
     /// If set, the queues that have only the other kind of message are [deferred](PollResult::deferred).
     pub preference: Option<Preference>,
+    /// Whether the poll may end at a message that [awaits memory](PollResult::awaited).
+    pub may_await: bool,
 }
 
 /// The messages that a poll found.
@@ -96,6 +102,8 @@ pub(super) struct PollResult {
     pub deferred_rest: i64,
     /// Whether a queue had due retries.
     pub saw_retries: bool,
+    /// The queue whose next message the pop should wait for, because its memory was lacking.
+    pub awaited: Option<QueueId>,
 }
 
 impl PollResult {
@@ -133,10 +141,11 @@ impl PollResult {
         }
     }
 
-    /// Whether the response to `poll` has no room for another message. An empty one that lacks memory may still fit a
-    /// smaller message of another queue.
+    /// Whether the response to `poll` takes no further message. An empty one that lacks memory may still fit a smaller
+    /// message of another queue.
     pub(super) fn is_full(&self, poll: &PollRequest, memory: &ReadMemory) -> bool {
-        self.count >= poll.messages_max || self.size >= poll.bytes_max || (self.count > 0 && memory.is_lacking())
+        let lacks_memory = self.awaited.is_some() || (self.count > 0 && memory.is_lacking());
+        self.count >= poll.messages_max || self.size >= poll.bytes_max || lacks_memory
     }
 
     pub(super) fn note_deadline(&mut self, end_ms: Option<i64>) {
@@ -153,6 +162,7 @@ impl PollResult {
         self.rest += other.rest;
         self.is_first_visit |= other.is_first_visit;
         self.saw_retries |= other.saw_retries;
+        self.awaited = self.awaited.or(other.awaited);
     }
 }
 
@@ -220,7 +230,11 @@ pub(super) async fn poll_local(pops: &Rc<Pops>, poll: &PollRequest, memory: &Rea
         if found.is_full(poll, memory) && queue_poll.count_only(&mut found) {
             continue;
         }
+        let was_lacking = memory.is_lacking();
         match queue_poll.visit(kind, &mut found).await {
+            Ok(()) if !was_lacking && memory.is_lacking() && queue_poll.should_await() => {
+                found.awaited = Some(queue_id)
+            }
             Ok(()) => {}
             // Messages from earlier queues are in flight already and must reach the consumer.
             Err(_) if found.count > 0 => break,
@@ -277,6 +291,18 @@ impl QueuePoll<'_> {
             requests::wake_held_pops(pops, key);
         }
         outcome
+    }
+
+    /// Whether to wait for the message that lacked memory. A lower priority should not overtake it.
+    fn should_await(&self) -> bool {
+        self.poll.may_await
+            && self.memory.is_empty()
+            && (self.has_priorities() || runtime::rng::random_below(POPS_PER_WAIT) == 0)
+    }
+
+    fn has_priorities(&self) -> bool {
+        let topic = self.pops.tables.borrow().topic(self.topic);
+        topic.is_some_and(|topic| topic.by_priority)
     }
 
     fn key(&self) -> QueueKey {
@@ -449,14 +475,7 @@ impl QueuePoll<'_> {
             Box::pin(self.read_redeliveries(plan, bytes_max, taken)).await?;
         }
         // A retry must not take new messages of its priority past those of a higher one.
-        let has_priorities = || {
-            self.pops
-                .tables
-                .borrow()
-                .topic(self.topic)
-                .is_some_and(|topic| topic.by_priority)
-        };
-        if preference.is_some() && (taken.redelivered.is_empty() || has_priorities()) {
+        if preference.is_some() && (taken.redelivered.is_empty() || self.has_priorities()) {
             return Ok(());
         }
         let room = room.saturating_sub(taken.redelivered.len());

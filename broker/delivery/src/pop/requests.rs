@@ -35,6 +35,7 @@ use protocol::header::pop::{
 use protocol::header_writer::HeaderWriter;
 use protocol::lite_topic;
 use protocol::message::receipt::{ORDER_REVIVE_QUEUE, PopTexts};
+use protocol::model::QueueId;
 use protocol::response_code::ResponseCode;
 use queue_order::{by_core, priority_order, retry_percent};
 use runtime::{Instant, TimeSlice};
@@ -78,6 +79,8 @@ pub(super) struct Pop {
     /// The template for each core's poll. The queues, time and limits are set per poll.
     poll: PollRequest,
     deadline: Instant,
+    /// The queue at which the next poll begins, because the pop has waited for the memory of its message.
+    first_queue: Option<QueueId>,
 }
 
 /// POP_MESSAGE: delivers messages and makes them invisible for a time.
@@ -141,6 +144,7 @@ fn accept_pop(pops: &Rc<Pops>, request: Request) -> Result<Pop, Error> {
         attempt: attempt.map(Arc::from),
         from_newest: header.init_mode == FROM_NEWEST,
         filter,
+        may_await: header.queue_id < 0,
         ..default_poll(pops, permit, consumer_group)
     };
     Ok(new_pop(
@@ -213,6 +217,7 @@ fn default_poll(pops: &Pops, topic: Permit<Arc<str>>, consumer_group: Arc<str>) 
         reports_drained: false,
         reader: None,
         preference: None,
+        may_await: false,
     }
 }
 
@@ -238,6 +243,7 @@ fn new_pop(
         topic,
         poll,
         deadline,
+        first_queue: None,
     }
 }
 
@@ -331,6 +337,7 @@ async fn run(pops: Rc<Pops>, mut pop: Pop) {
             reader.charge(found.count, found.size);
         }
         let nothing = matches!(&found, Ok(found) if found.count == 0);
+        pop.first_queue = found.as_ref().ok().and_then(|found| found.awaited);
         if nothing && pop.request.read_memory().is_lacking() {
             pops.held_pops.borrow_mut().end_poll(&pop.key);
             if let Some(bytes) = pop.request.read_memory().needed_by_proxy() {
@@ -382,7 +389,10 @@ async fn wait_for_memory(pops: &Rc<Pops>, pop: &mut Pop, deadline: Instant) -> b
     }
     pop.request.was_held = true;
     pop.request.detach_frame();
-    pop.request.read_memory().wait(deadline).await && is_connected(pops, pop.request.origin).await
+    let is_granted = pop.request.read_memory().wait(deadline).await;
+    pop.poll.may_await &= is_granted;
+    // The queues that the pop has not visited may have smaller messages.
+    (is_granted || pop.first_queue.is_some()) && is_connected(pops, pop.request.origin).await
 }
 
 /// Holds a pop that found nothing, or returns it if it must poll again.

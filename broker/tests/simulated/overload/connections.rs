@@ -135,6 +135,43 @@ fn a_pop_does_not_pass_over_a_message_that_exceeds_the_limit_of_its_connection()
 }
 
 #[test]
+fn a_pop_takes_its_turn_for_a_large_message_although_other_queues_have_small_ones() {
+    let world = tiny_world(seed(), 2);
+    for _message in 0..8 {
+        world.send("T", 0, &vec![b'x'; LARGE]);
+    }
+    for queue in (1..4).cycle().take(900) {
+        world.send("T", queue, b"small");
+    }
+    run(&world, async {
+        for _reader in 0..12 {
+            runtime::spawn(async {
+                let mut slow = Peer::connect(10).await;
+                while slow.call(&pull(0, 0)).await.is_some() {}
+            });
+        }
+        sleep(SECOND).await;
+    });
+    let pops = (0..800).map(|_pop| crate::pop::pop(&world, &[("maxMsgNums", "1")]).1);
+    let mut sizes = pops.map(|popped| popped.first().map(|message| message.body.len()));
+    assert_eq!(sizes.find(|size| *size != Some(5)), Some(Some(LARGE)));
+}
+
+#[test]
+fn a_pop_returns_small_messages_if_the_memory_for_a_large_one_does_not_come() {
+    let world = with_backlog();
+    for _message in 0..200 {
+        world.send("T", 1, &[b'x'; 1000]);
+    }
+    let share = &world.memory().connections.responses;
+    let _taken = share.try_reserve(share.limit() / 8 * 7).unwrap();
+    for _pop in 0..200 {
+        assert_eq!(crate::pop::pop(&world, &[]).1[0].body.len(), 1000);
+    }
+    assert!(world.simulation.report().marks.contains_key("read waits for memory"));
+}
+
+#[test]
 fn one_large_message_reaches_many_groups_over_one_connection() {
     let world = tiny_world(seed(), 2);
     world.send("T", 0, b"first");

@@ -36,7 +36,8 @@ pub(super) fn by_core(pops: &Pops, pop: &Pop, by_priority: Option<bool>) -> Visi
         let any = kind != PopTopic::Normal || pop.key.queue_id < 0;
         let chosen = u32::try_from(pop.key.queue_id).unwrap_or(0);
         let (first, count) = if any {
-            (runtime::rng::random_below(u64::from(queues.max(1))), queues)
+            let random = || runtime::rng::random_below(u64::from(queues.max(1)));
+            (pop.first_queue.map_or_else(random, |first| first.get().into()), queues)
         } else {
             (u64::from(chosen), 1)
         };
