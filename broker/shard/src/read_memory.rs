@@ -155,7 +155,7 @@ impl ReadMemory {
                 fits
             };
             let result = engine.read_reserving(request, &mut reserve).await?;
-            // A pop waits only if it finds nothing, so it would pass over this message while other queues have any.
+            // The last refusal was of one message. A pop would otherwise pass over it, although the memory is free.
             let fits_alone = is_refused && result.size == 0 && !is_repeated && self.fits(self.lacking.get(), true);
             if !fits_alone {
                 self.note_read(result.size);

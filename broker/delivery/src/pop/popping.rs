@@ -37,7 +37,6 @@ const SPAN_MAX: i64 = 4096;
 const DUE_COUNTED_MAX: usize = 1024;
 /// How soon a held pop polls again after the tables had no room for its messages.
 const TABLES_RETRY_MS: i64 = 250;
-
 /// One in this many pops waits for the memory of its first message, although other queues may have smaller ones.
 /// Otherwise that message would be passed over for as long as the memory is scarce.
 const POPS_PER_WAIT: u64 = 16;
@@ -233,7 +232,7 @@ pub(super) async fn poll_local(pops: &Rc<Pops>, poll: &PollRequest, memory: &Rea
         let was_lacking = memory.is_lacking();
         match queue_poll.visit(kind, &mut found).await {
             Ok(()) if !was_lacking && memory.is_lacking() && queue_poll.should_await() => {
-                found.awaited = Some(queue_id)
+                found.awaited = Some(queue_id);
             }
             Ok(()) => {}
             // Messages from earlier queues are in flight already and must reach the consumer.
