@@ -38,6 +38,9 @@ impl ReadRequest {
 /// Decides whether a read may hold this many bytes of records in total.
 pub type ReserveRead<'a> = dyn FnMut(usize) -> bool + 'a;
 
+/// Like [`ReserveRead`], with the number of those records as the second argument.
+pub type ReserveRecords<'a> = dyn FnMut(usize, usize) -> bool + 'a;
+
 /// The outcome of a read: RocketMQ's GetMessageStatus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadStatus {

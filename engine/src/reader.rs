@@ -23,7 +23,7 @@ use crate::indexes::{ENTRIES_MAX, Indexes};
 use crate::log::CommitLog;
 use crate::options::TransferLimit;
 use crate::page_cache::PageCache;
-use crate::read::{ReadRequest, ReadResult, ReadStatus, ReserveRead};
+use crate::read::{ReadRequest, ReadResult, ReadStatus, ReserveRecords};
 use crate::signals::CheckpointSignal;
 use crate::stats::ShardStats;
 use crate::stats::add;
@@ -203,7 +203,7 @@ impl Reader {
     pub(crate) async fn read(
         &self,
         request: &ReadRequest,
-        reserve: &mut ReserveRead<'_>,
+        reserve: &mut ReserveRecords<'_>,
     ) -> Result<ReadResult, ReadError> {
         let mut gathering = match self.begin_read(request) {
             Ok(gathering) => gathering,
@@ -244,12 +244,12 @@ impl Reader {
         request: &ReadRequest,
         gathering: &mut Gathering,
         entries: &[StoredEntry],
-        reserve: &mut ReserveRead<'_>,
+        reserve: &mut ReserveRecords<'_>,
     ) -> Result<Step, ReadError> {
         let mut candidates = entries;
         let (planned, old) = loop {
-            let (planned, size, old) = self.plan(request, gathering, candidates);
-            if size == gathering.result.size || reserve(size) {
+            let (planned, (count, size), old) = self.plan(request, gathering, candidates);
+            if size == gathering.result.size || reserve(size, count) {
                 break (planned, old);
             }
             runtime::mark!("read shrunk for memory");
@@ -288,15 +288,20 @@ impl Reader {
         Ok(Step::More)
     }
 
-    /// Plans a read within one segment. Returns the number of entries that fit into the result, its size with them, and
-    /// the ranges of those records that are older than the tail cache and must be read.
-    fn plan(&self, request: &ReadRequest, gathering: &Gathering, entries: &[StoredEntry]) -> (usize, usize, Wanted) {
+    /// Plans a read within one segment. Returns the number of entries that fit into the result, its count and size with
+    /// them, and the ranges of those records that are older than the tail cache and must be read.
+    fn plan(
+        &self,
+        request: &ReadRequest,
+        gathering: &Gathering,
+        entries: &[StoredEntry],
+    ) -> (usize, (usize, usize), Wanted) {
         let tail_start = self.log.tail().start().unwrap_or(u64::MAX);
         let mut old = self.wanted(entries.len());
-        let Some(first) = entries.iter().position(|entry| request.wants(entry.tag_hash)) else {
-            return (entries.len(), gathering.result.size, old);
-        };
         let (mut count, mut size) = (gathering.result.count, gathering.result.size);
+        let Some(first) = entries.iter().position(|entry| request.wants(entry.tag_hash)) else {
+            return (entries.len(), (count, size), old);
+        };
         let (segment_end, count_max) = (
             self.log.end_of(entries[first].position),
             count + gathering.entries_wanted(),
@@ -316,7 +321,7 @@ impl Reader {
             }
             rest = after;
         }
-        (entries.len() - rest.len(), size, old)
+        (entries.len() - rest.len(), (count, size), old)
     }
 
     /// Returns false if the record is not in the tail cache.

@@ -17,7 +17,7 @@ use crate::log::health::Activity;
 use crate::log::tail_size::run_tail_sizer;
 use crate::message::{Appended, Arrival, BatchId, Hooks, NewMessage, NewMetadata, is_brokers_kind};
 use crate::options::{FlushMode, Retention, StoreIdentity, TransferLimit};
-use crate::read::{Boundary, KeyRequest, KeyResult, KeySelector, ReadRequest, ReadResult, ReserveRead};
+use crate::read::{Boundary, KeyRequest, KeyResult, KeySelector, ReadRequest, ReadResult, ReserveRead, ReserveRecords};
 use crate::reader::cold::size::run_cold_sizer;
 use crate::reader::scrubber;
 use crate::recovery::{Damage, Recovered, open_shard};
@@ -305,7 +305,7 @@ impl Shard {
     /// [`ReadError`] if the first requested message cannot be read. [`ReadError::Damaged`] and [`ReadError::Lost`]
     /// include the offset at which to resume after skipping the message.
     pub async fn read(&self, request: &ReadRequest) -> Result<ReadResult, ReadError> {
-        self.read_reserving(request, &mut |_bytes| true).await
+        self.read_reserving_records(request, &mut |_bytes, _count| true).await
     }
 
     /// Like [`Shard::read`], but calls `reserve` before it reads records. A refused read tries fewer messages. If even
@@ -317,6 +317,19 @@ impl Shard {
         &self,
         request: &ReadRequest,
         reserve: &mut ReserveRead<'_>,
+    ) -> Result<ReadResult, ReadError> {
+        self.read_reserving_records(request, &mut |bytes, _count| reserve(bytes))
+            .await
+    }
+
+    /// Like [`Shard::read_reserving`], but `reserve` also gets the number of records.
+    ///
+    /// # Errors
+    /// Same as [`Shard::read`].
+    pub async fn read_reserving_records(
+        &self,
+        request: &ReadRequest,
+        reserve: &mut ReserveRecords<'_>,
     ) -> Result<ReadResult, ReadError> {
         match self.archive() {
             Some(archive) => self.read_with(&*archive, request, reserve).await,

@@ -109,7 +109,7 @@ impl ReadMemory {
         let is_offered =
             matches!(self.offer.get(), Offer::UpTo { bytes, is_strict } if total <= bytes || !is_strict && keeps_up());
         let is_within_limit = total <= reserved.bytes().max(reserved.share().limit());
-        is_offered && (is_within_limit || is_single && total == bytes) && reserved.try_grow_to(total)
+        is_offered && (is_within_limit || is_single && self.is_empty()) && reserved.try_grow_to(total)
     }
 
     fn reserve(&self, bytes: usize, is_single: bool) -> bool {
@@ -141,28 +141,15 @@ impl ReadMemory {
         result
     }
 
-    /// See [`engine::Shard::read_reserving`].
+    /// See [`engine::Shard::read_reserving_records`].
     ///
     /// # Errors
     /// The store cannot be read.
     pub async fn read(&self, engine: &engine::Shard, request: &ReadRequest) -> Result<ReadResult, ReadError> {
-        let mut is_repeated = false;
-        loop {
-            let mut is_refused = false;
-            let mut reserve = |bytes| {
-                let fits = self.reserve(bytes, false);
-                is_refused |= !fits;
-                fits
-            };
-            let result = engine.read_reserving(request, &mut reserve).await?;
-            // The last refusal was of one message. A pop would otherwise pass over it, although the memory is free.
-            let fits_alone = is_refused && result.size == 0 && !is_repeated && self.fits(self.lacking.get(), true);
-            if !fits_alone {
-                self.note_read(result.size);
-                return Ok(result);
-            }
-            is_repeated = true;
-        }
+        let mut reserve = |bytes, count| self.reserve(bytes, count == 1);
+        let result = engine.read_reserving_records(request, &mut reserve).await?;
+        self.note_read(result.size);
+        Ok(result)
     }
 
     /// When a request whose polling time ends at `polling_end` stops waiting.

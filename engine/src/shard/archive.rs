@@ -9,7 +9,7 @@ use crate::clock_gaps::ClockGaps;
 use crate::error::ReadError;
 use crate::indexes::ENTRIES_MAX;
 use crate::message::tag_hash_of;
-use crate::read::{Boundary, ReadRequest, ReadResult, ReadStatus, ReserveRead};
+use crate::read::{Boundary, ReadRequest, ReadResult, ReadStatus, ReserveRecords};
 use crate::read_failure::ReadFailure;
 use bytes::Bytes;
 use protocol::message::record::{RecordView, Records};
@@ -137,7 +137,7 @@ impl Shard {
         &self,
         archive: &dyn Archive,
         request: &ReadRequest,
-        reserve: &mut ReserveRead<'_>,
+        reserve: &mut ReserveRecords<'_>,
     ) -> Result<ReadResult, ReadError> {
         let is_only_archived = || self.is_only_archived(request.queue, request.from);
         if archive.preference() != ArchivePreference::Never
@@ -171,7 +171,7 @@ impl Shard {
         &self,
         archive: &dyn Archive,
         request: &ReadRequest,
-        reserve: &mut ReserveRead<'_>,
+        reserve: &mut ReserveRecords<'_>,
     ) -> Option<ReadResult> {
         if !self.has_copy(archive, request) {
             return None;
@@ -184,7 +184,7 @@ impl Shard {
         &self,
         archive: &dyn Archive,
         request: &ReadRequest,
-        reserve: &mut ReserveRead<'_>,
+        reserve: &mut ReserveRecords<'_>,
     ) -> Result<ReadResult, ReadError> {
         let (queue, from, limit) = (request.queue, request.from.0, self.0.reader.limit_in_memory());
         let count_max = request.max_messages.min(limit.messages).max(1);
@@ -238,7 +238,10 @@ impl Shard {
             let within = at..at + view.size();
             let is_full = result.count >= count_max || result.count > 0 && result.size + within.len() > bytes_max;
             let is_wanted = !is_filtered || (request.wants(tag_hash_of(&view)) && request.wants_record(view.bytes));
-            if is_full || view.queue_offset >= max || (is_wanted && !reserve(result.size + within.len())) {
+            if is_full
+                || view.queue_offset >= max
+                || (is_wanted && !reserve(result.size + within.len(), result.count + 1))
+            {
                 break;
             }
             (at, result.next) = (within.end, QueueOffset(view.queue_offset.0 + 1));
