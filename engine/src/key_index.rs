@@ -636,7 +636,7 @@ impl KeyIndex {
             pace.spent(encoder.out.iter().map(|(_, bytes)| bytes.len()).sum());
             for (position, bytes) in encoder.out.drain(..) {
                 let size = bytes.len() as u64;
-                write_chunks(&file, vec![(position, bytes)]).await?;
+                write_chunk(&file, position, bytes).await?;
                 // Otherwise the final sync would write the whole run at once, and delay the log's commits for seconds.
                 if let Err(error) = file.start_writeback(position, size).await {
                     tracing::debug!(%error, "failed to start early writeback; the final sync writes the data");
@@ -661,11 +661,16 @@ fn ignore_not_found(error: std::io::Error) -> std::io::Result<()> {
 
 async fn write_chunks(file: &File, chunks: Vec<(u64, bytes::Bytes)>) -> Result<(), IndexError> {
     for (position, bytes) in chunks {
-        file.write_at(position, &[bytes])
-            .await
-            .map_err(IndexError::io("write to", file.path()))?;
-        runtime::yield_now().await;
+        write_chunk(file, position, bytes).await?;
     }
+    Ok(())
+}
+
+async fn write_chunk(file: &File, position: u64, bytes: bytes::Bytes) -> Result<(), IndexError> {
+    file.write_at(position, &[bytes])
+        .await
+        .map_err(IndexError::io("write to", file.path()))?;
+    runtime::yield_now().await;
     Ok(())
 }
 
