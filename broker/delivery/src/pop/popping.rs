@@ -76,6 +76,8 @@ pub(super) struct PollRequest {
     pub preference: Option<Preference>,
     /// Whether the poll may end at a message that [awaits memory](PollResult::awaited).
     pub may_await: bool,
+    /// Whether the requested topic is a priority topic.
+    pub by_priority: bool,
 }
 
 /// The messages that a poll found.
@@ -144,7 +146,11 @@ impl PollResult {
     /// message of another queue.
     pub(super) fn is_full(&self, poll: &PollRequest, memory: &ReadMemory) -> bool {
         let lacks_memory = self.awaited.is_some() || (self.count > 0 && memory.is_lacking());
-        self.count >= poll.messages_max || self.size >= poll.bytes_max || lacks_memory
+        self.is_at_limit(poll) || lacks_memory
+    }
+
+    pub(super) fn is_at_limit(&self, poll: &PollRequest) -> bool {
+        self.count >= poll.messages_max || self.size >= poll.bytes_max
     }
 
     pub(super) fn note_deadline(&mut self, end_ms: Option<i64>) {
@@ -231,7 +237,7 @@ pub(super) async fn poll_local(pops: &Rc<Pops>, poll: &PollRequest, memory: &Rea
         }
         let was_lacking = memory.is_lacking();
         match queue_poll.visit(kind, &mut found).await {
-            Ok(()) if !was_lacking && memory.is_lacking() && queue_poll.should_await() => {
+            Ok(()) if !was_lacking && memory.is_lacking() && queue_poll.should_await(kind) => {
                 found.awaited = Some(queue_id);
             }
             Ok(()) => {}
@@ -293,15 +299,11 @@ impl QueuePoll<'_> {
     }
 
     /// Whether to wait for the message that lacked memory. A lower priority should not overtake it.
-    fn should_await(&self) -> bool {
+    fn should_await(&self, kind: PopTopic) -> bool {
+        let has_priority = self.poll.by_priority && kind == PopTopic::Normal;
         self.poll.may_await
             && self.memory.is_empty()
-            && (self.has_priorities() || runtime::rng::random_below(POPS_PER_WAIT) == 0)
-    }
-
-    fn has_priorities(&self) -> bool {
-        let topic = self.pops.tables.borrow().topic(self.topic);
-        topic.is_some_and(|topic| topic.by_priority)
+            && (has_priority || runtime::rng::random_below(POPS_PER_WAIT) == 0)
     }
 
     fn key(&self) -> QueueKey {
@@ -474,7 +476,7 @@ impl QueuePoll<'_> {
             Box::pin(self.read_redeliveries(plan, bytes_max, taken)).await?;
         }
         // A retry must not take new messages of its priority past those of a higher one.
-        if preference.is_some() && (taken.redelivered.is_empty() || self.has_priorities()) {
+        if preference.is_some() && (taken.redelivered.is_empty() || self.poll.by_priority) {
             return Ok(());
         }
         let room = room.saturating_sub(taken.redelivered.len());

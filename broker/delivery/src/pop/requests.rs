@@ -218,6 +218,7 @@ fn default_poll(pops: &Pops, topic: Permit<Arc<str>>, consumer_group: Arc<str>) 
         reader: None,
         preference: None,
         may_await: false,
+        by_priority: false,
     }
 }
 
@@ -489,6 +490,7 @@ async fn poll_queues(pops: &Rc<Pops>, pop: &mut Pop) -> Result<PollResult, Error
             queues,
             reports_drained: may_skip,
             preference,
+            by_priority: pop.topic.by_priority,
             messages_max: pop.poll.messages_max.saturating_sub(found.count),
             bytes_max: pop.poll.bytes_max.saturating_sub(found.size),
             ..pop.poll.clone()

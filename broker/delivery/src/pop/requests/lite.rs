@@ -186,7 +186,7 @@ pub(super) async fn poll_ready(pops: &Rc<Pops>, pop: &Pop) -> Result<PollResult,
     let (mut delivered, mut ready_again, mut slice) = (Vec::new(), Vec::new(), TimeSlice::start());
     // An LMQ that this poll defers must not become ready within it, or the loop would never end.
     let began = Instant::now();
-    while !found.is_full(&pop.poll, pop.request.read_memory()) {
+    while !found.is_at_limit(&pop.poll) {
         slice.step().await;
         let next = pops.lite_topics.borrow_mut().next(subscriber, began);
         let Some(lmq) = next else { break };
