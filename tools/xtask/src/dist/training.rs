@@ -95,8 +95,7 @@ fn train(programs: &Path, folder: &Path, settings: &str, is_signed: bool) -> Res
     let address = format!("127.0.0.1:{name_server}");
     let write = |name: &str, text: String| {
         let path = folder.join(name);
-        fs::write(&path, text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
-        Ok::<_, String>(path.display().to_string())
+        super::write(&path, text).map(|()| path.display().to_string())
     };
     let access = format!(
         "authenticationEnabled=true\nauthorizationEnabled=true\n\
