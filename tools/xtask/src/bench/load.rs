@@ -45,7 +45,7 @@ impl<'a> Load<'a> {
     pub(super) fn measure(&mut self, row: Row) -> Result<Values, String> {
         self.case.row = row;
         let (table, report) = match row {
-            Row::Single | Row::Fsync => (Table::Throughput, self.send(8, "")?),
+            Row::Single | Row::Fsync | Row::ControllerFsync => (Table::Throughput, self.send(8, "")?),
             Row::InFlight => (Table::Throughput, self.send(8, "--depth 16")?),
             Row::Batch => (Table::Throughput, self.send(8, self.batch_arguments())?),
             Row::BacklogSmall

@@ -17,6 +17,8 @@ pub(super) enum Row {
     Batch,
     /// 64 producers, with an fsync before each response.
     Fsync,
+    /// The same, on a master and its slave in controller mode (RingMQ and Apache).
+    ControllerFsync,
     /// A backlog of single sends, 32 per pull.
     BacklogSmall,
     /// The same, read from 8 of 256 busy queues at a time.
@@ -69,6 +71,7 @@ impl Row {
             Row::InFlight | Row::Cores => "64 producers, 16 messages in flight each",
             Row::Batch | Row::CoresBatch => "Batch sends",
             Row::Fsync | Row::CloudFsync => "64 producers, fsync before each response",
+            Row::ControllerFsync => "64 producers, `SYNC_FLUSH` on a master and its slave, with a controller",
             Row::BacklogSmall => "Backlog, 32 per pull",
             Row::BacklogSparse => "Backlog in 8 of 256 busy queues, 32 per pull",
             Row::BacklogNew => "Backlog of a new group, 32 per pull",
@@ -132,7 +135,11 @@ impl Row {
     fn applies_to(self, broker: Broker) -> bool {
         match self {
             Row::Cores | Row::CoresBatch | Row::Quota => broker == Broker::Ringmq,
-            _ if self == Row::Pop || self.is_deferred() || self.needs_cloud_disk() || !self.needs_minimal_client() => {
+            _ if matches!(self, Row::Pop | Row::ControllerFsync)
+                || self.is_deferred()
+                || self.needs_cloud_disk()
+                || !self.needs_minimal_client() =>
+            {
                 matches!(broker, Broker::Ringmq | Broker::Apache)
             }
             _ => true,
@@ -187,7 +194,7 @@ impl Case {
         let servers = match self.row {
             _ if !self.broker.is_jvm() => 0,
             // A slave or a proxy has its own code to compile.
-            Row::Mix | Row::Grpc => 2,
+            Row::Mix | Row::ControllerFsync | Row::Grpc => 2,
             _ => 1,
         };
         options.jvm_warmup * (servers + u32::from(self.row.needs_java_client()))
@@ -207,6 +214,7 @@ impl Case {
             Row::Sustained => 60 * u64::from(options.minutes) + u64::from(options.retained) / 50,
             Row::Latency => long_s - seconds,
             Row::Mix => u64::from(options.search_seconds) + start_s,
+            Row::ControllerFsync => start_s,
             Row::Grpc => 20,
             Row::Quota => 3 * (warmup_s + long_s) - seconds,
             Row::Pop => 2 * options.backlog / fill_rate,

@@ -63,17 +63,30 @@ impl Servers<'_> {
         self.broker_port(1)
     }
 
+    /// The controller runs in the name server, on the port after those of the slave.
+    fn controller_address(&self) -> String {
+        format!("127.0.0.1:{}", self.broker_port(1) + 2)
+    }
+
     pub(super) fn namesrv(&self) -> Result<Option<Server>, String> {
         let mut command = match self.case.broker {
             Broker::Ringmq => self.programs.ringmq("mqnamesrv"),
             Broker::Apache => self.apache("org.apache.rocketmq.namesrv.NamesrvStartup", NAMESRV_HEAP_MIB),
             Broker::Kafka | Broker::Nats => return Ok(None),
         };
-        let config = format!(
+        let mut config = format!(
             "bindAddress=127.0.0.1\nlistenPort={}\nkvConfigPath={}\n",
             self.first_port,
             self.home.join("kv.json").display()
         );
+        if self.case.row == Row::ControllerFsync {
+            config += &format!(
+                "enableControllerInNamesrv=true\ncontrollerDLegerGroup=bench\ncontrollerDLegerSelfId=n0\n\
+                 controllerDLegerPeers=n0-{}\ncontrollerStorePath={}\n",
+                self.controller_address(),
+                self.data.join("controller").display()
+            );
+        }
         command.arg("-c").arg(self.write("namesrv.conf", &config)?);
         Ok(Some(Server {
             name: "namesrv".to_owned(),
@@ -87,7 +100,7 @@ impl Servers<'_> {
         match (self.case.broker, self.case.row) {
             (Broker::Kafka, _) => Ok(vec![self.kafka()?]),
             (Broker::Nats, _) => Ok(vec![self.nats()?]),
-            (_, Row::Mix) => (0..2).map(|id| self.rocketmq(id, self.heap_mib / 2)).collect(),
+            (_, Row::Mix | Row::ControllerFsync) => (0..2).map(|id| self.rocketmq(id, self.heap_mib / 2)).collect(),
             _ => Ok(vec![self.rocketmq(0, self.heap_mib)?]),
         }
     }
@@ -139,6 +152,13 @@ impl Servers<'_> {
             // Without inSyncReplicas=2, Apache's SYNC_MASTER does not wait for its slave.
             (Row::Mix, 0) => "brokerRole=SYNC_MASTER\ninSyncReplicas=2",
             (Row::Mix, _) => "brokerRole=SLAVE",
+            // With minInSyncReplicas=2, no send succeeds without the slave, so the load waits for it to join.
+            (Row::ControllerFsync, _) => &format!(
+                "brokerRole={}\nflushDiskType=SYNC_FLUSH\nenableControllerMode=true\ncontrollerAddr={}\n\
+                 allAckInSyncStateSet=true\nminInSyncReplicas=2",
+                if id == 0 { "SYNC_MASTER" } else { "SLAVE" },
+                self.controller_address()
+            ),
             // A start reads the last segments into the page cache, so they must be a small part of the backlog.
             (Row::CloudBacklog, _) => "mappedFileSizeCommitLog=16777216",
             (Row::BacklogUncached, _) if self.case.broker == Broker::Ringmq => "tailCacheBytes=8388608",
