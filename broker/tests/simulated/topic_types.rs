@@ -13,7 +13,7 @@ use runtime::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-fn create_topic(world: &World, topic: &str, queues: &str, attributes: &str) {
+pub(crate) fn create_topic(world: &World, topic: &str, queues: &str, attributes: &str) {
     let fields = [
         ("topic", topic),
         ("defaultTopic", "TBW102"),

@@ -153,6 +153,15 @@ impl PollResult {
         self.count >= poll.messages_max || self.size >= poll.bytes_max
     }
 
+    /// How many more messages the response takes. A full one still visits some queues, such as those of a new group,
+    /// whose messages must not overtake an awaited one.
+    pub(super) fn room(&self, poll: &PollRequest) -> usize {
+        match self.awaited {
+            Some(_queue_id) => 0,
+            None => poll.messages_max.saturating_sub(self.count),
+        }
+    }
+
     pub(super) fn note_deadline(&mut self, end_ms: Option<i64>) {
         self.first_deadline_ms = [self.first_deadline_ms, end_ms].into_iter().flatten().min();
     }
@@ -368,11 +377,7 @@ impl QueuePoll<'_> {
             .borrow_mut()
             .observe_clock(runtime::wall_clock_ms(), Instant::now());
         let bytes_max = poll.bytes_max.saturating_sub(found.size);
-        let room = if bytes_max == 0 {
-            0
-        } else {
-            poll.messages_max.saturating_sub(found.count)
-        };
+        let room = if bytes_max == 0 { 0 } else { found.room(poll) };
         let mut plan = self.plan(room);
         if let Some(blocked_until_ms) = plan.blocked_until_ms {
             found.note_deadline(Some(blocked_until_ms));

@@ -491,7 +491,7 @@ async fn poll_queues(pops: &Rc<Pops>, pop: &mut Pop) -> Result<PollResult, Error
             reports_drained: may_skip,
             preference,
             by_priority: pop.topic.by_priority,
-            messages_max: pop.poll.messages_max.saturating_sub(found.count),
+            messages_max: found.room(&pop.poll),
             bytes_max: pop.poll.bytes_max.saturating_sub(found.size),
             ..pop.poll.clone()
         };

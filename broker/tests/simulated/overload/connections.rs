@@ -1,6 +1,7 @@
 //! A full share of the connections' memory slows or refuses the clients that fill it, and no others.
 
 use super::peers::{LARGE, Peer, assert_no_share_exceeded, pop, pull, request, run, send, tiny_world};
+use crate::topic_types::create_topic;
 use crate::world::{World, seed};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
@@ -155,6 +156,25 @@ fn a_pop_takes_its_turn_for_a_large_message_although_other_queues_have_small_one
     let pops = (0..800).map(|_pop| crate::pop::pop(&world, &[("maxMsgNums", "1")]).1);
     let mut sizes = pops.map(|popped| popped.first().map(|message| message.body.len()));
     assert_eq!(sizes.find(|size| *size != Some(5)), Some(Some(LARGE)));
+}
+
+#[test]
+fn every_pop_of_a_priority_topic_waits_for_the_memory_of_a_large_message() {
+    let world = tiny_world(seed(), 2);
+    create_topic(&world, "T", "4", "+message.type=PRIORITY");
+    for _message in 0..8 {
+        world.send_with("T", 0, "_SYS_MSG_PRIORITY_\u{1}3\u{2}", &vec![b'x'; LARGE]);
+        world.send_with("T", 0, "_SYS_MSG_PRIORITY_\u{1}0\u{2}", b"small");
+    }
+    let share = &world.memory().connections.responses;
+    for _pop in 0..8 {
+        let taken = share.try_reserve(share.limit() / 8 * 7).unwrap();
+        world.simulation.spawn(world.client, async move {
+            sleep(SECOND / 2).await;
+            drop(taken);
+        });
+        assert_eq!(crate::pop::pop(&world, &[("maxMsgNums", "1")]).1[0].body.len(), LARGE);
+    }
 }
 
 #[test]
