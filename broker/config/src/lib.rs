@@ -186,6 +186,21 @@ impl BrokerConfig {
         remoting::properties_file::to_text(self.effective())
     }
 
+    /// Like [`BrokerConfig::effective_text`], for a broker that an election has given this ID in routes. As in RocketMQ,
+    /// `brokerRole` and `brokerId` then show its current role.
+    #[must_use]
+    pub fn elected_text(&self, broker_id: i64) -> String {
+        let (role, id) = (
+            if broker_id == 0 { "SYNC_MASTER" } else { "SLAVE" },
+            broker_id.to_string(),
+        );
+        remoting::properties_file::to_text(self.effective().into_iter().map(|(key, value)| match key {
+            "brokerRole" => (key, role),
+            "brokerId" => (key, id.as_str()),
+            _ => (key, value),
+        }))
+    }
+
     /// Formats the keys that `-m` prints as `key=value` lines.
     #[must_use]
     pub fn important_text(&self) -> String {

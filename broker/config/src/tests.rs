@@ -766,6 +766,18 @@ mod updates {
     }
 
     #[test]
+    fn an_update_of_the_role_is_ignored_only_if_an_election_can_yield_its_value() {
+        let (fixed, _notices) = load("");
+        let (elected, _notices) = load(include_str!("testdata/dledger-broker-n0.conf"));
+        for text in ["brokerRole=SYNC_MASTER", "brokerId=2"] {
+            let updated = elected.update(text).unwrap();
+            assert!(updated.changes.is_empty() && updated.notices[0].contains("electMaster"));
+            assert!(fixed.update(text).unwrap_err().is_forbidden());
+        }
+        assert!(elected.update("brokerRole=ASYNC_MASTER").unwrap_err().is_forbidden());
+    }
+
+    #[test]
     fn an_ignored_key_can_be_updated_and_returns_a_notice() {
         let (config, _notices) = load("");
         let updated = config.update("sendMessageThreadPoolNums=64").unwrap();

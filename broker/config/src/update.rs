@@ -5,6 +5,7 @@ use crate::rules;
 use crate::used_keys::BrokerConfig;
 use remoting::config_file::{ConfigFile, OVERRIDES_FILE};
 use remoting::config_table::{ConfigError, Origin};
+use remoting::properties_file;
 use std::io;
 use std::sync::{Arc, PoisonError};
 
@@ -156,6 +157,17 @@ impl BrokerConfig {
         }))
     }
 
+    /// Whether [`BrokerConfig::elected_text`] can have this value. The role may change before a client sends it back, so
+    /// the current one does not matter.
+    fn is_elected_value(&self, key: &str, value: &str) -> bool {
+        self.enable_controller_mode
+            && match key {
+                "brokerRole" => matches!(value, "SYNC_MASTER" | "SLAVE"),
+                "brokerId" => value.parse::<u32>().is_ok(),
+                _ => false,
+            }
+    }
+
     /// Validates an update, given in properties format, and returns the resulting configuration. The caller applies it
     /// by replacing this configuration, and persists it with [`Updated::save`].
     ///
@@ -164,7 +176,22 @@ impl BrokerConfig {
     pub fn update(&self, text: &str) -> Result<Updated, UpdateError> {
         let mut settings = self.settings.clone();
         let (mut changes, mut notices) = (Vec::new(), settings.update_notices(text));
-        for (key, value) in settings.check_update(text)? {
+        // Elected values count as unchanged, so they are neither refused nor saved.
+        let mut reported = settings.clone();
+        let entries = properties_file::parse(text).unwrap_or_default().entries;
+        for entry in &entries {
+            if self.is_elected_value(&entry.key, &entry.value) {
+                reported.set(&entry.key, &entry.value, Origin::Update)?;
+                // A listing that is sent back is no attempt to change the role.
+                if entries.len() <= 2 {
+                    let key = &entry.key;
+                    notices.push(format!(
+                        "{key} was ignored, because an election decides it; fix: change the master with mqadmin electMaster"
+                    ));
+                }
+            }
+        }
+        for (key, value) in reported.check_update(text)? {
             if key.is_secret() && value.bytes().all(|byte| byte == b'*') {
                 // A masked secret is skipped, so that sending back a displayed configuration does not overwrite it.
                 continue;

@@ -7,7 +7,7 @@ use metadata::error::Error;
 use protocol::body::json::to_java_json;
 use protocol::body::stats::{BrokerStatsData, BrokerStatsItem, KvTable};
 use protocol::body::topic::TopicList;
-use protocol::header::admin::{GetBrokerConfigResponse, ViewBrokerStatsDataRequest};
+use protocol::header::admin::{GetBrokerConfigRequest, GetBrokerConfigResponse, ViewBrokerStatsDataRequest};
 use protocol::model::names;
 use protocol::response_code::ResponseCode;
 use protocol::version::Version;
@@ -419,9 +419,14 @@ pub(crate) async fn stats_data(
 }
 
 /// GET_BROKER_CONFIG: returns every key and value in properties format.
-pub(crate) async fn get_config(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn get_config(core: Rc<Core>, control: Rc<Control>, call: Call<GetBrokerConfigRequest>) -> Outcome {
     let version = String::from_utf8_lossy(&to_java_json(&control.topics.borrow().version())).into_owned();
-    let text = core.settings().config.effective_text();
+    let settings = core.settings();
+    let text = if settings.assigned_identity.is_none() || call.parameters.configured {
+        settings.config.effective_text()
+    } else {
+        settings.config.elected_text(core.advertised_broker_id())
+    };
     Ok(Response::header(GetBrokerConfigResponse { version }).with_parts(vec![text.into_bytes().into()]))
 }
 

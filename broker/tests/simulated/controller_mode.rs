@@ -11,6 +11,7 @@ mod pops;
 mod quotas;
 mod restores;
 mod retries;
+mod roles;
 mod stale_logs;
 mod succession;
 mod tiered;

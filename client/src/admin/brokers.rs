@@ -7,7 +7,7 @@ use bytes::Bytes;
 use protocol::body::group::ProducerTableInfo;
 use protocol::body::ha::{EpochEntryCache, HaRuntimeInfo};
 use protocol::body::stats::{BrokerStatsData, ColdReadInfo, KvTable, TimerMetrics};
-use protocol::header::admin::{SetCommitlogReadModeRequest, ViewBrokerStatsDataRequest};
+use protocol::header::admin::{GetBrokerConfigRequest, SetCommitlogReadModeRequest, ViewBrokerStatsDataRequest};
 use protocol::request_code::RequestCode;
 use remoting::properties_file;
 use std::collections::BTreeMap;
@@ -33,6 +33,20 @@ impl Admin {
         let response = self
             .0
             .invoke(broker, RequestCode::GET_BROKER_CONFIG, &NoFields, Bytes::new())
+            .await?;
+        Ok(properties_of(&response))
+    }
+
+    /// Like [`Self::broker_config`], but with the configured `brokerRole` and `brokerId` instead of the elected ones.
+    /// Apache's brokers always return the elected ones.
+    ///
+    /// # Errors
+    /// Same as [`Client::invoke`](crate::Client::invoke).
+    pub async fn broker_config_as_configured(&self, broker: &str) -> Result<BTreeMap<String, String>, Error> {
+        let header = GetBrokerConfigRequest { configured: true };
+        let response = self
+            .0
+            .invoke(broker, RequestCode::GET_BROKER_CONFIG, &header, Bytes::new())
             .await?;
         Ok(properties_of(&response))
     }

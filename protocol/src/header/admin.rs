@@ -3,6 +3,12 @@
 use crate::header::headers;
 
 headers! {
+    /// 26: get the configuration. Apache's request has no fields.
+    GetBrokerConfigRequest {
+        /// Whether to return the configured `brokerRole` and `brokerId` instead of the elected ones.
+        configured "configured": bool = false,
+    }
+
     /// Response to request 26; the body holds the properties.
     GetBrokerConfigResponse {
         /// JSON of the config's data version.

@@ -184,7 +184,7 @@ impl Run for ExportConfigs {
             .count();
         let targets = topology.of_cluster(context, Some(cluster))?;
         let outcomes = targets
-            .on_masters(async |master| context.admin.broker_config(&master.address).await)
+            .on_masters(async |master| context.admin.broker_config_as_configured(&master.address).await)
             .await;
         let mut configs = BTreeMap::new();
         for (master, mut config) in outcomes.required(NOT_EXPORTED)? {

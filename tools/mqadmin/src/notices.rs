@@ -4,5 +4,5 @@ use std::io::{self, Write};
 
 pub(super) fn print<'a>(out: &mut dyn Write, notices: impl IntoIterator<Item = &'a String>) -> io::Result<()> {
     let mut notices = notices.into_iter();
-    notices.try_for_each(|notice| writeln!(out, "warning: the value is saved, but {notice}"))
+    notices.try_for_each(|notice| writeln!(out, "warning: the update succeeded, but {notice}"))
 }

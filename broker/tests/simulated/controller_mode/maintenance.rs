@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 
 const NAME_SERVER: &str = "10.0.1.1:9876";
-const LINES: &str = "namesrvAddr=10.0.1.1:9876\n";
+pub(super) const LINES: &str = "namesrvAddr=10.0.1.1:9876\n";
 
 impl Group {
     /// Runs mqadmin. Returns its output, or its error.
@@ -26,7 +26,7 @@ impl Group {
             .map_err(|error| format!("{error:?}"))
     }
 
-    fn json(&self, line: &str) -> Value {
+    pub(super) fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.admin(&format!("{line} -o json")).unwrap()).unwrap()
     }
 
@@ -60,7 +60,7 @@ impl Group {
         self.ok(&at.address(), RequestCode::UPDATE_CONSUMER_OFFSET, &fields, b"");
     }
 
-    fn fail_over(&self, from: Member, to: Member) {
+    pub(super) fn fail_over(&self, from: Member, to: Member) {
         self.run_for(1);
         self.simulation.kill(from.node);
         self.await_master(to);
