@@ -9,7 +9,6 @@ use crate::transfer_schedule::Schedule;
 use runtime::Instant;
 use runtime::sync::Notify;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -19,8 +18,6 @@ pub struct Coordination {
     pub(crate) slaves_changed: Notify,
     /// Triggers an immediate heartbeat to the controllers.
     pub(crate) heartbeat_due: Rc<Notify>,
-    /// On a new master: the inherited members of the SyncStateSet that have neither caught up nor failed.
-    pub(crate) expected_slaves: RefCell<BTreeSet<i64>>,
     /// Notified when an operator ends a tail recovery.
     pub(crate) recovery_skipped: Notify,
     /// The replica group as the controllers last reported it.
@@ -38,7 +35,6 @@ impl Coordination {
         Coordination {
             slaves_changed: Notify::new(),
             heartbeat_due: Rc::default(),
-            expected_slaves: RefCell::default(),
             recovery_skipped: Notify::new(),
             group: RefCell::default(),
             reported_masters: RefCell::default(),

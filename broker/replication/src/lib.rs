@@ -30,6 +30,7 @@ mod join;
 mod known_controllers;
 mod known_slaves;
 pub mod lock_quorum;
+pub mod log_trust;
 pub mod master;
 pub mod master_client;
 mod master_lookup;

@@ -1,6 +1,7 @@
 //! The master's side of replication. Any core accepts a slave's connection and transfers it to the core of the shard.
 //! A slave serves its log in the same way, to a master that has lost its tail ([`crate::tail_recovery`]).
 
+use crate::controller_session::ControllerSession;
 use crate::known_slaves::Lease;
 use crate::replica::Replica;
 use crate::wire::{
@@ -277,11 +278,9 @@ async fn check_elected(replica: &Replica, handshake: &Handshake) -> Result<(), (
 fn notify_slaves_changed(replica: &Replica, failed: Option<u32>) {
     if replica.in_sync().is_some() {
         replica.run_on(CONTROL_CORE, move |replica| {
-            replica
-                .coordination()
-                .expected_slaves
-                .borrow_mut()
-                .retain(|id| Some(*id) != failed.map(i64::from));
+            if let Some((session, failed)) = replica.local::<ControllerSession>().zip(failed) {
+                session.on_slave_failed(failed);
+            }
             replica.coordination().slaves_changed.notify_one();
         });
     } else if !replica.is_slave() {

@@ -7,6 +7,7 @@
 //! The file `may-lack-messages` is separate, because restores create it, and earlier releases must leave it in place.
 
 use crate::controller_client::GroupState;
+use crate::log_trust::LogTrust;
 use crate::replica::Replica;
 use crate::{Error, state_files};
 use config::settings::Settings;
@@ -57,12 +58,8 @@ pub struct ReplicaState {
     boot_id: String,
     /// The store is new or was served at another address, so this address may have belonged to another broker.
     pub has_new_address: bool,
-    restored: Cell<bool>,
-    lost_tail: Cell<bool>,
-    /// Consumers may have read messages that this log lacks, even unacknowledged ones. This ends when the broker has
-    /// logged that as master, or has caught up with an elected master.
-    pub may_lack_messages: Cell<bool>,
-    /// Whether the file for `may_lack_messages` exists.
+    trust: Cell<LogTrust>,
+    /// Whether the file `may-lack-messages` exists.
     is_marked: Cell<bool>,
     save_failed: Cell<bool>,
     saving: Semaphore,
@@ -97,12 +94,11 @@ impl ReplicaState {
             path: path.clone(),
             source,
         })?;
+        let is_copy = stored.store_file.as_ref().is_some_and(|before| *before != store_file);
         Ok(ReplicaState {
-            may_lack_messages: Cell::new(is_marked || is_backdated),
+            trust: Cell::new(LogTrust::of_store(stored.lost_tail, is_copy, is_marked || is_backdated)),
             is_marked: Cell::new(is_marked),
             path,
-            restored: Cell::new(stored.store_file.as_ref().is_some_and(|before| *before != store_file)),
-            lost_tail: Cell::new(stored.lost_tail),
             has_new_address: stored.address.as_ref().map_or(stored.store_file.is_none(), |before| {
                 *before != settings.store_host.to_string()
             }),
@@ -125,10 +121,16 @@ impl ReplicaState {
             .unwrap_or(0)
     }
 
-    /// Whether the store was copied or restored and has not been compared with another replica since.
     #[must_use]
-    pub fn is_restored(&self) -> bool {
-        self.restored.get()
+    pub fn trust(&self) -> LogTrust {
+        self.trust.get()
+    }
+
+    /// Applies an event to [`ReplicaState::trust`]. The next save persists the result.
+    pub fn note(&self, event: impl FnOnce(&mut LogTrust)) {
+        let mut trust = self.trust();
+        event(&mut trust);
+        self.trust.set(trust);
     }
 
     /// Whether a power failure may have removed acknowledged messages from a shard.
@@ -150,32 +152,21 @@ impl ReplicaState {
         !shard.clean && has_rebooted
     }
 
-    /// Whether the log may have lost acknowledged messages.
-    #[must_use]
-    pub fn has_lost_tail(&self) -> bool {
-        self.lost_tail.get()
-    }
-
-    /// Whether the lost-tail flag is set and persisted, so that it survives a restart.
-    #[must_use]
-    pub fn has_recorded_lost_tail(&self) -> bool {
-        self.lost_tail.get() && self.stored.borrow().lost_tail
-    }
-
-    pub fn set_lost_tail(&self, lost: bool) {
-        self.lost_tail.set(lost);
+    /// Whether a lost tail is persisted, so that it is still known after a restart.
+    pub(crate) fn has_recorded_lost_tail(&self) -> bool {
+        self.trust().has_lost_tail() && self.stored.borrow().lost_tail
     }
 
     /// Calls `protect_consumers` of every shard. Call this before a broker that starts as master listens.
     #[runtime::boxed(?Send)]
     pub async fn protect_consumers(&self, replica: &Replica) {
-        let may_lack_messages = self.may_lack_messages.get();
+        let may_lack_messages = self.trust().may_lack_messages();
         let protect = move |replica: Rc<Replica>| async move {
             let shards = replica.own_shards();
             join_all(shards.map(|shard| shard.protect_consumers(may_lack_messages))).await;
         };
         replica.call_all(protect).await;
-        self.may_lack_messages.set(false);
+        self.note(LogTrust::on_loss_logged);
     }
 
     /// Saves the state now and, if `replicates` is set, periodically when it has changed. A master without controllers
@@ -184,7 +175,7 @@ impl ReplicaState {
         let (this, replica) = (Rc::clone(self), Rc::clone(replica));
         runtime::spawn(async move {
             this.save(&replica).await;
-            while replicates || this.save_failed.get() || this.is_restored() {
+            while replicates || this.save_failed.get() || this.trust().is_copy() {
                 runtime::sleep(SAVE_INTERVAL).await;
                 this.save(&replica).await;
             }
@@ -196,7 +187,7 @@ impl ReplicaState {
         let _elapsed = runtime::timeout(SAVE_INTERVAL, self.save(replica)).await;
     }
 
-    /// Saves only [`ReplicaState::may_lack_messages`]. The next save repeats and reports a failure.
+    /// Saves only the file `may-lack-messages`. The next save repeats and reports a failure.
     pub async fn mark_briefly(&self, replica: &Replica) {
         let _failed = runtime::timeout(SAVE_INTERVAL, self.save_marker(replica)).await;
     }
@@ -220,16 +211,16 @@ impl ReplicaState {
             return;
         }
         if cores.iter().all(|(_positions, current)| *current) {
-            self.restored.set(false);
+            self.note(LogTrust::on_compared);
         }
         let before = self.stored.borrow().clone();
         let stored = Stored {
             acknowledged: cores.into_iter().flat_map(|(positions, _current)| positions).collect(),
-            store_file: match self.restored.get() {
+            store_file: match self.trust().is_copy() {
                 true => before.store_file.clone(),
                 false => Some(self.store_file.clone()),
             },
-            lost_tail: self.lost_tail.get(),
+            lost_tail: self.trust().has_lost_tail(),
             boot_id: Some(self.boot_id.clone()),
             relies_on_replicas: relies_on_replicas(&replica.settings()),
             flushes_async: flushes_async(&replica.settings()),
@@ -254,7 +245,7 @@ impl ReplicaState {
     async fn save_marker(&self, replica: &Replica) -> io::Result<()> {
         let (path, is_needed) = (
             self.path.with_file_name(MAY_LACK_MESSAGES),
-            self.may_lack_messages.get(),
+            self.trust().may_lack_messages(),
         );
         if is_needed && !self.is_marked.get() {
             file::replace(&path, Vec::new()).await?;

@@ -24,6 +24,7 @@ use engine::{Hooks, LogPosition, Recovered, Shard, StoreLayout};
 use protocol::model::ShardId;
 use remoting::{Connections, Limits, NoRequests, RpcClient};
 use replication::divergence::{Comparison, NotTruncated};
+use replication::log_trust::{LogTrust, Losses, Start};
 use replication::replica_state::{ReplicaState, flushes_async};
 use replication::stop::StopSignal;
 use replication::table_files::{self, TableFiles, import};
@@ -310,19 +311,23 @@ impl Broker {
         core: &Core,
         state: &ReplicaState,
     ) -> Result<Option<fixed_roles::Unfinished>, StartError> {
-        let matters = self.settings.assigned_identity.is_some() || self.origin == Origin::Clients;
-        state.set_lost_tail(matters && (state.has_lost_tail() || self.lost_messages.load(Ordering::Acquire)));
-        // Without controllers, nothing shows whether a slave had every message when an operator made it the master.
-        let may_lack = self.lost_reads.load(Ordering::Acquire) || state.is_restored() || !matters;
-        state
-            .may_lack_messages
-            .update(|before| before || may_lack && self.origin != Origin::ApacheMaster);
+        let start = match self.origin {
+            _ if self.settings.assigned_identity.is_some() => Start::Elected,
+            Origin::Clients => Start::Master,
+            Origin::Master => Start::Slave,
+            Origin::ApacheMaster => Start::SlaveOfApache,
+        };
+        let losses = Losses {
+            of_acknowledged: self.lost_messages.load(Ordering::Acquire),
+            of_read: self.lost_reads.load(Ordering::Acquire),
+        };
+        state.note(|trust| trust.on_start(start, losses));
         // A failed start closes the shards cleanly, which erases the evidence.
         state.mark_briefly(&core.replica).await;
-        let is_suspect = state.has_lost_tail() || state.is_restored() || self.is_unclean.load(Ordering::Acquire);
+        let is_suspect = state.trust().is_suspect() || self.is_unclean.load(Ordering::Acquire);
         if self.origin != Origin::Clients || !is_suspect {
             // Until a lost tail is persisted, the controllers can only remember it by shrinking the SyncStateSet.
-            if state.has_lost_tail() {
+            if state.trust().has_lost_tail() {
                 state.save_briefly(&core.replica).await;
             }
             return Ok(None);
@@ -427,10 +432,9 @@ impl Broker {
         if !self.restart_requested() {
             let _elapsed = runtime::timeout(DRAIN_TIMEOUT, in_flight::shut(&core.replica)).await;
         }
-        // A failed sync can lose written data without a reboot.
         let is_fenced = |core: Rc<Core>| async move { core.own_shards().any(|shard| shard.stats().fenced.is_some()) };
         if flushes_async(&core.settings()) && core.call_all(is_fenced).await.contains(&true) {
-            replica_state.may_lack_messages.set(true);
+            replica_state.note(LogTrust::on_failed_sync);
         }
         replica_state.save_briefly(&core.replica).await;
     }
@@ -493,7 +497,10 @@ impl Broker {
             let acknowledged = replica_state.acknowledged(id).min(shard.engine.committed_position());
             shard.slave_state.acknowledged.set(acknowledged);
             shard.slave_state.inherited_end.set(recovered.end);
-            shard.slave_state.is_unrecorded_copy.set(replica_state.is_restored());
+            shard
+                .slave_state
+                .is_unrecorded_copy
+                .set(replica_state.trust().is_copy());
             if recovered.end > 0 || !recovered.metadata.is_empty() {
                 self.has_history.store(true, Ordering::Release);
             }

@@ -3,44 +3,28 @@
 //! Replicas often fill up and recover together, but notice it at different times. A master therefore reports the lowest
 //! pressure of the last seconds, and a slave the highest.
 
-use super::ControllerSession;
 use super::eligibility::{Health, Unfit};
 use engine::DiskPressure;
-use std::rc::Rc;
-use std::time::Duration;
-
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The last samples, oldest first.
-pub(super) type DiskSamples = [DiskPressure; 3];
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct DiskSamples([DiskPressure; 3]);
 
-impl ControllerSession {
-    /// Samples the pressure. This has its own task, because a stalled disk must not delay heartbeats.
-    pub(super) async fn sample_disk(self: Rc<Self>) {
-        loop {
-            let mut pressure = highest(&self.health().await);
-            // An idle shard may not have noticed that another program has filled the disk. Retention reports errors.
-            if self.replica.is_slave()
-                && let Some(shard) = self.replica.own_shards().next()
-            {
-                let measured = shard.engine.measure_disk_pressure().await;
-                pressure = pressure.max(measured.unwrap_or(DiskPressure::NearlyFull));
-            }
-            self.disk_samples
-                .update(|[_oldest, older, last]| [older, last, pressure]);
-            runtime::sleep(SAMPLE_INTERVAL).await;
-        }
+impl DiskSamples {
+    pub(super) fn add(&mut self, pressure: DiskPressure) {
+        let [_oldest, older, last] = self.0;
+        self.0 = [older, last, pressure];
     }
 
-    pub(super) fn recent_disk_pressure(&self, cores: &[Health]) -> DiskPressure {
-        let choose = if self.replica.is_slave() { Ord::max } else { Ord::min };
-        self.disk_samples.get().into_iter().fold(highest(cores), choose)
+    pub(super) fn recent(self, cores: &[Health], is_slave: bool) -> DiskPressure {
+        let choose = if is_slave { Ord::max } else { Ord::min };
+        self.0.into_iter().fold(highest(cores), choose)
     }
 
     /// The value of [`controller::rules::incarnation::Report::disk_level`].
-    pub(super) fn disk_level(&self, cores: &[Health], unfit: Option<Unfit>) -> u8 {
+    pub(super) fn level(self, cores: &[Health], is_slave: bool, unfit: Option<Unfit>) -> u8 {
         let pressure = match unfit {
-            None => self.recent_disk_pressure(cores),
+            None => self.recent(cores, is_slave),
             Some(Unfit::DiskFull) => DiskPressure::RefusesMetadata,
             // Even a full slave is a better master.
             Some(_) => DiskPressure::None,
@@ -55,6 +39,6 @@ impl ControllerSession {
     }
 }
 
-fn highest(cores: &[Health]) -> DiskPressure {
+pub(super) fn highest(cores: &[Health]) -> DiskPressure {
     cores.iter().map(|logs| logs.disk_pressure).max().unwrap_or_default()
 }

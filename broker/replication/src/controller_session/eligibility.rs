@@ -1,5 +1,6 @@
 //! Decides whether this broker can be master.
 
+use crate::log_trust::CatchUp;
 use crate::replica::Replica;
 use crate::replica_state::is_current;
 use crate::stop::Shutdown;
@@ -13,7 +14,7 @@ const STALL_TIMEOUT: Duration = Duration::from_millis(1200);
 
 /// The most serious reason why another broker should be master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Unfit {
+pub(crate) enum Unfit {
     Stopping,
     Learner,
     MetadataLost,
@@ -83,13 +84,22 @@ pub(super) struct Health {
     /// The sum of the logs' known acknowledged positions.
     pub(super) acknowledged: u64,
     /// See [`is_current`].
-    pub(super) current: bool,
+    current: bool,
     /// The acknowledged data that has arrived would survive a kill.
-    pub(super) has_written_acknowledged: bool,
+    has_written_acknowledged: bool,
     /// Truncation was refused for at least one log.
     pub(super) conflicts: bool,
     /// See [`shard::slave_state::SlaveState::lacks_backlog`].
     pub(super) lacks_backlog: bool,
+}
+
+pub(super) fn catch_up(cores: &[Health]) -> CatchUp {
+    let of = |logs: &Health| match (logs.current, logs.has_written_acknowledged) {
+        (false, _) => CatchUp::Pending,
+        (true, false) => CatchUp::Received,
+        (true, true) => CatchUp::Complete,
+    };
+    cores.iter().map(of).min().unwrap_or(CatchUp::Complete)
 }
 
 pub(super) fn health(replica: &Replica) -> Health {

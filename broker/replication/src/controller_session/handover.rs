@@ -85,7 +85,7 @@ impl ControllerSession {
         accepts_loss: bool,
     ) -> Result<GroupState, HandoverError> {
         let _permit = self.handover_lock.acquire().await;
-        let known = self.known.borrow().clone();
+        let known = self.state().known().clone();
         if successor.is_some() && known.master == successor {
             return Ok(known);
         }
@@ -108,7 +108,7 @@ impl ControllerSession {
         let candidates: Vec<Candidate> = rounds
             .flat_map(|lossy| ids.iter().map(move |id| (*id, lossy)))
             .collect();
-        if self.eligibility(&self.health().await).unfit.is_some() {
+        if self.unfit().await.is_some() {
             return Err(HandoverError::NotWritable);
         }
         let started = Instant::now();
@@ -127,7 +127,7 @@ impl ControllerSession {
             replica.gate.open();
         };
         self.replica.call_all(open).await;
-        let state = self.known.borrow().clone();
+        let state = self.state().known().clone();
         let outcome = match elected {
             Ok(()) => self.await_successor(state, started.elapsed()).await,
             Err(error) => Err(error),
@@ -149,7 +149,7 @@ impl ControllerSession {
             self.await_all(is_connected).await;
             runtime::mark!("master handed over");
             tracing::info!(master = state.master_address, ?held, "handed over to a new master");
-            outcome = Ok(self.known.borrow().clone());
+            outcome = Ok(self.state().known().clone());
             registration::await_new_master(&self.replica, &self.controllers.rpc).await;
         };
         let _elapsed = runtime::timeout(ROUTE_TIMEOUT, replaced).await;
@@ -157,7 +157,7 @@ impl ControllerSession {
     }
 
     fn candidates(&self, known: &GroupState, successor: Option<i64>) -> Result<Vec<i64>, HandoverError> {
-        if known.master != Some(self.own_id()) || self.is_stopping() {
+        if known.master != Some(self.own_id()) || self.state().is_stopping() {
             return Err(HandoverError::NotMaster);
         }
         let is_candidate = |id: &i64| *id != self.own_id() && successor.is_none_or(|successor| successor == *id);
@@ -165,7 +165,7 @@ impl ControllerSession {
         if candidates.is_empty() {
             return Err(successor.map_or(HandoverError::NoSlave, HandoverError::NotInSync));
         }
-        if self.heartbeat_failed.get() {
+        if self.state().heartbeat_failed {
             return Err(HandoverError::ControllersUnavailable);
         }
         Ok(candidates)
@@ -194,14 +194,10 @@ impl ControllerSession {
         runtime::mark!("handover requests an election");
         let elected = runtime::timeout(left(HOLD_TIMEOUT), self.elect_one_of(candidates)).await;
         match elected {
-            _ if self.has_successor() => Ok(()),
+            _ if self.state().has_other_master() => Ok(()),
             Ok(outcome) => outcome,
             Err(_elapsed) => Err(HandoverError::NotConfirmed),
         }
-    }
-
-    fn has_successor(&self) -> bool {
-        self.known.borrow().master.is_some_and(|master| master != self.own_id())
     }
 
     async fn elect_one_of(&self, mut candidates: &[Candidate]) -> Result<(), HandoverError> {
@@ -212,7 +208,7 @@ impl ControllerSession {
         loop {
             let ((id, accepts_loss), others) = candidates.split_first().ok_or(HandoverError::NoSlave)?;
             // Only a response proves that the candidate can take over: a new leader must elect it again.
-            if self.has_successor() && self.known.borrow().master != Some(*id) {
+            if self.state().has_other_master() && self.state().known().master != Some(*id) {
                 break;
             }
             let fill = |out: &mut HeaderWriter<'_>| {
@@ -241,7 +237,7 @@ impl ControllerSession {
             }
         }
         self.heartbeat_due.notify_one();
-        while !self.has_successor() {
+        while !self.state().has_other_master() {
             runtime::sleep(POLL_INTERVAL).await;
         }
         Ok(())
@@ -249,14 +245,14 @@ impl ControllerSession {
 
     /// Starts to replicate the new master, and waits briefly until it can take the held requests.
     async fn become_slave(&self) {
-        let state = self.known.borrow().clone();
+        let state = self.state().known().clone();
         self.switch_master(&state);
         self.replica.call_all(start_replicating).await;
         let rule = self.replica.settings().slave_rule;
         let required = rule.map_or(1, |rule| rule.required);
         let ready = async {
             self.await_all(is_connected).await;
-            while self.known.borrow().in_sync.len() < required {
+            while self.state().known().in_sync.len() < required {
                 runtime::sleep(POLL_INTERVAL).await;
             }
         };

@@ -34,21 +34,20 @@ impl ControllerSession {
     }
 
     async fn can_take_over(&self) -> bool {
-        let is_in_sync = {
-            let known = self.known.borrow();
-            known.master.is_some_and(|master| master != self.own_id()) && known.in_sync.contains(&self.own_id())
-        };
+        let is_in_sync = self.state().has_other_master() && self.state().known().in_sync.contains(&self.own_id());
         if !is_in_sync || !self.replica.settings().config.is_preferred_leader() {
             return false;
         }
         let cores = self.health().await;
-        self.eligibility(&cores).unfit.is_none() && self.recent_disk_pressure(&cores) < DiskPressure::RefusesMessages
+        let state = self.state();
+        let pressure = state.disk_samples.recent(&cores, self.replica.is_slave());
+        state.eligibility(&cores).unfit.is_none() && pressure < DiskPressure::RefusesMessages
     }
 
     async fn request_election(&self) -> Result<(), TakeOverError> {
         let config = &self.settings.config;
         // As in RocketMQ, the master's value decides. Two brokers that each prefer themselves would alternate forever.
-        let master = self.known.borrow().master_address.clone();
+        let master = self.state().known().master_address.clone();
         let code = RequestCode::GET_BROKER_CONFIG;
         let response = self
             .controllers

@@ -1,7 +1,9 @@
 //! Makes the winner of an election the master.
 
 use super::ControllerSession;
+use super::state::SessionState;
 use crate::controller_client::GroupState;
+use crate::log_trust::LogTrust;
 use crate::replica::{Replica, promote};
 use crate::tail_recovery;
 use shard::context::PerCore;
@@ -10,9 +12,8 @@ use std::rc::Rc;
 
 impl ControllerSession {
     /// Promotes this broker, unless it must fetch log tails first. Each heartbeat repeats the election's result.
-    pub(super) async fn take_over(self: &Rc<Self>, state: &GroupState, before: &GroupState) {
-        let epoch = state.master_epoch;
-        if !self.recovery.missing(&self.succession.borrow().sources).is_empty() {
+    pub(super) async fn take_over(self: &Rc<Self>, epoch: i32, before: &GroupState) {
+        if !self.recovery.missing(self.state().tail_sources()).is_empty() {
             if self.replica.phase() != Phase::Recovering {
                 tracing::info!(
                     epoch,
@@ -24,19 +25,16 @@ impl ControllerSession {
             return;
         }
         tracing::warn!(epoch, "this broker is master now");
-        if self.replica_state.is_restored() && before.in_sync.len() < 2 {
+        if self.replica_state.trust().is_copy() && before.in_sync.len() < 2 {
             tracing::warn!(
                 "this store is a copy and no other replica could be compared with it: messages acknowledged \
                  after the copy was made, if any, are lost"
             );
         }
-        self.replica_state.set_lost_tail(false);
-        self.promoted_in.set(state.epochs());
-        self.replica
-            .coordination()
-            .expected_slaves
-            .replace(state.in_sync.clone());
-        let (others, may_lack_messages) = (self.others_in_sync(), self.replica_state.may_lack_messages.get());
+        self.replica_state.note(LogTrust::on_tail_recovered);
+        self.update(SessionState::on_promotion);
+        let others = self.state().required_slaves();
+        let may_lack_messages = self.replica_state.trust().may_lack_messages();
         let promote_core = move |replica: Rc<Replica>| {
             let others = others.clone();
             async move {
@@ -45,30 +43,19 @@ impl ControllerSession {
             }
         };
         self.replica.call_all(promote_core).await;
-        self.replica_state.may_lack_messages.set(false);
+        self.replica_state.note(LogTrust::on_loss_logged);
         self.replica.coordination().slaves_changed.notify_one();
         self.control.pending_registration.request();
     }
 
     /// Runs beside the heartbeats, which keep the list of sources current.
     async fn recover_tails(self: Rc<Self>) {
-        while self.replica.phase() == Phase::Recovering && !self.is_stopping() {
-            let sources = self.succession.borrow().sources.clone();
+        while self.replica.phase() == Phase::Recovering && !self.state().is_stopping() {
+            let sources = self.state().tail_sources().to_vec();
             if self.recovery.fetch(&self.replica, &sources).await {
                 self.heartbeat_due.notify_one();
             }
             runtime::sleep(tail_recovery::RETRY_DELAY).await;
         }
-    }
-
-    /// Corrects the state from a controller of an earlier release, which omits the members that the election kept.
-    pub(super) fn with_inherited_set(&self, mut state: GroupState) -> GroupState {
-        let known = self.known.borrow();
-        if (state.epochs(), state.master, &state.history) == (known.epochs(), known.master, &known.history)
-            && known.epochs() == self.promoted_in.get()
-        {
-            state.in_sync.extend(&known.in_sync);
-        }
-        state
     }
 }

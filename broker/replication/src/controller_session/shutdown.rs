@@ -21,13 +21,13 @@ impl ControllerSession {
     /// the broker would serve afterwards. Returns the rest of that time.
     #[runtime::boxed(?Send)]
     pub async fn leave(self: Rc<Self>, wait: Option<Duration>) -> Option<Duration> {
-        self.shutdown.update(|before| before.max(Shutdown::Leaving));
+        self.update(|state| state.shut_down(Shutdown::Leaving));
         self.heartbeat_due.notify_one();
         let deadline = Instant::now() + LEAVE_TIMEOUT + wait.unwrap_or_default();
         // A slave that lacks a backlog would be elected after the stop anyway.
         while let Err(error) = self.hand_over_to(None, true).await {
             let is_temporary = match &error {
-                _ if self.is_stopping() || self.known.borrow().master != Some(self.own_id()) => break,
+                _ if self.state().is_stopping() || !self.state().is_elected() => break,
                 HandoverError::NoSlave => break,
                 HandoverError::NotWritable | HandoverError::NoControllers => false,
                 // The slaves are stopping too.
@@ -44,7 +44,7 @@ impl ControllerSession {
         }
         runtime::spawn(async move {
             // An election that was in flight can still make this broker master, and a slave can still join.
-            while !self.is_stopping() {
+            while !self.state().is_stopping() {
                 runtime::sleep(SUCCESSOR_INTERVAL).await;
                 let _usually_not_master = self.hand_over_to(None, true).await;
             }
@@ -55,14 +55,11 @@ impl ControllerSession {
     /// If this broker is still master at its shutdown, lets the controllers elect an in-sync slave.
     #[runtime::boxed(?Send)]
     pub async fn resign(&self) {
-        self.shutdown.set(Shutdown::Stopping);
+        self.update(|state| state.shut_down(Shutdown::Stopping));
         let handed = async {
-            while self.replica.role() != Role::Slave && !self.heartbeat_failed.get() {
-                {
-                    let known = self.known.borrow();
-                    if known.master != Some(self.own_id()) || known.in_sync.len() < 2 {
-                        return;
-                    }
+            while self.replica.role() != Role::Slave && !self.state().heartbeat_failed {
+                if !self.state().is_elected() || self.state().known().in_sync.len() < 2 {
+                    return;
                 }
                 self.heartbeat_due.notify_one();
                 runtime::sleep(RETRY_DELAY).await;

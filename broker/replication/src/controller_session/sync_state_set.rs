@@ -1,20 +1,9 @@
-//! The master's maintenance of the SyncStateSet: the replicas that have all acknowledged messages.
-//!
-//! A slave that disconnects or lags is removed by a change that the controllers commit; until then, sends wait for it.
-//! A slave that has caught up is added in three steps: sends start to wait for it, the master verifies that it has
-//! everything committed earlier, and then proposes the change. Every member of the controllers' set therefore has all
-//! acknowledged messages at all times.
-//!
-//! A new master inherits the set. It removes the members that have departed, gives the others time to connect, and then
-//! confirms the set.
-//!
-//! A master that is handing over never shrinks the set. Its slaves disconnect or lag only because it has nothing to
-//! send, and they are the candidates for the election. For the same reason, a master first checks that it receives a
-//! response from the controllers: if it can only send, every slave seems to lag, yet its proposal would still arrive.
+//! Samples the slaves' progress, and carries out the changes of the SyncStateSet that [`super::state::membership`]
+//! decides.
 
 use crate::controller_client::{ControllerError, GroupState};
 use crate::controller_session::ControllerSession;
-use crate::controller_session::eligibility::Unfit;
+use crate::controller_session::state::membership::Change;
 use crate::replica::Replica;
 use bytes::Bytes;
 use protocol::body::controller::SyncStateSet;
@@ -22,7 +11,7 @@ use protocol::body::to_java_json;
 use protocol::header::Header;
 use protocol::header::controller::AlterSyncStateSetRequest;
 use protocol::request_code::RequestCode;
-use runtime::Instant;
+use runtime::{Instant, invariant};
 use shard::context::{PerCore, Role};
 use shard::core_shard::CoreShard;
 use std::collections::{BTreeMap, BTreeSet};
@@ -115,53 +104,35 @@ impl ControllerSession {
             if self.replica.role() == Role::Slave {
                 continue;
             }
-            if term.0 != self.promoted_in.get() {
-                (tracker, term) = (LagTracker::default(), (self.promoted_in.get(), Instant::now()));
+            if term.0 != self.state().term() {
+                (tracker, term) = (LagTracker::default(), (self.state().term(), Instant::now()));
             }
             let lag_max = self.replica.settings().slave_lag_max();
             let caught_up = tracker.sample(&self.shard_progress().await, Instant::now(), lag_max);
-            let may_connect = |id: &i64| term.1.elapsed() < lag_max && !self.succession.borrow().departed.contains(id);
-            self.replica
-                .coordination()
-                .expected_slaves
-                .borrow_mut()
-                .retain(|id| *id != self.own_id() && !caught_up.contains(id) && may_connect(id));
-            let expected = self.replica.coordination().expected_slaves.borrow().clone();
-            let is_kept = |id: &i64| *id == self.own_id() || caught_up.contains(id) || expected.contains(id);
-            let would_shrink = !self.known.borrow().in_sync.iter().all(is_kept);
+            let expected = self.update(|state| state.expect(&caught_up, term.1.elapsed() >= lag_max));
+            let would_shrink = self.state().remaining(&caught_up, &expected) != self.state().known().in_sync;
             if would_shrink && !self.prepare_removal().await {
                 continue;
             }
-            // Check health after sampling the slaves, so that a local failure that made them disconnect is visible.
-            let unfit = self.eligibility(&self.health().await).unfit;
-            if term.0 != self.promoted_in.get() {
+            let unfit = self.unfit().await;
+            if term.0 != self.state().term() {
                 continue;
             }
-            let now = self.known.borrow().in_sync.clone();
-            let is_inherited = now.len() > 1 && self.known.borrow().epochs() == term.0
-                || self.succession.borrow().inherited_from.is_some();
-            // A master that was elected with a full disk has no successor, and must serve its consumers.
-            let may_shrink = unfit.is_none() || is_inherited && unfit == Some(Unfit::DiskFull);
-            let remaining: BTreeSet<i64> = now.iter().copied().filter(is_kept).collect();
-            if self.has_open_proposal() {
-                // Sends wait for all members of the open proposal until this one withdraws it.
-                self.propose(now).await;
-                continue;
-            }
-            if may_shrink && (remaining != now || is_inherited && expected.is_empty()) {
-                self.succession.borrow_mut().inherited_from = None;
-                self.propose(remaining).await;
-                continue;
-            }
-            let mut with_new = now.clone();
-            with_new.extend(&caught_up);
-            if with_new != now {
-                self.expand(with_new).await;
+            match self.update(|state| state.next_change(&caught_up, &expected, unfit)) {
+                Some(Change::Keep(members)) => self.propose(members).await,
+                Some(Change::Expand(members)) => self.expand(members).await,
+                None => {}
             }
         }
     }
 
-    /// Syncs the log, because tail recovery does not wait for a removed slave. Returns whether the controllers respond.
+    /// Stops waiting for an inherited member to connect, because it has disconnected or diverged.
+    pub(crate) fn on_slave_failed(&self, broker_id: u32) {
+        self.update(|state| state.on_slave_failed(broker_id.into()));
+    }
+
+    /// Syncs the log, because tail recovery does not wait for a removed slave. Returns whether the controllers respond:
+    /// if this master can only send, every slave seems to lag, yet its proposal would still arrive.
     async fn prepare_removal(&self) -> bool {
         // A failed sync fences its shard, which makes this broker unfit.
         let _synced = runtime::timeout(SYNC_TIMEOUT, self.replica.sync_logs()).await;
@@ -170,7 +141,7 @@ impl ControllerSession {
 
     /// Adds slaves to the SyncStateSet.
     async fn expand(&self, in_sync: BTreeSet<i64>) {
-        *self.proposed.borrow_mut() = Some(in_sync.clone());
+        self.update(|state| state.set_proposal(Some(in_sync.clone())));
         // From now on, no message is acknowledged before the new members have it.
         self.publish_sync_state_set().await;
         let due = self.shard_progress().await;
@@ -193,9 +164,13 @@ impl ControllerSession {
             self.propose(in_sync).await;
         } else {
             // The change was never proposed, so the controllers cannot rely on the new members.
-            *self.proposed.borrow_mut() = None;
-            self.publish_sync_state_set().await;
+            self.end_proposal().await;
         }
+    }
+
+    async fn end_proposal(&self) {
+        self.update(|state| state.set_proposal(None));
+        self.publish_sync_state_set().await;
     }
 
     /// Proposes a SyncStateSet to the controllers. Both the current and the proposed set are enforced until the
@@ -203,16 +178,19 @@ impl ControllerSession {
     async fn propose(&self, in_sync: BTreeSet<i64>) {
         if self.replica.is_slave() {
             // A handover has completed since the slaves were sampled.
-            self.proposed.take();
-            return;
+            return self.update(|state| state.set_proposal(None));
         }
-        *self.proposed.borrow_mut() = Some(in_sync.clone());
+        self.update(|state| state.set_proposal(Some(in_sync.clone())));
         // Persist the new members before they become eligible for election.
-        if !in_sync.is_subset(&self.known.borrow().in_sync) && !self.persist().await {
-            *self.proposed.borrow_mut() = None;
-            return self.publish_sync_state_set().await;
+        let expands = !in_sync.is_subset(&self.state().known().in_sync);
+        if expands && !self.persist().await {
+            return self.end_proposal().await;
         }
-        let (master_epoch, in_sync_epoch) = self.known.borrow().epochs();
+        let awaited = self.replica.in_sync();
+        if invariant::check(self.state().invariants(awaited.as_deref())).is_err() {
+            return self.end_proposal().await;
+        }
+        let (master_epoch, in_sync_epoch) = self.state().known().epochs();
         let header = AlterSyncStateSetRequest {
             broker_name: self.replica.settings().config.broker_name.clone(),
             master_broker_id: self.own_id(),
@@ -223,7 +201,7 @@ impl ControllerSession {
             sync_state_set_epoch: in_sync_epoch,
         }));
         let code = RequestCode::CONTROLLER_ALTER_SYNC_STATE_SET;
-        let same_epoch = || self.known.borrow().master_epoch == master_epoch;
+        let same_epoch = || self.state().known().master_epoch == master_epoch;
         // A response may be lost, and repeating the change is harmless.
         while same_epoch() {
             match self
@@ -245,17 +223,14 @@ impl ControllerSession {
         // Read the resulting state instead of inferring it from the response.
         while same_epoch() {
             match self.fetch_group().await {
-                Some(state) => {
-                    if state.epochs() >= self.known.borrow().epochs() && state.master_epoch == master_epoch {
-                        self.known.replace(self.with_inherited_set(state));
-                    }
+                Some(group) => {
+                    self.update(|state| state.on_proposal_decided(group, master_epoch));
                     break;
                 }
                 None => runtime::sleep(RETRY_DELAY).await,
             }
         }
-        *self.proposed.borrow_mut() = None;
-        self.publish_sync_state_set().await;
+        self.end_proposal().await;
     }
 
     pub(super) async fn fetch_group(&self) -> Option<GroupState> {

@@ -4,6 +4,7 @@
 //! A master that could not return SEND_OK without them anyway then continues to wait, and serves reads meanwhile.
 
 use super::{RETRY_DELAY, TailRecovery};
+use crate::log_trust::LogTrust;
 use crate::replica::{Replica, promote};
 use crate::replica_state::{ReplicaState, relies_on_replicas};
 use crate::{Error, known_slaves};
@@ -47,10 +48,10 @@ async fn slaves(settings: &Settings, is_required: bool) -> Result<Vec<TailSource
 /// started serving clients.
 #[runtime::boxed(?Send)]
 pub async fn recover(replica: &Replica, state: &ReplicaState) -> Result<Option<Unfinished>, Error> {
-    let (settings, waits) = (replica.settings(), state.is_restored() || state.has_lost_tail());
+    let (settings, waits) = (replica.settings(), state.trust().is_suspect());
     let (slaves, began) = (slaves(&settings, waits).await?, Instant::now());
     if slaves.is_empty() {
-        state.set_lost_tail(false);
+        state.note(LogTrust::on_tail_recovered);
         return Ok(None);
     }
     super::begin(replica).await;
@@ -73,7 +74,7 @@ pub async fn recover(replica: &Replica, state: &ReplicaState) -> Result<Option<U
         Err(error) => tracing::error!(%error, "failed to start tail recovery; skipping it"),
     }
     let needs_slaves = settings.slave_rule.is_some_and(|rule| rule.slaves(0) != Some(0));
-    if state.has_lost_tail() && needs_slaves && !run.is_over(replica) {
+    if state.trust().has_lost_tail() && needs_slaves && !run.is_over(replica) {
         return Ok(Some(run));
     }
     run.end(replica, state);
@@ -123,13 +124,13 @@ impl Unfinished {
         };
         race(replica.coordination().recovery_skipped.notified(), waiting).await;
         self.end(&replica, &state);
-        let may_lack_messages = state.may_lack_messages.get();
+        let may_lack_messages = state.trust().may_lack_messages();
         let start = move |replica: Rc<Replica>| async move {
             promote(&replica, 0, None, may_lack_messages).await;
             replica.start_as_master();
         };
         replica.call_all(start).await;
-        state.may_lack_messages.set(false);
+        state.note(LogTrust::on_loss_logged);
         tracing::info!("this master accepts writes");
         control.pending_registration.request();
         state.start(&replica, false);
@@ -156,6 +157,6 @@ impl Unfinished {
                 known_slaves::path(&replica.settings().config.store_path_root_dir).display()
             );
         }
-        state.set_lost_tail(false);
+        state.note(LogTrust::on_tail_recovered);
     }
 }
