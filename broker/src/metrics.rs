@@ -14,6 +14,7 @@ pub mod monitor;
 mod otlp;
 pub mod page;
 mod quotas;
+mod recovery_point;
 pub mod snapshot;
 pub mod source;
 mod subscribed_lag;

@@ -21,6 +21,8 @@ pub struct SlaveState {
     pub master_end: Cell<u64>,
     /// When data last arrived from the master, in milliseconds since 1970.
     pub last_read_ms: Cell<i64>,
+    /// The latest time at which this log is known to have had all of the master's. Only metrics exports advance it.
+    pub complete_at_ms: Cell<Option<i64>>,
     /// When this shard last reported its progress to the master.
     pub last_write_ms: Cell<i64>,
     /// The rate of incoming data.

@@ -482,6 +482,32 @@ impl Snapshot {
     }
 
     /// Metrics that alerts need and RocketMQ does not export.
+    fn replication_metrics(&self, page: &mut Page<'_>) {
+        page.metric(
+            "ringmq_slave_behind_bytes",
+            Kind::Gauge,
+            "Replication lag of a slave in bytes",
+            |series| {
+                for (number, bytes) in &self.slave_lag {
+                    series.put(&[("broker_id", number)], *bytes);
+                }
+            },
+        );
+        if let Some(time_ms) = self.recovery_point_ms {
+            let behind_ms = u64::try_from(self.now_ms.saturating_sub(time_ms)).unwrap_or(0);
+            page.gauge(
+                "ringmq_slave_behind_seconds",
+                "Time for which this slave may lack its master's writes, also without a connection",
+                std::time::Duration::from_millis(behind_ms).as_secs_f64(),
+            );
+        }
+        page.gauge(
+            "ringmq_commitlog_end_bytes",
+            "End position of the commitlog, summed over all shards",
+            self.log_end,
+        );
+    }
+
     fn ringmq_metrics(&self, page: &mut Page<'_>) {
         let store = &self.store;
         if let Some(disk) = self.disk {
@@ -527,16 +553,7 @@ impl Snapshot {
             "Log lines dropped because standard error was full or closed",
             runtime::output::dropped_log_lines(),
         );
-        page.metric(
-            "ringmq_slave_behind_bytes",
-            Kind::Gauge,
-            "Replication lag of a slave in bytes",
-            |series| {
-                for (number, bytes) in &self.slave_lag {
-                    series.put(&[("broker_id", number)], *bytes);
-                }
-            },
-        );
+        self.replication_metrics(page);
         page.gauge(
             "ringmq_name_servers_unregistered",
             "Number of name servers that lack this broker's complete registration",

@@ -4,7 +4,7 @@ use crate::core::Core;
 use crate::handlers::{admin, connections, ha, limits, memory, quotas, tiered};
 use crate::metrics::lag::{self, Lag};
 use crate::metrics::lite_lag::{self, LiteLag};
-use crate::metrics::{MetricFilter, Slices, subscribed_lag};
+use crate::metrics::{MetricFilter, Slices, recovery_point, subscribed_lag};
 use config::settings::Settings;
 use metadata::limits::Usage;
 use protocol::body::group::ProducerTableInfo;
@@ -78,6 +78,10 @@ pub struct Snapshot {
     pub store: StoreStats,
     /// Replication lag in bytes, by broker ID. A slave reports its own lag.
     pub slave_lag: Vec<(String, u64)>,
+    /// The log's end position, summed over all shards.
+    pub log_end: u64,
+    /// On a slave of a RingMQ master: the time before which it lacks nothing, in Unix milliseconds.
+    pub recovery_point_ms: Option<i64>,
 }
 
 /// Store statistics, summed over shards.
@@ -129,6 +133,8 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &MetricFi
         disk: None,
         store: StoreStats::default(),
         slave_lag: Vec::new(),
+        log_end: 0,
+        recovery_point_ms: None,
         settings,
     };
     let topic_prefixes = [
@@ -179,25 +185,34 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &MetricFi
     for store in core.call_all(store_stats).await {
         snapshot.store.add(&store);
     }
-    let mut table = BTreeMap::new();
-    ha::put_runtime_info(core, &mut table).await;
-    for (key, bytes) in table {
-        if let Some(number) = key
-            .strip_prefix("slave")
-            .and_then(|key| key.strip_suffix("BehindBytes"))
-        {
-            let number = if number.is_empty() {
-                core.advertised_broker_id().to_string()
-            } else {
-                number.to_owned()
-            };
-            snapshot.slave_lag.push((number, bytes.parse().unwrap_or(0)));
-        }
-    }
+    snapshot.add_replication(core).await;
     snapshot
 }
 
 impl Snapshot {
+    async fn add_replication(&mut self, core: &Core) {
+        self.log_end = recovery_point::log_end(core).await;
+        let mut table = BTreeMap::new();
+        ha::put_runtime_info(core, &mut table).await;
+        // The copy of an Apache master has seals of its own, which do not date the master's log.
+        if core.is_slave() && !table.contains_key("apacheMetadataAgeMillis") {
+            self.recovery_point_ms = recovery_point::of_slave(core).await;
+        }
+        for (key, bytes) in table {
+            if let Some(number) = key
+                .strip_prefix("slave")
+                .and_then(|key| key.strip_suffix("BehindBytes"))
+            {
+                let number = if number.is_empty() {
+                    core.advertised_broker_id().to_string()
+                } else {
+                    number.to_owned()
+                };
+                self.slave_lag.push((number, bytes.parse().unwrap_or(0)));
+            }
+        }
+    }
+
     /// Copies the per-topic counters in chunks, yielding between them.
     async fn copy_topics(&mut self, control: &Control) {
         let types = |topic: &Arc<str>| {

@@ -168,6 +168,16 @@ impl Reader {
             .map(|seal| seal.previous))
     }
 
+    #[runtime::boxed(?Send)]
+    pub(crate) async fn last_sealed_ms(&self) -> Option<i64> {
+        let end = self.log.confirmed();
+        let start = end
+            .checked_sub(SEAL_SIZE as u64)
+            .filter(|start| *start >= self.log.min())?;
+        let seal = Seal::decode(&self.log.segments().read(start, SEAL_SIZE).await.ok()?)?;
+        (seal.end() == end).then_some(seal.wall_clock_ms)
+    }
+
     /// The seal checksum of the batch that ends at `position`, unless that batch is corrupt.
     async fn seal_that_ends_at(&self, position: u64) -> Result<Option<u32>, ReadError> {
         let Some(before) = position.checked_sub(1) else {

@@ -63,6 +63,12 @@ impl Shard {
         self.0.reader.chain_at(position).await
     }
 
+    /// When the master sealed the last committed batch, by its clock and in milliseconds since 1970. `None` if the log
+    /// is empty, if that batch ended a segment, or if its seal is unreadable.
+    pub async fn last_sealed_ms(&self) -> Option<i64> {
+        self.0.reader.last_sealed_ms().await
+    }
+
     /// Waits until the committed position exceeds `position`, or the shard is closing or fenced.
     pub async fn grown_beyond(&self, position: u64) {
         self.0.writer.grown_beyond(position).await;
