@@ -21,6 +21,7 @@ mod processes;
 mod released;
 mod samples;
 mod scene;
+mod second_site;
 mod spray;
 mod static_topics;
 mod takeover;

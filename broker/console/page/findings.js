@@ -67,6 +67,7 @@ const CHINESE = {
   master_awaits_slaves: ["该主节点曾断电，在与从节点比对日志之前保持只读", "启动其从节点；或运行 `mqadmin broker skip-recovery`，放弃只有从节点才有的消息"],
   master_missing: ["没有主节点", "启动其主节点；使用 Controller 时，Broker 日志中的 `cannot elect a master` 给出了原因和命令"],
   messages_lost: ["数据损坏，{count} 条消息读取失败", "运行 `mqstore verify STORE` 定位损坏；从节点可能有完好的副本"],
+  multiple_masters: ["有多个主节点（{addresses}），各自存储着其他主节点没有的消息", "选定一个，终止其余主节点及其从节点；保留它们的存储，并在重启前设置 asyncLearner=true，未使用 Controller 时设置 brokerRole=SLAVE；参见 docs/operating/second-site.md"],
   name_server_brokers_differ: ["其 Broker 与 {other} 的不一致：{brokers} 只在其中一个上注册", REGISTER_FIX],
   name_server_empty: ["没有已注册的 Broker", "启动 Broker，并在 -n 或 namesrvAddr 中指定此 NameServer"],
   name_server_topics_differ: ["其主题与 {other} 的不一致，例如 {topics}", REGISTER_FIX],

@@ -187,6 +187,8 @@ pub(crate) async fn put_runtime_info(core: &Core, table: &mut BTreeMap<String, S
         let role = if core.is_slave() { "slave" } else { "master" };
         table.insert("electedAs".to_owned(), role.to_owned());
         table.insert("masterEpoch".to_owned(), group.master_epoch.to_string());
+        table.insert("brokerName".to_owned(), core.settings().config.broker_name.clone());
+        table.insert("groupHistory".to_owned(), group.history.clone());
         table.insert("inSync".to_owned(), group.in_sync.contains(&own_id).to_string());
         table.insert("syncStateSetSize".to_owned(), group.in_sync.len().to_string());
         if let Some(time) = core.replica.elected_at.get() {

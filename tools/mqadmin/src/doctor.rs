@@ -15,6 +15,7 @@ mod forget;
 mod health;
 mod lag;
 mod machine;
+mod masters;
 mod members;
 mod memory;
 mod ordering;

@@ -5,8 +5,8 @@ use super::lag::causes::{Cause, STUCK_AFTER_S, diagnose};
 use super::lag::failures::failures;
 use super::lag::limited_notice;
 use super::{
-    Finding, Limits, ServerLimits, capacity, certificates, controllers, error, info, members, memory, ordering, tiered,
-    warning,
+    Finding, Limits, ServerLimits, capacity, certificates, controllers, error, info, masters, members, memory,
+    ordering, tiered, warning,
 };
 use crate::output::counted;
 use metadata::backlog::CLIENTS_RETURN;
@@ -31,7 +31,10 @@ pub(super) fn evaluate(snapshot: &Snapshot, limits: &Limits) -> Vec<Finding> {
 
 /// Runs the checks of name servers, brokers and controllers.
 pub(super) fn servers(snapshot: &Snapshot, limits: &ServerLimits) -> Vec<Finding> {
-    let mut findings = name_servers(snapshot);
+    let (mut findings, rivals) = (name_servers(snapshot), masters::findings(snapshot));
+    // Its fix would register both masters everywhere, and clients would then alternate between them.
+    findings.retain(|finding| rivals.is_empty() || finding.code != "name_server_brokers_differ");
+    findings.extend(rivals);
     for broker in &snapshot.brokers {
         findings.extend(check_broker(broker, limits));
         findings.extend(small_slave(snapshot, broker));

@@ -20,6 +20,10 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Most brokers that are not registered are down, and must not delay each health check by a whole request timeout.
+const UNREGISTERED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A name server and its response.
 pub(super) struct NameServer {
@@ -71,6 +75,8 @@ pub(super) struct Group {
 pub(super) struct Snapshot {
     pub(super) name_servers: Vec<NameServer>,
     pub(super) brokers: Vec<Broker>,
+    /// The brokers that respond although no name server lists them, by address.
+    pub(super) unregistered: BTreeMap<String, BrokerState>,
     /// The expected brokers, by the address of each responding name server.
     pub(super) expected: BTreeMap<String, Result<ExpectedBrokers, Error>>,
     /// The replica groups whose write permission a name server has wiped.
@@ -181,8 +187,30 @@ pub(super) async fn servers(client: &Client) -> Snapshot {
     snapshot.brokers = query_brokers(admin, &snapshot.name_servers).await;
     let names = snapshot.broker_names().into_iter().collect();
     snapshot.controllers = controllers::query(admin, &snapshot.brokers, names).await;
+    snapshot.unregistered = query_unregistered(admin, &snapshot).await;
     snapshot.now_ms = runtime::wall_clock_ms();
     snapshot
+}
+
+/// A name server lists only one master per group. Another can be among the expected brokers, or known to controllers.
+async fn query_unregistered(admin: &Admin, snapshot: &Snapshot) -> BTreeMap<String, BrokerState> {
+    let lists = snapshot.expected.values().flatten();
+    let expected = lists.flat_map(|list| list.groups.values()).flat_map(BTreeMap::keys);
+    let views = snapshot.controllers.iter().flat_map(|all| all.groups.iter().flatten());
+    let elected = views.flat_map(BTreeMap::values).flat_map(|view| &view.master_address);
+    let mut addresses: BTreeSet<String> = expected.chain(elected).cloned().collect();
+    for broker in &snapshot.brokers {
+        addresses.remove(&broker.address);
+    }
+    let responses = request_all(addresses, |address| {
+        let admin = admin.clone();
+        async move {
+            let response = runtime::timeout(UNREGISTERED_TIMEOUT, query_broker(&admin, &address)).await;
+            let response = response.ok().and_then(Result::ok);
+            Ok(response.map(|(state, _request_ms)| (address, state)))
+        }
+    });
+    responses.await.into_iter().flatten().flatten().collect()
 }
 
 async fn query_brokers(admin: &Admin, name_servers: &[NameServer]) -> Vec<Broker> {

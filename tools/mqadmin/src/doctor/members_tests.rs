@@ -106,6 +106,49 @@ fn removing_a_member_of_the_sync_state_set_is_never_advised() {
     }
 }
 
+/// A broker of the group `name` with this role from the controllers that have this history.
+fn elected(name: &str, role: &str, history: &str) -> BrokerState {
+    let statistics = [("electedAs", role), ("groupHistory", history), ("brokerName", name)];
+    BrokerState {
+        statistics: statistics.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        ..BrokerState::default()
+    }
+}
+
+#[test]
+fn two_elected_masters_are_found_unless_the_same_controllers_elected_both() {
+    let beside = |role, history| {
+        let mut snapshot = cluster(&["a", "b"], &[(0, "a"), (0, "b")]);
+        snapshot.brokers[0].response = Ok(elected("g", "master", "east"));
+        snapshot.brokers[1].response = Ok(elected("g", role, history));
+        codes(&snapshot)
+    };
+    assert_eq!(beside("master", "west"), ["multiple_masters"]);
+    assert!(beside("master", "east").is_empty(), "a failover or a handover");
+    assert!(beside("slave", "west").is_empty(), "a fenced master in an old route");
+    assert!(beside("master", "").is_empty(), "the controllers are unknown");
+}
+
+#[test]
+fn a_second_master_is_found_although_no_name_server_lists_it() {
+    let beside = |name| {
+        let mut snapshot = cluster(&["a", "b"], &[(0, "a")]);
+        snapshot.brokers[0].response = Ok(elected("g", "master", "east"));
+        snapshot.unregistered = [("b".to_owned(), elected(name, "master", "west"))].into();
+        codes(&snapshot)
+    };
+    assert_eq!(beside("g"), ["multiple_masters", "broker_missing"]);
+    assert_eq!(beside("other"), ["broker_missing"]);
+}
+
+#[test]
+fn two_configured_masters_are_found_unless_one_is_down() {
+    let mut snapshot = cluster(&["a", "b"], &[(0, "a"), (0, "b")]);
+    assert_eq!(codes(&snapshot), ["multiple_masters"]);
+    snapshot.brokers[0].response = Err(Error::other("refused", ""));
+    assert_eq!(codes(&snapshot), ["broker_unreachable"]);
+}
+
 #[test]
 fn a_leader_without_a_majority_is_no_quorum() {
     let of = |down| codes(&with_controllers(cluster(&["a"], &[(0, "a")]), down, &[("a", true)]));
@@ -192,6 +235,7 @@ fn every_code_is_translated_and_documented() {
         include_str!("lag/failures.rs"),
         include_str!("lag/findings.rs"),
         include_str!("machine.rs"),
+        include_str!("masters.rs"),
         include_str!("members.rs"),
         include_str!("ordering.rs"),
     ];
