@@ -75,6 +75,7 @@ impl Core {
     pub(crate) fn new(
         context: Rc<Context>,
         stop: &Arc<StopSignal>,
+        store_id: u64,
         tiering: &Arc<tiering::Shared>,
         route: fn(&Rc<Core>, Request),
         resume_pull: fn(&Rc<Core>, HeldPull),
@@ -90,7 +91,7 @@ impl Core {
             };
             let delivery = Delivery::new(&store, &other_brokers, Box::new(resume_pull));
             Core {
-                replica: Replica::new(&store, &delivery, stop),
+                replica: Replica::new(&store, &delivery, stop, store_id),
                 control: (store.index == CONTROL_CORE).then(|| Control::new(&store)),
                 tiering: Arc::clone(tiering),
                 tiered: store.map.shards().shards().map(|_shard| OnceCell::new()).collect(),

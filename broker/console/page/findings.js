@@ -81,6 +81,7 @@ const CHINESE = {
   shard_unavailable: ["{shard}：{error}", "检查 Broker 的磁盘空间、打开文件数上限和内存；它会自动重试，无需重启"],
   slave_disconnected: ["没有在复制", "在其日志中查找复制错误，并确认它能访问主节点的 brokerIP2 和 haListenPort"],
   slave_lag: ["落后主节点 {bytes} 字节", "在从节点日志中查找复制错误；如果没有，则是其磁盘或网络太慢"],
+  slave_of_other_group: ["它复制的是 {group}，并把该副本组的消息当作自己的消息提供", "更正它的 brokerName；或更正它的 haMasterAddress，并以空存储启动"],
   sync_state_set_below_minimum: ["拒绝发送：SyncStateSet 大小为 {size}，小于 minInSyncReplicas={minimum}", SLAVES_FIX],
   sync_state_set_small: ["SyncStateSet 应有 {expected} 个 Broker，现有 {size} 个，新消息的副本数减少", SLAVES_FIX],
   tables_unchecked: ["它有响应，但其主题和消费组未能全部检查：{error}", "使用更长的 --timeout 再次运行 doctor"],

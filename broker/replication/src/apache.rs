@@ -35,7 +35,7 @@ pub mod takeover;
 
 pub use error::Error;
 
-use crate::peer::Peer;
+use crate::master_lookup::Peer;
 use crate::replica::Replica;
 use bytes::Bytes;
 use engine::StoreState;
@@ -113,7 +113,11 @@ async fn fetch(master: &Peer, code: RequestCode) -> Result<Bytes, Error> {
 
 /// Sends a request without a body to the master, and returns its response if it reports success.
 async fn request(master: &Peer, code: RequestCode, fill: impl FnOnce(&mut HeaderWriter<'_>)) -> Result<Frame, Error> {
-    successful(master, code, invoke(master, code, fill, REQUEST_TIMEOUT).await?)
+    successful(
+        &master.address,
+        code,
+        invoke(master, code, fill, REQUEST_TIMEOUT).await?,
+    )
 }
 
 /// Like [`request`], but returns any response.
@@ -131,13 +135,13 @@ async fn invoke(
     })
 }
 
-fn successful(master: &Peer, code: RequestCode, response: Frame) -> Result<Frame, Error> {
+fn successful(master: &str, code: RequestCode, response: Frame) -> Result<Frame, Error> {
     if response.response_code() == ResponseCode::SUCCESS {
         return Ok(response);
     }
     let remark = response.remark().unwrap_or_default().into_owned();
     Err(Error::Rejected {
-        master: master.address.clone(),
+        master: master.to_owned(),
         code,
         response_code: response.response_code(),
         remark,

@@ -1,8 +1,9 @@
 //! Opens a connection to the HA port of another broker.
 
 use crate::fallback_address;
-use crate::wire::{HaConnection, Handshake, HandshakeResponse};
+use crate::wire::{HaConnection, Handshake, HandshakeResponse, HandshakeStatus, Purpose};
 use config::settings::Settings;
+use engine::LogPosition;
 use runtime::TcpStream;
 use runtime::sync::{Either, race};
 use std::io;
@@ -14,8 +15,41 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The advertised address has this head start, because a firewall may drop its packets.
 const FALLBACK_DELAY: Duration = Duration::from_millis(100);
 
-/// Connects to the HA port of a replica, at its advertised address or its fallback.
-pub(crate) async fn connect(address: &str, settings: &Settings) -> io::Result<HaConnection> {
+/// Connects to the HA port of a replica, and exchanges the handshake.
+#[runtime::boxed(?Send)]
+pub(crate) async fn request(
+    address: &str,
+    settings: &Settings,
+    handshake: &Handshake,
+) -> io::Result<(HaConnection, HandshakeResponse)> {
+    let exchange = async |handshake: &Handshake| {
+        let mut conn = connect(address, settings).await?;
+        let response = runtime::timeout(CONNECT_TIMEOUT, conn.send_handshake(handshake)).await;
+        let silent = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "the other broker did not respond");
+        Ok::<_, io::Error>((conn, response.map_err(silent)??))
+    };
+    let (conn, mut response) = exchange(handshake).await?;
+    if response.status == HandshakeStatus::Unexplained && response.store.store_id == handshake.store_id {
+        // Every release tells a new slave where its log starts. This one's id displaces no real slave.
+        let new_slave = Handshake {
+            learner: true,
+            ..Handshake::new(
+                Purpose::Replicate,
+                handshake.shard,
+                handshake.store_id,
+                LogPosition::default(),
+                u32::MAX,
+            )
+        };
+        if exchange(&new_slave).await?.1.begin.position > handshake.end.position {
+            response.status = HandshakeStatus::Expired;
+        }
+    }
+    Ok((conn, response))
+}
+
+/// Connects to the advertised address or to its fallback.
+async fn connect(address: &str, settings: &Settings) -> io::Result<HaConnection> {
     let mut direct = pin!(open(address));
     let mut fallback = pin!(async {
         let found = fallback_address::find(settings, address).await?;
@@ -46,15 +80,4 @@ pub(crate) async fn open(address: &str) -> io::Result<TcpStream> {
             format!("failed to connect to the HA port {address}: {error}"),
         )
     })
-}
-
-/// Sends the handshake request and waits for the response.
-pub(crate) async fn exchange_handshake(
-    conn: &mut HaConnection,
-    handshake: &Handshake,
-) -> io::Result<HandshakeResponse> {
-    let response = runtime::timeout(CONNECT_TIMEOUT, conn.send_handshake(handshake)).await;
-    response
-        .map_err(|_elapsed| io::Error::new(io::ErrorKind::TimedOut, "the other broker did not respond"))
-        .flatten()
 }

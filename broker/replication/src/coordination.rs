@@ -2,9 +2,9 @@
 
 use crate::controller_client::GroupState;
 use crate::known_slaves::KnownSlaves;
+use crate::master_lookup::ReportedMasters;
 use crate::members::Members;
 use crate::registration_status::RegistrationStatus;
-use crate::reported_masters::ReportedMasters;
 use crate::transfer_schedule::Schedule;
 use runtime::Instant;
 use runtime::sync::Notify;

@@ -9,10 +9,10 @@
 
 use crate::controller_client::GroupState;
 use crate::persisted_sync_state::PersistedSyncState;
-use crate::wire::{Handshake, HandshakeStatus, Purpose};
-use crate::{connection, known_controllers, resync};
+use crate::wire::{Handshake, HandshakeResponse, HandshakeStatus, Purpose};
+use crate::{connection, known_controllers};
 use config::settings::Settings;
-use engine::{LogPosition, Shard, StoreIdentity};
+use engine::{LogPosition, Shard};
 use std::io;
 
 /// The parameters for comparing a slave's log with its master's.
@@ -20,8 +20,6 @@ use std::io;
 pub struct Comparison<'a> {
     /// The address of the master's HA port.
     pub master: &'a str,
-    /// The store id, which master and slave share.
-    pub store_id: u64,
     /// The slave's settings.
     pub settings: &'a Settings,
     /// In controller mode: the replica group as the controllers last reported it.
@@ -42,48 +40,37 @@ pub enum NotTruncated {
 }
 
 impl Comparison<'_> {
-    /// Whether the master's log matches the local log up to `point`.
-    async fn matches_at(&self, shard: &Shard, point: LogPosition) -> io::Result<bool> {
-        let mut conn = connection::connect(self.master, self.settings).await?;
-        let handshake = Handshake {
-            store_format: StoreIdentity::FORMAT,
-            purpose: Purpose::Compare,
-            shard: shard.id().get(),
-            store_id: self.store_id,
-            end: point,
-            broker_id: u32::try_from(self.settings.broker_id()).unwrap_or(u32::MAX),
-            ha_port: 0,
-            learner: false,
-            accepts_unverified: false,
-        };
-        let response = connection::exchange_handshake(&mut conn, &handshake).await?;
-        match response.status {
-            HandshakeStatus::Accepted => Ok(true),
-            HandshakeStatus::Diverged => Ok(false),
-            HandshakeStatus::Rejected | HandshakeStatus::AuthRequired => Err(io::Error::other(response.remark)),
-        }
+    /// The master accepts the comparison if its log matches the local log up to `point`.
+    async fn compare(&self, shard: &Shard, point: LogPosition) -> io::Result<HandshakeResponse> {
+        let broker_id = u32::try_from(self.settings.broker_id()).unwrap_or(u32::MAX);
+        let handshake = Handshake::new(
+            Purpose::Compare,
+            shard.id().get(),
+            shard.store().store_id,
+            point,
+            broker_id,
+        );
+        Ok(connection::request(self.master, self.settings, &handshake).await?.1)
     }
 
     /// Returns the last of the sorted `points` up to which the two logs match.
     async fn last_match(&self, shard: &Shard, points: &[LogPosition]) -> io::Result<Option<LogPosition>> {
         // All positions below `low` match, or the master has deleted them; none from `high` on does.
-        let (mut low, mut high, mut deleted) = (0, points.len(), None);
+        let (mut low, mut high, mut last) = (0, points.len(), Ok(None));
         while low < high {
             let middle = low + (high - low) / 2;
             let Some(point) = points.get(middle) else { break };
-            match self.matches_at(shard, *point).await {
-                Ok(true) => (low, deleted) = (middle + 1, None),
-                Ok(false) => high = middle,
-                // Each replica applies retention by itself, so this log can start long before the master's.
-                Err(error) if error.to_string().contains(resync::REMARK) => (low, deleted) = (middle + 1, Some(error)),
-                Err(error) => return Err(error),
+            let response = self.compare(shard, *point).await?;
+            match response.status {
+                HandshakeStatus::Accepted => (low, last) = (middle + 1, Ok(Some(*point))),
+                HandshakeStatus::Diverged => high = middle,
+                // Each replica applies retention by itself, so this log can start long before the master's. Only a
+                // position that the master has confirmed counts as a match.
+                HandshakeStatus::Expired => (low, last) = (middle + 1, Err(io::Error::other(response.remark))),
+                _ => return Err(io::Error::other(response.remark)),
             }
         }
-        // Only a position that the master has confirmed counts as a match.
-        if let Some(error) = deleted {
-            return Err(error);
-        }
-        Ok(low.checked_sub(1).and_then(|last| points.get(last).copied()))
+        last
     }
 
     /// The position at which this log must be truncated to match the master's; `None` if it already matches.
@@ -95,7 +82,7 @@ impl Comparison<'_> {
             position: shard.committed_position(),
             chain: shard.log_end().chain,
         };
-        if end == LogPosition::default() || self.matches_at(shard, end).await? {
+        if end == LogPosition::default() || self.last_match(shard, &[end]).await?.is_some() {
             return Ok(None);
         }
         let mut coarse = Vec::new();

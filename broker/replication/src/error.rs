@@ -2,27 +2,15 @@
 
 use crate::apache;
 use crate::controller_client::ControllerError;
-use crate::registration::RegistrationError;
+use crate::master_lookup::LookupError;
 use std::io;
 use std::path::PathBuf;
-use std::time::Duration;
 
 /// A failure to set up replication.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("brokerRole=SLAVE needs a way to find its master; fix: set namesrvAddr or haMasterAddress")]
-    MasterNotConfigured,
-    #[error("the address server has not listed the name servers yet")]
-    NameServersUnknown,
-    #[error("name server {name_server} knows no master of this brokerName")]
-    MasterUnknown { name_server: String },
-    #[error("name server {address}: {source}")]
-    NameServer { address: String, source: RegistrationError },
-    #[error("no master was found within {limit:?}")]
-    MasterLookupTimedOut { limit: Duration },
-    /// The handshake on the master's HA port failed.
     #[error(transparent)]
-    Handshake(io::Error),
+    Lookup(#[from] LookupError),
     #[error(transparent)]
     Apache(#[from] apache::Error),
     #[error("enableControllerMode is not set")]
@@ -31,9 +19,6 @@ pub enum Error {
     Controller(#[from] ControllerError),
     #[error("the controllers have not elected a master yet")]
     NoMasterElected,
-    /// The group has no master, or its master is this broker.
-    #[error("the controllers report no other broker as master")]
-    NoOtherMaster,
     #[error("the controllers cannot elect a master: {obstacle}")]
     ElectionBlocked { obstacle: String },
     /// The controllers name this broker as master, but its store was deleted.

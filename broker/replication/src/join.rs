@@ -1,14 +1,13 @@
 //! Waits for a new slave's master, and identifies its store.
 
 use crate::controller_client::ControllerClient;
-use crate::master_lookup::{describe, registered_master};
-use crate::peer::Peer;
-use crate::reported_masters::Master;
+use crate::master_lookup::{LookupError, Master, Peer, registered_master, store_to_copy};
+use crate::survey::Survey;
 use crate::{Error, apache, heartbeat};
 use config::settings::Settings;
 use engine::StoreIdentity;
-use remoting::{Connections, Limits, NoRequests, RpcClient};
-use std::rc::Rc;
+use remoting::RpcClient;
+use std::sync::Arc;
 use std::time::Duration;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -27,7 +26,7 @@ pub enum ReplicationSource {
 /// A master that a name server has reported.
 enum Registered {
     Apache { broker: Peer },
-    RingMq { ha: String },
+    RingMq { ha: String, store_id: Option<u64> },
 }
 
 /// Waits for the master, and returns the source from which a new slave replicates.
@@ -38,12 +37,9 @@ enum Registered {
 pub async fn join(settings: &Settings) -> Result<ReplicationSource, Error> {
     let config = &settings.config;
     if settings.assigned_identity.is_none() && config.ha_master_address.is_none() && !config.has_name_servers() {
-        return Err(Error::MasterNotConfigured);
+        return Err(LookupError::NotConfigured.into());
     }
-    let rpc = RpcClient::new(
-        Connections::new(Limits::default()).signing(settings.credentials.clone()),
-        Rc::new(NoRequests),
-    );
+    let rpc = Survey::new(settings).rpc;
     let mut last_logged = String::new();
     loop {
         config.fetch_name_servers().await;
@@ -68,27 +64,34 @@ async fn find_source(settings: &Settings, rpc: &RpcClient) -> Result<Replication
     if settings.assigned_identity.is_some() {
         return elected_source(settings, rpc).await;
     }
+    let shared = Arc::new(settings.clone());
     let identify = async |Master { ha, broker }| {
-        if let Some(broker) = broker {
-            let broker = Peer::in_group(rpc, &broker, &settings.config.broker_name);
-            // The HA port of an Apache master has another protocol.
-            if apache::is_apache(&broker).await? {
-                return Ok(Registered::Apache { broker });
-            }
-        }
-        Ok(Registered::RingMq { ha })
+        let Some(broker) = broker.map(|address| Peer::in_group(rpc, &address, &shared, None)) else {
+            return Ok(Registered::RingMq { ha, store_id: None });
+        };
+        // The HA port of an Apache master has another protocol.
+        let (is_apache, store_id) = (apache::is_apache(&broker).await?, broker.store_id.get());
+        Ok(if is_apache {
+            Registered::Apache { broker }
+        } else {
+            Registered::RingMq { ha, store_id }
+        })
     };
-    let registered = registered_master(settings, rpc, identify).await;
-    let ha = match (registered, settings.configured_master()) {
+    let store = match (
+        registered_master(settings, rpc, identify).await,
+        settings.configured_master(),
+    ) {
         (Ok(Registered::Apache { broker }), _) => {
             apache::ha_mode(&broker).await?;
             return Ok(ReplicationSource::Apache);
         }
         (Err(error @ Error::Apache(_)), _) | (Err(error), None) => return Err(error),
-        (_, Some(ha)) | (Ok(Registered::RingMq { ha }), None) => ha,
+        (Err(_unregistered), Some(configured)) => store_to_copy(&configured, settings, None).await,
+        (Ok(Registered::RingMq { ha, store_id }), configured) => {
+            store_to_copy(configured.as_ref().unwrap_or(&ha), settings, Some((&ha, store_id))).await
+        }
     };
-    let described = describe(&ha, settings).await;
-    described.map(ReplicationSource::Store).map_err(Error::Handshake)
+    Ok(ReplicationSource::Store(store?))
 }
 
 /// In controller mode: identifies the store of the elected master, unless that is this broker.
@@ -98,8 +101,10 @@ async fn elected_source(settings: &Settings, rpc: &RpcClient) -> Result<Replicat
     match group.master {
         Some(id) if id == settings.broker_id() => Ok(ReplicationSource::Elected),
         Some(_other) => {
-            let described = describe(&group.master_ha_address, settings).await;
-            described.map(ReplicationSource::Store).map_err(Error::Handshake)
+            let ha = &group.master_ha_address;
+            Ok(ReplicationSource::Store(
+                store_to_copy(ha, settings, Some((ha, None))).await?,
+            ))
         }
         None => Err(Error::NoMasterElected),
     }

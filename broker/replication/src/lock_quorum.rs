@@ -3,14 +3,14 @@
 //! Any two majorities share a broker, so a master and an acting master cannot grant a queue to different consumers. An
 //! unknown or unreachable member counts as a refusal.
 
+use crate::master_lookup::Peer;
+use crate::name_server_requests;
 use crate::replica::Replica;
 use bytes::Bytes;
 use protocol::body::group::{LockBatchRequestBody, LockBatchResponseBody};
 use protocol::body::queue::WireQueue;
-use protocol::body::route::GetBrokerMemberGroupResponseBody;
 use protocol::body::{BodyError, from_slice, to_java_json};
 use protocol::frame::Frame;
-use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::{NoRequests, RequestError, RpcClient};
@@ -76,9 +76,9 @@ pub async fn lock(replica: &Rc<Replica>, quorum: usize, body: LockBatchRequestBo
         changed: Notify::new(),
     });
     for member in members {
-        let (replica, body, vote) = (Rc::clone(replica), body.clone(), Rc::clone(&vote));
+        let (body, vote) = (body.clone(), Rc::clone(&vote));
         runtime::spawn(async move {
-            let response = request(&replica, &member, RequestCode::LOCK_BATCH_MQ, |_none| {}, body).await;
+            let response = request(&member, RequestCode::LOCK_BATCH_MQ, body).await;
             vote.count(response.and_then(|frame| Ok(from_slice(frame.body())?)));
         });
     }
@@ -109,8 +109,8 @@ pub async fn lock(replica: &Rc<Replica>, quorum: usize, body: LockBatchRequestBo
 pub async fn unlock(replica: &Rc<Replica>, body: LockBatchRequestBody) {
     let body = encode(body);
     for member in members(replica).await {
-        let (replica, body) = (Rc::clone(replica), body.clone());
-        runtime::spawn(async move { request(&replica, &member, RequestCode::UNLOCK_BATCH_MQ, |_none| {}, body).await });
+        let body = body.clone();
+        runtime::spawn(async move { request(&member, RequestCode::UNLOCK_BATCH_MQ, body).await });
     }
 }
 
@@ -123,7 +123,7 @@ fn encode(body: LockBatchRequestBody) -> Bytes {
 }
 
 /// Returns the other members of the replica group. Waits for a name server lookup only if no member is known.
-async fn members(replica: &Rc<Replica>) -> BTreeSet<String> {
+async fn members(replica: &Rc<Replica>) -> Vec<Rc<Peer>> {
     let members = &replica.coordination().members;
     if members
         .fetched_at
@@ -132,62 +132,40 @@ async fn members(replica: &Rc<Replica>) -> BTreeSet<String> {
     {
         members.fetched_at.set(Some(Instant::now()));
         let fetching = runtime::spawn(fetch_members(Rc::clone(replica)));
-        if members.addresses.borrow().is_empty() {
+        if members.peers.borrow().is_empty() {
             fetching.await;
         }
     }
-    members.addresses.borrow().clone()
+    members.peers.borrow().values().cloned().collect()
 }
 
 async fn fetch_members(replica: Rc<Replica>) {
-    let settings = replica.settings();
-    let fill = |out: &mut HeaderWriter<'_>| {
-        out.put("clusterName", &settings.config.broker_cluster_name);
-        out.put("brokerName", &settings.config.broker_name);
-    };
+    let (settings, members) = (replica.settings(), &replica.coordination().members);
+    let rpc = members
+        .rpc
+        .get_or_init(|| RpcClient::new(replica.connections.clone(), Rc::new(NoRequests)));
     for name_server in settings.config.name_servers() {
-        let response = request(
-            &replica,
-            &name_server,
-            RequestCode::GET_BROKER_MEMBER_GROUP,
-            fill,
-            Bytes::new(),
-        )
-        .await;
-        let body = response
-            .ok()
-            .and_then(|frame| from_slice::<GetBrokerMemberGroupResponseBody>(frame.body()).ok());
-        let mut addresses = body
-            .and_then(|body| body.broker_member_group)
-            .unwrap_or_default()
-            .broker_addrs;
+        let mut addresses = name_server_requests::members(&settings, rpc, &name_server, TIMEOUT).await;
         // This broker must not vote twice, not even under an outdated address.
         addresses.retain(|id, address| *id != settings.broker_id() && *address != settings.broker_address);
-        if !addresses.is_empty() {
-            replica
-                .coordination()
-                .members
-                .addresses
-                .replace(addresses.into_values().collect());
-            return;
+        if addresses.is_empty() {
+            continue;
         }
+        let mut verified = members.peers.take();
+        let peer = |address: String| {
+            let peer = verified
+                .remove(&address)
+                .unwrap_or_else(|| Rc::new(replica.peer(rpc, &address)));
+            (address, peer)
+        };
+        members.peers.replace(addresses.into_values().map(peer).collect());
+        return;
     }
 }
 
-async fn request(
-    replica: &Replica,
-    address: &str,
-    code: RequestCode,
-    header: impl FnOnce(&mut HeaderWriter<'_>),
-    body: Bytes,
-) -> Result<Frame, Failure> {
-    let rpc = replica
-        .coordination()
-        .members
-        .rpc
-        .get_or_init(|| RpcClient::new(replica.connections.clone(), Rc::new(NoRequests)));
-    let response = rpc.invoke(address, code, header, body, TIMEOUT).await;
-    let address = address.to_owned();
+async fn request(member: &Peer, code: RequestCode, body: Bytes) -> Result<Frame, Failure> {
+    let response = member.invoke(code, |_none| {}, body, TIMEOUT).await;
+    let address = member.address.clone();
     match response {
         Ok(frame) if frame.response_code() == ResponseCode::SUCCESS => Ok(frame),
         Ok(frame) => Err(Failure::Rejected {
@@ -196,7 +174,7 @@ async fn request(
         }),
         Err(source) => {
             // The connection may be half open.
-            rpc.disconnect(&address);
+            member.disconnect();
             Err(Failure::Unreachable { address, source })
         }
     }

@@ -5,7 +5,7 @@ use crate::controller_session::ControllerSession;
 use crate::known_slaves::Lease;
 use crate::replica::Replica;
 use crate::wire::{
-    Closed, DataFrame, HaConnection, Handshake, HandshakeResponse, HandshakeStatus, MasterPositions, Purpose,
+    Closed, DataFrame, Greeting, HaConnection, Handshake, HandshakeResponse, HandshakeStatus, MasterPositions, Purpose,
     SlaveReport,
 };
 use crate::{flow_control, gaps, queue_floors, slave_offsets};
@@ -72,7 +72,7 @@ async fn accept_slave(
                       fix: set the same innerClientAuthenticationCredentials on both brokers";
         Some((HandshakeStatus::Rejected, remark.to_owned()))
     } else if handshake.purpose == Purpose::Describe {
-        Some((HandshakeStatus::Accepted, String::new()))
+        Some((HandshakeStatus::Accepted, greeting(replica)))
     } else if handshake.store_id != store.store_id {
         let remark = format!(
             "this master's store is {:016x}, the slave's is {:016x}: they are different logs; fix: if both have the \
@@ -81,24 +81,16 @@ async fn accept_slave(
         );
         Some((HandshakeStatus::Rejected, remark))
     } else if handshake.shard >= store.shards {
-        Some((
-            HandshakeStatus::Rejected,
-            format!(
-                "shard {} does not exist; the store has {} shards",
-                handshake.shard, store.shards
-            ),
-        ))
+        let remark = format!(
+            "shard {} does not exist; the store has {} shards",
+            handshake.shard, store.shards
+        );
+        Some((HandshakeStatus::Rejected, remark))
     } else {
         None
     };
     if let Some((status, remark)) = refusal {
-        let response = HandshakeResponse {
-            status,
-            store,
-            begin: LogPosition::default(),
-            remark,
-        };
-        return conn.send_response(&response).await;
+        return conn.send_response(&HandshakeResponse::new(status, store, remark)).await;
     }
     let shard = ShardId::new(handshake.shard).unwrap_or(ShardId::ZERO);
     let detached = conn.detach()?;
@@ -118,6 +110,15 @@ async fn accept_slave(
         });
     });
     Ok(())
+}
+
+fn greeting(replica: &Replica) -> String {
+    let config = &replica.settings().config;
+    let greeting = Greeting {
+        cluster_name: Some(config.broker_cluster_name.clone()),
+        broker_name: Some(config.broker_name.clone()),
+    };
+    serde_json::to_string(&greeting).expect("it has only plain values")
 }
 
 /// Whether the peer is a master recovering its lost log tail, rather than a slave.
@@ -169,7 +170,7 @@ async fn serve_shard(
         Ok(begin)
     };
     let (status, begin, remark) = match begun.await {
-        Ok(begin) => (HandshakeStatus::Accepted, begin, String::new()),
+        Ok(begin) => (HandshakeStatus::Accepted, begin, greeting(replica)),
         Err((status, remark)) => (status, LogPosition::default(), remark),
     };
     let response = HandshakeResponse {
@@ -356,12 +357,13 @@ async fn start_position(shard: &CoreShard, handshake: &Handshake) -> Result<LogP
         }
     }
     if end.position < min {
-        return Err(refused(format!(
-            "this slave's log ends at {}, but the master's now starts at {min}: {}; fix: unless the slave \
-             resynchronizes by itself, stop it, move its store aside and start it again",
-            end.position,
-            crate::resync::REMARK
-        )));
+        // Slaves of earlier releases recognize this case by the words after the colon.
+        let remark = format!(
+            "this slave's log ends at {}, but the master's now starts at {min}: the range between them was deleted; \
+             fix: unless the slave resynchronizes by itself, stop it, move its store aside and start it again",
+            end.position
+        );
+        return Err((HandshakeStatus::Expired, remark));
     }
     let diverged = |remark| (HandshakeStatus::Diverged, remark);
     if end.position > confirmed {

@@ -1,17 +1,31 @@
-//! Finds the master of a starting slave, through the controllers, haMasterAddress or the name servers.
+//! Finds the master, through the controllers, haMasterAddress or the name servers, and verifies that it belongs to this
+//! replica group.
+//!
+//! An address proves nothing: it outlives a master that has exited, and another group can reuse it. A broker therefore
+//! names its group and its store on both ports, and [`identity`] decides whether they match.
 //!
 //! A running slave restarts to truncate or resynchronize its log, and does either only if it finds the master again.
-//! This lookup must therefore tolerate the same faults as a running slave, or the restarts repeat while they last.
+//! The lookup at startup must therefore tolerate the same faults as a running slave, or the restarts repeat.
 
-use crate::Error;
-use crate::connection::{connect, exchange_handshake};
-use crate::controller_client::{ControllerClient, GroupState};
+mod identity;
+mod peer;
+mod reported;
+
+pub(crate) use identity::Identity;
+pub use peer::{MasterClient, Peer, STORE_ID};
+pub(crate) use reported::{Master, ReportedMasters};
+
+use crate::connection;
+use crate::controller_client::{ControllerClient, ControllerError, GroupState};
 use crate::dns_lookup::DnsLookup;
-use crate::registration;
-use crate::reported_masters::Master;
-use crate::wire::{Handshake, HandshakeStatus, Purpose};
+use crate::name_server_requests::{self, NO_PART, RegistrationError};
+use crate::survey::Survey;
+use crate::wire::{Handshake, Purpose};
 use config::settings::Settings;
+use engine::inspect::Description;
+use engine::store_files::STORE_JSON;
 use engine::{LogPosition, StoreIdentity};
+use identity::Verdict;
 use remoting::RpcClient;
 use remoting::address::resolve;
 use runtime::sync::{Either, join_all, mpsc, race};
@@ -33,32 +47,64 @@ pub struct MasterLocation {
     pub group: Option<GroupState>,
 }
 
-/// Looks up the current master.
+#[derive(Debug, thiserror::Error)]
+pub enum LookupError {
+    #[error("brokerRole=SLAVE needs a way to find its master; fix: set namesrvAddr or haMasterAddress")]
+    NotConfigured,
+    #[error("the address server has not listed the name servers yet")]
+    NameServersUnknown,
+    #[error("name server {name_server} knows no master of this brokerName")]
+    MasterUnknown { name_server: String },
+    #[error("name server {address}: {source}")]
+    NameServer { address: String, source: RegistrationError },
+    #[error(transparent)]
+    Controller(#[from] ControllerError),
+    #[error("the controllers report no other broker as master")]
+    NoOtherMaster,
+    #[error("no master was found within {TIMEOUT:?}")]
+    TimedOut,
+    /// The handshake on the master's HA port failed.
+    #[error(transparent)]
+    Handshake(#[from] io::Error),
+    #[error("the broker at {address} {difference}; fix: correct haMasterAddress or this broker's names")]
+    OtherGroup { address: String, difference: String },
+}
+
+/// Looks up the current master of the store `store_id`.
 ///
 /// # Errors
 /// No master is known, or the lookup fails or times out.
 #[runtime::boxed(?Send)]
-pub async fn find_master(settings: &Settings, rpc: &RpcClient) -> Result<MasterLocation, Error> {
+pub async fn find_master(settings: &Settings, rpc: &RpcClient, store_id: u64) -> Result<MasterLocation, LookupError> {
     let lookup = async {
         if settings.assigned_identity.is_some() {
             return elected_master(settings, rpc).await;
         }
         // A name server may still report a master that has been replaced.
-        let responds = async |Master { ha, .. }| {
-            describe(&ha, settings).await.map_err(Error::Handshake)?;
-            Ok(ha)
-        };
+        let verified = async |Master { ha, .. }| check_store(&ha, settings, store_id).await.map(|()| ha);
         let ha = match settings.configured_master() {
             Some(configured) => configured,
-            None => registered_master(settings, rpc, responds).await?,
+            None => registered_master(settings, rpc, verified).await?,
         };
         Ok(MasterLocation { ha, group: None })
     };
-    let found = runtime::timeout(TIMEOUT, lookup).await;
-    found.unwrap_or(Err(Error::MasterLookupTimedOut { limit: TIMEOUT }))
+    runtime::timeout(TIMEOUT, lookup)
+        .await
+        .unwrap_or(Err(LookupError::TimedOut))
 }
 
-async fn elected_master(settings: &Settings, rpc: &RpcClient) -> Result<MasterLocation, Error> {
+/// Whether the master of this broker's store, which need not be open, responds.
+pub(crate) async fn has_master(settings: &Settings) -> bool {
+    let verified = async {
+        let text = runtime::file::read(&settings.config.store_path_root_dir.join(STORE_JSON)).await;
+        let store_id = Description::decode(&text.ok()?).ok()?.store_id;
+        let master = find_master(settings, &Survey::new(settings).rpc, store_id).await.ok()?;
+        check_store(&master.ha, settings, store_id).await.ok()
+    };
+    verified.await.is_some()
+}
+
+async fn elected_master(settings: &Settings, rpc: &RpcClient) -> Result<MasterLocation, LookupError> {
     let config = &settings.config;
     let controllers = ControllerClient::new(config, rpc.clone()).await;
     await_dns(&controllers.addresses()).await;
@@ -70,16 +116,16 @@ async fn elected_master(settings: &Settings, rpc: &RpcClient) -> Result<MasterLo
             ha: group.master_ha_address.clone(),
             group: Some(group),
         }),
-        _ => Err(Error::NoOtherMaster),
+        _ => Err(LookupError::NoOtherMaster),
     }
 }
 
 /// Calls `contact` with each master that a name server reports, and returns its first success.
-pub(crate) async fn registered_master<T>(
+pub(crate) async fn registered_master<T, E: From<LookupError>>(
     settings: &Settings,
     rpc: &RpcClient,
-    contact: impl AsyncFn(Master) -> Result<T, Error>,
-) -> Result<T, Error> {
+    contact: impl AsyncFn(Master) -> Result<T, E>,
+) -> Result<T, E> {
     let (names, dns) = (settings.config.name_servers(), DnsLookup::default());
     await_dns(&names).await;
     if settings.config.fetch_namesrv_addr_by_dns_lookup {
@@ -87,24 +133,27 @@ pub(crate) async fn registered_master<T>(
     }
     let queries = (0..).zip(dns.expand(names)).map(async |(index, address)| {
         runtime::sleep(NAME_SERVER_DELAY * index).await;
-        match registration::lookup_master(settings, rpc, &address).await {
-            Ok(Some(master)) => contact(master).await,
-            Ok(None) => Err(Error::MasterUnknown { name_server: address }),
-            Err(source) => Err(Error::NameServer { address, source }),
+        // Only the response to a registration has the master's HA address.
+        let register = async {
+            let connection = name_server_requests::connect(settings, rpc, &address).await?;
+            name_server_requests::register(settings, settings.broker_id(), &connection, <_>::default(), &NO_PART).await
+        };
+        match register.await.map(|(response, _outcome)| Master::of(response)) {
+            Ok(Some(master)) => contact(master).await.map_err(|error| (true, error)),
+            Ok(None) => Err((false, LookupError::MasterUnknown { name_server: address }.into())),
+            Err(source) => Err((false, LookupError::NameServer { address, source }.into())),
         }
     });
-    let without_name_servers = match settings.config.address_server() {
-        Some(_) => Error::NameServersUnknown,
-        None => Error::MasterNotConfigured,
-    };
-    // A name server without a master must not hide the failure of the master that another one reports.
-    let is_from_master = |error: &Error| !matches!(error, Error::MasterUnknown { .. } | Error::NameServer { .. });
-    let found = first_success(queries).await;
-    found.map_err(|errors| {
-        errors
+    first_success(queries).await.map_err(|errors| {
+        // A name server without a master must not hide the failure of the master that another one reports.
+        match errors
             .into_iter()
-            .max_by_key(is_from_master)
-            .unwrap_or(without_name_servers)
+            .max_by_key(|(is_from_master, _error)| *is_from_master)
+        {
+            Some((_is_from_master, error)) => error,
+            None if settings.config.address_server().is_some() => LookupError::NameServersUnknown.into(),
+            None => LookupError::NotConfigured.into(),
+        }
     })
 }
 
@@ -129,25 +178,45 @@ async fn first_success<T, E>(attempts: impl Iterator<Item: Future<Output = Resul
     }
 }
 
-/// Requests the identity of the store at this HA address.
-pub(crate) async fn describe(address: &str, settings: &Settings) -> io::Result<StoreIdentity> {
-    let mut conn = connect(address, settings).await?;
-    let handshake = Handshake {
-        store_format: StoreIdentity::FORMAT,
-        purpose: Purpose::Describe,
-        shard: 0,
-        store_id: 0,
-        end: LogPosition::default(),
-        broker_id: 0,
-        ha_port: 0,
-        learner: false,
-        accepts_unverified: false,
+async fn describe(address: &str, settings: &Settings) -> io::Result<(StoreIdentity, Identity)> {
+    let handshake = Handshake::new(Purpose::Describe, 0, 0, LogPosition::default(), 0);
+    let (_conn, response) = connection::request(address, settings, &handshake).await?;
+    let greeting = response.greeting()?;
+    let identity = Identity {
+        cluster_name: greeting.cluster_name,
+        broker_name: greeting.broker_name,
+        store_id: Some(response.store.store_id),
     };
-    let response = exchange_handshake(&mut conn, &handshake).await?;
-    match response.status {
-        HandshakeStatus::Accepted => Ok(response.store),
-        HandshakeStatus::Rejected | HandshakeStatus::Diverged | HandshakeStatus::AuthRequired => {
-            Err(io::Error::other(response.remark))
-        }
+    Ok((response.store, identity))
+}
+
+async fn check_store(address: &str, settings: &Settings, store_id: u64) -> Result<(), LookupError> {
+    match describe(address, settings).await?.0.store_id == store_id {
+        true => Ok(()),
+        false => Err(io::Error::other(format!("the broker at {address} has another store")).into()),
+    }
+}
+
+/// Returns the store that a new slave replicates from this HA address. `reported` is the master that the controllers or
+/// a name server have just named: its HA address, and its store if that is known.
+pub(crate) async fn store_to_copy(
+    address: &str,
+    settings: &Settings,
+    reported: Option<(&str, Option<u64>)>,
+) -> Result<StoreIdentity, LookupError> {
+    let (store, found) = describe(address, settings).await?;
+    let expected = match reported {
+        Some((ha, _any)) if ha == address => found.store_id,
+        // An earlier release names its store only on the HA port, which may be unreachable at the reported address.
+        Some((ha, None)) => describe(ha, settings).await.ok().map(|(store, _names)| store.store_id),
+        Some((_ha, known)) => known,
+        None => None,
+    };
+    match found.compare(settings, expected) {
+        Verdict::Member => Ok(store),
+        Verdict::Doubtful(difference) | Verdict::Foreign(difference) => Err(LookupError::OtherGroup {
+            address: address.to_owned(),
+            difference,
+        }),
     }
 }

@@ -9,27 +9,19 @@
 //! heartbeats, as RocketMQ does, so that a stalled master is replaced after brokerNotActiveTimeoutMillis.
 
 mod link;
-mod request;
 mod session;
 
-pub use request::RegistrationError;
-
 use crate::dns_lookup::DnsLookup;
+use crate::name_server_requests::{heartbeat_timeout_ms, members};
 use crate::registration_status::{RegistrationStatus, State};
 use crate::replica::Replica;
-use crate::reported_masters::Master;
 use bytes::Bytes;
-use config::settings::Settings;
 use link::Link;
-use protocol::body::from_slice;
-use protocol::body::register::RegisterBrokerBody;
-use protocol::body::route::GetBrokerMemberGroupResponseBody;
 use protocol::frame::Frame;
 use protocol::header::Header;
 use protocol::header::name_server::{BrokerHeartbeatRequest, UnregisterBrokerRequest};
 use protocol::request_code::RequestCode;
 use remoting::{CloseReason, Connection, Handler, NoRequests, RpcClient};
-use request::heartbeat_timeout_ms;
 use runtime::JoinHandle;
 use runtime::sync::Notify;
 use shard::control::Control;
@@ -277,39 +269,10 @@ impl Registration {
 /// Waits until no reachable name server has this broker as the master of its group.
 pub(crate) async fn await_new_master(replica: &Replica, rpc: &RpcClient) {
     let settings = replica.settings();
-    let fill = |out: &mut protocol::header_writer::HeaderWriter<'_>| {
-        out.put("clusterName", &settings.config.broker_cluster_name);
-        out.put("brokerName", &settings.config.broker_name);
-    };
+    let is_master = |members: BTreeMap<i64, String>| members.get(&0) == Some(&settings.broker_address);
     for address in settings.config.name_servers() {
-        loop {
-            let code = RequestCode::GET_BROKER_MEMBER_GROUP;
-            let response = rpc.invoke(&address, code, fill, Bytes::new(), UNREGISTER_TIMEOUT).await;
-            let parse = |frame: Frame| from_slice::<GetBrokerMemberGroupResponseBody>(frame.body()).ok();
-            let group = response.ok().and_then(parse).and_then(|body| body.broker_member_group);
-            if group.is_none_or(|group| group.broker_addrs.get(&0) != Some(&settings.broker_address)) {
-                break;
-            }
+        while is_master(members(&settings, rpc, &address, UNREGISTER_TIMEOUT).await) {
             runtime::sleep(ROUTE_POLL_INTERVAL).await;
         }
     }
-}
-
-/// Registers a slave without topics, to learn its master's HA address from the response.
-///
-/// # Errors
-/// The registration fails.
-#[runtime::boxed(?Send)]
-pub async fn lookup_master(
-    settings: &Settings,
-    rpc: &RpcClient,
-    address: &str,
-) -> Result<Option<Master>, RegistrationError> {
-    let (connection, body) = (
-        request::connect(settings, rpc, address).await?,
-        RegisterBrokerBody::default(),
-    );
-    let (response, _outcome) =
-        request::register(settings, settings.broker_id(), &connection, body, &request::NO_PART).await?;
-    Ok(Master::of(response))
 }

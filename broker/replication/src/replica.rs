@@ -9,12 +9,13 @@
 //! SyncStateSet has it, only a member of that set is elected, and the new master accepts nothing more from the old one.
 //! While the set changes, both the old and the new set apply.
 
+use crate::controller_client::GroupState;
 use crate::coordination::Coordination;
 use crate::gate::Gate;
-use crate::master_client::MasterClient;
-use crate::reported_masters::Master;
+use crate::master_lookup::{Master, MasterClient, Peer};
 use crate::stop::StopSignal;
 use delivery::Delivery;
+use remoting::RpcClient;
 use runtime::Instant;
 use runtime::sync::{Notify, join_all};
 use shard::context::{Context, PerCore, Role};
@@ -35,6 +36,8 @@ const PROMOTION_RETRY_DELAY: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub struct Replica {
     pub store: Rc<MessageStore>,
+    /// The replicas of a group share it.
+    pub store_id: u64,
     pub(crate) delivery: Rc<Delivery>,
     pub(crate) stop: Arc<StopSignal>,
     /// When the controllers made this broker the master.
@@ -42,6 +45,8 @@ pub struct Replica {
     /// Notified when the master changes or the group loses its master.
     pub master_changed: Notify,
     pub gate: Gate,
+    /// The brokerName in the last handshake with a master. An existing slave follows its store, whatever the name.
+    pub master_name: RefCell<Option<String>>,
     coordination: Option<Coordination>,
     /// On a slave: the address of the master's HA port.
     master: RefCell<Option<String>>,
@@ -64,14 +69,21 @@ impl PerCore for Replica {
 
 impl Replica {
     #[must_use]
-    pub fn new(store: &Rc<MessageStore>, delivery: &Rc<Delivery>, stop: &Arc<StopSignal>) -> Rc<Replica> {
+    pub fn new(
+        store: &Rc<MessageStore>,
+        delivery: &Rc<Delivery>,
+        stop: &Arc<StopSignal>,
+        store_id: u64,
+    ) -> Rc<Replica> {
         Rc::new(Replica {
             store: Rc::clone(store),
+            store_id,
             delivery: Rc::clone(delivery),
             stop: Arc::clone(stop),
             elected_at: Cell::new(None),
             master_changed: Notify::new(),
             gate: Gate::default(),
+            master_name: RefCell::default(),
             coordination: (store.index == CONTROL_CORE)
                 .then(|| Coordination::new(&store.settings().config.store_path_root_dir)),
             master: RefCell::default(),
@@ -94,6 +106,24 @@ impl Replica {
         };
         let cores = self.call_all(sync).await;
         cores.len() == self.map.cores() && cores.iter().flatten().all(Result::is_ok)
+    }
+
+    /// The replica group as the controllers last reported it.
+    pub(crate) async fn reported_group(&self) -> Option<GroupState> {
+        let group = |replica: Rc<Replica>| async move { replica.coordination().group.borrow().clone() };
+        self.call(CONTROL_CORE, group).await.flatten()
+    }
+
+    /// Whether any shard has refused to truncate its log.
+    pub(crate) async fn has_conflicts(&self) -> bool {
+        let any =
+            |replica: Rc<Replica>| async move { replica.own_shards().any(|shard| shard.slave_state.conflicts.get()) };
+        self.call_all(any).await.contains(&true)
+    }
+
+    /// The broker at this address, provided that it belongs to this replica group.
+    pub(crate) fn peer(&self, rpc: &RpcClient, address: &str) -> Peer {
+        Peer::in_group(rpc, address, &self.settings(), Some(self.store_id))
     }
 
     /// Whether this broker should replicate a master's log.
@@ -122,6 +152,11 @@ impl Replica {
             .or_else(|| self.master.borrow().clone())
     }
 
+    /// Whether haMasterAddress overrides the address that a name server has reported.
+    pub(crate) fn overrides_master(&self) -> bool {
+        self.master_ha_address() != *self.master.borrow()
+    }
+
     /// Records the HA address that a name server or the controllers reported.
     pub fn set_master_ha_address(&self, address: String) {
         *self.master.borrow_mut() = Some(address);
@@ -140,7 +175,7 @@ impl Replica {
 
     /// Makes later requests use new connections, to the address that a name server or the controllers reported.
     pub(crate) fn replace_master_client(&self, address: String) {
-        let client = MasterClient::new(address, &self.settings().config.broker_name, &self.connections);
+        let client = MasterClient::new(&self.connections, |rpc| self.peer(rpc, &address));
         self.master_client.replace(Some(Rc::new(client)));
     }
 

@@ -10,13 +10,12 @@
 //! acknowledged message. In that case [`crate::stale_logs`] deletes the old files. Otherwise they are left to the
 //! operator.
 
-use crate::master_lookup::{describe, find_master};
+use crate::master_lookup::has_master;
 use crate::persisted_sync_state::PersistedSyncState;
 use crate::replica::Replica;
 use crate::state_files;
 use config::settings::Settings;
 use engine::store_files::{LOCK, REPLICA_STATE, RESYNC as MARKER, SHARD_PREFIX, STORE_JSON};
-use remoting::{Connections, Limits, NoRequests, RpcClient};
 use runtime::file;
 use serde::{Deserialize, Serialize};
 use shard::context::PerCore;
@@ -26,9 +25,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-
-/// The part of a master's rejection that identifies this case. Every release sends it.
-pub(crate) const REMARK: &str = "the range between them was deleted";
 
 pub(crate) const STALE_PREFIX: &str = "stale-";
 /// A file in a stale directory that allows deleting it.
@@ -49,19 +45,14 @@ struct Marker {
 pub(crate) async fn request(replica: &Rc<Replica>, shard: &CoreShard, master: &str) -> io::Result<()> {
     let postponed = |cause: &str| io::Error::other(format!("this slave is behind the master's retention, but {cause}"));
     let settings = replica.settings();
-    let conflicts =
-        |replica: Rc<Replica>| async move { replica.own_shards().any(|shard| shard.slave_state.conflicts.get()) };
-    if replica.call_all(conflicts).await.contains(&true) {
+    if replica.has_conflicts().await {
         return Err(postponed(
             "another shard has acknowledged messages that the master lacks",
         ));
     }
     let has_controllers = settings.assigned_identity.is_some();
     if has_controllers {
-        let group = replica.call(CONTROL_CORE, |replica| async move {
-            replica.coordination().group.borrow().clone()
-        });
-        let group = group.await.flatten();
+        let group = replica.reported_group().await;
         let group = group.filter(|group| group.master.is_some() && group.master_ha_address == master);
         let group = group.ok_or_else(|| postponed("the controllers do not report that broker as master"))?;
         if group.in_sync.contains(&settings.broker_id()) {
@@ -137,15 +128,6 @@ pub async fn move_logs_aside(settings: &Settings) -> io::Result<()> {
     }
     file::remove(&path).await?;
     file::sync_directory(root).await
-}
-
-pub(crate) async fn has_master(settings: &Settings) -> bool {
-    let connections = Connections::new(Limits::default()).signing(settings.credentials.clone());
-    let rpc = RpcClient::new(connections, Rc::new(NoRequests));
-    match find_master(settings, &rpc).await {
-        Ok(master) => describe(&master.ha, settings).await.is_ok(),
-        Err(_unknown) => false,
-    }
 }
 
 /// The directories that contain shard directories. The root is last.

@@ -30,7 +30,7 @@ const BUSY_DELAY: Duration = Duration::from_millis(1);
 const OFFSETS_BATCH_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Replicates one shard of the master while this broker is a slave.
-pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64) {
+pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>) {
     shard.slave_state.add_writer();
     if shard.id == protocol::model::ShardId::ZERO {
         runtime::spawn(stale_logs::watch(Rc::clone(&replica)));
@@ -48,7 +48,7 @@ pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64
             None => Err(io::Error::other(
                 "no name server knows a master of this brokerName, and haMasterAddress is not set",
             )),
-            Some(address) => match race(run_connection(&replica, &shard, store_id, &address), &mut moved).await {
+            Some(address) => match race(run_connection(&replica, &shard, &address), &mut moved).await {
                 Either::First(ended) => ended,
                 Either::Second(()) => {
                     shard.slave_state.connected.set(false);
@@ -79,87 +79,33 @@ pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64
 }
 
 #[runtime::boxed(?Send)]
-async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: u64, address: &str) -> io::Result<()> {
-    let skip = |_error: &io::Error| replica.skip_master(address);
-    let connected = connection::connect(address, &replica.settings()).await;
-    let mut conn = connected.inspect_err(skip)?;
-    let end = shard.engine.log_end();
-    let broker_id = u32::try_from(replica.settings().broker_id()).unwrap_or(u32::MAX);
+async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, address: &str) -> io::Result<()> {
+    let (settings, store_id, end) = (replica.settings(), replica.store_id, shard.engine.log_end());
+    let broker_id = u32::try_from(settings.broker_id()).unwrap_or(u32::MAX);
     let metadata_wanted = shard.engine.lacks_metadata();
-    let handshake = Handshake {
-        store_format: StoreIdentity::FORMAT,
-        purpose: if metadata_wanted {
-            Purpose::ReplicateWithMetadata
-        } else {
-            Purpose::Replicate
-        },
-        shard: shard.id.get(),
-        store_id,
-        end,
-        broker_id,
-        ha_port: replica.settings().config.ha_listen_port,
-        learner: replica.settings().is_learner(),
-        accepts_unverified: shard.slave_state.rejected_at.get() != Some(end.position),
+    let purpose = match metadata_wanted {
+        true => Purpose::ReplicateWithMetadata,
+        false => Purpose::Replicate,
     };
-    let response = connection::exchange_handshake(&mut conn, &handshake).await;
-    let response = response.inspect_err(skip)?;
+    let handshake = Handshake {
+        ha_port: settings.config.ha_listen_port,
+        learner: settings.is_learner(),
+        accepts_unverified: shard.slave_state.rejected_at.get() != Some(end.position),
+        ..Handshake::new(purpose, shard.id.get(), store_id, end, broker_id)
+    };
+    let requested = connection::request(address, &settings, &handshake).await;
+    let (mut conn, response) = requested.inspect_err(|_error| replica.skip_master(address))?;
     if response.store.store_id != store_id {
         replica.skip_master(address);
     }
-    match response.status {
-        HandshakeStatus::Accepted => {}
-        HandshakeStatus::Rejected if response.remark.contains(resync::REMARK) => {
-            return resync::request(replica, shard, address).await;
-        }
-        HandshakeStatus::Rejected | HandshakeStatus::AuthRequired => {
-            return Err(io::Error::other(format!(
-                "the master at {address} rejected the connection: {}",
-                response.remark
-            )));
-        }
+    let greeting = match response.status {
+        HandshakeStatus::Expired => return resync::request(replica, shard, address).await,
         HandshakeStatus::Diverged if replica.stop.is_restart() => return Ok(()),
-        HandshakeStatus::Diverged => {
-            drop(conn);
-            let settings = replica.settings();
-            let group = replica.call(CONTROL_CORE, |replica| async move {
-                replica.coordination().group.borrow().clone()
-            });
-            let group = group.await.flatten();
-            let comparison = Comparison {
-                master: address,
-                store_id,
-                settings: &settings,
-                group: group.as_ref(),
-                acknowledged: shard.acknowledged_position(),
-            };
-            let compared = comparison.truncation_point(&shard.engine).await;
-            if let Err(refusal @ NotTruncated::Conflict(_)) = &compared
-                && !shard.slave_state.conflicts.replace(true)
-            {
-                runtime::mark!("truncation refused");
-                tracing::error!(shard = shard.id.get(), "{refusal}");
-            }
-            if let Some(at) = compared.map_err(io::Error::other)? {
-                shard.slave_state.conflicts.set(false);
-                let conflicts = |replica: Rc<Replica>| async move {
-                    replica.own_shards().any(|shard| shard.slave_state.conflicts.get())
-                };
-                if replica.call_all(conflicts).await.contains(&true) {
-                    return Err(io::Error::other(
-                        "not truncating this shard while another refuses to be truncated",
-                    ));
-                }
-                tracing::warn!(
-                    shard = shard.id.get(),
-                    remark = response.remark,
-                    position = at.position,
-                    "this slave's log has diverged from the master's; restarting to truncate it"
-                );
-                replica.stop.restart();
-            }
-            return Ok(());
-        }
-    }
+        HandshakeStatus::Diverged => return restart_to_truncate(replica, shard, address, &response.remark).await,
+        _ => response.greeting(),
+    };
+    let rejected = |cause| io::Error::other(format!("the master at {address} rejected the connection: {cause}"));
+    replica.master_name.replace(greeting.map_err(rejected)?.broker_name);
     if response.begin != end {
         shard.engine.want_metadata().await.map_err(io::Error::other)?;
         shard.engine.begin_at(response.begin).map_err(io::Error::other)?;
@@ -200,6 +146,40 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: 
         Either::First(gap_end) => skip_gap(shard, gap_end?).await,
         Either::Second(ended) => ended,
     }
+}
+
+/// Restarts the broker if this log must be truncated to match the master's, and every shard allows that.
+async fn restart_to_truncate(replica: &Replica, shard: &CoreShard, master: &str, remark: &str) -> io::Result<()> {
+    let (settings, group) = (replica.settings(), replica.reported_group().await);
+    let comparison = Comparison {
+        master,
+        settings: &settings,
+        group: group.as_ref(),
+        acknowledged: shard.acknowledged_position(),
+    };
+    let compared = comparison.truncation_point(&shard.engine).await;
+    if let Err(refusal @ NotTruncated::Conflict(_)) = &compared
+        && !shard.slave_state.conflicts.replace(true)
+    {
+        runtime::mark!("truncation refused");
+        tracing::error!(shard = shard.id.get(), "{refusal}");
+    }
+    if let Some(at) = compared.map_err(io::Error::other)? {
+        shard.slave_state.conflicts.set(false);
+        if replica.has_conflicts().await {
+            return Err(io::Error::other(
+                "not truncating this shard while another refuses to be truncated",
+            ));
+        }
+        tracing::warn!(
+            shard = shard.id.get(),
+            remark,
+            position = at.position,
+            "this slave's log has diverged from the master's; restarting to truncate it"
+        );
+        replica.stop.restart();
+    }
+    Ok(())
 }
 
 /// Skips a log range that is corrupt on the master. The new position is reported only on the next connection, after the

@@ -4,8 +4,9 @@
 //! The early deletion requires a reachable master, because otherwise the stale log may be the best one left. Other
 //! stale logs are only reported.
 
+use crate::master_lookup::has_master;
 use crate::replica::Replica;
-use crate::resync::{DISPOSABLE, STALE_PREFIX, directories, files_below, has_master, has_prefix};
+use crate::resync::{DISPOSABLE, STALE_PREFIX, directories, files_below, has_prefix};
 use config::settings::Settings;
 use engine::store_files::STORE_JSON;
 use runtime::file;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use config::settings::Settings;
-use protocol::body::from_slice;
+use protocol::body::lenient::from_slice;
 use protocol::body::route::ClusterInfo;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
@@ -33,21 +33,21 @@ impl Survey {
     /// Returns the brokers of each name server that responds.
     #[runtime::boxed(?Send)]
     pub async fn registered(&self) -> Vec<ClusterInfo> {
-        let query = async |address: &String| {
-            let code = RequestCode::GET_BROKER_CLUSTER_INFO;
-            let response = self
-                .rpc
-                .invoke(address, code, |_no_fields| {}, Bytes::new(), NAME_SERVER_TIMEOUT)
-                .await;
-            let response = response
-                .ok()
-                .filter(|response| response.response_code() == ResponseCode::SUCCESS)?;
-            from_slice(response.body()).ok()
-        };
-        join_all(self.name_servers.iter().map(query))
+        let queries = self
+            .name_servers
+            .iter()
+            .map(|address| self.query(address, NAME_SERVER_TIMEOUT));
+        join_all(queries).await.into_iter().flatten().collect()
+    }
+
+    pub(crate) async fn query(&self, name_server: &str, limit: Duration) -> Option<ClusterInfo> {
+        let code = RequestCode::GET_BROKER_CLUSTER_INFO;
+        let response = self
+            .rpc
+            .invoke(name_server, code, |_none| {}, Bytes::new(), limit)
             .await
-            .into_iter()
-            .flatten()
-            .collect()
+            .ok()?;
+        let is_success = response.response_code() == ResponseCode::SUCCESS;
+        from_slice(response.body()).ok().filter(|_info| is_success)
     }
 }

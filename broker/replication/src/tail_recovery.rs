@@ -12,7 +12,6 @@ use crate::connection;
 use crate::replica::Replica;
 use crate::wire::{DataFrame, Handshake, HandshakeStatus, Purpose, SlaveReport};
 use controller::rules::succession::TailSource;
-use engine::StoreIdentity;
 use runtime::invariant::{self, Broken, require};
 use runtime::sync::{Either, join_all, race};
 use shard::context::PerCore;
@@ -148,29 +147,15 @@ async fn recover_shard(replica: &Replica, shard: &CoreShard, source: &str) -> io
 }
 
 async fn fetch_tail(shard: &CoreShard, source: &str) -> io::Result<()> {
-    let handshake = Handshake {
-        store_format: StoreIdentity::FORMAT,
-        purpose: Purpose::Replicate,
-        shard: shard.id.get(),
-        store_id: shard.engine.store().store_id,
-        end: shard.engine.log_end(),
-        broker_id: 0,
-        ha_port: 0,
-        learner: false,
-        accepts_unverified: false,
-    };
-    let exchange_handshake = async {
-        let mut conn = connection::connect(source, &shard.context.settings()).await?;
-        let response = connection::exchange_handshake(&mut conn, &handshake).await?;
-        Ok::<_, io::Error>((conn, response))
-    };
-    let exchanged = runtime::timeout(HANDSHAKE_TIMEOUT, exchange_handshake).await;
+    let (settings, store_id) = (shard.context.settings(), shard.engine.store().store_id);
+    let handshake = Handshake::new(Purpose::Replicate, shard.id.get(), store_id, shard.engine.log_end(), 0);
+    let exchanged = runtime::timeout(HANDSHAKE_TIMEOUT, connection::request(source, &settings, &handshake)).await;
     let (mut conn, response) = exchanged.map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut))??;
     match response.status {
         HandshakeStatus::Accepted if response.begin == handshake.end => {}
         // The slave's log does not contain the end of this log: it lags or has diverged.
         HandshakeStatus::Accepted | HandshakeStatus::Diverged => return Ok(()),
-        HandshakeStatus::Rejected | HandshakeStatus::AuthRequired => return Err(io::Error::other(response.remark)),
+        _ => return Err(io::Error::other(response.remark)),
     }
     let (mut receiver, sender) = conn.split();
     loop {

@@ -8,6 +8,8 @@
 //! a nonce. The slave replies with a u16 length and a text: its access key, a space, and the result of
 //! `auth::Credentials::proof` for the nonce.
 //!
+//! The remark of an accepted handshake is a [`Greeting`] in JSON. Earlier releases send none, and ignore it.
+//!
 //! Apache's slaves start with an 8-byte offset, which never matches the magic.
 
 use auth::Credentials;
@@ -15,6 +17,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use engine::{LogPosition, LogSpan, StoreIdentity};
 use runtime::TcpStream;
 use runtime::splice::Splice;
+use serde::{Deserialize, Serialize};
 use shard::slaves::Progress;
 use std::io::{self, IoSlice};
 use zerocopy::byteorder::big_endian::{U16, U32, U64};
@@ -81,6 +84,7 @@ struct ResponseLayout {
     store_id: U64,
     segment_size: U64,
     position: U64,
+    /// In a rejection, its cause: 1 if it is unspecific, 2 if the position has expired. Earlier releases send 0.
     chain: U32,
     remark_size: U32,
 }
@@ -148,6 +152,31 @@ pub(crate) struct Handshake {
     pub(crate) accepts_unverified: bool,
 }
 
+impl Handshake {
+    /// The request of a broker that neither serves its own log nor has an optional capability.
+    pub(crate) fn new(purpose: Purpose, shard: u8, store_id: u64, end: LogPosition, broker_id: u32) -> Handshake {
+        Handshake {
+            purpose,
+            shard,
+            store_id,
+            end,
+            broker_id,
+            ha_port: 0,
+            store_format: StoreIdentity::FORMAT,
+            learner: false,
+            accepts_unverified: false,
+        }
+    }
+}
+
+/// What a broker reports about itself when it accepts a handshake.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Greeting {
+    pub(crate) cluster_name: Option<String>,
+    pub(crate) broker_name: Option<String>,
+}
+
 /// The result of a [`Handshake`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HandshakeStatus {
@@ -155,6 +184,10 @@ pub(crate) enum HandshakeStatus {
     Accepted,
     /// The handshake was rejected. The remark contains the reason.
     Rejected,
+    /// It was rejected because the master's retention has deleted the requested position.
+    Expired,
+    /// An earlier release has rejected it, and does not report whether the position has expired.
+    Unexplained,
     /// The logs differ before the requested position.
     Diverged,
     /// The slave must authenticate first. The remark is the challenge.
@@ -169,6 +202,27 @@ pub(crate) struct HandshakeResponse {
     /// The position of the first batch that follows.
     pub(crate) begin: LogPosition,
     pub(crate) remark: String,
+}
+
+impl HandshakeResponse {
+    /// A response after which no batches follow.
+    pub(crate) fn new(status: HandshakeStatus, store: StoreIdentity, remark: String) -> HandshakeResponse {
+        HandshakeResponse {
+            status,
+            store,
+            begin: LogPosition::default(),
+            remark,
+        }
+    }
+
+    /// Returns the greeting, or the reason why the handshake was not accepted.
+    pub(crate) fn greeting(&self) -> io::Result<Greeting> {
+        match self.status {
+            HandshakeStatus::Accepted if self.remark.is_empty() => Ok(Greeting::default()),
+            HandshakeStatus::Accepted => serde_json::from_str(&self.remark).map_err(|_json| protocol_error("greeting")),
+            _ => Err(io::Error::other(self.remark.clone())),
+        }
+    }
 }
 
 /// A message from the master to a slave.
@@ -330,12 +384,7 @@ impl HaConnection {
 
     /// Sends a challenge, and returns the peer's access key and its proof.
     pub(crate) async fn challenge(&mut self, store: StoreIdentity, nonce: &str) -> io::Result<(String, String)> {
-        let request = HandshakeResponse {
-            status: HandshakeStatus::AuthRequired,
-            store,
-            begin: LogPosition::default(),
-            remark: nonce.to_owned(),
-        };
+        let request = HandshakeResponse::new(HandshakeStatus::AuthRequired, store, nonce.to_owned());
         self.send_response(&request).await?;
         let length = self.read_exact(2).await?.get_u16();
         if usize::from(length) > PROOF_MAX {
@@ -380,21 +429,24 @@ impl HaConnection {
         let remark = response.remark.as_bytes();
         let remark = remark.get(..REMARK_MAX).unwrap_or(remark);
         let mut out = BytesMut::with_capacity(RESPONSE_SIZE);
+        let (status, chain) = match response.status {
+            HandshakeStatus::Accepted => (0, response.begin.chain),
+            HandshakeStatus::Unexplained => (1, 0),
+            HandshakeStatus::Rejected => (1, 1),
+            HandshakeStatus::Expired => (1, 2),
+            HandshakeStatus::Diverged => (2, 0),
+            HandshakeStatus::AuthRequired => (3, 0),
+        };
         let layout = ResponseLayout {
             magic: U32::new(MAGIC),
             version: VERSION,
-            status: match response.status {
-                HandshakeStatus::Accepted => 0,
-                HandshakeStatus::Rejected => 1,
-                HandshakeStatus::Diverged => 2,
-                HandshakeStatus::AuthRequired => 3,
-            },
+            status,
             shards: response.store.shards,
             store_format: format_byte(response.store.format),
             store_id: U64::new(response.store.store_id),
             segment_size: U64::new(response.store.segment_size),
             position: U64::new(response.begin.position),
-            chain: U32::new(response.begin.chain),
+            chain: U32::new(chain),
             // At most REMARK_MAX.
             remark_size: U32::new(u32::try_from(remark.len()).unwrap_or(0)),
         };
@@ -408,11 +460,13 @@ impl HaConnection {
         if response.magic.get() != MAGIC || response.version != VERSION {
             return Err(protocol_error("handshake response"));
         }
-        let status = match response.status {
-            0 => HandshakeStatus::Accepted,
-            1 => HandshakeStatus::Rejected,
-            2 => HandshakeStatus::Diverged,
-            3 => HandshakeStatus::AuthRequired,
+        let status = match (response.status, response.chain.get()) {
+            (0, _) => HandshakeStatus::Accepted,
+            (1, 0) => HandshakeStatus::Unexplained,
+            (1, 2) => HandshakeStatus::Expired,
+            (1, _) => HandshakeStatus::Rejected,
+            (2, _) => HandshakeStatus::Diverged,
+            (3, _) => HandshakeStatus::AuthRequired,
             _ => return Err(protocol_error("handshake response")),
         };
         let length = usize::try_from(response.remark_size.get()).unwrap_or(usize::MAX);
@@ -748,10 +802,10 @@ mod tests {
         run(async {
             let (mut slave, mut master) = connection_pair().await;
             let response = HandshakeResponse {
-                status: HandshakeStatus::Rejected,
+                status: HandshakeStatus::Accepted,
                 store: STORE,
                 begin: handshake().end,
-                remark: "rejected".to_owned(),
+                remark: "{}".to_owned(),
             };
             let received = runtime::spawn({
                 let response = response.clone();

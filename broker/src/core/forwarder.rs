@@ -1,6 +1,6 @@
 //! The state with which one core forwards requests to other brokers of its group.
 
-use replication::master_client::MasterClient;
+use replication::master_lookup::MasterClient;
 use runtime::Instant;
 use shard::requests::Request;
 use std::cell::{Cell, RefCell};

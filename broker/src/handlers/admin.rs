@@ -7,6 +7,7 @@ use metadata::error::Error;
 use protocol::body::json::to_java_json;
 use protocol::body::stats::{BrokerStatsData, BrokerStatsItem, KvTable};
 use protocol::body::topic::TopicList;
+use protocol::header::Header as _;
 use protocol::header::admin::{GetBrokerConfigRequest, GetBrokerConfigResponse, ViewBrokerStatsDataRequest};
 use protocol::model::names;
 use protocol::response_code::ResponseCode;
@@ -427,7 +428,11 @@ pub(crate) async fn get_config(core: Rc<Core>, control: Rc<Control>, call: Call<
     } else {
         settings.config.elected_text(core.advertised_broker_id())
     };
-    Ok(Response::header(GetBrokerConfigResponse { version }).with_parts(vec![text.into_bytes().into()]))
+    let store_id = core.replica.store_id.to_string();
+    Ok(Response::body(text).with_fields(move |out| {
+        GetBrokerConfigResponse { version }.encode(out);
+        out.put(replication::master_lookup::STORE_ID, &store_id);
+    }))
 }
 
 /// UPDATE_BROKER_CONFIG: updates keys that can change at runtime, in memory and in the configuration file.

@@ -10,7 +10,7 @@ use protocol::frame::Frame;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use remoting::RequestError;
-use replication::master_client::MasterClient;
+use replication::master_lookup::MasterClient;
 use shard::requests::Request;
 use std::rc::Rc;
 use std::time::Duration;

@@ -200,6 +200,9 @@ pub(crate) async fn put_runtime_info(core: &Core, table: &mut BTreeMap<String, S
         table.insert("tailRecovery".to_owned(), problem);
     } else if core.is_slave() {
         table.insert("fenced".to_owned(), core.replica.is_fenced().to_string());
+        if let Some(name) = core.replica.master_name.borrow().clone() {
+            table.insert("masterBrokerName".to_owned(), name);
+        }
         table.insert("truncationRefused".to_owned(), stats.conflicts.to_string());
         table.insert("asyncLearner".to_owned(), core.settings().is_learner().to_string());
         let lag = stats.master_end.saturating_sub(stats.end);

@@ -25,11 +25,12 @@ use protocol::model::ShardId;
 use remoting::{Connections, Limits, NoRequests, RpcClient};
 use replication::divergence::{Comparison, NotTruncated};
 use replication::log_trust::{LogTrust, Losses, Start};
+use replication::master_lookup::{MasterLocation, find_master};
 use replication::replica_state::{ReplicaState, flushes_async};
 use replication::stop::StopSignal;
 use replication::table_files::{self, TableFiles, import};
 use replication::tail_recovery::fixed_roles;
-use replication::{MasterLocation, apache, controller_session, in_flight, master, registration, slave, slave_offsets};
+use replication::{apache, controller_session, in_flight, master, registration, slave, slave_offsets};
 use runtime::mailbox::Mailboxes;
 use runtime::sync::{Notify, join_all};
 use shard::context::{Context, CoreMessage, PerCore};
@@ -211,6 +212,7 @@ impl Broker {
         let core = Core::new(
             Rc::clone(&context),
             &self.stop,
+            self.layout.identity().store_id,
             &self.tiering,
             dispatch::route,
             pull::resume_held,
@@ -345,9 +347,8 @@ impl Broker {
     fn start_role(&self, core: &Rc<Core>) -> Result<(), StartError> {
         match self.origin {
             Origin::Master => {
-                let store_id = self.layout.identity().store_id;
                 for shard in core.own_shards() {
-                    runtime::spawn(slave::replicate(Rc::clone(&core.replica), Rc::clone(shard), store_id));
+                    runtime::spawn(slave::replicate(Rc::clone(&core.replica), Rc::clone(shard)));
                 }
                 // The master fetches the log from here if it loses its own tail.
                 if let Err(error) = self.serve_log(core) {
@@ -598,7 +599,7 @@ impl Broker {
             Connections::new(self.limits()).signing(self.settings.credentials.clone()),
             Rc::new(NoRequests),
         );
-        let found = replication::find_master(&self.settings, &rpc).await;
+        let found = find_master(&self.settings, &rpc, self.layout.identity().store_id).await;
         match &found {
             Ok(master) => tracing::info!(master = master.ha, "comparing the log with the master's"),
             Err(error) => tracing::info!(%error, "failed to compare the log with the master's; will retry"),
@@ -613,7 +614,6 @@ impl Broker {
         };
         let comparison = Comparison {
             master: &master.ha,
-            store_id: self.layout.identity().store_id,
             settings: &self.settings,
             group: master.group.as_ref(),
             acknowledged: state.acknowledged(shard.id()).min(shard.committed_position()),

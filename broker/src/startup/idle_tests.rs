@@ -72,7 +72,7 @@ async fn broker(unregisters: bool) {
         shard::memory::Budget::new(memory, 1, false),
     );
     let tiering = tiering::Shared::new(&settings, 1);
-    let core = Core::new(Rc::clone(&context), &Arc::default(), &tiering, |_, _| {}, |_, _| {});
+    let core = Core::new(Rc::clone(&context), &Arc::default(), 0, &tiering, |_, _| {}, |_, _| {});
     let control = core.control().unwrap();
     runtime::spawn(Rc::clone(&context).run_outbox());
     runtime::spawn(context.run_inbox(drop));

@@ -485,7 +485,31 @@ fn a_master_with_state_in_rocksdb_is_not_replicated_until_the_loss_is_accepted()
     world.configure(&format!("{SLAVE}migrationAcceptLoss=rocksdb-pops\n"));
     world.restart();
     pair.await_replication();
+    world.simulation.kill(pair.master);
     world.restart_with(MASTER);
+    pair.assert_replicated();
+}
+
+#[test]
+fn a_configured_ha_port_must_send_the_log_of_the_registered_master() {
+    let pair = Pair::configured(&format!("{SLAVE}haMasterAddress=other.test:10912\n"), 10);
+    let (world, apache) = (&pair.world, Rc::downgrade(&pair.apache));
+    world.simulation.set_host("other.test", &[IpAddr::from([10, 0, 0, 3])]);
+    let differs = Rc::new(Cell::new(true));
+    let is_other_log = Rc::clone(&differs);
+    pair.apache.extra.replace(Some(Box::new(move |request| {
+        (request.request_code() == RequestCode::VIEW_MESSAGE_BY_ID).then(|| {
+            let offset: usize = request.ext().get("offset").unwrap().to_cow().parse().unwrap();
+            let mut record = apache.upgrade().unwrap().log.borrow()[offset..].to_vec();
+            record.truncate(u32::from_be_bytes(record[..4].try_into().unwrap()) as usize);
+            record[100] ^= u8::from(is_other_log.get());
+            (ResponseCode::SUCCESS, Vec::new(), record)
+        })
+    })));
+    world.run_for(10);
+    assert_eq!(world.pull("g", "T", 0, 0).number("maxOffset"), 0);
+    differs.set(false);
+    pair.await_replication();
     pair.assert_replicated();
 }
 
@@ -506,11 +530,14 @@ fn a_copy_that_has_not_caught_up_does_not_take_over() {
     })));
     world.restart();
     world.run_for(5);
+    world.simulation.kill(pair.master);
     assert!(refused_takeover(world).contains("the master's log had reached"));
     pair.apache.extra.take();
+    world.simulation.restart(pair.master);
     world.configure(SLAVE);
     world.restart();
     world.run_for(5);
+    world.simulation.kill(pair.master);
     world.restart_with(MASTER);
     pair.assert_replicated();
 }
@@ -519,11 +546,16 @@ fn a_copy_that_has_not_caught_up_does_not_take_over() {
 fn a_running_master_and_then_its_later_messages_prevent_the_takeover() {
     const CLUSTER: &str = r#"{"brokerAddrTable":{"broker-a":{"brokerAddrs":{0:"10.0.0.3:10911"},"brokerName":"broker-a","cluster":"c"}},"clusterAddrTable":{}}"#;
     // Apache 5.0.0 does not report a default brokerName.
-    let named = "brokerName=broker-a\n";
-    for (is_only_registered, name) in [(false, named), (true, named), (false, "")] {
+    let (name, role) = ("brokerName=broker-a\n", "brokerRole=ASYNC_MASTER\n");
+    for (is_only_registered, name, role) in [
+        (false, name, role),
+        (true, name, role),
+        (false, "", role),
+        (false, name, ""),
+    ] {
         let pair = Pair::new(10);
         let (world, simulation) = (&pair.world, &pair.world.simulation);
-        pair.apache.config.replace(format!("{name}brokerRole=ASYNC_MASTER\n"));
+        pair.apache.config.replace(format!("{name}{role}"));
         pair.await_replication();
         world.stop();
         if is_only_registered {

@@ -136,23 +136,106 @@ fn a_slave_forwards_to_the_master_that_it_replicates() {
     create_topic(&world, "forwarded", "1");
 }
 
+/// The settings of a master that is not the group's, each with the text of its refusal.
+const STRANGERS: [(&str, &str); 3] = [
+    ("brokerName=broker-b\n", "brokerName=broker-b"),
+    ("brokerClusterName=other\n", "brokerClusterName=other"),
+    ("", "another store"),
+];
+
+fn has_store(world: &World) -> bool {
+    let path = "/store/store.json".as_ref();
+    world.simulation.file(world.slave.unwrap(), path).is_some()
+}
+
 #[test]
 fn a_slave_does_not_forward_to_another_group_at_an_outdated_address() {
-    let world = World::with_slave(MASTER, "haMasterAddress=\nnamesrvAddr=10.0.1.1:9876;first.test:9876\n");
-    start_name_server(&world);
+    for (stranger, cause) in STRANGERS {
+        let world = World::with_slave(MASTER, "haMasterAddress=\nnamesrvAddr=10.0.1.1:9876;first.test:9876\n");
+        start_name_server(&world);
+        ok(world.send("T", 0, b"body"));
+        await_slave(&world);
+        world.add_master(9, stranger);
+        world.simulation.kill(world.broker);
+        start_faulty(&world, Some("10.0.0.9"));
+        world.run_for(40);
+        world.use_slave();
+        let refused = world.request(RequestCode::DELETE_TOPIC_IN_BROKER, &[("topic", "T")], b"");
+        assert_eq!(refused.code(), ResponseCode::SERVICE_NOT_AVAILABLE, "{cause}");
+        assert!(refused.remark().contains(cause), "{}", refused.remark());
+        world.simulation.restart(world.broker);
+        world.run_for(40);
+        create_topic(&world, "forwarded", "1");
+    }
+}
+
+#[test]
+fn a_new_slave_waits_while_its_configured_address_leads_to_another_group() {
+    for (stranger, cause) in STRANGERS {
+        let world = World::with_slave(MASTER, "haMasterAddress=first.test:10912\nnamesrvAddr=10.0.1.1:9876\n");
+        start_name_server(&world);
+        world.add_master(9, stranger);
+        world.run_for(5);
+        world.simulation.set_host("first.test", &[IpAddr::from([10, 0, 0, 9])]);
+        world.run_for(10);
+        assert!(!has_store(&world), "{cause}");
+        world.simulation.set_host("first.test", &[IpAddr::from([10, 0, 0, 1])]);
+        ok(world.send("T", 0, b"body"));
+        await_slave(&world);
+    }
+}
+
+#[test]
+fn another_cluster_name_is_accepted_once_a_name_server_reports_that_master() {
+    for address in ["", "haMasterAddress=\n"] {
+        let slave_lines = format!("{address}brokerClusterName=other\nnamesrvAddr=10.0.1.1:9876\n");
+        let world = World::with_slave(MASTER, &slave_lines);
+        world.run_for(10);
+        assert!(!has_store(&world));
+        let name_server = start_name_server(&world);
+        ok(world.send("T", 0, b"body"));
+        await_slave(&world);
+        // From now on, the store identifies the master.
+        world.run_for(5);
+        world.simulation.kill(name_server);
+        world.use_slave();
+        create_topic(&world, "forwarded", "1");
+    }
+}
+
+#[test]
+fn an_existing_slave_keeps_replicating_a_master_with_another_name_and_reports_it() {
+    let world = World::with_slave("", "");
+    await_slave(&world);
+    world.restart_with("brokerName=broker-b\n");
     ok(world.send("T", 0, b"body"));
     await_slave(&world);
-    world.add_master(9, "brokerName=broker-b\n");
-    world.simulation.kill(world.broker);
-    start_faulty(&world, Some("10.0.0.9"));
-    world.run_for(40);
     world.use_slave();
-    let refused = world.request(RequestCode::DELETE_TOPIC_IN_BROKER, &[("topic", "T")], b"");
-    assert_eq!(refused.code(), ResponseCode::SERVICE_NOT_AVAILABLE);
-    assert!(refused.0.remark().unwrap().contains("brokerName=broker-b"));
-    world.simulation.restart(world.broker);
-    world.run_for(40);
-    create_topic(&world, "forwarded", "1");
+    let info = world.request(RequestCode::GET_BROKER_RUNTIME_INFO, &[], b"");
+    assert!(String::from_utf8_lossy(info.0.body()).contains(r#""masterBrokerName":"broker-b""#));
+}
+
+#[test]
+fn another_group_at_the_address_of_a_member_grants_no_strict_lock() {
+    let world = World::new(
+        "namesrvAddr=10.0.1.1:9876\nlockInStrictMode=true\ntotalReplicas=2\n",
+        &[],
+    );
+    let name_server = start_name_server(&world);
+    let member = "brokerId=1\nbrokerRole=SLAVE\nnamesrvAddr=10.0.1.1:9876\n";
+    let member = world.add_master(9, member);
+    let locks = |world: &World| {
+        let body =
+            br#"{"clientId":"c","consumerGroup":"g","mqSet":[{"brokerName":"broker-a","queueId":0,"topic":"T"}]}"#;
+        let response = world.request(RequestCode::LOCK_BATCH_MQ, &[], body);
+        String::from_utf8_lossy(response.0.body()).contains("queueId")
+    };
+    world.await_that("both brokers grant the lock", locks);
+    world.simulation.kill(name_server);
+    world.simulation.kill(member);
+    world.start_master(member, 9, "brokerClusterName=other\nstorePathRootDir=/other\n");
+    world.run_for(5);
+    assert!(!locks(&world) && !locks(&world));
 }
 
 #[test]
@@ -199,15 +282,10 @@ fn a_new_slave_waits_for_an_unidentified_master_although_the_last_name_server_is
     let world = World::with_slave(MASTER, "namesrvAddr=first.test:9876;10.0.1.1:9876\n");
     start_faulty(&world, Some("10.0.0.9"));
     world.run_for(30);
-    let identity = || {
-        world
-            .simulation
-            .file(world.slave.unwrap(), "/store/store.json".as_ref())
-    };
-    assert!(identity().is_none());
+    assert!(!has_store(&world));
     start_name_server(&world);
     await_slave(&world);
-    assert!(identity().is_some());
+    assert!(has_store(&world));
 }
 
 #[test]

@@ -90,7 +90,7 @@ fn a_synchronous_master_without_a_slave_responds_slave_not_available_immediately
     send_until_ok(&world, "T");
     world.simulation.kill(world.slave.unwrap());
     world.await_that("the master detects that its slave is down", |world| {
-        ha_status(world).contains("\"inSyncSlaveNums\":0")
+        ha_status(world).contains("\"haConnectionInfo\":[]")
     });
     let started = world.simulation.now();
     let alone = world.send("T", 1, b"body");

@@ -80,11 +80,17 @@ fn a_resynchronization_survives_power_cuts_and_keeps_the_old_log() {
 #[test]
 #[ignore = "ci: an hour of simulated retention"]
 fn a_slave_keeps_its_log_if_the_master_is_gone() {
-    let world = requested();
-    world.simulation.kill(world.broker);
-    world.simulation.restart(world.slave.unwrap());
-    world.run_for(30);
-    world.use_slave();
-    assert_eq!(bodies(&world, "T", 0), ["expired"]);
-    assert!(!has_marker(&world));
+    for is_address_reused in [false, true] {
+        let world = requested();
+        world.simulation.kill(world.broker);
+        if is_address_reused {
+            world.start_master(world.broker, 1, "storePathRootDir=/other\n");
+            world.run_for(5);
+        }
+        world.simulation.restart(world.slave.unwrap());
+        world.run_for(30);
+        world.use_slave();
+        assert_eq!(bodies(&world, "T", 0), ["expired"]);
+        assert!(!has_marker(&world));
+    }
 }

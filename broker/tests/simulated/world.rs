@@ -351,6 +351,11 @@ impl World {
         let node = self
             .simulation
             .node(&format!("master {host}"), IpAddr::from([10, 0, 0, host]));
+        self.start_master(node, host, lines)
+    }
+
+    /// Starts a master on the machine `10.0.0.HOST`, on which no broker runs.
+    pub(crate) fn start_master(&self, node: NodeId, host: u8, lines: &str) -> NodeId {
         let conf = Rc::new(CONF.replace("10.0.0.1", &format!("10.0.0.{host}")) + lines);
         self.simulation.start(node, move || {
             let conf = Rc::clone(&conf);

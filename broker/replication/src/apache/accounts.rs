@@ -1,7 +1,7 @@
 //! Replicates an Apache master's users and ACLs, including their deletion.
 
 use crate::apache::{Error, fetch};
-use crate::peer::Peer;
+use crate::master_lookup::Peer;
 use crate::table_files::{access, folder};
 use auth::Account;
 use metadata::meta::Meta;

@@ -5,7 +5,7 @@
 
 use crate::apache::commitlog::{Bounds, positions};
 use crate::apache::{Error, config_path, record};
-use crate::peer::Peer;
+use crate::master_lookup::Peer;
 use crate::replica::Replica;
 use crate::state_files;
 use runtime::file;

@@ -7,17 +7,19 @@
 
 use crate::apache::epochs::{self, Epochs};
 use crate::apache::ha::{self, Incoming, Protocol};
-use crate::apache::{Error, confirmed, empty_queues, ha_mode, losses, recreated, runtime_info};
+use crate::apache::{Error, confirmed, empty_queues, ha_mode, losses, recreated, request, runtime_info};
 use crate::connection;
-use crate::peer::Peer;
+use crate::master_lookup::Peer;
 use crate::replica::Replica;
 use bytes::Bytes;
 use engine::{AppendError, BatchId, ImportError, Imported};
 use migration::HaMode;
 use protocol::body::stats::KvTable;
+use protocol::header_writer::HeaderWriter;
 use protocol::message::commitlog::without_property_crc;
 use protocol::message::record::RecordView;
 use protocol::model::{QueueId, ShardId};
+use protocol::request_code::RequestCode;
 use remoting::{NoRequests, RpcClient};
 use runtime::sync::{Either, Notify, Semaphore, race};
 use runtime::{Instant, TcpStream};
@@ -81,7 +83,7 @@ fn is_stopping(replica: &Replica) -> bool {
 async fn run_connection(replica: &Rc<Replica>, rpc: &RpcClient) -> Result<(), Error> {
     let address = replica.master_ha_address().ok_or(Error::MasterUnknown)?;
     let master = replica.master_broker_address().ok_or(Error::MasterUnknown)?;
-    let master = Peer::in_group(rpc, &master, &replica.settings().config.broker_name);
+    let master = replica.peer(rpc, &master);
     runtime_info(&master)
         .await
         .inspect_err(|_error| replica.skip_master(&address))?;
@@ -175,6 +177,21 @@ async fn check_source(
         _before if bounds.min == 0 => Ok((0, Some(epochs))),
         _before => Err(Error::BeforeEpochs { first_epoch }),
     }
+}
+
+/// Checks that the registered master has a record that arrived from haMasterAddress. Apache's HA protocol names no group.
+async fn check_record(master: &Peer, position: u64, record: &[u8]) -> Result<(), Error> {
+    let view = RecordView::decode(record).map_err(|source| Error::InvalidRecord { position, source })?;
+    let fill = |out: &mut HeaderWriter<'_>| {
+        out.put("topic", view.topic);
+        out.put("offset", &position.to_string());
+    };
+    let cause = match request(master, RequestCode::VIEW_MESSAGE_BY_ID, fill).await {
+        Ok(stored) if stored.body() == record => return Ok(()),
+        Ok(_other) => format!("the master at {} has another one", master.address),
+        Err(error) => error.to_string(),
+    };
+    Err(Error::OtherLog { position, cause })
 }
 
 /// The minimum and maximum offsets of the master's commitlog.
@@ -296,7 +313,7 @@ struct Replicator {
 impl Replicator {
     async fn receive(&self, stream: &TcpStream, begin: u64, master: &Peer) -> Result<(), Error> {
         let mut incoming = Incoming::new(self.protocol, begin);
-        let mut from = begin;
+        let (mut from, mut is_unverified) = (begin, self.replica.overrides_master());
         loop {
             let received = match incoming.unconfirmed() {
                 Some(position) => incoming.confirm(confirmed::after(master, position).await?),
@@ -305,6 +322,9 @@ impl Replicator {
             received.map_err(Error::Connection)?;
             let mut records: BTreeMap<ShardId, Vec<Bytes>> = BTreeMap::new();
             while let Some((position, bytes)) = incoming.log.next_record()? {
+                if std::mem::take(&mut is_unverified) {
+                    check_record(master, position, &bytes).await?;
+                }
                 self.route_record(position, bytes, &mut records)?;
             }
             let to = incoming.log.position();

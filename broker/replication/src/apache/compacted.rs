@@ -6,7 +6,7 @@
 
 use crate::apache::commitlog::{Bounds, append_when_ready};
 use crate::apache::{Error, REQUEST_TIMEOUT, empty_queues, invoke, request};
-use crate::peer::Peer;
+use crate::master_lookup::Peer;
 use crate::replica::Replica;
 use bytes::Bytes;
 use migration::{Loss, Plan, listed};

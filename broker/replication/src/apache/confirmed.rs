@@ -5,7 +5,7 @@
 //! of the master's log, and otherwise an idle master updates it only with its next heartbeat.
 
 use crate::apache::{Error, fetch_json};
-use crate::peer::Peer;
+use crate::master_lookup::Peer;
 use protocol::body::ha::HaRuntimeInfo;
 use protocol::request_code::RequestCode;
 use std::time::Duration;

@@ -6,7 +6,7 @@
 //! the queues that have one. Usually [`super::recreated`] has deleted the old queues before.
 
 use crate::apache::{Error, config_path, empty_queues, request};
-use crate::peer::Peer;
+use crate::master_lookup::Peer;
 use crate::replica::Replica;
 use crate::state_files;
 use metadata::meta::Meta;

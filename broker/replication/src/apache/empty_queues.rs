@@ -8,7 +8,7 @@
 use crate::apache::commitlog::{Acknowledged, Bounds};
 use crate::apache::pages::Pages;
 use crate::apache::{Error, request};
-use crate::peer::Peer;
+use crate::master_lookup::Peer;
 use crate::replica::Replica;
 use protocol::body::lenient;
 use protocol::body::topic::{TopicConfigAndMappingSerializeWrapper, TopicStatsTable};

@@ -5,7 +5,7 @@
 //! store cannot be truncated to a position of the master's log, so a master that differs is refused.
 
 use crate::apache::{Error, fetch_json};
-use crate::peer::Peer;
+use crate::master_lookup::Peer;
 use crate::replica::Replica;
 use protocol::body::ha::EpochEntryCache;
 use protocol::request_code::RequestCode;

@@ -59,6 +59,11 @@ pub enum Error {
          as the master"
     )]
     LogTooShort { end: u64, replicated: u64 },
+    #[error(
+        "failed to verify the record at {position} that arrived from haMasterAddress: {cause}; fix: check that \
+         haMasterAddress leads to the master of this brokerName"
+    )]
+    OtherLog { position: u64, cause: String },
     #[error("{}", migration::DLEDGER_STEPS)]
     DLedger,
     /// A master was elected without data that was already replicated.

@@ -4,16 +4,17 @@
 //! So the name servers and the last connection only provide addresses, and a request to each address decides.
 
 use crate::apache::commitlog::Bounds;
-use crate::apache::{Error, catch_up, config_path, fetch, fetch_json, is_apache, record};
-use crate::peer::{Peer, other_group};
+use crate::apache::{Error, REQUEST_TIMEOUT, catch_up, config_path, is_apache, record};
+use crate::master_lookup::Identity;
 use crate::replica::Replica;
 use crate::state_files;
-use protocol::body::route::ClusterInfo;
+use crate::survey::Survey;
+use bytes::Bytes;
+use config::settings::Settings;
 use protocol::request_code::RequestCode;
-use remoting::{NoRequests, RequestError, RpcClient};
+use remoting::{RequestError, RpcClient};
 use runtime::sync::join_all;
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::time::Duration;
 
 /// Holds the address of the master at the last connection.
@@ -33,20 +34,18 @@ pub(super) async fn check_stopped(replica: &Replica) -> Result<(), Error> {
         Ok(last) => last,
         Err(source) => return Err(Error::File { path, source }),
     };
-    let rpc = RpcClient::new(replica.connections.for_large_responses(), Rc::new(NoRequests));
-    let registered = join_all(
-        name_servers
-            .iter()
-            .map(|address| registered_master(&rpc, address, name)),
-    )
-    .await;
-    let addresses: BTreeSet<String> = registered.into_iter().flatten().chain(last).collect();
+    let survey = Survey::new(&settings);
+    let registered = name_servers.iter().map(async |address| {
+        let mut groups = survey.query(address, UNREACHABLE_AFTER).await?.broker_addr_table;
+        groups.remove(name)?.broker_addrs.remove(&0)
+    });
+    let addresses: BTreeSet<String> = join_all(registered).await.into_iter().flatten().chain(last).collect();
     for master in addresses {
-        match is_master(&rpc, &master, name).await.map_err(Box::new) {
+        match is_master(&survey.rpc, &master, &settings).await.map_err(Box::new) {
             Ok(false) => {}
             Ok(true) => {
                 // Stopping the master must not be enough if it has messages that this copy lacks.
-                let peer = Peer::in_group(&rpc, &master, name);
+                let peer = replica.peer(&survey.rpc, &master);
                 if is_apache(&peer).await? {
                     catch_up::expect(replica, Bounds::of(&peer).await?.max).await?;
                 }
@@ -58,31 +57,19 @@ pub(super) async fn check_stopped(replica: &Replica) -> Result<(), Error> {
     Ok(())
 }
 
-async fn registered_master(rpc: &RpcClient, name_server: &str, broker_name: &str) -> Option<String> {
-    let name_server = Peer::unverified(rpc, name_server);
-    let fetched = fetch_json::<ClusterInfo>(&name_server, RequestCode::GET_BROKER_CLUSTER_INFO);
-    let cluster = runtime::timeout(UNREACHABLE_AFTER, fetched).await.ok()?.ok()?;
-    cluster
-        .broker_addr_table
-        .get(broker_name)?
-        .broker_addrs
-        .get(&0)
-        .cloned()
-}
-
-async fn is_master(rpc: &RpcClient, address: &str, broker_name: &str) -> Result<bool, Error> {
-    if !matches!(
-        runtime::timeout(UNREACHABLE_AFTER, rpc.connection(address)).await,
-        Ok(Ok(_))
-    ) {
+/// Only a broker that proves to be a slave or of another group is harmless. A group may mix cluster names.
+async fn is_master(rpc: &RpcClient, address: &str, settings: &Settings) -> Result<bool, Error> {
+    let Ok(Ok(connection)) = runtime::timeout(UNREACHABLE_AFTER, rpc.connection(address)).await else {
         return Ok(false);
-    }
-    let config = match fetch(&Peer::unverified(rpc, address), RequestCode::GET_BROKER_CONFIG).await {
-        // A port forwarder without a server accepts the connection and closes it. A paused broker leaves it open.
-        Err(Error::NoResponse { source, .. }) if !matches!(source, RequestError::TimedOut { .. }) => return Ok(false),
-        fetched => fetched?,
     };
-    let config = String::from_utf8_lossy(&config);
-    let role = config.lines().find_map(|line| line.trim().strip_prefix("brokerRole="));
-    Ok(role.is_some_and(|role| role != "SLAVE") && other_group(&config, broker_name).is_none())
+    let (master, code) = (address.to_owned(), RequestCode::GET_BROKER_CONFIG);
+    let response = match connection.invoke(code, |_none| {}, Bytes::new(), REQUEST_TIMEOUT).await {
+        Err(source @ RequestError::TimedOut { .. }) => return Err(Error::NoResponse { master, code, source }),
+        // A port forwarder without a server accepts the connection and closes it. A paused broker leaves it open.
+        Err(_closed) => return Ok(false),
+        Ok(response) => super::successful(address, code, response)?,
+    };
+    let config = String::from_utf8_lossy(response.body());
+    let is_slave = config.lines().any(|line| line.trim() == "brokerRole=SLAVE");
+    Ok(!is_slave && Identity::of_config(&config, settings).other_name(settings).is_none())
 }

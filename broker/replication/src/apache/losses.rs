@@ -6,7 +6,7 @@
 
 use crate::apache::pages::Pages;
 use crate::apache::{Error, compacted, empty_queues, fetch, record, runtime_info};
-use crate::peer::Peer;
+use crate::master_lookup::Peer;
 use crate::replica::Replica;
 use migration::{DELAY_LEVELS_FILE, Loss, Plan, SourceDelays, Unrecognized};
 use protocol::body::topic::TopicConfigAndMappingSerializeWrapper;

@@ -6,7 +6,7 @@
 //! therefore returns every entry that existed throughout, and some entries twice.
 
 use crate::apache::{Error, request};
-use crate::peer::Peer;
+use crate::master_lookup::Peer;
 use protocol::body::group::SubscriptionGroupWrapper;
 use protocol::body::topic::{DataVersion, TopicConfigAndMappingSerializeWrapper};
 use protocol::body::{lenient, to_java_json};

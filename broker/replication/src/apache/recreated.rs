@@ -8,7 +8,7 @@
 use crate::apache::commitlog::{self, Acknowledged, Bounds};
 use crate::apache::pages::{Pages, Versions};
 use crate::apache::{Error, deletions, empty_queues, runtime_info};
-use crate::peer::Peer;
+use crate::master_lookup::Peer;
 use crate::replica::Replica;
 use protocol::body::topic::TopicConfigAndMappingSerializeWrapper;
 use protocol::model::names;

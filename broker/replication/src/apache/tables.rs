@@ -11,7 +11,7 @@
 use crate::apache::deletions::{self, Deletions};
 use crate::apache::pages::{Pages, Table, Versions};
 use crate::apache::{Error, REQUEST_TIMEOUT, accounts, fetch, fetch_json, invoke, successful};
-use crate::peer::Peer;
+use crate::master_lookup::Peer;
 use crate::replica::Replica;
 use crate::table_files::{DelayOffsetsFile, access, import};
 use metadata::meta::Meta;
@@ -75,8 +75,7 @@ pub async fn poll(replica: Rc<Replica>, control: Rc<Control>) {
             if master.take_if(|master| master.address != address).is_some() {
                 imported.settings = None;
             }
-            let master =
-                master.get_or_insert_with(|| Peer::in_group(&rpc, &address, &replica.settings().config.broker_name));
+            let master = master.get_or_insert_with(|| replica.peer(&rpc, &address));
             let synced = sync_once(&replica, &control, master, &mut imported).await;
             if synced.is_ok() {
                 replica.coordination().apache_polls.tables.set(Some(started));
@@ -249,7 +248,12 @@ async fn sync_request_modes(control: &Control, master: &Peer) -> Result<(), Erro
 /// A topic that is created again would otherwise keep offsets beyond its new messages. Returns the number of offsets.
 async fn sync_offsets(replica: &Replica, master: &Peer, known: &mut Subscriptions) -> Result<usize, Error> {
     let code = RequestCode::GET_ALL_CONSUMER_OFFSET;
-    let text = successful(master, code, invoke(master, code, |_none| {}, OFFSETS_TIMEOUT).await?)?.into_body();
+    let text = successful(
+        &master.address,
+        code,
+        invoke(master, code, |_none| {}, OFFSETS_TIMEOUT).await?,
+    )?
+    .into_body();
     let offsets = runtime::task::blocking(move || import::parse_offsets(&text)).await?;
     let before = std::mem::take(known);
     let compared = runtime::task::blocking(move || {

@@ -313,8 +313,7 @@ async fn start_replicating(replica: Rc<Replica>) {
         let (replica, shard) = (Rc::clone(&replica), Rc::clone(shard));
         runtime::spawn(async move {
             shard.slave_state.await_no_writers().await;
-            let store_id = shard.engine.store().store_id;
-            slave::replicate(replica, shard, store_id).await;
+            slave::replicate(replica, shard).await;
         });
     }
 }

@@ -2,8 +2,8 @@
 //! session that has ended.
 
 use super::Registration;
-use super::request::{self, RegistrationError};
 use super::session::{Cursor, End, Identity, Mode, Session};
+use crate::name_server_requests::{self as request, RegistrationError};
 use crate::registration_status::State;
 use runtime::Instant;
 use runtime::sync::{Notify, race};

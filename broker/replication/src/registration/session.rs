@@ -10,9 +10,9 @@
 //!
 //! One request is in flight at a time, and any failure ends the session, so requests are neither lost nor reordered.
 
-use super::request::{self, NO_PART, RegistrationError};
+use crate::master_lookup::Master;
+use crate::name_server_requests::{self as request, NO_PART, RegistrationError};
 use crate::replica::Replica;
-use crate::reported_masters::Master;
 use metadata::topics::{Topics, permitted};
 use protocol::body::register::{PARTIAL_MARKER, RegisterBrokerBody};
 use protocol::body::route::QueueMapping;

@@ -181,6 +181,7 @@ fn a_learner_stores_only_what_survives_a_failover_and_follows_the_new_master() {
         info.contains(&format!(r#""apacheCommitLogOffset":"{}""#, apache.end())),
         "{info}"
     );
+    world.simulation.kill(pair.master);
     world.restart_with(MASTER);
     pair.assert_replicated();
     assert!(world.file("apache-epochs").is_none());

@@ -134,6 +134,7 @@ fn users_are_replicated_only_to_a_broker_that_is_as_protected_or_accepts_the_los
     bodies.set(RequestCode::AUTH_LIST_USER, &format!("[{}]", user("kept")));
     world.await_that("a user is deleted", |_world| !has("gone"));
     assert!(refused_takeover(world).contains("access-control"));
+    world.simulation.kill(pair.master);
     world.configure(&format!("{MASTER}{ACCEPT}"));
     world.restart();
     assert!(has("kept") && !has("gone") && world.file("config/apacheAccess.json").is_none());

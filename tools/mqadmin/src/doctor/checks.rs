@@ -205,6 +205,14 @@ fn check_broker(broker: &Broker, limits: &ServerLimits) -> Vec<Finding> {
         let fix = "choose which log to keep: its log line `refusing to truncate the log` has the commands";
         findings.push(error("truncation_refused", &about, what, fix));
     }
+    if !["", &broker.name].contains(&text("masterBrokerName")) {
+        let what = format!(
+            "it replicates {}, and serves that group's messages as its own",
+            text("masterBrokerName")
+        );
+        let fix = "correct its brokerName; or correct its haMasterAddress, and start it with an empty store";
+        findings.push(error("slave_of_other_group", &about, what, fix).with("group", text("masterBrokerName")));
+    }
     if let Some((what, fix)) = text("tailRecovery").split_once("; fix: ") {
         findings.push(error("master_awaits_slaves", &about, what, fix));
     }

@@ -189,6 +189,16 @@ fn a_connected_slave_is_found_once_it_misses_a_heartbeat() {
 }
 
 #[test]
+fn a_slave_of_another_group_is_found() {
+    let mut snapshot = cluster(&["a", "b"], &[(0, "a"), (1, "b")]);
+    for (name, is_found) in [(snapshot.brokers[1].name.clone(), false), ("other".to_owned(), true)] {
+        let statistics = &mut snapshot.brokers[1].response.as_mut().unwrap().statistics;
+        statistics.insert("masterBrokerName".to_owned(), name);
+        assert_eq!(codes(&snapshot).contains(&"slave_of_other_group"), is_found);
+    }
+}
+
+#[test]
 fn a_list_that_cannot_be_read_is_a_finding() {
     let mut snapshot = cluster(&["a"], &[(0, "a")]);
     snapshot

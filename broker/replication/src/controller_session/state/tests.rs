@@ -1,3 +1,5 @@
+//! The rules of the session, without a cluster.
+
 use super::membership::Change;
 use super::*;
 use crate::controller_session::eligibility::Unfit;

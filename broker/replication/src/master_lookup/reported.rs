@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 /// The addresses of a master, as a name server reports them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Master {
+pub(crate) struct Master {
     /// The address of its HA port.
-    pub ha: String,
+    pub(crate) ha: String,
     /// The address of its client port.
-    pub broker: Option<String>,
+    pub(crate) broker: Option<String>,
 }
 
 impl Master {

@@ -4,8 +4,9 @@ use bytes::Bytes;
 use config::BrokerConfig;
 use config::settings::Settings;
 use protocol::body::register::{RegisterBrokerBody, body_crc32};
-use protocol::body::to_java_json;
+use protocol::body::route::GetBrokerMemberGroupResponseBody;
 use protocol::body::topic::DataVersion;
+use protocol::body::{from_slice, to_java_json};
 use protocol::frame::Frame;
 use protocol::header::name_server::{
     PartialRegistrationRequest, QueryDataVersionRequest, QueryDataVersionResponse, RegisterBrokerRequest,
@@ -16,6 +17,7 @@ use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::{Connection, RequestError, RpcClient};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -26,7 +28,7 @@ const PERIOD_MAX: Duration = Duration::from_secs(60);
 const INLINE_ENTRIES_MAX: usize = 1_000;
 
 /// The additional fields of a request that neither covers a range of names nor deletes a topic.
-pub(super) const NO_PART: PartialRegistrationRequest = PartialRegistrationRequest {
+pub(crate) const NO_PART: PartialRegistrationRequest = PartialRegistrationRequest {
     topics_after: None,
     topics_through: None,
     deleted_topics: None,
@@ -48,7 +50,7 @@ pub enum RegistrationError {
     NotKept,
 }
 
-pub(super) async fn connect(
+pub(crate) async fn connect(
     settings: &Settings,
     rpc: &RpcClient,
     address: &str,
@@ -58,8 +60,29 @@ pub(super) async fn connect(
     connected.unwrap_or(Err(RequestError::TimedOut { limit }))
 }
 
+/// The registered brokers of this broker's group, by id. Empty if the name server does not respond.
+pub(crate) async fn members(
+    settings: &Settings,
+    rpc: &RpcClient,
+    address: &str,
+    limit: Duration,
+) -> BTreeMap<i64, String> {
+    let fill = |out: &mut HeaderWriter<'_>| {
+        out.put("clusterName", &settings.config.broker_cluster_name);
+        out.put("brokerName", &settings.config.broker_name);
+    };
+    let code = RequestCode::GET_BROKER_MEMBER_GROUP;
+    let response = rpc.invoke(address, code, fill, Bytes::new(), limit).await;
+    // The connection may be half open.
+    let response = response.inspect_err(|_error| rpc.disconnect(address)).ok();
+    let body = response.and_then(|frame| from_slice::<GetBrokerMemberGroupResponseBody>(frame.body()).ok());
+    body.and_then(|body| body.broker_member_group)
+        .unwrap_or_default()
+        .broker_addrs
+}
+
 /// Sends one registration request.
-pub(super) async fn register(
+pub(crate) async fn register(
     settings: &Settings,
     broker_id: i64,
     connection: &Rc<Connection>,
@@ -90,7 +113,7 @@ pub(super) async fn register(
 }
 
 /// Whether `version` is that of the broker's last registration at the name server. This also renews the registration.
-pub(super) async fn has_version(
+pub(crate) async fn has_version(
     settings: &Settings,
     broker_id: i64,
     connection: &Rc<Connection>,
@@ -139,7 +162,7 @@ fn request_timeout(settings: &Settings) -> Duration {
 
 /// The heartbeat timeout sent to name servers: at least four registration periods, so that a late registration is
 /// harmless. With RocketMQ's 30 s period, this equals the RocketMQ name server's own timeout of 120 s.
-pub(super) fn heartbeat_timeout_ms(config: &BrokerConfig) -> i64 {
+pub(crate) fn heartbeat_timeout_ms(config: &BrokerConfig) -> i64 {
     let configured = Duration::from_millis(config.broker_not_active_timeout_ms);
     let timeout = if config.enable_slave_acting_master {
         // Heartbeats are sent between registrations.
@@ -150,7 +173,7 @@ pub(super) fn heartbeat_timeout_ms(config: &BrokerConfig) -> i64 {
     i64::try_from(timeout.as_millis()).unwrap_or(i64::MAX)
 }
 
-pub(super) fn period(config: &BrokerConfig) -> Duration {
+pub(crate) fn period(config: &BrokerConfig) -> Duration {
     Duration::from_millis(config.register_name_server_period_ms).clamp(PERIOD_MIN, PERIOD_MAX)
 }
 
