@@ -17,6 +17,7 @@ mod commit;
 pub(crate) mod copied_log;
 pub(crate) mod disk_pressure;
 mod imported;
+mod in_flight;
 pub(crate) mod preallocation;
 mod role;
 pub(crate) mod throttle;
@@ -39,6 +40,7 @@ use crate::role::{Epochs, Role};
 use crate::signals::{CheckpointSignal, RetentionSignal};
 use crate::stats::{ShardStats, add};
 use disk_pressure::DiskPressure;
+use in_flight::InFlight;
 use preallocation::Allocation;
 use runtime::sync::{Notify, Semaphore, oneshot, race};
 use std::cell::{Cell, RefCell};
@@ -76,6 +78,7 @@ pub(crate) struct Writer {
     committed_batch: Cell<u64>,
     /// Notified when batches are committed or have failed.
     commit_done: Notify,
+    in_flight: InFlight,
     /// The error returned for messages while their index entries cannot be written.
     index_refusal: RefCell<Option<AppendError>>,
     /// As of the last retention round.
@@ -204,6 +207,7 @@ impl Writer {
             much_unsynced: Notify::new(),
             committed_batch: Cell::new(0),
             commit_done: Notify::new(),
+            in_flight: InFlight::default(),
             index_refusal: RefCell::default(),
             measured_pressure: Cell::default(),
             disk_refusal: RefCell::default(),
@@ -287,6 +291,7 @@ impl Writer {
         self.log.check_fence()?;
         let mut batches = self.staging.borrow_mut().take(self.marks());
         let has_batches = !batches.is_empty();
+        let _offered = self.offer_in_flight(&batches);
         while !batches.is_empty() {
             if let Err(reason) = self.write_and_commit(&mut batches).await {
                 self.fail(batches, &reason);

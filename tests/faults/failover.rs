@@ -11,6 +11,7 @@ mod drill;
 mod faults;
 mod many_topics;
 mod server_stops;
+mod sync_flush;
 
 use cluster::{Cluster, MASTERS, NAME_SERVERS, SLAVES, Service};
 use drill::At::{Leader, Master, MasterAndLeader, Slave};
@@ -220,8 +221,20 @@ fn masters_are_killed_during_an_upgrade_from_the_previous_release_and_its_rollba
     upgrade_and_roll_back(Release::previous());
 }
 
+#[test]
+#[ignore = "long: restarts every process four times, with twelve failovers"]
+fn groups_with_sync_flush_mix_with_releases_that_write_in_turn() {
+    for release in [Release::FOURTH, Release::previous()] {
+        upgrade_and_roll_back_with(release, sync_flush::KEYS);
+    }
+}
+
 fn upgrade_and_roll_back(release: Release) {
-    let mut drill = drill(Programs::Released(release), &[], |_cluster| {});
+    upgrade_and_roll_back_with(release, "");
+}
+
+fn upgrade_and_roll_back_with(release: Release, keys: &'static str) {
+    let mut drill = drill(Programs::Released(release), &[], |cluster| cluster.broker_keys = keys);
     replace_programs(&mut drill, "upgrade", Programs::Current);
     replace_programs(&mut drill, "rollback", Programs::Released(release));
     drill.verify();

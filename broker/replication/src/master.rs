@@ -1,25 +1,23 @@
 //! The master's side of replication. Any core accepts a slave's connection and transfers it to the core of the shard.
 //! A slave serves its log in the same way, to a master that has lost its tail ([`crate::tail_recovery`]).
 
+mod stream;
+
 use crate::controller_session::ControllerSession;
 use crate::known_slaves::Lease;
 use crate::replica::Replica;
-use crate::wire::{
-    Closed, DataFrame, Greeting, HaConnection, Handshake, HandshakeResponse, HandshakeStatus, MasterPositions, Purpose,
-    SlaveReport,
-};
-use crate::{flow_control, gaps, queue_floors, slave_offsets};
-use bytes::Bytes;
-use engine::{LATER_META_KINDS, LogPosition, MetaRecord, ReadError, Renumbering, StoreIdentity};
+use crate::replica_state::writes_concurrently;
+use crate::wire::{Closed, Greeting, HaConnection, Handshake, HandshakeResponse, HandshakeStatus, Purpose};
+use crate::{gaps, queue_floors};
+use engine::{LATER_META_KINDS, LogPosition, MetaRecord, Renumbering, StoreIdentity};
 use protocol::model::ShardId;
-use runtime::sync::{Either, Notify, race};
+use runtime::sync::{Either, race};
 use runtime::{Detached, TcpListener};
 use shard::context::PerCore;
 use shard::core_shard::CoreShard;
 use shard::map::CONTROL_CORE;
 use shard::phase::Phase;
 use shard::slaves::SlaveConnection;
-use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -27,10 +25,6 @@ use std::time::Duration;
 
 /// Timeout for the handshake request of a new connection, and for its authentication.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The approximate number of log bytes that are sent at a time.
-const FRAME_BYTES: usize = 256 << 10;
-/// Interval at which an idle connection resends the acknowledged position while that position is behind the data sent.
-const ACKNOWLEDGED_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a slave's handshake is held while this broker waits to learn that it was elected master.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay after a failed accept, for example when no file descriptors are left.
@@ -72,7 +66,7 @@ async fn accept_slave(
                       fix: set the same innerClientAuthenticationCredentials on both brokers";
         Some((HandshakeStatus::Rejected, remark.to_owned()))
     } else if handshake.purpose == Purpose::Describe {
-        Some((HandshakeStatus::Accepted, greeting(replica)))
+        Some((HandshakeStatus::Accepted, greeting(replica, &handshake)))
     } else if handshake.store_id != store.store_id {
         let remark = format!(
             "this master's store is {:016x}, the slave's is {:016x}: they are different logs; fix: if both have the \
@@ -112,11 +106,16 @@ async fn accept_slave(
     Ok(())
 }
 
-fn greeting(replica: &Replica) -> String {
+fn sends_in_flight(replica: &Replica, handshake: &Handshake) -> bool {
+    handshake.accepts_in_flight && writes_concurrently(&replica.settings())
+}
+
+fn greeting(replica: &Replica, handshake: &Handshake) -> String {
     let config = &replica.settings().config;
     let greeting = Greeting {
         cluster_name: Some(config.broker_cluster_name.clone()),
         broker_name: Some(config.broker_name.clone()),
+        sends_in_flight: sends_in_flight(replica, handshake),
     };
     serde_json::to_string(&greeting).expect("it has only plain values")
 }
@@ -154,8 +153,12 @@ async fn serve_shard(
     let mut conn = HaConnection::new(detached.attach()?);
     let shard = ShardId::new(handshake.shard).and_then(|id| replica.shard(id)).cloned();
     let shard = shard.ok_or_else(|| io::Error::other("the requested shard is not on this core"))?;
+    let ready = async {
+        check_elected(replica, handshake).await?;
+        await_own_write(&shard, handshake).await
+    };
     // A slave sends nothing before the response, but may give up. Its old connection must not displace a newer one.
-    let elected = match race(check_elected(replica, handshake), conn.split().0.read_report()).await {
+    let elected = match race(ready, conn.split().0.read_report()).await {
         Either::First(elected) => elected,
         Either::Second(closed) => return closed.map(drop),
     };
@@ -170,7 +173,7 @@ async fn serve_shard(
         Ok(begin)
     };
     let (status, begin, remark) = match begun.await {
-        Ok(begin) => (HandshakeStatus::Accepted, begin, greeting(replica)),
+        Ok(begin) => (HandshakeStatus::Accepted, begin, greeting(replica, handshake)),
         Err((status, remark)) => (status, LogPosition::default(), remark),
     };
     let response = HandshakeResponse {
@@ -206,20 +209,20 @@ async fn serve_shard(
         renumbering = Renumbering::between(store, handshake.store_format);
     }
     let is_learner = handshake.learner || is_tail_recovery(handshake);
-    let name = shard
+    let connection_id = shard
         .slaves
         .add(SlaveConnection::new(handshake.broker_id, peer, begin.position).with_learner(is_learner));
     notify_slaves_changed(replica, None);
-    let start = Start {
-        position: begin.position,
-        metadata,
+    let terms = stream::Terms {
+        connection_id,
+        sends_in_flight: sends_in_flight(replica, handshake),
         // Renumbering computes new checksums, so it must only get verified bytes.
         accepts_unverified: handshake.accepts_unverified && handshake.store_format >= StoreIdentity::FORMAT,
         renumbering,
         slave: (!is_tail_recovery(handshake)).then_some(handshake.broker_id),
     };
-    let ended = stream(replica, &shard, &mut conn, start, name).await;
-    shard.slaves.remove(name);
+    let ended = stream::run(replica, &shard, &mut conn, terms, (metadata, begin.position)).await;
+    shard.slaves.remove(connection_id);
     drop(lease);
     notify_slaves_changed(replica, Some(handshake.broker_id));
     ended
@@ -271,6 +274,21 @@ async fn check_elected(replica: &Replica, handshake: &Handshake) -> Result<(), (
             ));
         }
         runtime::sleep(Duration::from_millis(10)).await;
+    }
+    Ok(())
+}
+
+/// Waits while the slave is ahead only because this master is still writing. Whether it has diverged is unknown until
+/// that write has succeeded.
+async fn await_own_write(shard: &CoreShard, handshake: &Handshake) -> Result<(), (HandshakeStatus, String)> {
+    let (engine, end) = (&shard.engine, handshake.end.position);
+    if !is_tail_recovery(handshake) && (engine.committed_position() + 1..=engine.log_end().position).contains(&end) {
+        runtime::mark!("slave connected ahead of its master");
+        engine.grown_beyond(end - 1).await;
+        if engine.committed_position() < end {
+            let remark = "the master failed to write the end of its log".to_owned();
+            return Err((HandshakeStatus::Rejected, remark));
+        }
     }
     Ok(())
 }
@@ -381,40 +399,6 @@ async fn start_position(shard: &CoreShard, handshake: &Handshake) -> Result<LogP
     }
 }
 
-/// Sequence numbers of a slave's last stored and last acknowledged consumer offset reports.
-#[derive(Debug, Default)]
-struct OffsetAcks {
-    stored: Cell<u64>,
-    acknowledged: Cell<u64>,
-    changed: Notify,
-}
-
-impl OffsetAcks {
-    fn record(&self, number: u64) {
-        self.stored.set(number);
-        self.changed.notify_one();
-    }
-
-    fn next_ack(&self) -> Option<u64> {
-        let stored = self.stored.get();
-        (self.acknowledged.replace(stored) != stored).then_some(stored)
-    }
-}
-
-/// The initial state of the stream to a slave.
-struct Start {
-    /// The position of the first batch.
-    position: u64,
-    /// The records to send before the first batch.
-    metadata: Vec<MetaRecord>,
-    /// Set if the slave uses a different store format and cannot convert the master's format itself.
-    renumbering: Option<Renumbering>,
-    /// The slave verifies the log itself, so the master need not read it during catch-up.
-    accepts_unverified: bool,
-    /// The broker id for flow control. `None` for a recovering master, which is never throttled.
-    slave: Option<u32>,
-}
-
 /// Snapshots the shard's metadata and waits until every change in the snapshot is committed to the log. Otherwise, if
 /// the master failed now, this slave would keep state that the master and the other slaves lose.
 async fn committed_snapshot(shard: &Rc<CoreShard>) -> io::Result<Vec<MetaRecord>> {
@@ -427,151 +411,5 @@ async fn committed_snapshot(shard: &Rc<CoreShard>) -> io::Result<Vec<MetaRecord>
             "the shard is fenced or closing, so its metadata is not sent",
         )),
         false => Ok(snapshot),
-    }
-}
-
-/// A slave's progress acknowledges sends, so it receives only committed data, and in order.
-fn assert_sendable(shard: &CoreShard, from: u64, to: u64) {
-    let committed = shard.engine.committed_position();
-    assert!(
-        from < to && to <= committed,
-        "sending {from}..{to} of a log that is committed up to {committed}"
-    );
-}
-
-async fn stream(
-    replica: &Replica,
-    shard: &CoreShard,
-    conn: &mut HaConnection,
-    start: Start,
-    name: u64,
-) -> io::Result<()> {
-    let (mut receiver, sender) = conn.split();
-    let offsets = OffsetAcks::default();
-    let positions = || MasterPositions {
-        acknowledged: shard.acknowledged_position(),
-        committed: shard.engine.committed_position(),
-    };
-    let send = async {
-        // Report the master's positions immediately.
-        sender.send_frame(&DataFrame::Heartbeat, positions()).await?;
-        for record in start.metadata {
-            let frame = DataFrame::Metadata {
-                kind: record.kind,
-                payload: Bytes::from(record.payload),
-            };
-            sender
-                .send_frame(
-                    &frame,
-                    MasterPositions {
-                        committed: start.position,
-                        acknowledged: 0,
-                    },
-                )
-                .await?;
-        }
-        // This heartbeat marks the end of the metadata, which the slave persists before it reports progress.
-        sender.send_frame(&DataFrame::Heartbeat, positions()).await?;
-        let (mut position, mut announced) = (start.position, 0);
-        let splices = start.accepts_unverified && sender.can_splice();
-        loop {
-            let limit = start.slave.zip(replica.settings().ha_transfer_limit());
-            // A span can be as long as a segment, which is too coarse for flow control.
-            if splices
-                && limit.is_none()
-                && let Some(span) = shard.engine.span_from(position).await
-            {
-                runtime::mark!("log sent unverified");
-                assert_sendable(shard, position, span.end);
-                shard.slaves.note_sent(name, span.end);
-                sender.send_span(&span, position, positions).await?;
-                position = span.end;
-                continue;
-            }
-            let batches = match shard.engine.batches_from(position, FRAME_BYTES).await {
-                Ok(batches) => batches,
-                Err(error @ ReadError::Damaged { .. }) => {
-                    let gap_end = shard.engine.behind_damage(position).await;
-                    let gap_end = gap_end.ok_or_else(|| io::Error::other(error.to_string()))?;
-                    tracing::error!(
-                        shard = shard.id.get(),
-                        from = position,
-                        to = gap_end.position,
-                        "skipping a corrupt range of the log; the slave will not receive it"
-                    );
-                    shard.slaves.note_sent(name, gap_end.position);
-                    sender.send_frame(&DataFrame::Gap(gap_end), positions()).await?;
-                    position = gap_end.position;
-                    continue;
-                }
-                Err(error) => return Err(io::Error::other(error)),
-            };
-            if let Some((slave, limit)) = limit.filter(|_limit| !batches.is_empty()) {
-                let bytes = batches.iter().map(|(frame, _next)| frame.len() as u64).sum();
-                let due = flow_control::reserve(replica, slave, bytes, limit).await;
-                while flow_control::is_waiting(replica, due, limit).await {
-                    sender.send_frame(&DataFrame::Heartbeat, positions()).await?;
-                }
-            }
-            let mut parts = Vec::with_capacity(batches.len());
-            for (part, next) in batches {
-                assert_sendable(shard, position, next);
-                // Record this before sending: the slave may acknowledge it before this task resumes.
-                shard.slaves.note_sent(name, next);
-                parts.push(match &start.renumbering {
-                    Some(renumbering) => renumbering.apply(&part),
-                    None => part,
-                });
-                position = next;
-            }
-            if !parts.is_empty() {
-                let now = positions();
-                sender.send_batches(&parts, now).await?;
-                announced = now.acknowledged;
-            }
-            if position < shard.engine.committed_position() {
-                continue;
-            }
-            if shard.engine.is_stopping() {
-                return Ok(());
-            }
-            if let Some(number) = offsets.next_ack() {
-                sender.send_frame(&DataFrame::OffsetsAck(number), positions()).await?;
-                continue;
-            }
-            let wakeup = race(shard.engine.grown_beyond(position), offsets.changed.notified());
-            let interval = if announced < position {
-                ACKNOWLEDGED_INTERVAL
-            } else {
-                replica.settings().ha_heartbeat_interval()
-            };
-            if runtime::timeout(interval, wakeup).await.is_err() {
-                let now = positions();
-                sender.send_frame(&DataFrame::Heartbeat, now).await?;
-                announced = now.acknowledged;
-            }
-        }
-    };
-    let receive = async {
-        loop {
-            let report = runtime::timeout(replica.settings().ha_idle_timeout(), receiver.read_report()).await;
-            let report = report.map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut))??;
-            match report {
-                SlaveReport::Progress(progress) => {
-                    let noted = shard.slaves.note_progress(name, progress);
-                    noted.map_err(|impossible| io::Error::new(io::ErrorKind::InvalidData, impossible))?;
-                    shard.on_slave_progress();
-                }
-                SlaveReport::Offsets { number, payload } => {
-                    slave_offsets::merge_offsets(shard, &payload)
-                        .await
-                        .map_err(io::Error::other)?;
-                    offsets.record(number);
-                }
-            }
-        }
-    };
-    match race(send, receive).await {
-        Either::First(ended) | Either::Second(ended) => ended,
     }
 }

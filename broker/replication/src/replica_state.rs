@@ -275,6 +275,13 @@ pub(crate) fn relies_on_replicas(settings: &Settings) -> bool {
     is_synchronous && flushes_async(settings)
 }
 
+/// Whether this broker writes a batch at the same time as the other members. That needs controllers, because only
+/// elections resolve a slave that is ahead of its master, and only they make a slave hide anything.
+#[must_use]
+pub fn writes_concurrently(settings: &Settings) -> bool {
+    settings.assigned_identity.is_some() && !flushes_async(settings)
+}
+
 #[must_use]
 pub fn flushes_async(settings: &Settings) -> bool {
     settings.config.flush_disk_type == FlushDiskType::AsyncFlush

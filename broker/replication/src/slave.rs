@@ -4,6 +4,7 @@ use crate::divergence::{Comparison, NotTruncated};
 use crate::gaps::{self, Unconfirmed};
 use crate::reassembly::Reassembly;
 use crate::replica::Replica;
+use crate::replica_state::writes_concurrently;
 use crate::wire::{Closed, DataFrame, Handshake, HandshakeStatus, Purpose, Receiver, Sender, SlaveReport};
 use crate::{connection, queue_floors, resync, stale_logs};
 use bytes::Bytes;
@@ -91,6 +92,7 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, address: &
         ha_port: settings.config.ha_listen_port,
         learner: settings.is_learner(),
         accepts_unverified: shard.slave_state.rejected_at.get() != Some(end.position),
+        accepts_in_flight: writes_concurrently(&settings),
         ..Handshake::new(purpose, shard.id.get(), store_id, end, broker_id)
     };
     let requested = connection::request(address, &settings, &handshake).await;
@@ -105,13 +107,17 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, address: &
         _ => response.greeting(),
     };
     let rejected = |cause| io::Error::other(format!("the master at {address} rejected the connection: {cause}"));
-    replica.master_name.replace(greeting.map_err(rejected)?.broker_name);
+    let greeting = greeting.map_err(rejected)?;
+    replica.master_name.replace(greeting.broker_name);
     if response.begin != end {
         shard.engine.want_metadata().await.map_err(io::Error::other)?;
         shard.engine.begin_at(response.begin).map_err(io::Error::other)?;
     }
     shard.slave_state.conflicts.set(false);
-    shard.clear_confirm_offset();
+    match greeting.sends_in_flight {
+        true => shard.confirm_acknowledged(),
+        false => shard.clear_confirm_offset(),
+    }
     let expects_metadata = metadata_wanted || response.begin != end;
     tracing::info!(
         shard = shard.id.get(),
@@ -255,6 +261,10 @@ async fn receive_frames(
             copying
                 .acknowledged
                 .update(|known| known.max(positions.acknowledged.min(end)));
+            // Only a master that sends batches in flight leaves a connected slave with a confirm offset.
+            if shard.engine.hidden_from().is_some() {
+                shard.confirm_acknowledged();
+            }
             end
         };
         let before = note_acknowledged();

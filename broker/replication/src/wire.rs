@@ -49,6 +49,8 @@ const READ_SIZE: usize = 64 << 10;
 const LEARNER: u16 = 1;
 /// Handshake flag: the slave accepts [`DataFrame::Unverified`].
 const ACCEPTS_UNVERIFIED: u16 = 2;
+/// Handshake flag: see [`Handshake::accepts_in_flight`].
+const ACCEPTS_IN_FLIGHT: u16 = 4;
 
 /// Wire layout of the handshake request, sent from slave to master.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -150,6 +152,8 @@ pub(crate) struct Handshake {
     pub(crate) learner: bool,
     /// The slave accepts [`DataFrame::Unverified`].
     pub(crate) accepts_unverified: bool,
+    /// The slave accepts batches that the master is still writing.
+    pub(crate) accepts_in_flight: bool,
 }
 
 impl Handshake {
@@ -165,6 +169,7 @@ impl Handshake {
             store_format: StoreIdentity::FORMAT,
             learner: false,
             accepts_unverified: false,
+            accepts_in_flight: false,
         }
     }
 }
@@ -175,6 +180,9 @@ impl Handshake {
 pub(crate) struct Greeting {
     pub(crate) cluster_name: Option<String>,
     pub(crate) broker_name: Option<String>,
+    /// The master may send batches that it is still writing, and reports each new acknowledged position at once. The
+    /// slave must serve nothing beyond that position.
+    pub(crate) sends_in_flight: bool,
 }
 
 /// The result of a [`Handshake`].
@@ -362,7 +370,9 @@ impl HaConnection {
             broker_id: U32::new(handshake.broker_id),
             ha_port: U16::new(handshake.ha_port),
             flags: U16::new(
-                u16::from(handshake.learner) * LEARNER + u16::from(handshake.accepts_unverified) * ACCEPTS_UNVERIFIED,
+                u16::from(handshake.learner) * LEARNER
+                    + u16::from(handshake.accepts_unverified) * ACCEPTS_UNVERIFIED
+                    + u16::from(handshake.accepts_in_flight) * ACCEPTS_IN_FLIGHT,
             ),
         };
         put(&mut out, &layout);
@@ -422,6 +432,7 @@ impl HaConnection {
             store_format: format_of(handshake.store_format),
             learner: handshake.flags.get() & LEARNER != 0,
             accepts_unverified: handshake.flags.get() & ACCEPTS_UNVERIFIED != 0,
+            accepts_in_flight: handshake.flags.get() & ACCEPTS_IN_FLIGHT != 0,
         })
     }
 
@@ -794,6 +805,7 @@ mod tests {
             store_format: 1,
             learner: true,
             accepts_unverified: true,
+            accepts_in_flight: true,
         }
     }
 

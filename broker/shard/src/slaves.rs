@@ -104,7 +104,7 @@ impl Slaves {
     }
 
     /// Waits until a condition on the slaves' progress holds.
-    pub(crate) async fn await_progress(&self, condition: impl Fn() -> bool) {
+    pub async fn await_progress(&self, condition: impl Fn() -> bool) {
         loop {
             let progressed = self.progressed.notified();
             if condition() {

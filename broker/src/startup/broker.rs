@@ -26,7 +26,7 @@ use remoting::{Connections, Limits, NoRequests, RpcClient};
 use replication::divergence::{Comparison, NotTruncated};
 use replication::log_trust::{LogTrust, Losses, Start};
 use replication::master_lookup::{MasterLocation, find_master};
-use replication::replica_state::{ReplicaState, flushes_async};
+use replication::replica_state::{ReplicaState, flushes_async, writes_concurrently};
 use replication::stop::StopSignal;
 use replication::table_files::{self, TableFiles, import};
 use replication::tail_recovery::fixed_roles;
@@ -511,8 +511,9 @@ impl Broker {
             match self.origin {
                 Origin::Clients => {}
                 Origin::Master => {
-                    if self.settings.assigned_identity.is_some() && !is_compared {
-                        // The current master may not have the tail of this log.
+                    if self.settings.assigned_identity.is_some() && !is_compared || writes_concurrently(&self.settings)
+                    {
+                        // The current master or another member may not have the tail of this log.
                         shard.engine.hide_end(recovered.shown).await;
                     } else {
                         shard.engine.hide_from(None);

@@ -25,7 +25,7 @@ impl Shard {
         self.0.writer.log_end()
     }
 
-    /// The locally committed position, up to which the log may be sent to a slave.
+    /// The locally committed position, up to which the log may be sent to any slave.
     #[must_use]
     pub fn committed_position(&self) -> u64 {
         self.0.log.confirmed()
@@ -45,6 +45,18 @@ impl Shard {
     /// [`ReadError`], including when no batch starts at this position.
     pub async fn batches_from(&self, position: u64, bytes_max: usize) -> Result<Vec<(Bytes, u64)>, ReadError> {
         self.0.reader.batches_from(position, bytes_max).await
+    }
+
+    /// Like [`Shard::batches_from`], for the batches that a master with sync flush has sealed and is writing. They may
+    /// never be committed. Returns none unless one of them starts at `position`.
+    #[must_use]
+    pub fn batches_in_flight_from(&self, position: u64) -> Vec<(Bytes, u64)> {
+        self.0.writer.in_flight_from(position)
+    }
+
+    /// Like [`Shard::grown_beyond`], but also returns when [`Shard::batches_in_flight_from`] has a batch.
+    pub async fn sealed_beyond(&self, position: u64) {
+        self.0.writer.sealed_beyond(position).await;
     }
 
     /// The position at which a slave resumes if the data at `position` is corrupt. Marks the range as corrupt if it was

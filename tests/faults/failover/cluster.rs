@@ -108,11 +108,13 @@ impl Cluster {
 
     /// Starts all services that are not running.
     pub(crate) fn start(&mut self) {
-        for service in Service::all() {
-            if !self.runs(service) {
-                let process = self.servers.boot(service.host(), &self.server(service));
-                self.running.insert(service, process);
-            }
+        Service::all().for_each(|service| self.start_one(service));
+    }
+
+    pub(crate) fn start_one(&mut self, service: Service) {
+        if !self.runs(service) {
+            let process = self.servers.boot(service.host(), &self.server(service));
+            self.running.insert(service, process);
         }
     }
 
@@ -191,7 +193,7 @@ impl Cluster {
     /// Starts a handover by the master on `host` that cannot complete, because its slave is paused. Returns the slave.
     pub(crate) fn stall_handover(&self, host: u8) -> Service {
         let slave = Service::Broker(WATCHED, partner(host));
-        let master = format!("{}:{}", address(host), initial_role(WATCHED, host).1);
+        let master = watched_address(host);
         self.process(slave).pause();
         self.poll_until("handover in progress", async |admin, _controller_address| {
             runtime::timeout(HANDOVER_WAIT, admin.hand_over_master(&master, None))
@@ -326,6 +328,11 @@ impl Cluster {
 /// The host of the other broker of a group.
 pub(crate) fn partner(host: u8) -> u8 {
     MASTERS[0].host() + SLAVES[0].host() - host
+}
+
+/// The client address of the watched group's broker on a host.
+pub(crate) fn watched_address(host: u8) -> String {
+    format!("{}:{}", address(host), initial_role(WATCHED, host).1)
 }
 
 /// The role and the port in a broker's configuration file.

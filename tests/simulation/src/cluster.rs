@@ -53,6 +53,8 @@ pub struct BrokerNode {
 #[derive(Debug)]
 pub struct SlaveNode {
     pub node: NodeId,
+    /// The address that clients connect to.
+    pub address: String,
     pub plan: SlavePlan,
     pub state: Rc<ProcessState>,
     /// Whether the slave registers with the name servers from its next start on, so that consumers can read from it. A
@@ -275,6 +277,7 @@ impl SlaveNode {
         });
         SlaveNode {
             node,
+            address: format!("{address}:10911"),
             plan: plan.clone(),
             state,
             registers,

@@ -84,7 +84,41 @@ pub fn watch(recorder: &Shared, brokers: &[String]) {
     }
 }
 
+/// Like [`watch`], for one replica of a group with SYNC_FLUSH, whose slaves also serve only acknowledged messages.
+pub fn watch_replica(recorder: &Shared, broker: &str, address: &str) {
+    let client = new_client();
+    for queue in queues_of(broker, TOPIC) {
+        let reader = Group::new(&client, recorder, "watchers", false).of(recorder, queue);
+        runtime::spawn(reader.observe_replica(address.to_owned()));
+    }
+}
+
 impl QueueReader {
+    /// Holds its pulls, so that it sees a message as soon as the replica serves it.
+    async fn observe_replica(self, address: String) {
+        let options = PullOptions {
+            hold: Duration::from_millis(800),
+            ..PullOptions::default()
+        };
+        let mut offset = 0;
+        while !self.recorder.stopping.get() {
+            let pull = async {
+                let connection = self.client.rpc().connection(&address).await.ok()?;
+                let response = self.consumer.start_pull(&connection, &self.queue, offset, &options);
+                PullConsumer::result(&address, response.ok()?.await.ok()?).ok()
+            };
+            match runtime::timeout(2 * options.hold, pull).await {
+                Ok(Some(result)) => {
+                    self.see(&result);
+                    offset = result.next_begin_offset;
+                }
+                // The connection may be half open.
+                _ => self.client.rpc().disconnect(&address),
+            }
+            runtime::sleep(Duration::from_millis(random_below(100))).await;
+        }
+    }
+
     /// Pulls new messages from the master in the client's route, which may be stale.
     async fn observe(self) {
         let mut offset = 0;

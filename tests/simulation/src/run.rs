@@ -86,6 +86,16 @@ fn run_scenario(cluster: &Cluster, plan: &Plan, recorder: &Shared) -> Result<(),
             // A slave or a deposed master may serve a shorter queue, which the checker cannot distinguish from data
             // loss.
             consumers::watch(recorder, &names);
+            for broker in cluster
+                .brokers
+                .iter()
+                .filter(|broker| broker.plan.flush == engine::FlushMode::Sync)
+            {
+                let slave = broker.slave.as_ref().map(|slave| &slave.address);
+                for address in slave.into_iter().chain([&broker.address]) {
+                    consumers::watch_replica(recorder, &broker.name, address);
+                }
+            }
         } else {
             consumers::start(recorder, &names);
         }

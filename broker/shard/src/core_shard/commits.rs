@@ -114,7 +114,7 @@ impl CoreShard {
                 self.pending_responses.for_commit.borrow_mut().recycle(batch);
             }
         }
-        if self.engine.hidden_from().is_some() {
+        if self.engine.hidden_from().is_some_and(|from| from < commit.end) {
             let mut hidden = self.pending_responses.hidden.borrow_mut();
             for arrival in commit.arrivals {
                 self.engine.hide(arrival);
@@ -144,6 +144,17 @@ impl CoreShard {
     /// Makes the whole log readable. Called on a slave whose log is a prefix of its master's.
     pub fn clear_confirm_offset(&self) {
         self.set_confirm_offset(None);
+    }
+
+    /// On a slave that may be ahead of its master: makes the log readable only as far as it is known to be acknowledged.
+    pub fn confirm_acknowledged(&self) {
+        let hidden_from = self.engine.hidden_from();
+        // The confirm offset never moves back. It can precede the local commit, whose messages are then never hidden.
+        let shown = hidden_from.unwrap_or_else(|| self.engine.committed_position());
+        let from = Some(shown.max(self.slave_state.acknowledged.get()));
+        if from != hidden_from {
+            self.set_confirm_offset(from);
+        }
     }
 
     /// Makes the log readable up to `from`, or entirely for `None`, and wakes the held requests.
@@ -375,7 +386,7 @@ impl CoreShard {
                 sends = batch.len(),
                 "the disk is slow; responding with a flush timeout to sends that are not durable yet"
             );
-            // No slave can have uncommitted data. Apache RocketMQ reports the slave timeout when both time out.
+            // A slave counts only for committed data. Apache RocketMQ reports the slave timeout when both time out.
             let code = if self.slaves_to_wait_for().is_some() {
                 ResponseCode::FLUSH_SLAVE_TIMEOUT
             } else {

@@ -1,5 +1,7 @@
 //! A restarted master holds its confirm offset until its log is compared with the new master's.
 
+mod in_flight;
+
 use super::{Group, Member};
 use protocol::response_code::ResponseCode;
 

@@ -6,7 +6,7 @@
 use super::*;
 use crate::rules::election::{COMPARISON_WAIT, Chosen, Obstacle, choose, kept};
 use crate::rules::groups::{Command, Groups, Outcome};
-use stateright::{Checker as _, Model, Property};
+use stateright::{Checker as _, HasDiscoveries, Model, Property};
 
 const IDS: [i64; 3] = [1, 2, 3];
 
@@ -55,6 +55,10 @@ struct State {
     term: Term,
     /// The acknowledged messages, without those that power cuts have removed from all members.
     owed: [Log; 2],
+    /// The messages that the master has sealed and not written yet.
+    in_flight: [Log; 2],
+    /// With SYNC_FLUSH, the messages that any slave has served.
+    served: Log,
     /// The epoch of each message.
     epochs: Vec<i32>,
     faults: u8,
@@ -63,6 +67,8 @@ struct State {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Action {
     Write(usize),
+    /// Completes the write of the messages in flight. A kill after the write is this action and then a kill.
+    Commit(usize),
     Replicate(i64, usize),
     Kill(i64),
     /// Cuts the power of one broker or of all. Each bit names a broker's shard whose unsynced data is lost.
@@ -80,6 +86,18 @@ struct Rules {
     writes: usize,
     faults: u8,
     keeps_members: bool,
+    flush: Flush,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Flush {
+    Async,
+    /// Members write a batch while the master does, and serve it once it is acknowledged.
+    Sync,
+    /// A wrong rule: slaves serve all that they have.
+    SyncServingAll,
+    /// A wrong rule: the slaves' writes alone acknowledge a message.
+    SyncWithoutMaster,
 }
 
 fn index(id: i64) -> usize {
@@ -188,7 +206,7 @@ impl State {
     fn stop(&mut self, id: i64) {
         self.brokers[index(id)].run = Run::Down;
         if self.group().master == Some(id) {
-            self.term = Term::Vacant;
+            (self.term, self.in_flight) = (Term::Vacant, [0; 2]);
         }
     }
 
@@ -196,7 +214,7 @@ impl State {
         self.brokers[index(id)].synced = self.broker(id).logs;
     }
 
-    fn cut_power(&mut self, only: Option<i64>, lost: u8) {
+    fn cut_power(&mut self, only: Option<i64>, lost: u8, flush: Flush) {
         let surviving = |state: &State, shard: usize| {
             state
                 .members()
@@ -210,7 +228,7 @@ impl State {
             for shard in (0..2).filter(|shard| lost & 1 << (2 * index(id) + shard) != 0) {
                 broker.logs[shard] = broker.synced[shard];
             }
-            broker.lost_tail = true;
+            broker.lost_tail = flush == Flush::Async;
             self.sync(id);
             self.stop(id);
         }
@@ -223,7 +241,7 @@ impl State {
     }
 
     /// Applies the heartbeats that report lost tails, and then the slaves' progress.
-    fn settle(&mut self) {
+    fn settle(&mut self, flush: Flush) {
         for id in IDS {
             if self.broker(id).lost_tail && self.broker(id).run != Run::Down {
                 let (liveness, now) = self.liveness();
@@ -234,20 +252,31 @@ impl State {
             }
         }
         for shard in (0..2).filter(|_shard| self.term == Term::Serving).collect::<Vec<_>>() {
-            let replicated = self
-                .members()
-                .map(|member| member.logs[shard])
-                .reduce(common_prefix)
-                .unwrap();
+            let written = |id: &i64| match self.group().master == Some(*id) && flush == Flush::SyncWithoutMaster {
+                true => self.broker(*id).logs[shard] | self.in_flight[shard],
+                false => self.broker(*id).logs[shard],
+            };
+            let replicated = self.group().in_sync.iter().map(written).reduce(common_prefix).unwrap();
             if extends(replicated, self.owed[shard]) {
                 self.owed[shard] = replicated;
             }
         }
+        for (broker, shard) in self.brokers.into_iter().flat_map(|broker| [(broker, 0), (broker, 1)]) {
+            self.served |= match flush {
+                Flush::Async => 0,
+                Flush::SyncServingAll => broker.logs[shard],
+                Flush::Sync | Flush::SyncWithoutMaster => common_prefix(broker.logs[shard], self.owed[shard]),
+            };
+        }
     }
 
     fn caught_up(&self, master: i64) -> BTreeSet<i64> {
-        let has_all =
-            |id: &i64| self.broker(*id).run == Run::Verified && self.broker(*id).logs == self.broker(master).logs;
+        let committed = self.broker(master).logs;
+        let has_shard = |id: i64, shard: usize| {
+            let log = self.broker(id).logs[shard];
+            extends(log, committed[shard]) && extends(committed[shard] | self.in_flight[shard], log)
+        };
+        let has_all = |id: &i64| self.broker(*id).run == Run::Verified && has_shard(*id, 0) && has_shard(*id, 1);
         IDS.into_iter().filter(has_all).collect()
     }
 }
@@ -263,6 +292,8 @@ impl Model for Rules {
             brokers: Default::default(),
             term: Term::Serving,
             owed: [0; 2],
+            in_flight: [0; 2],
+            served: 0,
             epochs: Vec::new(),
             faults: 0,
         };
@@ -329,6 +360,7 @@ impl Model for Rules {
                         .filter(|_shard| state.epochs.len() < self.writes)
                         .map(Action::Write),
                 );
+                actions.extend((0..2).filter(|shard| state.in_flight[*shard] != 0).map(Action::Commit));
                 let slaves = up.iter().filter(|id| **id != master);
                 actions.extend(slaves.flat_map(|id| [0, 1].map(|shard| Action::Replicate(*id, shard))));
                 if state.caught_up(master) != group.in_sync || group.inherited_from.is_some() {
@@ -343,19 +375,31 @@ impl Model for Rules {
         state.faults += u8::from(matches!(action, Action::Kill(_) | Action::CutPower(..)));
         match action {
             Action::Write(shard) => {
-                state.brokers[index(master?)].logs[shard] |= 1 << state.epochs.len();
+                let log = match self.flush {
+                    Flush::Async => &mut state.brokers[index(master?)].logs[shard],
+                    _ => &mut state.in_flight[shard],
+                };
+                *log |= 1 << state.epochs.len();
                 state.epochs.push(before.group().master_epoch);
+            }
+            Action::Commit(shard) => {
+                state.brokers[index(master?)].logs[shard] |= std::mem::take(&mut state.in_flight[shard]);
+                state.sync(master?);
             }
             Action::Replicate(id, shard) => {
                 let (slave, logs) = (&mut state.brokers[index(id)], before.broker(master?).logs);
+                let early = before.in_flight[shard] * u8::from(before.group().in_sync.contains(&id));
                 (slave.logs[shard], slave.synced[shard]) =
-                    (logs[shard], common_prefix(slave.synced[shard], logs[shard]));
-                if slave.logs == logs {
+                    (logs[shard] | early, common_prefix(slave.synced[shard], logs[shard]));
+                if (0..2).all(|shard| slave.logs[shard] & !before.in_flight[shard] == logs[shard]) {
                     (slave.run, slave.lost_tail) = (Run::Verified, false);
+                }
+                if self.flush != Flush::Async {
+                    state.sync(id);
                 }
             }
             Action::Kill(id) => state.stop(id),
-            Action::CutPower(only, lost) => state.cut_power(only, lost),
+            Action::CutPower(only, lost) => state.cut_power(only, lost, self.flush),
             Action::Start(id) => state.brokers[index(id)].run = Run::Restarted,
             Action::Elect => {
                 let (id, (liveness, now)) = (before.choice().ok()??, before.liveness());
@@ -392,7 +436,7 @@ impl Model for Rules {
                 state.propose(before.caught_up(master?));
             }
         }
-        state.settle();
+        state.settle(self.flush);
         Some(state)
     }
 
@@ -400,7 +444,13 @@ impl Model for Rules {
         vec![
             Property::always(NOTHING_LOST, |_rules, state: &State| {
                 let master = state.group().master.filter(|_id| state.term == Term::Serving);
-                master.is_none_or(|id| (0..2).all(|shard| extends(state.broker(id).logs[shard], state.owed[shard])))
+                let sealed = |id: i64, shard: usize| state.broker(id).logs[shard] | state.in_flight[shard];
+                master.is_none_or(|id| (0..2).all(|shard| extends(sealed(id, shard), state.owed[shard])))
+            }),
+            Property::always(NOTHING_RECALLED, |_rules, state: &State| {
+                let master = state.group().master.filter(|_id| state.term == Term::Serving);
+                let all = |[first, second]: [Log; 2]| first | second;
+                master.is_none_or(|id| state.served & !(all(state.broker(id).logs) | all(state.in_flight)) == 0)
             }),
             Property::always(
                 "an intact member, or the whole set, gets a master",
@@ -415,55 +465,80 @@ impl Model for Rules {
                             .is_ok_and(|chosen| chosen.is_some() || state.term != Term::Vacant)
                 },
             ),
-            Property::sometimes(
-                "no single member has all acknowledged messages",
-                |_rules, state: &State| {
-                    state
-                        .members()
-                        .all(|member| (0..2).any(|shard| !extends(member.logs[shard], state.owed[shard])))
-                },
-            ),
+            match self.flush {
+                Flush::Async => Property::sometimes(
+                    "no single member has all acknowledged messages",
+                    |_rules, state: &State| {
+                        state
+                            .members()
+                            .all(|member| (0..2).any(|shard| !extends(member.logs[shard], state.owed[shard])))
+                    },
+                ),
+                _ => Property::sometimes(
+                    "a member has a batch that its re-elected master lacks",
+                    |_rules, state: &State| {
+                        let has_more = |member: Broker| member.logs[0] > state.broker(1).logs[0] | state.in_flight[0];
+                        state.term == Term::Serving && state.group().master == Some(1) && state.members().any(has_more)
+                    },
+                ),
+            },
         ]
     }
 }
 
+const NOTHING_RECALLED: &str = "a master has every message that a slave has served";
 const NOTHING_LOST: &str = "a master has every acknowledged message that a member kept";
 
 impl Rules {
+    fn new(faults: u8, flush: Flush) -> Rules {
+        Rules {
+            writes: 2,
+            faults,
+            keeps_members: true,
+            flush,
+        }
+    }
+
     fn check(self) {
         let checker = self.checker().spawn_dfs().join();
         println!("{} states", checker.unique_state_count());
         checker.assert_properties();
     }
+
+    fn assert_violates(self, property: &'static str) {
+        let checker = self.checker().finish_when(HasDiscoveries::AnyOf([property].into()));
+        checker.spawn_dfs().join().assert_any_discovery(property);
+    }
 }
 
 #[test]
 fn no_single_fault_loses_a_message_or_blocks_an_election() {
-    Rules {
-        writes: 2,
-        faults: 1,
-        keeps_members: true,
-    }
-    .check();
+    Rules::new(1, Flush::Async).check();
+    Rules::new(1, Flush::Sync).check();
 }
 
 #[test]
-#[ignore = "long: explores 1.4 million states"]
+#[ignore = "long: explores 2 million states"]
 fn no_two_faults_lose_a_message_or_block_an_election() {
-    Rules {
-        writes: 2,
-        faults: 2,
-        keeps_members: true,
-    }
-    .check();
+    Rules::new(2, Flush::Async).check();
+    Rules::new(2, Flush::Sync).check();
 }
 
 #[test]
 fn an_election_that_shrinks_the_set_loses_messages() {
     let rules = Rules {
-        writes: 2,
-        faults: 1,
         keeps_members: false,
+        ..Rules::new(1, Flush::Async)
     };
-    rules.checker().spawn_dfs().join().assert_any_discovery(NOTHING_LOST);
+    rules.assert_violates(NOTHING_LOST);
+}
+
+#[test]
+fn a_slave_that_serves_batches_in_flight_shows_messages_that_are_truncated() {
+    Rules::new(1, Flush::SyncServingAll).assert_violates(NOTHING_RECALLED);
+}
+
+#[test]
+fn an_acknowledgement_before_the_masters_own_write_loses_messages() {
+    Rules::new(1, Flush::SyncWithoutMaster).assert_violates(NOTHING_LOST);
 }

@@ -1,0 +1,286 @@
+//! Streams one shard's log to a slave, and counts the slave's progress.
+//!
+//! With controllers and SYNC_FLUSH, a member of the SyncStateSet gets a batch while the master writes it. Its progress
+//! counts only up to the master's committed position, so nothing is acknowledged that the master itself could lose.
+
+use crate::replica::Replica;
+use crate::wire::{DataFrame, HaConnection, MasterPositions, Receiver, Sender, SlaveReport};
+use crate::{flow_control, slave_offsets};
+use bytes::Bytes;
+use engine::{MetaRecord, ReadError, Renumbering};
+use runtime::sync::{Either, Notify, race};
+use shard::core_shard::CoreShard;
+use shard::slaves::Progress;
+use std::cell::Cell;
+use std::io;
+use std::time::Duration;
+
+/// The approximate number of log bytes that are sent at a time.
+const FRAME_BYTES: usize = 256 << 10;
+/// Interval at which an idle connection resends the acknowledged position while that position is behind the data sent.
+const ACKNOWLEDGED_INTERVAL: Duration = Duration::from_millis(200);
+
+/// What the handshake has determined.
+pub(super) struct Terms {
+    /// The connection's id in [`shard::slaves::Slaves`].
+    pub(super) connection_id: u64,
+    /// The slave's broker id. `None` for a recovering master, which is never throttled.
+    pub(super) slave: Option<u32>,
+    /// Set if the slave uses a different store format and cannot convert the master's format itself.
+    pub(super) renumbering: Option<Renumbering>,
+    /// The slave verifies the log itself, so the master need not read it during catch-up.
+    pub(super) accepts_unverified: bool,
+    /// See [`crate::wire::Greeting::sends_in_flight`].
+    pub(super) sends_in_flight: bool,
+}
+
+struct Stream<'a> {
+    replica: &'a Replica,
+    shard: &'a CoreShard,
+    sender: Sender<'a>,
+    terms: Terms,
+    /// The position of the next batch.
+    sent: Cell<u64>,
+    /// The acknowledged position that the slave has been sent.
+    announced: Cell<u64>,
+    offsets: OffsetAcks,
+}
+
+/// Sequence numbers of a slave's last stored and last acknowledged consumer offset reports.
+#[derive(Debug, Default)]
+struct OffsetAcks {
+    stored: Cell<u64>,
+    acknowledged: Cell<u64>,
+    changed: Notify,
+}
+
+impl OffsetAcks {
+    fn record(&self, number: u64) {
+        self.stored.set(number);
+        self.changed.notify_one();
+    }
+
+    fn next_ack(&self) -> Option<u64> {
+        let stored = self.stored.get();
+        (self.acknowledged.replace(stored) != stored).then_some(stored)
+    }
+}
+
+/// Sends `metadata`, and then the log from `position` on, until the connection fails or the shard stops.
+pub(super) async fn run(
+    replica: &Replica,
+    shard: &CoreShard,
+    conn: &mut HaConnection,
+    terms: Terms,
+    (metadata, position): (Vec<MetaRecord>, u64),
+) -> io::Result<()> {
+    let (receiver, sender) = conn.split();
+    let stream = Stream {
+        replica,
+        shard,
+        sender,
+        terms,
+        sent: Cell::new(position),
+        announced: Cell::new(0),
+        offsets: OffsetAcks::default(),
+    };
+    match race(stream.send(metadata), stream.receive(receiver)).await {
+        Either::First(ended) | Either::Second(ended) => ended,
+    }
+}
+
+impl Stream<'_> {
+    fn positions(&self) -> MasterPositions {
+        MasterPositions {
+            acknowledged: self.shard.acknowledged_position(),
+            committed: self.shard.engine.committed_position(),
+        }
+    }
+
+    /// A slave outside the set gains nothing from an early batch, because no send waits for it.
+    fn gets_in_flight(&self) -> bool {
+        let is_member = |slave| self.replica.in_sync().is_some_and(|members| members.contains(&slave));
+        self.terms.sends_in_flight && self.terms.slave.is_some_and(is_member)
+    }
+
+    /// Call this before sending: the slave may report the data before this task resumes.
+    fn advance(&self, to: u64) {
+        let (from, engine) = (self.sent.replace(to), &self.shard.engine);
+        let end = match self.terms.sends_in_flight {
+            true => engine.log_end().position,
+            false => engine.committed_position(),
+        };
+        assert!(
+            from < to && to <= end,
+            "sending {from}..{to} of a log that may be sent up to {end}"
+        );
+        self.shard.slaves.note_sent(self.terms.connection_id, to);
+    }
+
+    async fn send(&self, metadata: Vec<MetaRecord>) -> io::Result<()> {
+        self.send_preamble(metadata).await?;
+        loop {
+            self.send_log().await?;
+            if self.sent.get() < self.shard.engine.committed_position() {
+                continue;
+            }
+            if self.shard.engine.is_stopping() {
+                return Ok(());
+            }
+            match self.offsets.next_ack() {
+                Some(number) => {
+                    self.sender
+                        .send_frame(&DataFrame::OffsetsAck(number), self.positions())
+                        .await?
+                }
+                None => self.idle().await?,
+            }
+        }
+    }
+
+    async fn send_preamble(&self, metadata: Vec<MetaRecord>) -> io::Result<()> {
+        // Report the master's positions immediately.
+        self.sender.send_frame(&DataFrame::Heartbeat, self.positions()).await?;
+        let positions = MasterPositions {
+            committed: self.sent.get(),
+            acknowledged: 0,
+        };
+        for MetaRecord { kind, payload } in metadata {
+            let payload = Bytes::from(payload);
+            self.sender
+                .send_frame(&DataFrame::Metadata { kind, payload }, positions)
+                .await?;
+        }
+        // This heartbeat marks the end of the metadata, which the slave persists before it reports progress.
+        self.sender.send_frame(&DataFrame::Heartbeat, self.positions()).await
+    }
+
+    /// Sends the next part of the log, if there is one.
+    async fn send_log(&self) -> io::Result<()> {
+        let (engine, position) = (&self.shard.engine, self.sent.get());
+        let limit = self.terms.slave.zip(self.replica.settings().ha_transfer_limit());
+        // A span can be as long as a segment, which is too coarse for flow control.
+        if self.terms.accepts_unverified
+            && self.sender.can_splice()
+            && limit.is_none()
+            && let Some(span) = engine.span_from(position).await
+        {
+            runtime::mark!("log sent unverified");
+            self.advance(span.end);
+            return self.sender.send_span(&span, position, || self.positions()).await;
+        }
+        let mut batches = match engine.batches_from(position, FRAME_BYTES).await {
+            Err(error @ ReadError::Damaged { .. }) => return self.send_gap(&error).await,
+            read => read.map_err(io::Error::other)?,
+        };
+        if batches.is_empty() && self.gets_in_flight() {
+            batches = engine.batches_in_flight_from(position);
+        }
+        if batches.is_empty() {
+            return Ok(());
+        }
+        if let Some((slave, limit)) = limit {
+            let bytes = batches.iter().map(|(frame, _next)| frame.len() as u64).sum();
+            let due = flow_control::reserve(self.replica, slave, bytes, limit).await;
+            while flow_control::is_waiting(self.replica, due, limit).await {
+                self.sender.send_frame(&DataFrame::Heartbeat, self.positions()).await?;
+            }
+        }
+        let mut parts = Vec::with_capacity(batches.len());
+        for (part, next) in batches {
+            self.advance(next);
+            parts.push(match &self.terms.renumbering {
+                Some(renumbering) => renumbering.apply(&part),
+                None => part,
+            });
+        }
+        let now = self.positions();
+        if now.committed < self.sent.get() {
+            runtime::mark!("batch sent before its commit");
+        }
+        self.announced.set(now.acknowledged);
+        self.sender.send_batches(&parts, now).await
+    }
+
+    async fn send_gap(&self, cause: &ReadError) -> io::Result<()> {
+        let gap_end = self.shard.engine.behind_damage(self.sent.get()).await;
+        let gap_end = gap_end.ok_or_else(|| io::Error::other(cause.to_string()))?;
+        tracing::error!(
+            shard = self.shard.id.get(),
+            from = self.sent.get(),
+            to = gap_end.position,
+            "skipping a corrupt range of the log; the slave will not receive it"
+        );
+        self.advance(gap_end.position);
+        self.sender.send_frame(&DataFrame::Gap(gap_end), self.positions()).await
+    }
+
+    /// Waits until there is something to send, or sends a heartbeat.
+    async fn idle(&self) -> io::Result<()> {
+        let (shard, position) = (self.shard, self.sent.get());
+        let grown = async {
+            match self.gets_in_flight() {
+                true => shard.engine.sealed_beyond(position).await,
+                false => shard.engine.grown_beyond(position).await,
+            }
+        };
+        let interval = match self.announced.get() < position {
+            true => ACKNOWLEDGED_INTERVAL,
+            false => self.replica.settings().ha_heartbeat_interval(),
+        };
+        // The slave's consumers wait for the acknowledged position.
+        let acknowledged = async {
+            if !self.terms.sends_in_flight {
+                std::future::pending::<()>().await;
+            }
+            shard
+                .slaves
+                .await_progress(|| shard.acknowledged_position() > self.announced.get())
+                .await;
+        };
+        let wakeup = race(race(grown, self.offsets.changed.notified()), acknowledged);
+        if let Ok(Either::First(_more)) = runtime::timeout(interval, wakeup).await {
+            return Ok(());
+        }
+        let now = self.positions();
+        self.announced.set(now.acknowledged);
+        self.sender.send_frame(&DataFrame::Heartbeat, now).await
+    }
+
+    async fn receive(&self, mut receiver: Receiver<'_>) -> io::Result<()> {
+        loop {
+            let report = runtime::timeout(self.replica.settings().ha_idle_timeout(), receiver.read_report()).await;
+            match report.map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut))?? {
+                SlaveReport::Progress(progress) => self.count_progress(progress).await?,
+                SlaveReport::Offsets { number, payload } => {
+                    let merged = slave_offsets::merge_offsets(self.shard, &payload).await;
+                    merged.map_err(io::Error::other)?;
+                    self.offsets.record(number);
+                }
+            }
+        }
+    }
+
+    /// Counts the reported progress as the master's own commits reach it.
+    async fn count_progress(&self, reported: Progress) -> io::Result<()> {
+        let engine = &self.shard.engine;
+        loop {
+            // A report beyond the data sent stays as it is, and is rejected.
+            let limit = match reported.committed.max(reported.synced) <= self.sent.get() {
+                true => engine.committed_position(),
+                false => u64::MAX,
+            };
+            let counted = Progress {
+                committed: reported.committed.min(limit),
+                synced: reported.synced.min(limit),
+            };
+            let noted = self.shard.slaves.note_progress(self.terms.connection_id, counted);
+            noted.map_err(|impossible| io::Error::new(io::ErrorKind::InvalidData, impossible))?;
+            self.shard.on_slave_progress();
+            if reported.committed <= limit || engine.is_stopping() {
+                return Ok(());
+            }
+            engine.grown_beyond(limit).await;
+        }
+    }
+}
