@@ -272,6 +272,7 @@ impl ControllerSession {
     /// broker.
     async fn send_heartbeat(&self, last_unfit: &mut Option<Unfit>) -> Result<(GroupState, bool), ControllerError> {
         let cores = self.health().await;
+        self.update(|state| state.on_health(&cores));
         let (logs, unfit) = (catch_up(&cores), self.state().eligibility(&cores).unfit);
         if logs == CatchUp::Complete {
             self.replica_state.note(LogTrust::on_tail_recovered);

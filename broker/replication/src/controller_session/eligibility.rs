@@ -87,6 +87,8 @@ pub(super) struct Health {
     current: bool,
     /// The acknowledged data that has arrived would survive a kill.
     has_written_acknowledged: bool,
+    /// The master has accepted every log as a prefix of its own.
+    pub(super) connected: bool,
     /// Truncation was refused for at least one log.
     pub(super) conflicts: bool,
     /// See [`shard::slave_state::SlaveState::lacks_backlog`].
@@ -105,6 +107,7 @@ pub(super) fn catch_up(cores: &[Health]) -> CatchUp {
 pub(super) fn health(replica: &Replica) -> Health {
     let mut health = Health {
         current: is_current(replica),
+        connected: replica.own_shards().all(|shard| shard.slave_state.connected.get()),
         has_written_acknowledged: replica
             .own_shards()
             .all(|shard| shard.engine.committed_position() >= shard.slave_state.acknowledged.get()),

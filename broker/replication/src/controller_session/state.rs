@@ -40,6 +40,8 @@ pub(crate) struct SessionState {
     /// A proposed SyncStateSet, which the controllers may commit at any moment.
     proposed: Option<BTreeSet<i64>>,
     persisted: PersistedSyncState,
+    /// The history of the last group state whose master a learner has replicated.
+    replicated_history: Option<String>,
     shutdown: Shutdown,
     pub(super) heartbeat_failed: bool,
     pub(super) disk_samples: DiskSamples,
@@ -162,6 +164,13 @@ impl SessionState {
             is_election_blocked: self.obstacle.is_some(),
         };
         eligibility(cores, circumstances)
+    }
+
+    /// Takes note of the logs' state, which must be newer than the last [`Action::Follow`].
+    pub(super) fn on_health(&mut self, cores: &[Health]) {
+        if self.is_learner && self.has_other_master() && cores.iter().all(|logs| logs.connected) {
+            self.replicated_history = Some(self.known.history.clone());
+        }
     }
 
     /// Completes a heartbeat whose `report` has only what this state machine cannot know.

@@ -24,6 +24,28 @@ fn a_forgotten_broker_is_elected_with_its_addresses() {
 }
 
 #[test]
+fn a_learner_trusts_the_elections_of_new_controllers_once_it_has_replicated_their_master() {
+    let (group, master, _slave) = Group::pair("");
+    let learner = group.add(3, "asyncLearner=true\n", None);
+    group.send_ok(master, 1);
+    let history = |member: Member| {
+        let file = group.simulation.file(member.node, Path::new(SYNC_STATE_FILE));
+        file.map(|text| serde_json::from_slice::<serde_json::Value>(&text).unwrap()["history"].clone())
+    };
+    group.await_that("the learner knows the group", || history(learner) == history(master));
+    let first = history(master);
+    group.simulation.partition(master.node, learner.node);
+    group.wipe_controller();
+    group.await_that("the group is recreated", || history(master) != first);
+    group.run_for(10);
+    assert_eq!(history(learner), first, "its log has not been compared yet");
+    group.simulation.heal_all();
+    group.await_that("the learner knows the new group", || {
+        history(learner) == history(master)
+    });
+}
+
+#[test]
 fn an_empty_broker_does_not_receive_the_id_of_a_member_that_is_down() {
     let (group, outdated, newest) = after_failover("");
     group.simulation.kill(newest.node);

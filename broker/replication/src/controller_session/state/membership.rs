@@ -41,8 +41,16 @@ impl SessionState {
 
     /// The controllers' last report, plus the members of a pending proposal. `None` if that is already persisted.
     pub(crate) fn unpersisted(&self) -> Option<PersistedSyncState> {
-        let persisted = &self.persisted;
-        Some(persisted.with_proposal(&self.known, self.own_id, self.proposed.as_ref())).filter(|due| due != persisted)
+        // A member adopts a recreated group when it joins the set. A learner never joins, but once its log is a prefix of
+        // the master's, the old state protects nothing.
+        let is_obsolete = self.persisted.history != self.known.history
+            && self.replicated_history.as_ref() == Some(&self.known.history);
+        let base = if is_obsolete {
+            &PersistedSyncState::default()
+        } else {
+            &self.persisted
+        };
+        Some(base.with_proposal(&self.known, self.own_id, self.proposed.as_ref())).filter(|due| *due != self.persisted)
     }
 
     pub(crate) fn on_persisted(&mut self, persisted: PersistedSyncState) {
