@@ -7,6 +7,7 @@ mod reshard;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
+use tests::disks::{Filler, Tmpfs};
 use tests::harness::{Config, PortBlock, Process, Programs, Release, Server, binary, workspace};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -181,4 +182,68 @@ fn a_current_slave_replicates_a_released_master() {
     for release in Release::all() {
         slave_replicates_master(&Programs::Released(release), &Programs::Current);
     }
+}
+
+/// Earlier masters report this cause only in words, and earlier slaves read only those.
+#[test]
+#[ignore = "ci: runs earlier releases"]
+fn a_slave_behind_the_retention_of_another_release_resynchronizes() {
+    for release in Release::all() {
+        resynchronize(&Programs::Released(release), &Programs::Current);
+    }
+    resynchronize(&Programs::Current, &Programs::Released(Release::previous()));
+}
+
+fn resynchronize(master: &Programs, slave: &Programs) {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (ports, of_slave) = (PortBlock::free(), PortBlock::free());
+    let _namesrv = name_server(dir.path(), ports);
+    let (namesrv, address) = (ports.namesrv_address(), ports.broker_address());
+    let disk = Tmpfs::mount(256 << 20);
+    let _master = Config::broker("museum", ports, &disk.path().join("master"))
+        .role("SYNC_MASTER", 0)
+        .set("namesrvAddr", &namesrv)
+        .lines("maxMessageSize=65536\nmappedFileSizeCommitLog=1048576\nshards=1")
+        .write(dir.path(), "master")
+        .using(master)
+        .boot();
+    let slave = Config::broker("museum", of_slave, &dir.path().join("slave"))
+        .role("SLAVE", 1)
+        .set("namesrvAddr", &namesrv)
+        .set("maxMessageSize", 65_536)
+        .write(dir.path(), "slave")
+        .using(slave);
+    let running = slave.boot();
+    tool("mqadmin", &["updateTopic", "-b", &address, "-t", "Museum"], &namesrv);
+    send(&namesrv, "first");
+    stop(running);
+    // These are stored, although they may wait in vain for the slave.
+    let start_send = |_message| {
+        let mut mqadmin = Command::new(binary("mqadmin"));
+        mqadmin.args([
+            "message",
+            "send",
+            "-t",
+            "Museum",
+            "-p",
+            &"x".repeat(60_000),
+            "-n",
+            &namesrv,
+        ]);
+        Process::start("mqadmin", &mut mqadmin)
+    };
+    for sending in Vec::from_iter((0..40).map(start_send)) {
+        sending.finish(LIMIT);
+    }
+    // Forced cleaning deletes the segment in which the slave's log ends.
+    let segment = disk.path().join("master/shard-00/commitlog/00000000000000000000");
+    assert!(segment.exists());
+    let (began, filler) = (Instant::now(), Filler::fill(disk.path()));
+    while segment.exists() {
+        assert!(began.elapsed() < LIMIT, "{master:?} keeps its old segments");
+        tool("mqadmin", &["deleteExpiredCommitLog", "-b", &address], &namesrv);
+    }
+    drop(filler);
+    let _slave = slave.boot();
+    send(&namesrv, "after the resynchronization");
 }
