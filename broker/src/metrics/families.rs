@@ -481,7 +481,6 @@ impl Snapshot {
         );
     }
 
-    /// Metrics that alerts need and RocketMQ does not export.
     fn replication_metrics(&self, page: &mut Page<'_>) {
         page.metric(
             "ringmq_slave_behind_bytes",
@@ -508,6 +507,7 @@ impl Snapshot {
         );
     }
 
+    /// Metrics that alerts need and RocketMQ does not export.
     fn ringmq_metrics(&self, page: &mut Page<'_>) {
         let store = &self.store;
         if let Some(disk) = self.disk {
