@@ -66,7 +66,10 @@ pub enum LookupError {
     /// The handshake on the master's HA port failed.
     #[error(transparent)]
     Handshake(#[from] io::Error),
-    #[error("the broker at {address} {difference}; fix: correct haMasterAddress or this broker's names")]
+    #[error(
+        "the broker at {address} {difference}; fix: correct haMasterAddress, the master's brokerIP2, or this broker's \
+         names"
+    )]
     OtherGroup { address: String, difference: String },
 }
 
@@ -206,10 +209,10 @@ pub(crate) async fn store_to_copy(
 ) -> Result<StoreIdentity, LookupError> {
     let (store, found) = describe(address, settings).await?;
     let expected = match reported {
-        Some((ha, _any)) if ha == address => found.store_id,
+        Some((_ha, Some(known))) => Some(known),
+        Some((ha, None)) if ha == address => found.store_id,
         // An earlier release names its store only on the HA port, which may be unreachable at the reported address.
         Some((ha, None)) => describe(ha, settings).await.ok().map(|(store, _names)| store.store_id),
-        Some((_ha, known)) => known,
         None => None,
     };
     match found.compare(settings, expected) {

@@ -186,6 +186,20 @@ fn a_new_slave_waits_while_its_configured_address_leads_to_another_group() {
 }
 
 #[test]
+fn a_new_slave_waits_while_the_masters_ha_address_leads_to_another_group() {
+    for (stranger, cause) in STRANGERS {
+        let slave_lines = "haMasterAddress=\nnamesrvAddr=10.0.1.1:9876\n";
+        let world = World::with_slave(&format!("{MASTER}brokerIP2=10.0.0.9\n"), slave_lines);
+        start_name_server(&world);
+        world.add_master(9, stranger);
+        world.run_for(10);
+        assert!(!has_store(&world), "{cause}");
+        world.restart_with(MASTER);
+        await_slave(&world);
+    }
+}
+
+#[test]
 fn another_cluster_name_is_accepted_once_a_name_server_reports_that_master() {
     for address in ["", "haMasterAddress=\n"] {
         let slave_lines = format!("{address}brokerClusterName=other\nnamesrvAddr=10.0.1.1:9876\n");
