@@ -276,6 +276,11 @@ impl Stream<'_> {
             };
             let noted = self.shard.slaves.note_progress(self.terms.connection_id, counted);
             noted.map_err(|impossible| io::Error::new(io::ErrorKind::InvalidData, impossible))?;
+            if self.terms.sends_in_flight {
+                // Let the slaves be sent the acknowledged position before the producers get their responses. A slave
+                // would otherwise hide an acknowledged message if this process died in between.
+                runtime::yield_now().await;
+            }
             self.shard.on_slave_progress();
             if reported.committed <= limit || engine.is_stopping() {
                 return Ok(());
