@@ -416,3 +416,32 @@ fn a_former_master_reports_the_queue_ends_of_the_batches_that_it_replicates() {
         assert_eq!(former.next_queue_offset(former.queue("t", 0).unwrap()).0, 2);
     });
 }
+
+#[test]
+fn a_batch_is_offered_during_its_write_unless_it_deletes_queues() {
+    run(async {
+        let dir = tempfile::tempdir().unwrap();
+        let (opened, offers) = (
+            Rc::new(std::cell::OnceCell::<Shard>::new()),
+            Rc::new(RefCell::new(Vec::new())),
+        );
+        let (writing, seen) = (Rc::downgrade(&opened), Rc::clone(&offers));
+        let hooks = Hooks {
+            on_written: Box::new(move |_batch| {
+                let writing = writing.upgrade().unwrap();
+                let shard = writing.get().unwrap();
+                seen.borrow_mut()
+                    .push(shard.batches_in_flight_from(shard.committed_position()));
+            }),
+            ..Hooks::default()
+        };
+        let (shard, _recovered) = open_with(&uncached(dir.path(), FlushMode::Sync), hooks).await;
+        let shard = opened.get_or_init(|| shard);
+        send(shard, "T", 0, b"body").await;
+        assert_eq!(offers.take(), [shard.batches_from(0, 1).await.unwrap()]);
+        assert!(shard.batches_in_flight_from(0).is_empty(), "the write has ended");
+        shard.committed(shard.delete_queues("T").unwrap()).await.unwrap();
+        assert_eq!(offers.take(), [Vec::new()]);
+        shard.close().await.unwrap();
+    });
+}

@@ -30,8 +30,15 @@ fn the_former_master_is_elected_if_its_successor_dies_at_its_election() {
 
 #[test]
 fn an_inherited_tail_is_hidden_until_every_member_has_it() {
-    let (group, master, ahead) = Group::pair("haMaxTimeSlaveNotCatchup=60000\n");
-    let behind = group.add(3, "", None);
+    // With SYNC_FLUSH, the slave hides it even before its promotion.
+    ["flushDiskType=SYNC_FLUSH\n", "flushDiskType=ASYNC_FLUSH\n"]
+        .into_iter()
+        .for_each(inherit_tail);
+}
+
+fn inherit_tail(flush: &str) {
+    let (group, master, ahead) = Group::pair(&format!("{flush}haMaxTimeSlaveNotCatchup=60000\n"));
+    let behind = group.add(3, flush, None);
     group.await_that("all are in sync", || group.state().in_sync == 3);
     group.send_ok(master, 2);
     group.simulation.partition(behind.node, master.node);

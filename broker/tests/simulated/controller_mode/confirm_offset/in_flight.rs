@@ -17,18 +17,14 @@ fn log_length(group: &Group, member: Member) -> i64 {
     status.master_commit_log_max_offset + status.ha_client_runtime_info.max_offset
 }
 
-fn fail_writes(group: &Group, member: Member) {
-    let period = Duration::from_secs(60);
-    group
-        .simulation
-        .inject(member.node, Transient::WriteError, MILLION, period);
-}
-
 /// Sends one message, and then a second one that the master cannot write.
 fn stall_second_message(group: &Group, master: Member) {
     group.send_ok(master, 1);
     group.run_for(2);
-    fail_writes(group, master);
+    let period = Duration::from_secs(60);
+    group
+        .simulation
+        .inject(master.node, Transient::WriteError, MILLION, period);
     assert_eq!(group.send(master), Some(ResponseCode::FLUSH_SLAVE_TIMEOUT));
 }
 
@@ -56,20 +52,6 @@ fn a_learner_gets_only_committed_batches() {
     stall_second_message(&group, master);
     assert_eq!(log_length(&group, learner), log_length(&group, master));
     assert!(log_length(&group, slave) > log_length(&group, master));
-}
-
-#[test]
-fn a_slave_deletes_a_topic_only_after_the_master_has_written_the_deletion() {
-    let (group, master, slave) = Group::pair(LINES);
-    group.send_ok(master, 1);
-    group.simulation.kill(group.controller);
-    fail_writes(&group, master);
-    let code = RequestCode::DELETE_TOPIC_IN_BROKER;
-    let deleted = group.request(&master.address(), code, &[("topic", "T")], b"");
-    assert!(deleted.is_none_or(|response| response.code() != ResponseCode::SUCCESS));
-    let fields = [("topic", "T"), ("queueId", "0")];
-    let end = group.request(&slave.address(), RequestCode::GET_MAX_OFFSET, &fields, b"");
-    assert_eq!(end.unwrap().number("offset"), 1);
 }
 
 #[test]
