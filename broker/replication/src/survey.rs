@@ -8,6 +8,7 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::{Connections, Limits, NoRequests, RpcClient};
 use runtime::sync::join_all;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -40,7 +41,13 @@ impl Survey {
         join_all(queries).await.into_iter().flatten().collect()
     }
 
-    pub(crate) async fn query(&self, name_server: &str, limit: Duration) -> Option<ClusterInfo> {
+    /// The addresses of a replica group's brokers, by id.
+    pub(crate) async fn group(&self, name_server: &str, name: &str, limit: Duration) -> Option<BTreeMap<i64, String>> {
+        let mut groups = self.query(name_server, limit).await?.broker_addr_table;
+        Some(groups.remove(name)?.broker_addrs)
+    }
+
+    async fn query(&self, name_server: &str, limit: Duration) -> Option<ClusterInfo> {
         let code = RequestCode::GET_BROKER_CLUSTER_INFO;
         let response = self
             .rpc

@@ -35,10 +35,9 @@ pub(super) async fn check_stopped(replica: &Replica) -> Result<(), Error> {
         Err(source) => return Err(Error::File { path, source }),
     };
     let survey = Survey::new(&settings);
-    let registered = name_servers.iter().map(async |address| {
-        let mut groups = survey.query(address, UNREACHABLE_AFTER).await?.broker_addr_table;
-        groups.remove(name)?.broker_addrs.remove(&0)
-    });
+    let registered = name_servers
+        .iter()
+        .map(async |address| survey.group(address, name, UNREACHABLE_AFTER).await?.remove(&0));
     let addresses: BTreeSet<String> = join_all(registered).await.into_iter().flatten().chain(last).collect();
     for master in addresses {
         match is_master(&survey.rpc, &master, &settings).await.map_err(Box::new) {

@@ -87,7 +87,7 @@ pub(super) struct Health {
     current: bool,
     /// The acknowledged data that has arrived would survive a kill.
     has_written_acknowledged: bool,
-    /// The master has accepted every log as a prefix of its own.
+    /// See [`is_connected`].
     pub(super) connected: bool,
     /// Truncation was refused for at least one log.
     pub(super) conflicts: bool,
@@ -104,10 +104,15 @@ pub(super) fn catch_up(cores: &[Health]) -> CatchUp {
     cores.iter().map(of).min().unwrap_or(CatchUp::Complete)
 }
 
+/// Whether the master has accepted every log of this core as a prefix of its own, which it does only after its promotion.
+pub(super) fn is_connected(replica: &Replica) -> bool {
+    replica.own_shards().all(|shard| shard.slave_state.connected.get())
+}
+
 pub(super) fn health(replica: &Replica) -> Health {
     let mut health = Health {
         current: is_current(replica),
-        connected: replica.own_shards().all(|shard| shard.slave_state.connected.get()),
+        connected: is_connected(replica),
         has_written_acknowledged: replica
             .own_shards()
             .all(|shard| shard.engine.committed_position() >= shard.slave_state.acknowledged.get()),

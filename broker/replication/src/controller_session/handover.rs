@@ -9,6 +9,7 @@
 
 use crate::controller_client::{ControllerError, GroupState};
 use crate::controller_session::ControllerSession;
+use crate::controller_session::eligibility::is_connected;
 use crate::replica::{Replica, demote, promote_shard};
 use crate::{in_flight, registration, slave};
 use bytes::Bytes;
@@ -266,11 +267,6 @@ impl ControllerSession {
             runtime::sleep(POLL_INTERVAL).await;
         }
     }
-}
-
-/// A broker accepts a slave only after its promotion.
-fn is_connected(replica: &Replica) -> bool {
-    replica.own_shards().all(|shard| shard.slave_state.connected.get())
 }
 
 /// Ends the master's tasks on one core, and makes its shards refuse appends.

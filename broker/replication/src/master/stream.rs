@@ -97,6 +97,10 @@ impl Stream<'_> {
         }
     }
 
+    async fn send_frame(&self, frame: &DataFrame) -> io::Result<()> {
+        self.sender.send_frame(frame, self.positions()).await
+    }
+
     /// A slave outside the set gains nothing from an early batch, because no send waits for it.
     fn gets_in_flight(&self) -> bool {
         let is_member = |slave| self.replica.in_sync().is_some_and(|members| members.contains(&slave));
@@ -128,11 +132,7 @@ impl Stream<'_> {
                 return Ok(());
             }
             match self.offsets.next_ack() {
-                Some(number) => {
-                    self.sender
-                        .send_frame(&DataFrame::OffsetsAck(number), self.positions())
-                        .await?
-                }
+                Some(number) => self.send_frame(&DataFrame::OffsetsAck(number)).await?,
                 None => self.idle().await?,
             }
         }
@@ -140,7 +140,7 @@ impl Stream<'_> {
 
     async fn send_preamble(&self, metadata: Vec<MetaRecord>) -> io::Result<()> {
         // Report the master's positions immediately.
-        self.sender.send_frame(&DataFrame::Heartbeat, self.positions()).await?;
+        self.send_frame(&DataFrame::Heartbeat).await?;
         let positions = MasterPositions {
             committed: self.sent.get(),
             acknowledged: 0,
@@ -152,7 +152,7 @@ impl Stream<'_> {
                 .await?;
         }
         // This heartbeat marks the end of the metadata, which the slave persists before it reports progress.
-        self.sender.send_frame(&DataFrame::Heartbeat, self.positions()).await
+        self.send_frame(&DataFrame::Heartbeat).await
     }
 
     /// Sends the next part of the log, if there is one.
@@ -183,7 +183,7 @@ impl Stream<'_> {
             let bytes = batches.iter().map(|(frame, _next)| frame.len() as u64).sum();
             let due = flow_control::reserve(self.replica, slave, bytes, limit).await;
             while flow_control::is_waiting(self.replica, due, limit).await {
-                self.sender.send_frame(&DataFrame::Heartbeat, self.positions()).await?;
+                self.send_frame(&DataFrame::Heartbeat).await?;
             }
         }
         let mut parts = Vec::with_capacity(batches.len());
@@ -212,7 +212,7 @@ impl Stream<'_> {
             "skipping a corrupt range of the log; the slave will not receive it"
         );
         self.advance(gap_end.position);
-        self.sender.send_frame(&DataFrame::Gap(gap_end), self.positions()).await
+        self.send_frame(&DataFrame::Gap(gap_end)).await
     }
 
     /// Waits until there is something to send, or sends a heartbeat.

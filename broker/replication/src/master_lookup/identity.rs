@@ -26,15 +26,10 @@ impl Identity {
         let value = |key: &str, own: &str| {
             let line = text.lines().find(|line| line.starts_with(key))?;
             // RingMQ escapes the value, and Apache does not.
-            let is_escaped = properties_text::parse(line).iter().any(|entry| entry.value == own);
-            Some(
-                if is_escaped {
-                    own
-                } else {
-                    line.strip_prefix(key)?.trim()
-                }
-                .to_owned(),
-            )
+            if properties_text::parse(line).iter().any(|entry| entry.value == own) {
+                return Some(own.to_owned());
+            }
+            Some(line.strip_prefix(key)?.trim().to_owned())
         };
         Identity {
             cluster_name: value("brokerClusterName=", &settings.config.broker_cluster_name),

@@ -109,8 +109,7 @@ impl Peer {
     async fn is_registered(&self, limit: Duration) -> bool {
         let (survey, config) = (Survey::new(&self.settings), &self.settings.config);
         let lists = async |name_server: String| {
-            let mut groups = survey.query(&name_server, limit).await.ok_or(())?.broker_addr_table;
-            let members = groups.remove(&config.broker_name).ok_or(())?.broker_addrs;
+            let members = survey.group(&name_server, &config.broker_name, limit).await.ok_or(())?;
             members.into_values().find(|member| *member == self.address).ok_or(())
         };
         first_success(config.name_servers().into_iter().map(lists))
