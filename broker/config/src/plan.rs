@@ -151,7 +151,7 @@ pub fn retention(config: &BrokerConfig) -> Retention {
     Retention {
         reserved: Duration::from_secs(config.file_reserved_time_hours.saturating_mul(3600)),
         delete_hours: config.delete_hours(),
-        utc_offset_minutes: runtime::machine::utc_offset_minutes(),
+        utc_offset_minutes: remoting::environment::utc_offset_minutes(),
         clean_ratio: ratio(config.disk_max_used_space_ratio),
         force_ratio: config
             .clean_file_forcibly_enable

@@ -93,7 +93,6 @@ impl Control {
     pub fn new(store: &Rc<MessageStore>) -> Rc<Control> {
         let settings = &*store.settings();
         let now_ms = runtime::wall_clock_ms();
-        let utc_offset_ms = i64::from(runtime::machine::utc_offset_minutes()) * 60_000;
         let cluster = &settings.config.broker_cluster_name;
         Rc::new(Control {
             store: Rc::clone(store),
@@ -106,7 +105,7 @@ impl Control {
             consumer_groups: RefCell::default(),
             producer_groups: RefCell::default(),
             proxied_clients: RefCell::default(),
-            stats: RefCell::new(BrokerStats::new(cluster, now_ms, utc_offset_ms).within(store.memory.plan.statistics)),
+            stats: RefCell::new(BrokerStats::new(cluster, now_ms).within(store.memory.plan.statistics)),
             memory: RefCell::new(store.memory.tables.for_objects()),
             clients_memory: RefCell::new(store.memory.tables.clients.reservation()),
             pending_registration: PendingRegistration::default(),

@@ -372,11 +372,18 @@ fn item_rules(settings: &config::settings::Settings) -> stats::items::ItemRules 
 pub(crate) async fn sample_stats(core: Rc<Core>, control: Rc<Control>) {
     let mut schedule = stats::SamplingInterval::default();
     let mut memory = core.memory.statistics.reservation();
+    let mut last_utc_offset = remoting::environment::utc_offset_minutes();
     loop {
         runtime::sleep(schedule.pause()).await;
         schedule.sampled(gather_stats(&core, &control).await);
+        let utc_offset = remoting::environment::utc_offset_minutes();
+        if std::mem::replace(&mut last_utc_offset, utc_offset) != utc_offset {
+            // `deleteWhen` follows daylight saving time.
+            core.call_all(|core| async move { apply_retention(&core, &core.settings().config) })
+                .await;
+        }
         let (mut stats, proxied) = (control.stats.borrow_mut(), control.proxied_clients.borrow());
-        stats.sample(Instant::now(), runtime::wall_clock_ms());
+        stats.sample(Instant::now(), runtime::wall_clock_ms() + i64::from(utc_offset) * 60_000);
         let behind_proxies = std::cell::LazyCell::new(|| proxied.consumer_groups());
         stats.expire_departed(
             Instant::now(),
@@ -384,6 +391,13 @@ pub(crate) async fn sample_stats(core: Rc<Core>, control: Rc<Control>) {
             |group| control.consumer_groups.borrow().is_online(group) || behind_proxies.contains(group),
         );
         memory.set(stats.bytes());
+    }
+}
+
+fn apply_retention(core: &Core, config: &config::BrokerConfig) {
+    let retention = config::plan::retention(config);
+    for shard in core.own_shards() {
+        shard.engine.set_retention(retention.clone());
     }
 }
 
@@ -460,10 +474,9 @@ pub(crate) async fn update_config(core: Rc<Core>, call: Call<Nothing>) -> Outcom
     core.call_all(move |core| {
         let settings = Arc::clone(&settings);
         async move {
-            let retention = config::plan::retention(&settings.config);
+            apply_retention(&core, &settings.config);
             for shard in core.own_shards() {
                 shard.engine.set_disk_share(config::plan::disk_share(&settings.config));
-                shard.engine.set_retention(retention.clone());
                 let config = &settings.config;
                 shard.engine.set_limits(
                     config::plan::limit_in_memory(config),

@@ -67,7 +67,6 @@ pub struct Totals {
 pub struct Days {
     /// The current day, counted from the Unix epoch in the broker's time zone.
     day: Option<i64>,
-    utc_offset_ms: i64,
     put: Day,
     got: Day,
 }
@@ -80,17 +79,12 @@ struct Day {
 }
 
 impl BrokerStats {
-    /// Creates the statistics of a broker started at `boot_ms` (milliseconds since the Unix epoch). Days begin at local
-    /// midnight; `utc_offset_ms` is the time zone's offset from UTC.
+    /// Creates the statistics of a broker started at `boot_ms` (milliseconds since the Unix epoch).
     #[must_use]
-    pub fn new(cluster: &str, boot_ms: i64, utc_offset_ms: i64) -> BrokerStats {
+    pub fn new(cluster: &str, boot_ms: i64) -> BrokerStats {
         BrokerStats {
             cluster: cluster.to_owned(),
             boot_ms,
-            days: Days {
-                utc_offset_ms,
-                ..Days::default()
-            },
             ..BrokerStats::default()
         }
     }
@@ -187,7 +181,8 @@ impl BrokerStats {
     }
 
     /// Takes the samples that are due. Call it after adding the cores' counts: every second, or less often while idle.
-    pub fn sample(&mut self, now: Instant, wall_ms: i64) {
+    /// Days begin at local midnight, so `local_ms` is the Unix time plus the time zone's offset.
+    pub fn sample(&mut self, now: Instant, local_ms: i64) {
         self.samples.push_back((now, self.totals));
         if self.samples.len() > SAMPLES_MAX {
             self.samples.pop_front();
@@ -198,7 +193,7 @@ impl BrokerStats {
             self.stages_shown = Some(std::mem::take(&mut self.stages_now));
             self.latency_since = Some(now);
         }
-        self.days.roll_over(wall_ms);
+        self.days.roll_over(local_ms);
         self.items.sample(now);
     }
 
@@ -310,8 +305,8 @@ impl BrokerStats {
 }
 
 impl Days {
-    fn roll_over(&mut self, wall_ms: i64) {
-        let today = wall_ms.saturating_add(self.utc_offset_ms).div_euclid(DAY_MS);
+    fn roll_over(&mut self, local_ms: i64) {
+        let today = local_ms.div_euclid(DAY_MS);
         // If the clock is set back, the day must not roll over twice.
         if self.day.is_some_and(|day| day < today) {
             self.put.roll_over();
@@ -373,7 +368,7 @@ mod tests {
     #[test]
     fn rates_are_of_ten_sixty_and_six_hundred_seconds() {
         let start = Instant::now();
-        let mut stats = BrokerStats::new("C", NOON, 0);
+        let mut stats = BrokerStats::new("C", NOON);
         run(&mut stats, start, 0..700);
         assert_eq!(info(&stats, "putTps"), "6.0 6.0 6.0");
         assert_eq!(info(&stats, "getFoundTps"), "1.0 1.0 1.0");
@@ -389,7 +384,7 @@ mod tests {
     #[test]
     fn rate_windows_are_independent_of_the_sampling_interval() {
         let start = Instant::now();
-        let mut stats = BrokerStats::new("C", NOON, 0);
+        let mut stats = BrokerStats::new("C", NOON);
         run(&mut stats, start, 0..60);
         for at in [70, 80, 90, 100] {
             stats.sample(second(start, at), NOON);
@@ -406,7 +401,7 @@ mod tests {
     #[test]
     fn rates_are_reported_before_their_windows_are_full() {
         let start = Instant::now();
-        let mut stats = BrokerStats::new("C", NOON, 0);
+        let mut stats = BrokerStats::new("C", NOON);
         assert_eq!(info(&stats, "putTps"), "0.0 0.0 0.0");
         run(&mut stats, start, 0..3);
         assert_eq!(info(&stats, "putTps"), "6.0 6.0 6.0");
@@ -414,7 +409,7 @@ mod tests {
 
     #[test]
     fn totals_sizes_and_uptime_are_reported() {
-        let mut stats = BrokerStats::new("C", NOON - 93_784_000, 0);
+        let mut stats = BrokerStats::new("C", NOON - 93_784_000);
         assert_eq!(info(&stats, "putMessageAverageSize"), "0.0");
         run(&mut stats, Instant::now(), 0..2);
         assert_eq!(info(&stats, "putMessageTimesTotal"), "12");
@@ -426,7 +421,7 @@ mod tests {
     #[test]
     fn latencies_shown_are_those_of_the_last_whole_minute() {
         let start = Instant::now();
-        let mut stats = BrokerStats::new("C", NOON, 0);
+        let mut stats = BrokerStats::new("C", NOON);
         run(&mut stats, start, 0..61);
         assert!(info(&stats, "putMessageDistributeTime").contains("[0~10ms]:305 "));
         assert_eq!(info(&stats, "putLatency99"), "4.00");
@@ -440,10 +435,9 @@ mod tests {
     #[test]
     fn daily_counts_roll_over_at_local_midnight_and_exclude_system_topics() {
         let start = Instant::now();
-        let one_hour = 3_600_000;
-        let mut stats = BrokerStats::new("C", NOON, one_hour);
+        let mut stats = BrokerStats::new("C", NOON);
         run(&mut stats, start, 0..1);
-        let midnight = NOON + DAY_MS / 2 - one_hour;
+        let midnight = NOON + DAY_MS / 2;
         stats.sample(second(start, 1), midnight - 1);
         assert_eq!(
             (
@@ -469,7 +463,7 @@ mod tests {
     #[test]
     fn items_have_apaches_keys() {
         let start = Instant::now();
-        let mut stats = BrokerStats::new("C", NOON, 0);
+        let mut stats = BrokerStats::new("C", NOON);
         run(&mut stats, start, 0..61);
         assert!((stats.topic_put_tps("t") - 5.0).abs() < 1e-9);
         assert!((stats.group_get_tps("g", "t") - 2.0).abs() < 1e-9);

@@ -6,6 +6,7 @@ mod user_home;
 pub use user_home::{DataHome, HomeError, data_home};
 
 use crate::config_table::{ConfigError, Origin, Settings};
+use runtime::time_zone::{self, TimeZone};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -39,8 +40,9 @@ const KEYS: [(&str, &str, Convert); 6] = [
 ];
 
 /// The prefixes of the other system properties that take effect.
-const SUPPORTED: [&str; 7] = [
+const SUPPORTED: [&str; 8] = [
     "user.home",
+    "user.timezone",
     "brokerLogDir",
     "tls.",
     "rocketmq.home.dir",
@@ -109,6 +111,18 @@ pub fn property(name: &str) -> Option<String> {
     find(name).map(|property| property.value)
 }
 
+/// The zone of local times: that of `-Duser.timezone`, `TZ` or the host.
+#[must_use]
+pub fn time_zone() -> &'static TimeZone {
+    time_zone::local(|| property("user.timezone"))
+}
+
+/// The current offset of local time from UTC.
+#[must_use]
+pub fn utc_offset_minutes() -> i32 {
+    time_zone::utc_offset_minutes(time_zone())
+}
+
 /// A non-blank environment variable, or the system property that overrides it in RocketMQ. `ROCKETMQ_HOME` defaults to
 /// the unpacked archive that contains this executable.
 #[must_use]
@@ -153,9 +167,7 @@ pub fn apply_properties(settings: &mut Settings) -> Result<(), ConfigError> {
 pub fn log_ignored_properties() {
     for SystemProperty { name, variable, .. } in properties() {
         let mut supported = KEYS.iter().map(|(name, ..)| *name).chain(SUPPORTED);
-        if name == "user.timezone" {
-            tracing::warn!(variable, "-Duser.timezone has no effect: there is no JVM; fix: set TZ");
-        } else if !supported.any(|prefix| name.starts_with(prefix)) {
+        if !supported.any(|prefix| name.starts_with(prefix)) {
             tracing::warn!(variable, name, "a system property has no effect: there is no JVM");
         }
     }

@@ -51,6 +51,7 @@ pub mod stalls;
 pub mod sync;
 pub mod task;
 mod time_slice;
+pub mod time_zone;
 pub mod timer;
 pub mod tls;
 pub mod volume;

@@ -1,7 +1,7 @@
 //! Host information for startup checks: name, addresses, ports, memory and directories.
 //!
 //! The functions inspect the real host and return immediately, except the one that waits for a port. A simulated node
-//! has no preflight checks: it queries only memory and the time zone, and gets the same results on every host.
+//! has no preflight checks: it queries only memory, and gets the same results on every host.
 
 use crate::world::is_simulated;
 use std::io;
@@ -217,24 +217,6 @@ pub fn newest_change_ms(directory: &Path) -> Option<i64> {
         .max()
 }
 
-/// The current offset of local time from UTC, in minutes.
-#[must_use]
-#[expect(unsafe_code, reason = "the standard library has no time zone support")]
-pub fn utc_offset_minutes() -> i32 {
-    if is_simulated() {
-        return 0;
-    }
-    let now = libc::time_t::try_from(crate::wall_clock_ms() / 1000).unwrap_or(0);
-    let mut local = std::mem::MaybeUninit::<libc::tm>::zeroed();
-    // SAFETY: both pointers are valid for the call. `localtime_r` fills `local`, or returns null and leaves it zeroed.
-    // A zeroed `tm` is valid: it holds integers and a null zone name, which is not read.
-    let local = unsafe {
-        libc::localtime_r(&raw const now, local.as_mut_ptr());
-        local.assume_init()
-    };
-    i32::try_from(local.tm_gmtoff / 60).unwrap_or(0)
-}
-
 /// Whether files can be created in a directory.
 #[derive(Debug)]
 pub enum DirectoryState {
@@ -349,11 +331,6 @@ mod tests {
         );
         assert_eq!(memory_in("MemTotal: many kB\n", "MemTotal:"), None);
         assert!(memory().is_some_and(|bytes| bytes > 1 << 24));
-    }
-
-    #[test]
-    fn the_offset_from_utc_is_that_of_a_time_zone() {
-        assert!((-12 * 60..=14 * 60).contains(&utc_offset_minutes()));
     }
 
     #[test]

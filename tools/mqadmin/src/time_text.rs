@@ -1,12 +1,13 @@
 //! Formats and parses local times as Apache's mqadmin does.
 
-use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
+use jiff::{Span, Timestamp};
+use remoting::environment::time_zone;
 
 /// Formats as `yyyy-MM-dd HH:mm:ss`, or as the raw number if it is out of range.
 pub(super) fn local(millis: i64) -> String {
-    format(millis, "%Y-%m-%d %H:%M:%S", &TimeZone::system())
+    format(millis, "%Y-%m-%d %H:%M:%S", time_zone())
 }
 
 /// Like [`local`], but returns `unset` for a time that is not positive.
@@ -16,37 +17,84 @@ pub(super) fn local_or(millis: i64, unset: &str) -> String {
 
 /// Formats as `yyyy-MM-dd HH:mm:ss,SSS`.
 pub(super) fn local_with_millis(millis: i64) -> String {
-    format(millis, "%Y-%m-%d %H:%M:%S,%3f", &TimeZone::system())
+    format(millis, "%Y-%m-%d %H:%M:%S,%3f", time_zone())
+}
+
+/// Formats as `yyyy-MM-dd HH:mm:ss +hh:mm`.
+pub(super) fn local_with_offset(millis: i64) -> String {
+    format(millis, "%Y-%m-%d %H:%M:%S %:z", time_zone())
+}
+
+/// A parsed time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Reading {
+    /// The time as Apache's mqadmin reads it, in Unix milliseconds.
+    pub(super) millis: i64,
+    /// Another time that the text may mean, with the reason.
+    pub(super) doubt: Option<(i64, &'static str)>,
 }
 
 /// Parses ISO 8601 and Apache's forms: `now`, Unix milliseconds and `yyyy-MM-dd#HH:mm:ss:SSS`.
 pub(super) fn parse(text: &str) -> Result<i64, String> {
-    parse_in(text.trim(), &TimeZone::system())
+    read(text).map(|reading| reading.millis)
 }
 
-fn parse_in(text: &str, zone: &TimeZone) -> Result<i64, String> {
+/// Like [`parse`], for commands that cannot be undone.
+pub(super) fn read(text: &str) -> Result<Reading, String> {
+    read_in(text.trim(), time_zone(), &TimeZone::system())
+        .ok_or_else(|| "expected now, Unix milliseconds, or a local time such as 2026-01-31#08:00:00:000".to_owned())
+}
+
+fn read_in(text: &str, zone: &TimeZone, system_zone: &TimeZone) -> Option<Reading> {
+    // The JVM takes the later of two equal local times.
+    let instant = |local, zone: &TimeZone| Some(zone.to_ambiguous_timestamp(local).later().ok()?.as_millisecond());
+    let reading = |millis, doubt| Some(Reading { millis, doubt });
     if text.eq_ignore_ascii_case("now") {
-        return Ok(runtime::wall_clock_ms());
+        return reading(runtime::wall_clock_ms(), None);
     }
     if let Ok(millis) = text.parse::<i64>() {
-        return Ok(millis);
+        let compact = DateTime::strptime("%Y%m%d%H%M%S", text).ok();
+        let other = compact
+            .filter(|_local| text.len() == 14)
+            .and_then(|local| instant(local, zone));
+        return reading(
+            millis,
+            other.zip(Some("as yyyyMMddHHmmss instead of Unix milliseconds")),
+        );
     }
     if let Ok(time) = text.parse::<Timestamp>() {
-        return Ok(time.as_millisecond());
+        return reading(time.as_millisecond(), None);
     }
-    // In Apache's form, the milliseconds follow a colon.
-    let (until_seconds, millis) = match text.split_once('#').map(|(_day, time)| time.matches(':').count()) {
-        Some(3) => text.rsplit_once(':').unwrap_or((text, "0")),
-        _ => (text, "0"),
+    let (local, millis) = lenient(text).or_else(|| {
+        let forms = ["%Y-%m-%d#%H:%M:%S", "%Y-%m-%d %H:%M:%S", "%Y-%m-%dT%H:%M:%S"];
+        let local = forms.iter().find_map(|form| DateTime::strptime(form, text).ok())?;
+        Some((local, 0))
+    })?;
+    let (whole, of_system) = (instant(local, zone)?, instant(local, system_zone)?);
+    let doubt = if millis >= 1_000 {
+        Some((whole, "without its last field, which exceeds 999 milliseconds"))
+    } else {
+        (of_system != whole).then_some((of_system + millis, "in the time zone of `date` instead of the JVM's"))
     };
-    let wrong = || "expected now, Unix milliseconds, or a local time such as 2026-01-31#08:00:00:000".to_owned();
-    let local = ["%Y-%m-%d#%H:%M:%S", "%Y-%m-%d %H:%M:%S", "%Y-%m-%dT%H:%M:%S"]
-        .iter()
-        .find_map(|form| DateTime::strptime(form, until_seconds).ok())
-        .ok_or_else(wrong)?;
-    let time = local.to_zoned_datetime(zone.clone()).map_err(|_error| wrong())?;
-    let millis: i64 = millis.parse().map_err(|_error| wrong())?;
-    Ok(time.timestamp().as_millisecond().saturating_add(millis))
+    reading(whole + millis, doubt)
+}
+
+/// Parses Apache's form like Java's `SimpleDateFormat`: a field that is out of range carries over, as in `24:00:00`,
+/// and text after the milliseconds is ignored. Returns the milliseconds separately.
+fn lenient(text: &str) -> Option<(DateTime, i64)> {
+    let (mut fields, mut rest) = ([0_i32; 7], text);
+    for (field, separator) in fields.iter_mut().zip(["", "-", "-", "#", ":", ":", ":"]) {
+        rest = rest.strip_prefix(separator)?.trim_start_matches([' ', '\t']);
+        let digits = rest.strip_prefix('-').unwrap_or(rest);
+        let after = digits.trim_start_matches(|digit: char| digit.is_ascii_digit());
+        *field = rest.strip_suffix(after)?.parse().ok()?;
+        rest = after;
+    }
+    let [year, month, day, hour, minute, second, millis] = fields.map(i64::from);
+    let start = DateTime::new(i16::try_from(year).ok()?, 1, 1, 0, 0, 0, 0).ok()?;
+    let seconds = (((day - 1) * 24 + hour) * 60 + minute) * 60 + second;
+    let month = start.checked_add(Span::new().try_months(month - 1).ok()?).ok()?;
+    Some((month.checked_add(Span::new().try_seconds(seconds).ok()?).ok()?, millis))
 }
 
 fn format(millis: i64, form: &str, zone: &TimeZone) -> String {
@@ -60,14 +108,56 @@ fn format(millis: i64, form: &str, zone: &TimeZone) -> String {
 mod tests {
     use super::*;
 
+    fn in_utc(text: &str) -> Option<i64> {
+        read_in(text, &TimeZone::UTC, &TimeZone::UTC).map(|reading| reading.millis)
+    }
+
     #[test]
     fn all_time_formats_parse() {
-        let parse = |text| parse_in(text, &TimeZone::UTC);
         for text in ["1700000000007", "2023-11-14#22:13:20:007", "2023-11-14T22:13:20.007Z"] {
-            assert_eq!(parse(text), Ok(1_700_000_000_007), "{text}");
+            assert_eq!(in_utc(text), Some(1_700_000_000_007), "{text}");
         }
-        assert_eq!(parse("2023-11-14 22:13:20"), Ok(1_700_000_000_000));
+        assert_eq!(in_utc("2023-11-14 22:13:20"), Some(1_700_000_000_000));
         assert!(parse("yesterday").unwrap_err().contains("2026-01-31#08:00:00:000"));
+    }
+
+    #[test]
+    fn fields_carry_over_as_in_java() {
+        for text in [
+            "2023-12-31#24:00:00:000",
+            "2024-1-1#0:0:0:0",
+            "2023-13-01#00:00:00:000 CST",
+            "2024-02--30#00:00:00:000",
+            "2023-12-31#23:59:59:1000",
+        ] {
+            assert_eq!(in_utc(text), Some(1_704_067_200_000), "{text}");
+        }
+        for text in [
+            "2024-01-01",
+            "2024-01-01#00:00:00:",
+            "2024-01-01#00:00:00:99999999999",
+            "",
+        ] {
+            assert_eq!(in_utc(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_time_with_another_likely_meaning_has_a_doubt() {
+        let east = TimeZone::fixed(jiff::tz::offset(8));
+        let other = |text, system_zone| {
+            read_in(text, &TimeZone::UTC, system_zone)
+                .unwrap()
+                .doubt
+                .map(|doubt| doubt.0)
+        };
+        assert_eq!(other("2024-01-01#08:00:00:000", &east), Some(1_704_067_200_000));
+        assert_eq!(other("2024-01-01#00:00:00:123456789", &east), Some(1_704_067_200_000));
+        assert_eq!(other("20240101000000", &east), Some(1_704_067_200_000));
+        for text in ["now", "1704061200000", "2024-01-01T00:00:00Z"] {
+            assert_eq!(other(text, &east), None, "{text}");
+        }
+        assert_eq!(other("2024-01-01#08:00:00:999", &TimeZone::UTC), None);
     }
 
     #[test]

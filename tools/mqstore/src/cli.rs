@@ -280,7 +280,7 @@ fn run_repair(arguments: &RepairArgs, out: &mut dyn Write) -> Result<bool, RunEr
     let Some(lock) = lock.filter(|_| !plan.actions.is_empty()) else {
         return Ok(plan.actions.is_empty() && plan.stays.is_empty());
     };
-    let now = jiff::Timestamp::now().to_zoned_datetime(jiff::tz::TimeZone::system());
+    let now = jiff::Timestamp::now().to_zoned_datetime(remoting::environment::time_zone().clone());
     let name = now.strftime("repair-%Y%m%dT%H%M%S").to_string();
     let done = repair::apply(files, &plan, &lock, &name)?;
     let (kept_in, saved) = (done.kept_in.display(), counted(done.saved_messages, "message"));

@@ -108,7 +108,7 @@ pub fn range(text: &str) -> Result<Range<u64>, String> {
 /// # Errors
 /// A message that lists the accepted forms.
 pub fn time(text: &str) -> Result<i64, String> {
-    time_at(text, Timestamp::now(), &TimeZone::system())
+    time_at(text, Timestamp::now(), remoting::environment::time_zone())
 }
 
 fn time_at(text: &str, now: Timestamp, zone: &TimeZone) -> Result<i64, String> {

@@ -103,7 +103,7 @@ fn pending(out: &mut dyn Write, stats: &Stats) -> io::Result<()> {
 fn time(time_ms: Option<i64>) -> String {
     let time = time_ms.and_then(|time_ms| jiff::Timestamp::from_millisecond(time_ms).ok());
     time.map_or("-".to_owned(), |time| {
-        let local = time.to_zoned_datetime(jiff::tz::TimeZone::system());
+        let local = time.to_zoned_datetime(remoting::environment::time_zone().clone());
         local.strftime("%Y-%m-%d %H:%M:%S").to_string()
     })
 }
