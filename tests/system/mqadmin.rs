@@ -2,6 +2,7 @@
 //! commands.
 
 mod outages;
+mod resets;
 
 use bytes::Bytes;
 use client::{Admin, Client, Message, Producer, PullConsumer};

@@ -56,13 +56,15 @@ pub(crate) async fn reset(core: Rc<Core>, control: Rc<Control>, call: Call<Reset
             )));
         }
     };
+    let is_server_side = core.settings().config.use_server_side_reset_offset;
     let target = match header.offset {
         Some(offset) if offset != -1 => Target::Offset(offset),
-        _ if header.timestamp < 0 => Target::End,
+        // Apache's two modes differ: in the older one, other negative times precede all messages.
+        _ if header.timestamp == -1 || (header.timestamp < 0 && is_server_side) => Target::End,
         _ => Target::Time(header.timestamp),
     };
     let mut members = broadcasting_members(&control, &header.group);
-    let is_client_side = members.is_empty() && !core.settings().config.use_server_side_reset_offset;
+    let is_client_side = members.is_empty() && !is_server_side;
     if is_client_side {
         members.extend(control.consumer_groups.borrow().clients(&header.group).cloned());
         if members.is_empty() {
@@ -78,7 +80,8 @@ pub(crate) async fn reset(core: Rc<Core>, control: Rc<Control>, call: Call<Reset
     for queue_id in queues.filter_map(QueueId::from_wire) {
         let key = (Arc::clone(&topic), Arc::clone(&group), queue_id);
         let mut offset = reset_queue(&core, key, target, members.is_empty()).await?;
-        if is_client_side && !header.is_force {
+        // Apache's clients never set the flag in a request with an offset.
+        if is_client_side && !header.is_force && !matches!(target, Target::Offset(_)) {
             let committed = committed_offset(&core, Arc::clone(&group), Arc::clone(&topic), queue_id).await?;
             offset = committed.map_or(offset, |committed| committed.min(offset));
         }

@@ -1,20 +1,22 @@
 //! Consumer offset commands: clone, reset and skip.
 
+mod reset;
+
 use super::context::Context;
 use super::error::Error;
 use super::flagged::Flagged;
 use super::gaps::{Gap, Warning};
 use super::registry::{Entry, Run};
 use super::targets::Broker;
-use super::time_text::parse;
 use bytes::Bytes;
 use clap::{ArgAction, Args};
-use client::{Client, ResetTarget};
+use client::Client;
 use protocol::body::queue::WireQueue;
 use protocol::header::offset::{QueryConsumerOffsetRequest, QueryConsumerOffsetResponse, UpdateConsumerOffsetRequest};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use protocol::user_text::shell_word;
+use reset::{ResetOffsetByTime, SkipAccumulatedMessage};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -132,9 +134,7 @@ async fn overwrite(client: &Client, broker: &str, group: &str, queue: &WireQueue
         return Ok(());
     }
     Err(Error::other(
-        format!(
-            "the copy stopped at queue {queue_id}: a pending reset or a consumer of {group} overrode offset {offset}"
-        ),
+        format!("stopped at queue {queue_id}: a pending reset or a consumer of {group} overrode offset {offset}"),
         format!(
             "stop its consumers, or run `mqadmin group reset -g {group_word} -t {topic_word} -s 0 -b {broker_word} -q {queue_id} -o {offset}`",
             broker_word = shell_word(broker),
@@ -173,126 +173,4 @@ fn rows(offsets: &BTreeMap<WireQueue, i64>) -> Vec<serde_json::Value> {
         json!({"topic": queue.topic, "brokerName": queue.broker_name, "queueId": queue.queue_id, "offset": offset})
     })
     .collect()
-}
-
-fn table(context: &Context, offsets: &BTreeMap<WireQueue, i64>, out: &mut dyn Write) -> Result<(), Error> {
-    heading!(
-        context,
-        out,
-        "{:<40}  {:<40}  {:<40}",
-        "#brokerName",
-        "#queueId",
-        "#offset"
-    )?;
-    for (queue, offset) in offsets {
-        writeln!(out, "{:<40}  {:<40}  {offset:<40}", queue.broker_name, queue.queue_id)?;
-    }
-    Ok(())
-}
-
-/// Resets offsets on all masters of the topic, or on all masters of `cluster`.
-async fn reset(
-    context: &Context,
-    (group, topic): (&str, &str),
-    cluster: Option<&str>,
-    to: ResetTarget,
-) -> Result<BTreeMap<WireQueue, i64>, Error> {
-    let reset = async |master: &Broker| context.admin.reset_offset(&master.address, group, topic, to).await;
-    let done = context
-        .targets_in(cluster, topic)
-        .await?
-        .on_masters(reset)
-        .await
-        .complete()?;
-    Ok(done.into_iter().flat_map(|(_master, offsets)| offsets).collect())
-}
-
-#[derive(Debug, Args)]
-pub(super) struct ResetOffsetByTime {
-    /// Consumer group
-    #[arg(short, long)]
-    group: String,
-    /// Topic name
-    #[arg(short, long)]
-    topic: String,
-    /// Target time: now, Unix milliseconds, or yyyy-MM-dd#HH:mm:ss:SSS
-    #[arg(short = 's', long, value_name = "TIME", value_parser = parse)]
-    timestamp: i64,
-    /// Ignored, because the reset is always forced; accepted for compatibility with Apache: true or false
-    #[arg(short = 'f', long = "force", value_name = "BOOL", action = ArgAction::Set)]
-    _force: Option<bool>,
-    /// Only the broker at this address; requires -q
-    #[arg(short, long, value_name = "HOST:PORT", requires = "queue")]
-    broker: Option<String>,
-    /// Only this queue; requires -b
-    #[arg(short, long, value_name = "N", requires = "broker", value_parser = clap::value_parser!(i32).range(0..))]
-    queue: Option<i32>,
-    /// Reset to this queue offset instead of a time; requires -b and -q
-    #[arg(short, long, value_name = "N", requires = "queue")]
-    offset: Option<i64>,
-    /// Use the masters of this cluster instead of those that have the topic
-    #[arg(short, long, value_name = "NAME")]
-    cluster: Option<String>,
-}
-
-impl Run for ResetOffsetByTime {
-    async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        let (group, topic) = (self.group.trim(), self.topic.trim());
-        let offsets = match (&self.broker, self.queue) {
-            (Some(broker), Some(queue_id)) => {
-                let broker = broker.trim();
-                let offset = match self.offset {
-                    Some(offset) => offset,
-                    None => {
-                        context
-                            .admin
-                            .search_offset(broker, topic, queue_id, self.timestamp)
-                            .await?
-                    }
-                };
-                let to = ResetTarget::Offset { queue_id, offset };
-                context.admin.reset_offset(broker, group, topic, to).await?
-            }
-            _ => {
-                let to = ResetTarget::Time(self.timestamp);
-                reset(context, (group, topic), self.cluster.as_deref(), to).await?
-            }
-        };
-        if context.wants_document() {
-            return context.document(out, &json!({"consumerGroup": group, "offsets": rows(&offsets)}));
-        }
-        writeln!(
-            out,
-            "start reset consumer offset by specified, group[{group}], topic[{topic}], force[true], timestamp(long)[{}]",
-            self.timestamp
-        )?;
-        table(context, &offsets, out)
-    }
-}
-
-#[derive(Debug, Args)]
-pub(super) struct SkipAccumulatedMessage {
-    /// Consumer group
-    #[arg(short, long)]
-    group: String,
-    /// Topic name
-    #[arg(short, long)]
-    topic: String,
-    /// Ignored; accepted for compatibility with Apache: true or false
-    #[arg(short = 'f', long = "force", value_name = "BOOL", action = ArgAction::Set)]
-    _force: Option<bool>,
-    /// Use the masters of this cluster instead of those that have the topic
-    #[arg(short, long, value_name = "NAME")]
-    cluster: Option<String>,
-}
-
-impl Run for SkipAccumulatedMessage {
-    async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        let (group, topic) = (self.group.trim(), self.topic.trim());
-        let offsets = reset(context, (group, topic), self.cluster.as_deref(), ResetTarget::End).await?;
-        if context.wants_document() {
-            return context.document(out, &json!({"consumerGroup": group, "offsets": rows(&offsets)}));
-        }
-        table(context, &offsets, out)
-    }
 }

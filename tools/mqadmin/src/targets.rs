@@ -93,6 +93,13 @@ impl Targets {
         Ok(self)
     }
 
+    /// Keeps only the groups that `others` has too.
+    pub(crate) fn among(mut self, others: &Targets) -> Targets {
+        let names: Vec<&String> = others.groups.iter().map(|group| &group.data.broker_name).collect();
+        self.groups.retain(|group| names.contains(&&group.data.broker_name));
+        self
+    }
+
     /// Keeps only the first group, for a command that is documented to use one.
     pub(crate) fn first(mut self) -> Targets {
         self.groups.truncate(1);

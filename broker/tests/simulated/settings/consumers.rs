@@ -116,6 +116,15 @@ fn a_client_side_reset_is_sent_to_the_members_and_needs_one() {
     let sent = world.checks();
     assert!(sent[0].ends_with(":1}}") && sent[1].ends_with(":3}}"), "{sent:?}");
     assert_eq!(records(&world.pull("g", "T", 0, 1)), 2, "the broker stores no reset");
+    for (target, expected) in [
+        ([("timestamp", "-5"), ("isForce", "true"), ("offset", "-1")], ":0}}"),
+        ([("timestamp", "0"), ("isForce", "false"), ("offset", "2")], ":2}}"),
+    ] {
+        let fields = [[("topic", "T"), ("group", "g"), ("queueId", "0")], target].concat();
+        let response = world.request(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &fields, b"");
+        let offsets = String::from_utf8_lossy(response.0.body());
+        assert!(offsets.ends_with(expected), "{target:?}: {offsets}");
+    }
 }
 
 #[test]

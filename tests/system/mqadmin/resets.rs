@@ -1,0 +1,166 @@
+//! A reset changes the offsets that its arguments name, in both reset modes and in the JVM's time zone.
+
+use protocol::body::queue::WireQueue;
+use runtime::probe::{IoPath, Refusal};
+use std::process::{Command, Output};
+use tests::harness::{Config, FlushMode, PortBlock, Process, Separate, Setup, await_that, binary};
+
+/// The group's offset in every queue before each reset. Each queue has two messages.
+const BEFORE: i64 = 1;
+
+/// Two masters with two queues each. Only the first resets on the server side.
+struct Masters {
+    _second: Process,
+    addresses: [String; 2],
+    first: Separate,
+    _folder: tempfile::TempDir,
+}
+
+impl Masters {
+    fn start() -> Masters {
+        let common = "cores=1\nmappedFileSizeCommitLog=33554432";
+        let first = Separate::with(&Setup::new(FlushMode::Async).line(common));
+        let (folder, ports) = (tempfile::tempdir().expect("a temporary directory"), PortBlock::free());
+        let second = Config::broker("broker-b", ports, &folder.path().join("store"))
+            .name_servers(&[first.ports])
+            .lines(common)
+            .set("useServerSideResetOffset", false);
+        let masters = Masters {
+            _second: second.write(folder.path(), "broker").boot(),
+            addresses: [first.ports.broker_address(), ports.broker_address()],
+            first,
+            _folder: folder,
+        };
+        for address in &masters.addresses {
+            masters.must(&format!("updateTopic -b {address} -t T -r 2 -w 2"));
+            masters.must(&format!("updateSubGroup -b {address} -g G"));
+        }
+        await_that(
+            "both masters are in the route",
+            std::time::Duration::from_secs(60),
+            || {
+                let route = masters.mqadmin("topicRoute -t T", &[]).stdout;
+                String::from_utf8_lossy(&route).matches("readQueueNums").count() == 2
+            },
+        );
+        for (broker, queue) in ["broker-a", "broker-b"]
+            .iter()
+            .flat_map(|name| [0, 0, 1, 1].map(|id| (name, id)))
+        {
+            masters.must(&format!("sendMessage -t T -p body -b {broker} -i {queue}"));
+        }
+        masters
+    }
+
+    fn mqadmin(&self, line: &str, variables: &[(&str, &str)]) -> Output {
+        let mut command = Command::new(binary("mqadmin"));
+        command.args(line.split(' ')).args(["--timeout", "30"]);
+        command.env("NAMESRV_ADDR", self.first.ports.namesrv_address());
+        command.env("TZ", "UTC").envs(variables.iter().copied());
+        command.output().expect("mqadmin runs")
+    }
+
+    fn must(&self, line: &str) {
+        let output = self.mqadmin(line, &[]);
+        assert!(output.status.success(), "{line}: {output:?}");
+    }
+
+    /// The offsets of a new group after a command, and whether the command succeeded.
+    fn after(&self, command: &str, variables: &[(&str, &str)]) -> (Vec<i64>, bool) {
+        let group = format!("G{}", runtime::rng::random_below(u64::MAX));
+        self.must(&format!("updateSubGroup -c DefaultCluster -g {group}"));
+        let work = async {
+            let client = client::Client::new(&self.first.ports.namesrv_address()).expect("the address is valid");
+            let admin = client::Admin::new(&client);
+            for (address, queue_id) in self.addresses.iter().flat_map(|address| [(address, 0), (address, 1)]) {
+                let queue = WireQueue {
+                    topic: "T".to_owned(),
+                    broker_name: String::new(),
+                    queue_id,
+                };
+                let committed = admin.update_offset(address, &group, &queue, BEFORE).await;
+                committed.expect("the commit succeeds");
+            }
+            let output = self.mqadmin(&format!("{command} -g {group} -t T"), variables);
+            let mut offsets = Vec::new();
+            for address in &self.addresses {
+                let stats = admin.stored_consume_stats(address, &group, Some("T")).await;
+                let queues = stats.expect("the group exists").offset_table.into_values();
+                offsets.extend(queues.map(|queue| queue.consumer_offset));
+            }
+            (offsets, output.status.success())
+        };
+        runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), work).expect("an event loop")
+    }
+}
+
+/// Apache's form of the time that is `hours` ahead of UTC.
+fn local_time(hours: i32) -> String {
+    let mut date = Command::new("date");
+    date.args(["-u", "-d", &format!("{hours} hours"), "+%Y-%m-%d#%H:%M:%S:000"]);
+    let text = String::from_utf8(date.output().expect("date runs").stdout);
+    text.expect("the time is text").trim().to_owned()
+}
+
+#[test]
+fn a_reset_acts_no_more_widely_than_its_arguments_say() {
+    let masters = Masters::start();
+    let [first, second] = &masters.addresses;
+    for (options, expected) in [
+        ("-s 0".to_owned(), [0, 0, 0, 0]),
+        ("-s -1".to_owned(), [2, 2, 2, 2]),
+        ("-s 0 -c true --cplus".to_owned(), [0, 0, 0, 0]),
+        ("-s 0 -c DefaultCluster -f False".to_owned(), [0, 0, 0, 0]),
+        ("-s now -f false".to_owned(), [1, 1, 1, 1]),
+        ("-s now -q 1".to_owned(), [1, 2, 1, 2]),
+        (format!("-s now -b {first}"), [2, 2, 1, 1]),
+        (format!("-s 0 -b {second} -q -1"), [1, 1, 0, 0]),
+        (format!("-s -1 -b {first} -q 1 -o 0"), [1, 0, 1, 1]),
+        (format!("-s 0 -b {second} -q 0 -o 2"), [1, 1, 2, 1]),
+    ] {
+        let after = masters.after(&format!("resetOffsetByTime {options}"), &[]);
+        assert_eq!(after, (expected.to_vec(), true), "{options}");
+    }
+    assert_eq!(masters.after("skipAccumulatedMessage", &[]), (vec![2; 4], true));
+    for options in [
+        "-s now -o 0".to_owned(),
+        "-s -3600000".to_owned(),
+        "-s now -c OtherCluster".to_owned(),
+        "-s now -b ".to_owned(),
+        format!("-s now -b {first} -o 0"),
+        format!("-s now -b {first} -q -1 -o 0"),
+        format!("-s now -b {first} -q 0 -o -1"),
+        format!("-s now -b {first} -q 0 -o 9"),
+        format!("-s now -b {second} -q 0 -o 9"),
+        format!("-s now -b {second} -q 9"),
+        format!("-s {}", local_time(-1).replace(":000", ":999999999")),
+        format!("-s {}", local_time(-1).replace(":000", "").replace(['-', '#', ':'], "")),
+    ] {
+        let after = masters.after(&format!("resetOffsetByTime {options}"), &[]);
+        assert_eq!(after, (vec![BEFORE; 4], false), "{options}");
+    }
+}
+
+#[test]
+fn a_rewind_by_an_hour_never_skips_in_any_time_zone() {
+    let masters = Masters::start();
+    let rewind = |hours: i32| format!("resetOffsetByTime -s {}", local_time(hours - 1));
+    for variables in [
+        [("TZ", "GMT+8")].as_slice(),
+        &[("TZ", "CST-8")],
+        &[("TZ", ":posix/PRC")],
+        &[("TZ", "Asia/Shanghai"), ("TZDIR", "/nonexistent")],
+        &[("JAVA_OPT", "-Duser.timezone=GMT+08:00")],
+        &[("TZ", "CST-8"), ("JAVA_TOOL_OPTIONS", "-Duser.timezone=Asia/Beijing")],
+    ] {
+        assert_eq!(
+            masters.after(&rewind(8), variables),
+            (vec![0; 4], true),
+            "{variables:?}"
+        );
+    }
+    // `date` and the JVM read this zone with opposite signs.
+    let zone = [("TZ", "GMT-8")];
+    assert_eq!(masters.after(&rewind(-8), &zone), (vec![0; 4], true));
+    assert_eq!(masters.after(&rewind(8), &zone), (vec![BEFORE; 4], false));
+}
