@@ -133,11 +133,14 @@ fn with_common(command: Command) -> Command {
 /// Runs mqadmin. The first argument is the program name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let command = command_line();
-    let arguments = normalize(&command, arguments);
-    let matches = match command.try_get_matches_from(arguments) {
+    let normalized = normalize(&command, arguments);
+    let matches = match command.try_get_matches_from(normalized.arguments) {
         Ok(matches) => matches,
         Err(error) => return output::usage(&error),
     };
+    for warning in normalized.warnings {
+        let _closed = writeln!(io::stderr(), "warning: {warning}");
+    }
     let Some((entry, matches)) = chosen(&matches) else {
         return ExitCode::from(output::USAGE);
     };
@@ -213,9 +216,14 @@ pub async fn run_embedded_with_warnings(
     let execution = async {
         let command = command_line();
         let arguments = std::iter::once("mqadmin".to_owned()).chain(arguments);
-        let arguments = normalize(&command, arguments.map(OsString::from));
+        let normalized = normalize(&command, arguments.map(OsString::from));
+        // A form has no reason to rely on Apache's leniency.
+        if let Some(warning) = normalized.warnings.first() {
+            let (cause, fix) = warning.split_once("; fix: ").unwrap_or((warning, ""));
+            return Err(Error::other(cause, fix));
+        }
         let usage = |error| Error::Usage(Box::new(error));
-        let matches = command.try_get_matches_from(arguments).map_err(usage)?;
+        let matches = command.try_get_matches_from(normalized.arguments).map_err(usage)?;
         let (entry, matches) = chosen(&matches).ok_or_else(|| Error::other("unknown command", ""))?;
         let context = Context {
             body_max: EMBEDDED_BODY_MAX,

@@ -1,6 +1,8 @@
 //! Normalizes Apache's argument styles for clap: command names in any case, and long options with a single dash, as
 //! commons-cli accepts them. Also treats `-o json` as the output format where Apache defines its own `-o`, since that
-//! option never takes a format name as its value.
+//! option never takes a format name as its value. Only Apache's command names get its other leniencies.
+
+mod commons_cli;
 
 use clap::Command;
 use std::ffi::OsString;
@@ -8,8 +10,16 @@ use std::ffi::OsString;
 /// Values of `--output`.
 const FORMATS: [&str; 4] = ["table", "wide", "json", "yaml"];
 
+/// A command line in the form that clap accepts.
+#[derive(Debug, Default)]
+pub(super) struct Normalized {
+    pub(super) arguments: Vec<OsString>,
+    /// The arguments that have no effect, or not the apparent one.
+    pub(super) warnings: Vec<String>,
+}
+
 /// Normalizes the arguments to the form that `command` accepts. The first argument is the program name.
-pub(super) fn normalize(command: &Command, arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+pub(super) fn normalize(command: &Command, arguments: impl IntoIterator<Item = OsString>) -> Normalized {
     let mut arguments = arguments.into_iter().peekable();
     let mut known: Vec<OsString> = arguments.next().into_iter().collect();
     let mut current = command;
@@ -23,11 +33,11 @@ pub(super) fn normalize(command: &Command, arguments: impl IntoIterator<Item = O
         if !options_only && let Some(found) = find_command(current, text) {
             known.push(found.get_name().into());
             current = found;
-        } else if text == "-o"
-            && arguments
-                .peek()
-                .is_some_and(|next| FORMATS.iter().any(|format| next == format))
-        {
+            // Apache's names are the hidden ones. After `help`, the name is only an argument.
+            if found.is_hide_set() && known.len() == 2 && found.get_positionals().next().is_none() {
+                return commons_cli::normalize(found, known, arguments);
+            }
+        } else if is_output_format(text, arguments.peek()) {
             known.push("--output".into());
         } else if let Some(long) = long_option(current, text) {
             known.push(long.into());
@@ -35,7 +45,14 @@ pub(super) fn normalize(command: &Command, arguments: impl IntoIterator<Item = O
             known.push(argument);
         }
     }
-    known
+    Normalized {
+        arguments: known,
+        warnings: Vec::new(),
+    }
+}
+
+fn is_output_format(option: &str, value: Option<&OsString>) -> bool {
+    option == "-o" && value.is_some_and(|value| FORMATS.iter().any(|format| value == format))
 }
 
 fn find_command<'a>(command: &'a Command, name: &str) -> Option<&'a Command> {
@@ -68,7 +85,7 @@ mod tests {
             .subcommand(Command::new("updateTopic").arg(topic.clone()))
             .subcommand(Command::new("topic").subcommand(Command::new("create").arg(topic)));
         let arguments = arguments.iter().map(OsString::from);
-        let known = normalize(&command, arguments).into_iter();
+        let known = normalize(&command, arguments).arguments.into_iter();
         known.map(|argument| argument.into_string().unwrap()).collect()
     }
 
