@@ -177,7 +177,7 @@ impl NameServer {
     pub async fn stop(&self) {
         if self.settings().bool("enableShutdownGracefully") {
             let wait = duration(&self.settings(), "shutdownWaitTimeSeconds", Duration::from_secs(1));
-            tracing::info!(?wait, "serving clients for shutdownWaitTimeSeconds before stopping");
+            runtime::service_manager::serving_before_stop(wait);
             runtime::sleep(wait).await;
         }
         for task in self.tasks.take() {

@@ -6,6 +6,9 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 /// Stop the brokers, name servers, controllers or proxies that run on this machine
+///
+/// The command sends SIGTERM and does not wait. With enableShutdownGracefully=true, a server keeps serving for
+/// shutdownWaitTimeSeconds (70 s on a broker, 30 s on a name server), so that its clients can move to other servers.
 #[derive(Debug, Parser)]
 #[command(name = "mqshutdown")]
 struct Arguments {

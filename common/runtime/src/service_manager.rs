@@ -5,6 +5,7 @@ use std::io;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
 
 /// Reports that the program is ready. `status` is human-readable text.
 pub fn ready(status: &str) {
@@ -14,6 +15,17 @@ pub fn ready(status: &str) {
 /// Reports that the program is shutting down.
 pub fn stopping() {
     notify("STOPPING=1");
+}
+
+/// Explains a graceful stop in the log and in `systemctl status`, because the command that stops the server only waits.
+pub fn serving_before_stop(wait: Duration) {
+    let status = format!(
+        "serving clients for shutdownWaitTimeSeconds before stopping, so that they can move to other servers; \
+         exiting in {:.0} s (enableShutdownGracefully=true)",
+        wait.as_secs_f64()
+    );
+    tracing::info!("{status}");
+    notify(&format!("STATUS={status}"));
 }
 
 /// Does nothing unless a service manager has set `NOTIFY_SOCKET`.
