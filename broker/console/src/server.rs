@@ -93,12 +93,15 @@ async fn bind_with_retry(address: SocketAddr) -> TcpListener {
 async fn accept(listener: TcpListener, site: Rc<Site>, connections: Rc<Cell<usize>>) {
     loop {
         match listener.accept().await {
-            Ok(_one_too_many) if connections.get() >= CONNECTIONS_MAX => {}
-            Ok((stream, _peer)) => {
+            Ok((_one_too_many, peer)) if connections.get() >= CONNECTIONS_MAX => {
+                let error = format_args!("the HTTP port has reached its limit of {CONNECTIONS_MAX} connections");
+                remoting::log_rejected(peer, &error);
+            }
+            Ok((stream, peer)) => {
                 let (site, connections) = (Rc::clone(&site), Rc::clone(&connections));
                 connections.set(connections.get() + 1);
                 runtime::spawn(async move {
-                    if let Err(error) = serve(stream, site).await {
+                    if let Err(error) = serve(stream, peer, site).await {
                         tracing::debug!(%error, "HTTP connection failed");
                     }
                     connections.set(connections.get() - 1);
@@ -121,10 +124,11 @@ struct Activity {
     steps: Rc<Cell<u64>>,
 }
 
-async fn serve(stream: TcpStream, site: Rc<Site>) -> io::Result<()> {
+async fn serve(stream: TcpStream, peer: SocketAddr, site: Rc<Site>) -> io::Result<()> {
+    let local = stream.local_address()?;
     let endpoints = Endpoints {
-        peer: stream.peer_address()?.ip(),
-        local: stream.local_address()?.ip(),
+        peer: peer.ip(),
+        local: local.ip(),
     };
     let activity = Rc::new(Activity::default());
     let idle = wait_until_idle(Rc::clone(&activity));
@@ -143,6 +147,13 @@ async fn serve(stream: TcpStream, site: Rc<Site>) -> io::Result<()> {
         .max_buf_size(HEADER_MAX)
         .serve_connection(remoting::HttpStream::new(stream), service);
     match race(connection, idle).await {
+        Either::First(Err(error)) if error.is_parse() => {
+            let cause = format_args!(
+                "{error}: this port serves HTTP/1 without PROXY headers; with tls.server.mode=disabled, use http://"
+            );
+            remoting::log_closed(peer, local.port(), &cause);
+            Ok(())
+        }
         Either::First(served) => served.map_err(io::Error::other),
         Either::Second(()) => Ok(()),
     }

@@ -35,10 +35,12 @@ pub async fn serve(replica: Rc<Replica>, listener: TcpListener, store: StoreIden
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
-                let (replica, conn) = (Rc::clone(&replica), HaConnection::new(stream));
+                let (replica, port, conn) = (Rc::clone(&replica), stream.local_port(), HaConnection::new(stream));
                 runtime::spawn(async move {
-                    if let Err(error) = accept_slave(&replica, conn, peer, store).await {
-                        tracing::warn!(%peer, %error, "HA handshake failed; closing the connection");
+                    if let Err(error) = accept_slave(&replica, conn, peer, store).await
+                        && let Some(times) = remoting::count_failure(peer, port, &error)
+                    {
+                        tracing::warn!(%peer, port, times, %error, "HA handshake failed; closing the connection");
                     }
                 });
             }
@@ -56,12 +58,21 @@ async fn accept_slave(
     peer: SocketAddr,
     store: StoreIdentity,
 ) -> io::Result<()> {
+    // A health probe sends nothing.
+    if !runtime::timeout(HANDSHAKE_TIMEOUT, conn.await_input())
+        .await
+        .unwrap_or(Ok(false))?
+    {
+        return Ok(());
+    }
     let handshake = runtime::timeout(HANDSHAKE_TIMEOUT, conn.read_handshake()).await;
     let handshake = handshake.map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut))??;
     let known = runtime::timeout(HANDSHAKE_TIMEOUT, is_member(replica, &mut conn, store, peer)).await;
     let known = known.map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut))??;
     let refusal = if !known {
-        tracing::warn!(target: "audit", %peer, "refused on the HA port: authentication failed");
+        if let Some(times) = remoting::count_failure(peer, 0, &"HA authentication") {
+            tracing::warn!(target: "audit", %peer, times, "refused on the HA port: authentication failed");
+        }
         let remark = "authentication failed: the credentials are not those of a server or super user of this cluster; \
                       fix: set the same innerClientAuthenticationCredentials on both brokers";
         Some((HandshakeStatus::Rejected, remark.to_owned()))

@@ -406,6 +406,18 @@ impl HaConnection {
         Ok((name.to_owned(), proof.to_owned()))
     }
 
+    /// Waits for the first bytes of an accepted connection. Returns false if it ends without any.
+    pub(crate) async fn await_input(&mut self) -> io::Result<bool> {
+        self.buffer.reserve(READ_SIZE);
+        match self.stream.read(&mut self.buffer).await {
+            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => Ok(false),
+            Ok(_count) if remoting::OtherProtocol::is_tls(&self.buffer) => {
+                Err(io::Error::other(remoting::OtherProtocol::Tls.to_string()))
+            }
+            read => Ok(read? > 0),
+        }
+    }
+
     pub(crate) async fn read_handshake(&mut self) -> io::Result<Handshake> {
         let bytes = self.read_exact(HANDSHAKE_SIZE).await?;
         let handshake: &HandshakeLayout = read(&bytes, "handshake request")?;

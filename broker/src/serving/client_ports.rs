@@ -61,7 +61,7 @@ impl ClientPorts {
         let service = Rc::clone(&self.services[port]);
         if let Err(error) = stream.and_then(|stream| self.core.connections.accept(stream, peer, service)) {
             self.loads.remove(self.core.index);
-            tracing::warn!(%peer, %error, "rejected an incoming connection");
+            remoting::log_rejected(peer, &error);
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use crate::config_table::Settings;
 use crate::connection::CloseReason;
-use crate::sniff::OtherProtocol;
+use crate::sniff::{self, OtherProtocol};
 use auth::{Addresses, Invalid, UNKNOWN_ADDRESS};
 use bytes::{Buf as _, BytesMut};
 use parking_lot::Mutex;
@@ -20,6 +20,8 @@ const V1_PREFIX: &[u8] = b"PROXY ";
 /// The protocol's limit for a version 1 header, in bytes. A version 2 header has a 16-bit length.
 const V1_SIZE_MAX: usize = 107;
 const READ_SIZE: usize = 2048;
+/// Bytes per read until the protocol is known. An idle connection keeps this buffer.
+const PROTOCOL_READ_SIZE: usize = 512;
 /// Maximum number of unlisted senders that are logged.
 const LOGGED_MAX: usize = 256;
 
@@ -42,6 +44,28 @@ pub struct Opening {
     pub frontend: Option<SocketAddr>,
     /// Application data that has already been read.
     pub received: BytesMut,
+}
+
+impl Opening {
+    /// Reads until the client's protocol is known, which completes a TLS handshake. The caller must limit the time.
+    ///
+    /// # Errors
+    /// TLS fails, or the connection ends.
+    pub async fn await_protocol(&mut self, stream: &TcpStream) -> Result<(), CloseReason> {
+        while sniff::is_undecided(&self.received) {
+            self.received.reserve(PROTOCOL_READ_SIZE);
+            if stream.read(&mut self.received).await? == 0 {
+                return Err(CloseReason::Peer);
+            }
+        }
+        Ok(())
+    }
+
+    /// `None` if the client uses remoting.
+    #[must_use]
+    pub fn other_protocol(&self) -> Option<OtherProtocol> {
+        sniff::other_protocol(&self.received)
+    }
 }
 
 impl Balancers {

@@ -17,7 +17,7 @@ use crate::memory::Memory;
 use crate::output::Output;
 use crate::pending::{Invocation, Pending, RequestError};
 use crate::signed::{self, Head};
-use crate::sniff::{OtherProtocol, other_protocol};
+use crate::sniff::OtherProtocol;
 use auth::Credentials;
 use bytes::{Bytes, BytesMut};
 use protocol::frame::{FLAG_ONEWAY, Frame, FrameError, Serialize};
@@ -25,7 +25,7 @@ use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use runtime::memory::{Reservation, Share};
 use runtime::sync::Notify;
-use runtime::{Instant, TcpStream};
+use runtime::{Instant, TcpStream, tls};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::fmt;
 use std::future::Future;
@@ -112,6 +112,9 @@ pub enum CloseReason {
     /// A socket operation failed.
     #[error("I/O error: {0}")]
     Broken(String),
+    /// TLS failed on an accepted connection, or the peer lacks it.
+    #[error("{0}")]
+    Tls(String),
     /// The peer sent a malformed frame.
     #[error("{0}")]
     Malformed(FrameError),
@@ -126,7 +129,7 @@ pub enum CloseReason {
     SlowSender(Duration),
     /// The peer did not send a valid (or, if required, authenticated) request in time, or was evicted to admit a newer
     /// connection.
-    #[error("the peer has not sent an accepted request")]
+    #[error("the peer has not sent an accepted request: check its credentials and its network")]
     Stranger,
     /// The peer reads its responses too slowly.
     #[error("the peer is not reading: {queued} bytes are queued")]
@@ -141,25 +144,24 @@ pub enum CloseReason {
 
 impl From<io::Error> for CloseReason {
     fn from(error: io::Error) -> CloseReason {
-        CloseReason::Broken(error.to_string())
+        match tls::Failure::of(&error) {
+            Some(failure) => CloseReason::Tls(failure.to_string()),
+            None => CloseReason::Broken(error.to_string()),
+        }
     }
 }
 
 impl CloseReason {
-    /// Logs the end of a connection, as a warning if the peer misbehaved.
-    pub fn log(&self, peer: SocketAddr) {
+    /// Logs the end of a connection to the local `port`, as a warning if the peer misbehaved.
+    pub fn log(&self, peer: SocketAddr, port: u16) {
         match self {
-            CloseReason::Malformed(_)
-            | CloseReason::OtherProtocol(_)
-            | CloseReason::SlowReader { .. }
-            | CloseReason::SlowSender(_) => {
+            CloseReason::Tls(_) | CloseReason::Malformed(_) | CloseReason::OtherProtocol(_) | CloseReason::Stranger => {
+                crate::log_closed(peer, port, self);
+            }
+            CloseReason::SlowReader { .. } | CloseReason::SlowSender(_) => {
                 tracing::warn!(%peer, cause = %self, "connection closed");
             }
-            CloseReason::Peer
-            | CloseReason::Broken(_)
-            | CloseReason::Idle(_)
-            | CloseReason::Stranger
-            | CloseReason::Ours(_) => {
+            CloseReason::Peer | CloseReason::Broken(_) | CloseReason::Idle(_) | CloseReason::Ours(_) => {
                 tracing::debug!(%peer, cause = %self, "connection closed");
             }
         }
@@ -714,7 +716,7 @@ pub(crate) async fn run(connection: Rc<Connection>, handler: Rc<dyn Handler>, di
     let read = match direction {
         Direction::Outgoing => Ok(BytesMut::new()),
         Direction::Incoming => match reading::open(&connection).await {
-            Ok(opening) => match (other_protocol(&opening.received), handler.grpc_service()) {
+            Ok(opening) => match (opening.other_protocol(), handler.grpc_service()) {
                 (None, _) => Ok(opening.received),
                 (Some(OtherProtocol::Grpc), Some(serve)) => {
                     remove(&connection, &*handler, &CloseReason::Ours("passed to the gRPC service"));
@@ -729,13 +731,21 @@ pub(crate) async fn run(connection: Rc<Connection>, handler: Rc<dyn Handler>, di
             Err(reason) => Err(reason),
         },
     };
+    let is_opened = read.is_ok();
     let ended = match read {
         Ok(received) => reading::read_frames(&connection, &*handler, received).await,
         Err(reason) => Err(reason),
     };
     connection.close(ended.err().unwrap_or(CloseReason::Ours("closed during a read")));
     let reason = connection.close_reason().unwrap_or(CloseReason::Peer);
-    reason.log(connection.peer());
+    // A health probe may hold its connection without sending anything.
+    if is_opened || reason != CloseReason::Stranger {
+        let port = match direction {
+            Direction::Incoming => connection.stream.local_port(),
+            Direction::Outgoing => 0,
+        };
+        reason.log(connection.peer(), port);
+    }
     remove(&connection, &*handler, &reason);
 }
 

@@ -2,10 +2,11 @@
 
 use bytes::BytesMut;
 use hyper::rt::{Read, ReadBufCursor, Write};
-use runtime::TcpStream;
+use runtime::{TcpStream, tls};
 use std::fmt;
 use std::future::Future;
 use std::io::{self, ErrorKind, IoSlice};
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
@@ -18,6 +19,8 @@ const READ_SIZE: usize = 16 * 1024;
 /// A connection that hyper reads and writes.
 pub struct HttpStream {
     stream: Rc<TcpStream>,
+    /// Saved for the log, because a socket forgets it when the peer resets the connection.
+    peer: Option<SocketAddr>,
     read: BytesMut,
     /// Resolves when the socket is writable again.
     writable: Option<Writable>,
@@ -28,6 +31,7 @@ impl HttpStream {
     #[must_use]
     pub fn new(stream: TcpStream) -> HttpStream {
         HttpStream {
+            peer: stream.peer_address().ok(),
             stream: Rc::new(stream),
             read: BytesMut::new(),
             writable: None,
@@ -47,7 +51,14 @@ impl Read for HttpStream {
         if this.read.is_empty() {
             this.read.reserve(READ_SIZE);
             // The read is cancel-safe: dropping it loses no bytes, and the socket still wakes this task.
-            ready!(pin!(this.stream.read(&mut this.read)).poll(cx))?;
+            let read = ready!(pin!(this.stream.read(&mut this.read)).poll(cx));
+            // hyper's server discards an error that precedes a request.
+            if let Some(failure) = read.as_ref().err().and_then(tls::Failure::of)
+                && let Some(peer) = this.peer
+            {
+                crate::log_closed(peer, this.stream.local_port(), failure);
+            }
+            read?;
         }
         let size = this.read.len().min(into.remaining());
         into.put_slice(&this.read.split_to(size));

@@ -18,7 +18,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 pub async fn serve(listener: TcpListener, connections: Connections, handler: Rc<dyn Handler>) -> Infallible {
     let add = move |stream, peer| {
         if let Err(error) = connections.accept(stream, peer, Rc::clone(&handler)) {
-            tracing::warn!(%peer, %error, "rejected an incoming connection");
+            crate::log_rejected(peer, &error);
         }
     };
     accept_all(listener, &add).await

@@ -24,6 +24,14 @@ pub enum OtherProtocol {
     Unknown(u8),
 }
 
+impl OtherProtocol {
+    /// Whether a connection that starts with these bytes uses TLS.
+    #[must_use]
+    pub fn is_tls(arrived: &[u8]) -> bool {
+        other_protocol(arrived) == Some(OtherProtocol::Tls)
+    }
+}
+
 impl fmt::Display for OtherProtocol {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -76,6 +76,13 @@ pub async fn apply(options: &TlsOptions) -> Result<(), TlsError> {
 /// Same as [`apply`]. Also fails if the JVM options in the environment request TLS protection that `options` does not
 /// provide.
 pub async fn apply_to_server(options: &TlsOptions) -> Result<(), TlsError> {
+    // Only a proxy gets here with such a value. RocketMQ starts with it too.
+    if !["", "disabled", "permissive", "enforcing"].contains(&options.server_mode.as_str()) {
+        tracing::warn!(
+            value = options.server_mode,
+            "tls.server.mode is invalid, so plain connections are accepted; fix: use disabled, permissive or enforcing"
+        );
+    }
     let files = read(options).await?;
     for variable in crate::environment::OPTION_VARIABLES {
         let text = std::env::var_os(variable).unwrap_or_default();
@@ -257,6 +264,9 @@ fn tls_config(options: &TlsOptions, files: &Files) -> Result<TlsConfig, TlsError
             required: mode == "enforcing",
         }),
     };
+    if server.is_none() && options.server_mode == "enforcing" {
+        return Err(TlsError::NothingToEnforce);
+    }
     let client = (options.outgoing || files.is("tls.enable", false)).then(|| client(files, &provider));
     Ok(TlsConfig {
         server,

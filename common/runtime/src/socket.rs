@@ -389,6 +389,12 @@ impl TcpStream {
         }
     }
 
+    /// The local port for a log line, or 0 if it is unknown.
+    #[must_use]
+    pub fn local_port(&self) -> u16 {
+        self.local_address().map_or(0, |address| address.port())
+    }
+
     /// The local address.
     ///
     /// # Errors

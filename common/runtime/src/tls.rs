@@ -6,7 +6,7 @@
 
 use bytes::{Buf, BytesMut};
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
+use rustls::{AlertDescription, ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 use std::cell::{Cell, RefCell};
 use std::future::Future as _;
 use std::io::{self, BufRead as _, IoSlice, Write as _};
@@ -72,6 +72,50 @@ impl Outgoing {
         client.map_or(Outgoing::Plain, |client| {
             Outgoing::Secure(client, ServerName::from(address))
         })
+    }
+}
+
+/// The reason why TLS failed on an accepted connection. Reads return it inside an [`io::Error`].
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Failure {
+    #[error(
+        "the peer does not use TLS, but tls.server.mode=enforcing: enable TLS in the client (tls.enable=true or \
+         enableSsl in Java, useTLS=true on servers, RINGMQ_TLS=true for tools, https:// for HTTP), or set \
+         tls.server.mode=permissive for clients that lack TLS"
+    )]
+    Plain,
+    #[error("the peer closed the connection during the TLS handshake: check that it trusts tls.server.certPath")]
+    Abandoned,
+    #[error("TLS: {0}: {fix}", fix = fix(.0))]
+    Protocol(rustls::Error),
+}
+
+impl Failure {
+    /// `None` for other errors, such as those of the socket.
+    #[must_use]
+    pub fn of(error: &io::Error) -> Option<&Failure> {
+        error.get_ref()?.downcast_ref()
+    }
+}
+
+fn fix(error: &rustls::Error) -> &'static str {
+    match error {
+        rustls::Error::NoCertificatesPresented => {
+            "give the client a certificate (tls.client.certPath and tls.client.keyPath), or change \
+             tls.server.need.client.auth"
+        }
+        rustls::Error::InvalidCertificate(_) => {
+            "give the client a valid certificate from the CA in tls.server.trustCertPath"
+        }
+        rustls::Error::AlertReceived(
+            AlertDescription::BadCertificate
+            | AlertDescription::CertificateExpired
+            | AlertDescription::CertificateUnknown
+            | AlertDescription::DecryptError
+            | AlertDescription::UnknownCA
+            | AlertDescription::UnsupportedCertificate,
+        ) => "the peer rejected tls.server.certPath; check its expiry, its names and the peer's trusted CAs",
+        _ => "check that the peer uses this port's protocol over TLS 1.2 or 1.3, within tls.protocols and tls.ciphers",
     }
 }
 
@@ -146,6 +190,10 @@ impl Session {
         matches!(&*self.state.borrow(), State::Secure(connection) if connection.is_handshaking())
     }
 
+    fn is_accepted(&self) -> bool {
+        matches!(&*self.state.borrow(), State::Secure(connection) if matches!(**connection, Connection::Server(_)))
+    }
+
     /// Appends received data to `buffer`. Returns 0 if the peer has closed its side.
     pub(crate) async fn read(&self, reader: &RefCell<OwnedReadHalf>, buffer: &mut BytesMut) -> io::Result<usize> {
         std::future::poll_fn(|cx| self.poll_read(cx, reader, buffer)).await
@@ -186,6 +234,9 @@ impl Session {
         let mut raw = BytesMut::with_capacity(RAW_SIZE);
         let count = ready!(pin!(reader.borrow_mut().read_buf(&mut raw)).poll(cx))?;
         if count == 0 {
+            if self.is_handshaking() && self.is_accepted() {
+                return Poll::Ready(Err(io::Error::new(io::ErrorKind::UnexpectedEof, Failure::Abandoned)));
+            }
             return Poll::Ready(Ok(false));
         }
         Poll::Ready(self.receive(raw, plain))
@@ -197,9 +248,7 @@ impl Session {
         if let State::Undecided(server, protocol) = &*state {
             let is_tls = raw.first() == Some(&HANDSHAKE);
             if !is_tls && server.required {
-                let text =
-                    "the peer does not use TLS, but tls.server.mode=enforcing: set tls.enable=true in the client";
-                return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
+                return Err(io::Error::new(io::ErrorKind::PermissionDenied, Failure::Plain));
             }
             *state = if is_tls {
                 let mut config = Arc::clone(&server.config);
@@ -308,8 +357,10 @@ fn take(connection: &mut Connection, raw: BytesMut, plain: &mut BytesMut) -> io:
         if connection.read_tls(&mut raw)? == 0 {
             return Ok(true);
         }
-        let state = connection.process_new_packets();
-        let state = state.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("TLS: {error}")))?;
+        let state = connection.process_new_packets().map_err(|error| match connection {
+            Connection::Server(_) => io::Error::new(io::ErrorKind::InvalidData, Failure::Protocol(error)),
+            Connection::Client(_) => io::Error::new(io::ErrorKind::InvalidData, format!("TLS: {error}")),
+        })?;
         let mut reader = connection.reader();
         while let Ok(chunk) = reader.fill_buf() {
             if chunk.is_empty() {

@@ -13,7 +13,7 @@ use crate::transport::http2::{Closing, Stream, serve_connection};
 use crate::transport::long_polls::LongPolls;
 use crate::transport::request_memory::Accounts;
 use crate::transport::unread::Unread;
-use remoting::{Connections, GrpcService, Limits, Opening};
+use remoting::{CloseReason, Connections, GrpcService, Limits, Opening, OtherProtocol};
 use runtime::sync::{Either, join_all, race};
 use runtime::{Detached, Instant, TcpListener, TcpStream};
 use std::cell::{Cell, OnceCell};
@@ -121,7 +121,7 @@ impl GrpcConnections {
             runtime::spawn(async move {
                 match stream.and_then(Detached::attach) {
                     Ok(stream) => serve_client(proxy, stream, peer, opening).await,
-                    Err(error) => tracing::warn!(%peer, %error, "rejected an incoming connection"),
+                    Err(error) => remoting::log_rejected(peer, &error),
                 }
                 drop(open);
             });
@@ -152,14 +152,32 @@ async fn serve_client(proxy: Rc<Proxy>, stream: TcpStream, peer: SocketAddr, ope
         Some(opening) => opening,
         None => {
             let abandoned = race(runtime::sleep_until(deadline), proxy.shutdown.clone().begun());
-            match race(proxy.options.balancers.open(&stream, peer), abandoned).await {
-                Either::First(Ok(opening)) => opening,
-                Either::First(Err(reason)) => return reason.log(peer),
-                Either::Second(_) => return,
+            match race(open(&proxy, &stream, peer), abandoned).await {
+                Either::First(Some(opening)) => opening,
+                Either::First(None) | Either::Second(_) => return,
             }
         }
     };
     serve_calls(proxy, stream, opening, deadline).await;
+}
+
+/// Reads a connection to the gRPC port until it turns out to use HTTP/2. Otherwise logs the reason.
+async fn open(proxy: &Proxy, stream: &TcpStream, peer: SocketAddr) -> Option<Opening> {
+    let opened = proxy.options.balancers.open(stream, peer).await;
+    let mut opening = opened.map_err(|reason| reason.log(peer, stream.local_port())).ok()?;
+    let reason = match opening.await_protocol(stream).await.map(|()| opening.other_protocol()) {
+        Ok(Some(OtherProtocol::Grpc)) => return Some(opening),
+        Ok(Some(other @ (OtherProtocol::Tls | OtherProtocol::ProxyPreamble))) => CloseReason::OtherProtocol(other),
+        Ok(_other) => {
+            let cause = "the peer does not use HTTP/2, but this port serves gRPC: connect remoting clients to \
+                         remotingListenPort, and health checks to the HTTP port";
+            remoting::log_closed(opening.client, stream.local_port(), &cause);
+            return None;
+        }
+        Err(reason) => reason,
+    };
+    reason.log(opening.client, stream.local_port());
+    None
 }
 
 async fn serve_calls(proxy: Rc<Proxy>, stream: TcpStream, opening: Opening, first_call_deadline: Instant) {

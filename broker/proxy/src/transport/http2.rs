@@ -167,6 +167,9 @@ pub(crate) async fn serve_connection(
     if let Err(error) = ended {
         tracing::debug!(?peer, %error, "gRPC connection failed");
         if let ConnectionError::Protocol(error) = error {
+            if let Ok(peer) = peer {
+                remoting::log_closed(peer, socket.local_port(), &error);
+            }
             session.report(error);
             let _best_effort = socket.try_write(&[IoSlice::new(session.output())]);
         }

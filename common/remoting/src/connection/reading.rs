@@ -6,7 +6,7 @@
 use super::large_frames::LargeFrame;
 use super::{CloseReason, Connection, Handler};
 use crate::balancers::Opening;
-use crate::sniff::{is_undecided, other_protocol};
+use crate::sniff::other_protocol;
 use bytes::BytesMut;
 use protocol::frame::{FRAME_LENGTH_MAX, Frame, frame_size_within, split_frame_within};
 use runtime::sync::{Either, race};
@@ -43,12 +43,7 @@ pub(super) async fn open(connection: &Connection) -> Result<Opening, CloseReason
             .await?;
         connection.peer.set(opening.client);
         connection.frontend.set(opening.frontend);
-        while is_undecided(&opening.received) {
-            opening.received.reserve(READ_MIN);
-            if connection.stream.read(&mut opening.received).await? == 0 {
-                return Err(CloseReason::Peer);
-            }
-        }
+        opening.await_protocol(&connection.stream).await?;
         Ok(opening)
     };
     match race(wait_while(connection, |_open| true), Box::pin(opened)).await {
@@ -105,7 +100,7 @@ pub(super) async fn read_frames(
                 }
                 continue;
             }
-            Err(error) => return Err(CloseReason::Broken(error.to_string())),
+            Err(error) => return Err(error.into()),
         };
         if count == 0 {
             return Err(CloseReason::Peer);

@@ -34,6 +34,11 @@ pub enum TlsError {
     NoCertificate { key: String },
     #[error("{key} cannot be used: {source}")]
     InvalidPem { key: String, source: pem::Error },
+    #[error(
+        "tls.server.mode=enforcing needs a certificate; fix: set tls.server.certPath and tls.server.keyPath, or \
+         tls.test.mode.enable=true for a self-signed one"
+    )]
+    NothingToEnforce,
     #[error("{key} is set, but {certificate} is not")]
     KeyWithoutCertificate { key: String, certificate: String },
     /// Omits the parser's error, which could quote the private key.
