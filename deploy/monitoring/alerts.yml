@@ -56,6 +56,12 @@ groups:
         annotations:
           summary: "group {{ $labels.consumer_group }} has lost {{ $value }} unread messages of {{ $labels.topic }} on {{ $labels.node_id }}"
           fix: "send them again; then check the disk usage, fileReservedTime and clock of each replica"
+      - alert: RingmqMessagesPossiblyLost
+        expr: ringmq_possible_loss_age_seconds < 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node_id }} at {{ $labels.instance }} may have lost its newest messages {{ $value | humanizeDuration }} ago: {{ $labels.cause }}"
+          fix: "mqadmin doctor reports the time and the cause; compare with the producers' records, and send missing messages again"
       - alert: RingmqDiskNearlyFull
         expr: ringmq_disk_used_ratio > 0.85
         for: 5m

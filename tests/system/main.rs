@@ -1,6 +1,7 @@
 //! Tests with real processes and published clients, and the rules of the repository.
 
 mod access;
+mod causes;
 mod client_library;
 mod clients;
 mod console;

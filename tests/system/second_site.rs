@@ -362,7 +362,10 @@ fn fence_site_a(sites: &mut Sites) {
         sites.await_obstacle(name, "is down, a learner or unable to write");
         assert!(!sites.accepts_send(&sites.ports[name].broker_address()));
     }
-    assert!(!sites.doctor(&["a", "b"]).contains_key("multiple_masters"));
+    let findings = sites.doctor(&["a", "b"]);
+    assert!(!findings.contains_key("multiple_masters"));
+    let fix = findings["name_server_brokers_differ"]["fix"].to_string();
+    assert!(fix.contains("keep the sites apart"), "{fix}");
 }
 
 fn return_to_site_a(sites: &mut Sites) {
@@ -394,6 +397,8 @@ fn a_second_site_takes_over_and_the_first_is_fenced_and_returns() {
     lose_site_a(&mut sites);
     let since = recovery_point(&sites).duration_since(SystemTime::UNIX_EPOCH).unwrap();
     take_over(&mut sites);
+    let findings = sites.doctor(&["b"]);
+    assert_eq!(findings["messages_possibly_lost"]["fields"]["event"], "promotion");
     assert_eq!(sites.committed_offset("b"), Some(1));
     sites.send_pair("b", "new");
     await_that("the timer is delivered", LIMIT, || sites.bodies("b").contains("timer"));
@@ -418,7 +423,11 @@ fn a_second_site_takes_over_and_the_first_is_fenced_and_returns() {
     assert_eq!(sites.bodies("a"), all);
     await_learner(&sites);
     await_that("doctor finds no problem with a server", LIMIT, || {
-        sites.doctor(&["a"]).keys().all(|code| code == "consumer_group_offline")
+        let expected = ["consumer_group_offline", "messages_possibly_lost"];
+        sites
+            .doctor(&["a"])
+            .keys()
+            .all(|code| expected.contains(&code.as_str()))
     });
 
     // The learner's lag keeps growing when it has lost its master.

@@ -4,6 +4,7 @@ use crate::controller_client::GroupState;
 use crate::known_slaves::KnownSlaves;
 use crate::master_lookup::ReportedMasters;
 use crate::members::Members;
+use crate::possible_loss::{LossReport, PossibleLoss};
 use crate::registration_status::RegistrationStatus;
 use crate::transfer_schedule::Schedule;
 use runtime::Instant;
@@ -11,6 +12,7 @@ use runtime::sync::Notify;
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 #[derive(Debug)]
 pub struct Coordination {
@@ -28,6 +30,7 @@ pub struct Coordination {
     pub(crate) members: Members,
     pub(crate) apache_polls: ApachePolls,
     pub registration_status: RegistrationStatus,
+    pub(crate) last_loss: Cell<Option<LossReport>>,
 }
 
 impl Coordination {
@@ -43,7 +46,14 @@ impl Coordination {
             members: Members::default(),
             apache_polls: ApachePolls::default(),
             registration_status: RegistrationStatus::default(),
+            last_loss: Cell::default(),
         }
+    }
+
+    /// The last possible loss and its age, if it is recent.
+    #[must_use]
+    pub fn recent_loss(&self) -> Option<(PossibleLoss, Duration)> {
+        self.last_loss.get()?.current()
     }
 }
 

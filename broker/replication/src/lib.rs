@@ -36,6 +36,7 @@ pub mod master_lookup;
 mod members;
 mod name_server_requests;
 mod persisted_sync_state;
+pub mod possible_loss;
 mod queue_floors;
 mod reassembly;
 pub mod registration;

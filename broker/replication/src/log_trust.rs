@@ -5,9 +5,9 @@
 
 use crate::controller_client::GroupState;
 use crate::persisted_sync_state::PersistedSyncState;
+use crate::possible_loss::LossCause;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "any combination of the signs can occur")]
 pub struct LogTrust {
     /// A power failure or a truncation may have removed acknowledged messages.
     lost_tail: bool,
@@ -18,8 +18,8 @@ pub struct LogTrust {
     missed_epoch: Option<bool>,
     /// Another incarnation ran at the same time, so another copy of this store may be ahead.
     is_duplicate: bool,
-    /// Consumers may have read messages that this log lacks, even unacknowledged ones.
-    may_lack_messages: bool,
+    /// Why consumers may have read messages that this log lacks, even unacknowledged ones.
+    loss_cause: Option<LossCause>,
 }
 
 /// What the opened shards show about the previous run.
@@ -29,6 +29,8 @@ pub struct Losses {
     pub of_acknowledged: bool,
     /// Messages that consumers have read may be lost.
     pub of_read: bool,
+    /// The machine has rebooted, and the shards were not closed cleanly.
+    pub has_lost_power: bool,
 }
 
 /// How a starting broker gets its role.
@@ -51,11 +53,11 @@ pub(crate) enum CatchUp {
 
 impl LogTrust {
     /// The signs that the store's files show.
-    pub(crate) fn of_store(lost_tail: bool, is_copy: bool, may_lack_messages: bool) -> LogTrust {
+    pub(crate) fn of_store(lost_tail: bool, is_copy: bool, loss_cause: Option<LossCause>) -> LogTrust {
         LogTrust {
             lost_tail,
             is_copy,
-            may_lack_messages,
+            loss_cause,
             ..LogTrust::default()
         }
     }
@@ -77,7 +79,11 @@ impl LogTrust {
     }
 
     pub(crate) fn may_lack_messages(self) -> bool {
-        self.may_lack_messages
+        self.loss_cause.is_some()
+    }
+
+    pub(crate) fn loss_cause(self) -> Option<LossCause> {
+        self.loss_cause
     }
 
     /// Whether the store may be an old copy. Catching up with a master makes its age irrelevant.
@@ -93,14 +99,21 @@ impl LogTrust {
         // A slave with a fixed role gets its tail from the master, and no election asks for it.
         let may_be_master = matches!(start, Start::Elected | Start::Master);
         self.lost_tail = may_be_master && (self.lost_tail || losses.of_acknowledged);
-        // Without controllers, nothing shows whether a slave had every message when an operator made it the master.
-        // The takeover from Apache has checks of its own.
-        self.may_lack_messages |= start != Start::SlaveOfApache && (losses.of_read || self.is_copy || !may_be_master);
+        self.loss_cause = match start {
+            // The takeover from Apache has checks of its own.
+            Start::SlaveOfApache => self.loss_cause,
+            // Without controllers, nothing shows whether a slave had every message when an operator made it the master.
+            Start::Slave => Some(LossCause::Promotion),
+            _ if self.is_copy => Some(LossCause::Restore),
+            _ if losses.of_read && losses.has_lost_power => self.loss_cause.or(Some(LossCause::PowerFailure)),
+            _ if losses.of_read => self.loss_cause.or(Some(LossCause::ShortLog)),
+            Start::Elected | Start::Master => self.loss_cause,
+        };
     }
 
     /// With ASYNC_FLUSH, a failed sync can lose written data without a reboot.
     pub fn on_failed_sync(&mut self) {
-        self.may_lack_messages = true;
+        self.loss_cause = Some(LossCause::FailedSync);
     }
 
     pub(crate) fn on_duplicate(&mut self) {
@@ -119,7 +132,7 @@ impl LogTrust {
 
     /// As master, this broker has logged a loss point, which protects the consumers from now on.
     pub(crate) fn on_loss_logged(&mut self) {
-        self.may_lack_messages = false;
+        self.loss_cause = None;
     }
 
     /// Applies the controllers' view of the SyncStateSet. `confirmed_in` is the epoch in which a master last confirmed
@@ -140,7 +153,9 @@ impl LogTrust {
         // An operator elects a broker from outside the SyncStateSet by deleting the group from the controllers.
         let is_forgotten = !stored.in_sync.is_empty() && stored.history != group.history;
         let may_be_old = logs == CatchUp::Pending && (self.is_duplicate || self.missed_epoch == Some(true));
-        self.may_lack_messages = is_forgotten || may_be_old || self.may_lack_messages && logs != CatchUp::Complete;
+        self.loss_cause = (self.loss_cause.filter(|_cause| logs != CatchUp::Complete))
+            .or(may_be_old.then_some(LossCause::Restore))
+            .or(is_forgotten.then_some(LossCause::Promotion));
     }
 }
 
@@ -151,6 +166,7 @@ mod tests {
     const NO_LOSS: Losses = Losses {
         of_acknowledged: false,
         of_read: false,
+        has_lost_power: false,
     };
 
     fn group(in_sync: &[i64]) -> GroupState {
@@ -170,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_lost_tail_is_remembered_until_the_broker_has_left_the_set() {
-        let mut trust = LogTrust::of_store(true, false, false);
+        let mut trust = LogTrust::of_store(true, false, None);
         trust.on_start(Start::Elected, NO_LOSS);
         for (in_sync, is_lost) in [(&[1, 2][..], true), (&[], true), (&[2], false)] {
             trust.on_group(&group(in_sync), 1, &stored(3), 3);

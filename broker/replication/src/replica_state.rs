@@ -8,6 +8,7 @@
 
 use crate::controller_client::GroupState;
 use crate::log_trust::LogTrust;
+use crate::possible_loss::{LossCause, LossReport, PossibleLoss};
 use crate::replica::Replica;
 use crate::{Error, state_files};
 use config::settings::Settings;
@@ -47,6 +48,9 @@ struct Stored {
     flushes_async: bool,
     /// The address for clients.
     address: Option<String>,
+    /// Why the file `may-lack-messages` exists. That file is empty, so that it can be created on a full disk.
+    loss_cause: Option<LossCause>,
+    last_loss: Option<PossibleLoss>,
 }
 
 /// The state of this replica. Every core reads it at startup; core 0 maintains it.
@@ -95,8 +99,13 @@ impl ReplicaState {
             source,
         })?;
         let is_copy = stored.store_file.as_ref().is_some_and(|before| *before != store_file);
+        // A restore creates the marker, but no replica state.
+        let loss_cause = match is_backdated || is_marked && stored.store_file.is_none() {
+            true => Some(LossCause::Restore),
+            false => is_marked.then(|| stored.loss_cause.unwrap_or(LossCause::Marked)),
+        };
         Ok(ReplicaState {
-            trust: Cell::new(LogTrust::of_store(stored.lost_tail, is_copy, is_marked || is_backdated)),
+            trust: Cell::new(LogTrust::of_store(stored.lost_tail, is_copy, loss_cause)),
             is_marked: Cell::new(is_marked),
             path,
             has_new_address: stored.address.as_ref().map_or(stored.store_file.is_none(), |before| {
@@ -145,7 +154,9 @@ impl ReplicaState {
         self.has_lost_power(shard) && (self.stored.borrow().flushes_async || flushes_async(settings))
     }
 
-    fn has_lost_power(&self, shard: &Recovered) -> bool {
+    /// Whether the machine has rebooted while a shard was open.
+    #[must_use]
+    pub fn has_lost_power(&self, shard: &Recovered) -> bool {
         let stored = self.stored.borrow();
         // After an interrupted start, the shard no longer knows of the reboot.
         let has_rebooted = !shard.same_boot || stored.boot_id.as_ref().is_some_and(|before| *before != self.boot_id);
@@ -166,12 +177,28 @@ impl ReplicaState {
             join_all(shards.map(|shard| shard.protect_consumers(may_lack_messages))).await;
         };
         replica.call_all(protect).await;
+        self.on_loss_logged(replica);
+    }
+
+    /// Reports the possible loss, if there is one, that the shards of a new master have logged.
+    pub(crate) fn on_loss_logged(&self, replica: &Replica) {
+        if let Some(cause) = self.trust().loss_cause() {
+            tracing::warn!(
+                cause = cause.explanation(),
+                "this master may have lost the newest messages"
+            );
+            let time_ms = runtime::wall_clock_ms();
+            let report = LossReport::new(PossibleLoss { cause, time_ms });
+            replica.coordination().last_loss.set(Some(report));
+        }
         self.note(LogTrust::on_loss_logged);
     }
 
     /// Saves the state now and, if `replicates` is set, periodically when it has changed. A master without controllers
     /// never truncates its log, so it skips the periodic writes.
     pub fn start(self: &Rc<Self>, replica: &Rc<Replica>, replicates: bool) {
+        let (last_loss, stored) = (&replica.coordination().last_loss, self.stored.borrow().last_loss);
+        last_loss.set(last_loss.get().or_else(|| stored.map(LossReport::new)));
         let (this, replica) = (Rc::clone(self), Rc::clone(replica));
         runtime::spawn(async move {
             this.save(&replica).await;
@@ -214,6 +241,7 @@ impl ReplicaState {
             self.note(LogTrust::on_compared);
         }
         let before = self.stored.borrow().clone();
+        let last_loss = replica.coordination().last_loss.get();
         let stored = Stored {
             acknowledged: cores.into_iter().flat_map(|(positions, _current)| positions).collect(),
             store_file: match self.trust().is_copy() {
@@ -225,6 +253,8 @@ impl ReplicaState {
             relies_on_replicas: relies_on_replicas(&replica.settings()),
             flushes_async: flushes_async(&replica.settings()),
             address: Some(replica.settings().store_host.to_string()),
+            loss_cause: self.trust().loss_cause(),
+            last_loss: last_loss.map(|report| report.loss).or(before.last_loss),
         };
         // The new boot ID would erase the evidence of a power failure that is not marked yet.
         let written = match marked {

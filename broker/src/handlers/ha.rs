@@ -195,6 +195,12 @@ pub(crate) async fn put_runtime_info(core: &Core, table: &mut BTreeMap<String, S
             table.insert("electedSecondsAgo".to_owned(), time.elapsed().as_secs().to_string());
         }
     }
+    if let Some((loss, age)) = core.replica.coordination().recent_loss() {
+        table.insert("possibleLoss".to_owned(), loss.cause.explanation().to_owned());
+        table.insert("possibleLossCause".to_owned(), loss.cause.name().to_owned());
+        table.insert("possibleLossTimestamp".to_owned(), loss.time_ms.to_string());
+        table.insert("possibleLossSecondsAgo".to_owned(), age.as_secs().to_string());
+    }
     let stats = gather(core).await;
     if let Some(problem) = fixed_roles::problem(&core.replica) {
         table.insert("tailRecovery".to_owned(), problem);

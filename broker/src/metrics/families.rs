@@ -532,6 +532,12 @@ impl Snapshot {
             "Requested messages that could not be read",
             store.lost,
         );
+        if let Some((loss, age)) = self.possible_loss {
+            let help = "Time since this broker became master with a log that may lack messages";
+            page.metric("ringmq_possible_loss_age_seconds", Kind::Gauge, help, |series| {
+                series.put(&[("cause", loss.cause.name())], age.as_secs());
+            });
+        }
         page.counter(
             "ringmq_pop_messages_expired_total",
             "Popped messages that were neither acknowledged nor fetched again within the retention period",

@@ -14,6 +14,7 @@ use protocol::language::Language;
 use protocol::model::names;
 use protocol::quota::QuotaStatus;
 use protocol::version::Version;
+use replication::possible_loss::PossibleLoss;
 use runtime::file::DiskSpace;
 use shard::context::PerCore;
 use shard::control::Control;
@@ -23,6 +24,7 @@ use stats::stages::Stages;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The number of topics copied before each yield.
 const COPY_CHUNK: usize = 64;
@@ -50,6 +52,8 @@ pub struct Snapshot {
     pub groups: usize,
     pub unregistered_name_servers: usize,
     pub is_master: bool,
+    /// A recent possible loss, and its age.
+    pub possible_loss: Option<(PossibleLoss, Duration)>,
     /// The usage of each limit.
     pub limits: Vec<Usage>,
     pub memory: Vec<runtime::memory::Usage>,
@@ -116,6 +120,7 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &MetricFi
         topics: control.topics.borrow().len(),
         groups: control.subscription_groups.borrow().len(),
         is_master: !core.is_slave(),
+        possible_loss: core.replica.coordination().recent_loss(),
         unregistered_name_servers: core.replica.coordination().registration_status.errors().len(),
         limits: Vec::new(),
         memory: memory::usage(core),

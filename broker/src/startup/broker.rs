@@ -82,6 +82,8 @@ pub struct Broker {
     is_unclean: AtomicBool,
     /// Whether a shard may have lost messages that consumers have read.
     lost_reads: AtomicBool,
+    /// The machine has rebooted while a shard was open.
+    lost_power: AtomicBool,
     origin: Origin,
     ports: SharedPorts,
     loads: Arc<CoreLoads>,
@@ -166,6 +168,7 @@ impl Broker {
             lost_messages: AtomicBool::new(false),
             is_unclean: AtomicBool::new(false),
             lost_reads: AtomicBool::new(false),
+            lost_power: AtomicBool::new(false),
             origin,
             ports: SharedPorts::default(),
             loads: Arc::new(CoreLoads::new(cores)),
@@ -322,6 +325,7 @@ impl Broker {
         let losses = Losses {
             of_acknowledged: self.lost_messages.load(Ordering::Acquire),
             of_read: self.lost_reads.load(Ordering::Acquire),
+            has_lost_power: self.lost_power.load(Ordering::Acquire),
         };
         state.note(|trust| trust.on_start(start, losses));
         // A failed start closes the shards cleanly, which erases the evidence.
@@ -419,7 +423,7 @@ impl Broker {
         }
         if let Some(wait) = wait {
             registration.unregister().await;
-            tracing::info!(?wait, "serving clients for shutdownWaitTimeSeconds before stopping");
+            runtime::service_manager::serving_before_stop(wait);
             // A broker that must restart to truncate its log cannot serve any longer.
             let _whichever = runtime::timeout(wait, self.stop.requested()).await;
         }
@@ -457,6 +461,8 @@ impl Broker {
                 has_lost || recovered.end < replica_state.acknowledged(id),
                 Ordering::AcqRel,
             );
+            self.lost_power
+                .fetch_or(replica_state.has_lost_power(&recovered), Ordering::AcqRel);
             engines.push((id, opened, engine, recovered));
         }
         let logs: Vec<&Shard> = engines

@@ -361,3 +361,46 @@ fn an_offset_that_was_committed_at_the_slave_skips_no_new_message() {
     world.use_slave();
     assert_eq!(committed(&world), Some(2));
 }
+
+/// The cause and the age in seconds of the possible loss in the metrics.
+fn reported_loss(world: &World) -> Option<(String, u64)> {
+    let metrics = world.metrics();
+    let line = metrics
+        .lines()
+        .find(|line| line.starts_with("ringmq_possible_loss_age_seconds"))?;
+    let cause = line.split("cause=\"").nth(1).unwrap().split('"').next().unwrap();
+    Some((cause.to_owned(), line.rsplit(' ').next().unwrap().parse().unwrap()))
+}
+
+#[test]
+fn a_power_failure_is_reported_across_restarts_for_a_day() {
+    let world = after_loss();
+    world.run_for(100);
+    world.restart_with(RARE_SYNCS);
+    let (cause, age) = reported_loss(&world).unwrap();
+    assert!(cause == "power_failure" && (100..200).contains(&age), "{cause} {age}");
+    world.stop();
+    world.run_for(24 * 3600 - 300);
+    world.restart();
+    assert!(reported_loss(&world).is_some());
+    world.run_for(300);
+    world.reconnect();
+    assert_eq!(reported_loss(&world), None);
+}
+
+#[test]
+fn no_loss_is_reported_after_a_stop_a_kill_or_a_power_failure_with_sync_flush() {
+    let world = World::new(RARE_SYNCS, &[]).with_boot_id();
+    send(&world, "T", &["a"]);
+    world.restart_with(RARE_SYNCS);
+    send(&world, "T", &["b"]);
+    world.simulation.kill(world.broker);
+    world.run_for(1);
+    world.restart();
+    assert_eq!(reported_loss(&world), None);
+
+    let world = World::new("flushDiskType=SYNC_FLUSH", &[]);
+    send(&world, "T", &["a"]);
+    lose_unsynced_writes(&world);
+    assert_eq!(reported_loss(&world), None);
+}

@@ -99,13 +99,14 @@ fn the_service_manager_is_notified_of_readiness_and_shutdown() {
         let length = manager.recv(&mut buffer).unwrap();
         text(&buffer[..length]).to_owned()
     };
-    std::fs::write(&conf, "listenPort=25296\nbindAddress=127.0.0.1\n").unwrap();
+    let graceful = "enableShutdownGracefully=true\nshutdownWaitTimeSeconds=1\n";
+    std::fs::write(&conf, format!("listenPort=25296\nbindAddress=127.0.0.1\n{graceful}")).unwrap();
     let root = path(&folder, "store");
     let broker = path(&folder, "broker.conf");
     let lines = format!(
         "brokerIP1=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort=25281\nmappedFileSizeCommitLog=16777216\nstorePathRootDir={root}\n"
     );
-    std::fs::write(&broker, lines).unwrap();
+    std::fs::write(&broker, lines + graceful).unwrap();
     for (kind, file) in [("namesrv", &conf), ("broker", &broker)] {
         let mut command = Command::new(RINGMQ);
         command
@@ -119,5 +120,10 @@ fn the_service_manager_is_notified_of_readiness_and_shutdown() {
         assert!(ready.starts_with("READY=1\nSTATUS="), "{kind}: {ready}");
         let ended = process.signal_and_wait("-TERM");
         assert_eq!((ended, hear().as_str()), (Some(0), "STOPPING=1"), "{kind}");
+        let status = hear();
+        assert!(
+            status.starts_with("STATUS=") && status.contains("exiting in 1 s"),
+            "{kind}: {status}"
+        );
     }
 }

@@ -139,6 +139,7 @@ function checkIdle(rejected) {
     quietAlert('RingmqTakesNoMessages', EACH, () => eachBroker(() => 0)),
     panel('Messages lost in 24 hours', () => ({ lost: 0 })),
     alert('RingmqMessagesLostUnread', 'consumer_group', () => ({})),
+    alert('RingmqMessagesPossiblyLost', 'cause', () => ({})),
     quietAlert('RingmqMessagesLost', EACH, () => eachBroker(() => 0)),
     panel('Highest disk usage', () => ({ used: diskUsage() })),
     panel('Disk usage', () => eachBroker(diskUsage)),

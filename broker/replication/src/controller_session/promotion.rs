@@ -43,7 +43,7 @@ impl ControllerSession {
             }
         };
         self.replica.call_all(promote_core).await;
-        self.replica_state.note(LogTrust::on_loss_logged);
+        self.replica_state.on_loss_logged(&self.replica);
         self.replica.coordination().slaves_changed.notify_one();
         self.control.pending_registration.request();
     }

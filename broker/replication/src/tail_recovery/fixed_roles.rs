@@ -130,7 +130,7 @@ impl Unfinished {
             replica.start_as_master();
         };
         replica.call_all(start).await;
-        state.note(LogTrust::on_loss_logged);
+        state.on_loss_logged(&replica);
         tracing::info!("this master accepts writes");
         control.pending_registration.request();
         state.start(&replica, false);

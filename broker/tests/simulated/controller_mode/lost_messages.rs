@@ -13,6 +13,12 @@ fn offset(group: &Group, at: Member, code: RequestCode) -> i64 {
         .number("offset")
 }
 
+fn loss_cause(group: &Group, at: Member) -> Option<String> {
+    let info = group.request(&at.address(), RequestCode::GET_BROKER_RUNTIME_INFO, &[], b"");
+    let info: serde_json::Value = serde_json::from_slice(info.unwrap().0.body()).unwrap();
+    info["table"]["possibleLossCause"].as_str().map(str::to_owned)
+}
+
 #[test]
 fn only_an_election_from_outside_the_sync_state_set_is_a_possible_loss() {
     let (group, first, second) = Group::pair("");
@@ -22,6 +28,7 @@ fn only_an_election_from_outside_the_sync_state_set_is_a_possible_loss() {
     group.send_ok(second, 2);
     assert_eq!(offset(&group, second, RequestCode::GET_MAX_OFFSET), before + 2);
     assert_eq!(group.simulation.hits("loss point set"), 0);
+    assert_eq!(loss_cause(&group, second), None);
     group.simulation.kill(second.node);
     group.command(RequestCode::CLEAN_BROKER_DATA, ("isCleanLivingBroker", "true"));
     group.simulation.restart(first.node);
@@ -30,6 +37,7 @@ fn only_an_election_from_outside_the_sync_state_set_is_a_possible_loss() {
     });
     group.await_master(first);
     group.send_ok(first, 3);
+    assert_eq!(loss_cause(&group, first).as_deref(), Some("promotion"));
     assert_eq!(offset(&group, first, RequestCode::GET_MAX_OFFSET), before + 3);
     let stale = (before + 2).to_string();
     let fields = [

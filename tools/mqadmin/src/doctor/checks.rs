@@ -5,8 +5,8 @@ use super::lag::causes::{Cause, STUCK_AFTER_S, diagnose};
 use super::lag::failures::failures;
 use super::lag::limited_notice;
 use super::{
-    Finding, Limits, ServerLimits, capacity, certificates, controllers, error, info, masters, members, memory,
-    ordering, tiered, warning,
+    Finding, Limits, ServerLimits, Severity, capacity, certificates, controllers, error, info, masters, members,
+    memory, ordering, tiered, warning,
 };
 use crate::output::counted;
 use metadata::backlog::CLIENTS_RETURN;
@@ -77,6 +77,13 @@ fn name_servers(snapshot: &Snapshot) -> Vec<Finding> {
         let fix = "list all name servers in every broker's namesrvAddr; name servers do not replicate registrations";
         if here != there {
             let only = format!("{:?}", Vec::from_iter(here.symmetric_difference(&there)));
+            let fix = match splits_a_group(routes, reference_routes) {
+                true => {
+                    "if the two belong to different sites, keep the sites apart and run doctor for each \
+                     (docs/operating/second-site.md); only within one site, list both in every broker's namesrvAddr"
+                }
+                false => fix,
+            };
             let cause = format!("its brokers differ from those of {other}: {only} registered with only one of them");
             findings.push(
                 error("name_server_brokers_differ", about, cause, fix)
@@ -96,6 +103,15 @@ fn name_servers(snapshot: &Snapshot) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Whether both name servers know a replica group, but have none of its brokers in common.
+fn splits_a_group(one: &ClusterInfo, other: &ClusterInfo) -> bool {
+    one.broker_addr_table.iter().any(|(name, here)| {
+        let is_here = |address: &String| here.broker_addrs.values().any(|known| known == address);
+        let there = other.broker_addr_table.get(name);
+        there.is_some_and(|there| !there.broker_addrs.values().any(is_here))
+    })
 }
 
 fn unchecked(about: &str, failure: &crate::error::Error) -> Finding {
@@ -234,6 +250,7 @@ fn check_broker(broker: &Broker, limits: &ServerLimits) -> Vec<Finding> {
         ));
     }
     findings.extend(disk(&about, response, limits));
+    findings.extend(possible_loss(&about, &response.statistics));
     if let Ok(lost @ 1..) = text("lostMessages").parse::<u64>() {
         let (place, fix) = match text("tieredStoreBytes").is_empty() {
             true => (
@@ -305,6 +322,28 @@ fn check_broker(broker: &Broker, limits: &ServerLimits) -> Vec<Finding> {
         );
     }
     findings
+}
+
+/// Nothing can repair a loss, so the warning becomes a notice, which the broker ends after a day.
+fn possible_loss(about: &str, statistics: &BTreeMap<String, String>) -> Option<Finding> {
+    const WARNING_S: i64 = 3600;
+    let number = |name: &str| statistics.get(name)?.parse::<i64>().ok();
+    let time = jiff::Timestamp::from_second(number("possibleLossTimestamp")? / 1_000).ok()?;
+    let cause = format!(
+        "it may have lost the newest messages from before it became master at {time}: {}",
+        statistics.get("possibleLoss")?
+    );
+    let fix = "compare with the producers' records, and send missing messages again; this is a warning for an hour, \
+               and then a notice for the rest of a day";
+    let mut finding = warning("messages_possibly_lost", about, cause, fix);
+    if number("possibleLossSecondsAgo")? >= WARNING_S {
+        finding.severity = Severity::Info;
+    }
+    Some(
+        finding
+            .with("time", time)
+            .with("event", statistics.get("possibleLossCause")?),
+    )
 }
 
 /// Checks the commitlog disk. A broker may reject writes regardless of disk usage, for example when the disk has no

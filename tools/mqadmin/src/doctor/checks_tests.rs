@@ -1,6 +1,5 @@
 //! Tests each check against a constructed snapshot.
 
-use super::super::Severity;
 use super::super::collect::BrokerState;
 use super::super::lag::causes::Report;
 use super::*;
@@ -543,4 +542,22 @@ fn a_disabled_group_with_lag_gets_the_advice_to_enable_it() {
     };
     let fix = evaluate(&snapshot, &LIMITS).remove(0).fix;
     assert!(fix.contains("-g g -s true") && !fix.contains("deleteSubGroup"), "{fix}");
+}
+
+#[test]
+fn a_possible_loss_is_a_warning_for_an_hour() {
+    for (age, severity) in [("3599", Severity::Warning), ("3600", Severity::Info)] {
+        let statistics = [
+            ("possibleLoss", "it lost power"),
+            ("possibleLossCause", "power_failure"),
+            ("possibleLossTimestamp", "86400123"),
+            ("possibleLossSecondsAgo", age),
+        ];
+        let findings = found(vec![broker("a", 0, &statistics)]);
+        assert_eq!((findings.len(), findings[0].0), (1, severity));
+        assert!(
+            findings[0].2.ends_with("1970-01-02T00:00:00Z: it lost power"),
+            "{findings:?}"
+        );
+    }
 }
