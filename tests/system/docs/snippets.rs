@@ -14,6 +14,17 @@ fn boots(server: &str) -> String {
     format!("grep -m 1 'boot success' < <(exec {server})")
 }
 
+/// Succeeds if the proxy starts, and sends no response to the preface of a plain gRPC client.
+fn rejects_plain_grpc(proxy: &str) -> String {
+    format!(
+        r"exec 3< <(exec {proxy})
+        grep -m 1 'boot success' <&3
+        exec 4<>/dev/tcp/127.0.0.1/8081
+        printf 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n' >&4
+        test $(head -c 1 <&4 | wc -c) = 0 || {{ echo 'it accepts plain gRPC'; false; }}"
+    )
+}
+
 /// Writes a minimal broker configuration with one more line, and returns a script that starts the broker.
 fn broker_boots(dir: &Path, line: &str) -> String {
     let home = dir.display();
@@ -51,7 +62,11 @@ fn check(info: &str, text: &str) -> Option<Result<(), String>> {
         }
         ["json", "proxy"] => {
             write(dir, "rmq-proxy.json", &with_test_certificate(dir, text));
-            boots("mqproxy -n 127.0.0.1:9876 -pc rmq-proxy.json")
+            let proxy = "mqproxy -n 127.0.0.1:9876 -pc rmq-proxy.json";
+            match text.contains(r#""useTLS": true"#) {
+                true => rejects_plain_grpc(proxy),
+                false => boots(proxy),
+            }
         }
         ["yaml", "acl"] => {
             fs::create_dir(dir.join("conf")).expect("the directory can be created");
