@@ -41,6 +41,7 @@ const KEYS: &[Key] = &[
         "0.0.0.0",
         "IP address to listen on; 0.0.0.0 means all addresses.",
     )
+    .loopback_if_empty()
     .important(),
     Key::used(
         "trustedLoadBalancers",
@@ -255,6 +256,7 @@ const KEYS: &[Key] = &[
         "false",
         "Whether this process also runs a controller, which elects a new master when one fails. See docs/operating/deployment.md.",
     )
+    .strict()
     .important(),
     Key::used(
         "controllerDLegerGroup",

@@ -8,6 +8,7 @@ use crate::status::{StartExporter, Status};
 use crate::{Error, NameServer, start_controller};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use logging::{handle_signals, log_to_standard_error};
+use remoting::command_line::{PROPERTIES, normalize};
 use remoting::config_file::OVERRIDES_FILE;
 use remoting::config_table::{ConfigTable, Origin, Settings};
 use remoting::environment;
@@ -102,9 +103,8 @@ impl Program {
 
 /// Runs `program` and returns its exit code. The first argument is the program name.
 pub fn run(program: Program, arguments: impl IntoIterator<Item = OsString>, start_exporter: StartExporter) -> ExitCode {
-    let parsed = program
-        .command_line()
-        .try_get_matches_from(environment::without_main_class(arguments));
+    let arguments = normalize(program.table().program, arguments, &[PROPERTIES]);
+    let parsed = program.command_line().try_get_matches_from(arguments);
     let arguments = match parsed.and_then(|matches| Arguments::from_arg_matches(&matches)) {
         Ok(arguments) => arguments,
         Err(error) => {

@@ -40,7 +40,7 @@ enum Command {
     Status(status::Options),
     /// Stop the services that `ringmq up` started, keeping their data
     Down(cluster::DownOptions),
-    /// Check broker configuration files, individually and for conflicts on one machine
+    /// Check the files of brokers and proxies and ACL files, individually and for conflicts on one machine
     #[command(after_help = CHECK_EXAMPLES)]
     Check(check::Options),
     /// Generate man pages and shell completions for all programs, for packaging
@@ -95,10 +95,11 @@ const CHECK_EXAMPLES: &str = "\
 Examples:
   ringmq check broker-a.properties
   ringmq check broker-a.properties broker-b.properties
+  ringmq check broker.conf rmq-proxy.json plain_acl.yml
   ringmq check --bucket broker-a.properties
 
-Nothing is started. Exit code: 0 if all the brokers could start together, or with --bucket if all buckets work,
-otherwise 253.";
+Nothing is started. Exit code: 0 if all the brokers and proxies could start together, or with --bucket if all buckets
+work, otherwise 253.";
 
 /// The failure of a command.
 #[derive(Debug)]

@@ -14,6 +14,9 @@ use std::process::ExitCode;
 struct Arguments {
     /// The kind of process to stop
     what: Target,
+    /// Further words from stop scripts; ignored, as by RocketMQ's script
+    #[arg(hide = true, allow_hyphen_values = true)]
+    ignored: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -63,13 +66,19 @@ pub fn command_line() -> clap::Command {
 /// Runs the program with this process's arguments and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
-    let what = match Arguments::try_parse() {
-        Ok(arguments) => arguments.what,
+    let Arguments { what, ignored } = match Arguments::try_parse() {
+        Ok(arguments) => arguments,
         Err(error) => {
             let _closed_pipe = error.print();
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }
     };
+    if !ignored.is_empty() {
+        let (words, program) = (ignored.join(" "), what.program());
+        runtime::output::print_error(&format!(
+            "mqshutdown: warning: ignoring {words}, as RocketMQ does; stopping every {program}\n"
+        ));
+    }
     let found = running(what);
     let mut out = std::io::stdout();
     let mut print = |line: String| {
@@ -108,6 +117,13 @@ fn running(what: Target) -> Vec<Pid> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn further_words_are_ignored_but_help_stops_nothing() {
+        let parse = |line: &str| Arguments::try_parse_from(line.split(' ')).map(|arguments| arguments.what);
+        assert_eq!(parse("mqshutdown broker -c b.conf &").unwrap(), Target::Broker);
+        assert!(parse("mqshutdown broker --help").is_err() && parse("mqshutdown other").is_err());
+    }
 
     #[test]
     fn a_proxy_is_standalone_or_inside_a_broker() {

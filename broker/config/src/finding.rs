@@ -31,7 +31,7 @@ pub struct Finding {
     /// One line with the setting, its origin, the problem and the fix.
     pub text: String,
     /// Whether `--check` treats this warning as an error.
-    fails_check: bool,
+    pub fails_check: bool,
     /// Whether the cause can end by itself, as an address or a mount that is late at boot.
     pub is_temporary: bool,
 }
@@ -46,11 +46,6 @@ impl Finding {
             fails_check: false,
             is_temporary: false,
         }
-    }
-
-    /// Creates the warning about an unknown key.
-    pub(crate) fn unknown_key(text: impl fmt::Display) -> Finding {
-        Finding::new(Severity::Warning, text).failing_check()
     }
 
     /// Makes a warning an error under `--check`.
@@ -69,7 +64,8 @@ impl Finding {
         }
     }
 
-    /// Applies the stricter rules of `--check`, under which an unknown key or an unresolved brokerIP1 is an error.
+    /// Applies the stricter rules of `--check`, under which an unknown key, an invalid value or an unresolved brokerIP1 is
+    /// an error.
     pub fn make_strict(&mut self) {
         if std::mem::take(&mut self.fails_check) {
             self.severity = Severity::Stop;

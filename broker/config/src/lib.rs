@@ -1,6 +1,6 @@
 //! The broker's configuration: RocketMQ's keys, read from a properties file.
 //!
-//! The order of precedence is command line, file, environment, default. An invalid value, a misspelled key or a
+//! The order of precedence is command line, file, environment, default. An unsafe invalid value, a misspelled key or a
 //! feature that the broker cannot run without prevents startup, and is reported with its file, line, key and fix. Other
 //! keys of RocketMQ that have no effect are accepted, so that its files load. They are reported with their class:
 //! tuning of its implementation, or overruled by a guarantee.

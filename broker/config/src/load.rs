@@ -125,7 +125,7 @@ fn finding_of(notice: Notice) -> Finding {
             .is_some_and(|rest| rest.starts_with(" in "))
     };
     match notice.kind {
-        NoticeKind::UnknownKey => Finding::unknown_key(notice),
+        NoticeKind::UnknownKey | NoticeKind::InvalidValue => Finding::new(Severity::Warning, notice).failing_check(),
         NoticeKind::Information if !OBSOLETE.iter().any(is_about) => Finding::new(Severity::Notice, notice),
         NoticeKind::Information | NoticeKind::Warning => Finding::new(Severity::Warning, notice),
     }

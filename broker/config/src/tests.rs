@@ -298,20 +298,16 @@ fn every_used_key_fits_its_field() {
 #[test]
 fn a_value_that_does_not_parse_stops_the_start_with_file_and_line() {
     stops_once(
-        "# c\nlistenPort=10921x\n",
-        &["listenPort=10921x in b.conf line 2", "is not a number"],
+        "# c\nfileReservedTime=48h\n",
+        &["fileReservedTime=48h in b.conf line 2", "is not a number"],
     );
-    stops_once(
-        "autoCreateTopicEnable=yes",
-        &["autoCreateTopicEnable=yes in b.conf line 1", "true or false"],
-    );
+    stops_once("aclEnable=yes", &["aclEnable=yes in b.conf line 1", "true or false"]);
     stops_once("flushDiskType=sync", &["flushDiskType=sync", "ASYNC_FLUSH, SYNC_FLUSH"]);
     stops_once("listenPort=70000", &["65535"]);
     stops_once(
         "brokerName=broker a",
         &["brokerName=broker a in b.conf line 1", "' '", "fix:"],
     );
-    stops_once("brokerName=", &["brokerName"]);
     stops_once("brokerClusterName=a;b", &["';'"]);
     for name in ["web.example.org", "a/b", "订单", &"n".repeat(255)] {
         assert_eq!(load(&format!("brokerName={name}")).0.broker_name, name);
@@ -326,6 +322,82 @@ fn a_value_that_does_not_parse_stops_the_start_with_file_and_line() {
     stops_once("messageDelayLevel=1s 5x", &["messageDelayLevel", "\"5x\""]);
     stops_once("messageDelayLevel=", &["is empty"]);
     stops_once("brokerPermission=9", &["brokerPermission"]);
+}
+
+#[test]
+fn every_key_may_be_empty_unless_rocketmq_fails_or_the_store_would_move() {
+    let refused: Vec<_> = (table().keys.iter().map(|key| key.name))
+        .filter(|name| load_on(&machine(), &format!("{name}=")).is_err())
+        .collect();
+    assert_eq!(refused, ["messageDelayLevel", "storePathRootDir"]);
+    warns("brokerClusterName=", &["line 1 has no value; using DefaultCluster"]);
+    assert_eq!(load("bindAddress=").0.bind_address, "127.0.0.1");
+    assert_eq!(load("deleteWhen=").0.delete_when, "");
+}
+
+/// The expected values are those of RocketMQ 5.5.0's `MixAll.properties2Object`.
+#[test]
+fn every_invalid_value_means_what_it_does_to_rocketmq_unless_its_key_is_strict() {
+    let setters = include_str!("testdata/rocketmq-5.5.1-keys.tsv");
+    for table in [table(), &namesrv::config::TABLE] {
+        for key in table.keys {
+            let wrong_case = key.default.to_lowercase();
+            let is_int = setters.contains(&format!("\t{}\tint\t", key.name));
+            let is_long = setters.contains(&format!("\t{}\tlong\t", key.name));
+            let (unclear, clear, fallback) = match key.kind {
+                Kind::Bool => (vec!["yes", "1", "ture"], vec!["no", "0", "FALSE "], "false"),
+                Kind::Int { max: 2_147_483_647, .. } if is_int => (vec!["5s", "4294967296"], vec![], key.default),
+                Kind::Int { max: 2_147_483_647, .. } if is_long && key.status == Status::Used => {
+                    panic!("{} would discard a number that RocketMQ uses", key.name)
+                }
+                Kind::Int { .. } | Kind::Float { .. } => (vec!["5s", "1,000", "${NO_SUCH}"], vec![], key.default),
+                Kind::Choice(_) => (vec!["other"], vec![wrong_case.as_str()], key.default),
+                _ => continue,
+            };
+            let read = |value: &str| {
+                let mut settings = table.defaults();
+                let notices = settings.read_file("b.conf", format!("{}={value}", key.name)).ok()?;
+                assert!(!notices.is_empty() || value == key.default, "{}={value}", key.name);
+                Some(settings.text(key.name).to_owned())
+            };
+            for value in unclear {
+                let expected = (!key.is_strict()).then_some(fallback);
+                assert_eq!(read(value).as_deref(), expected, "{}={value}", key.name);
+            }
+            let is_refused = matches!(key.status, Status::RefusedUnlessDefault(_));
+            for value in clear.into_iter().filter(|_value| !is_refused) {
+                assert_eq!(read(value).as_deref(), Some(fallback), "{}={value}", key.name);
+            }
+        }
+    }
+}
+
+#[test]
+fn an_invalid_value_never_weakens_durability_or_security() {
+    for line in [
+        "flushDiskType=sync_flush",
+        "brokerRole=sync_master",
+        "inSyncReplicas=two",
+        "enableControllerMode=1",
+        "enableDLegerCommitLog=yes",
+        "tieredStoreFileReservedTime=30d",
+        "diskSpaceCleanForciblyRatio=95%",
+        "authenticationEnabled=on",
+        "tls.server.mode=ENFORCING",
+        "brokerPermission=R",
+        "consoleAccess=OFF",
+    ] {
+        stops_once(line, &[line]);
+    }
+}
+
+#[test]
+fn a_replaced_value_fails_only_the_check() {
+    let (config, mut findings) = load("namesrvAddr=a:1\nautoCreateTopicEnable=yes");
+    assert!(!config.auto_create_topic_enable);
+    assert!(findings[0].text.contains("using false"), "{findings:?}");
+    findings[0].make_strict();
+    assert_eq!(findings[0].severity, Severity::Stop);
 }
 
 #[test]
@@ -387,7 +459,7 @@ fn a_key_that_users_can_observe_is_never_described_as_tuning() {
 #[test]
 fn all_errors_are_reported_at_once() {
     assert_eq!(
-        stops("listenPort=x\nlistenport=1\ndeleteWhen=04\nenablePropertyFilter=maybe").len(),
+        stops("brokerId=x\nlistenport=1\ndeleteWhen=04\naclEnable=maybe").len(),
         3
     );
 }
@@ -432,7 +504,7 @@ fn an_ignored_key_is_accepted_with_a_note() {
         assert!(findings[0].text.contains(word), "{findings:?}");
     }
     // The value is still validated.
-    stops_once("sendMessageThreadPoolNums=many", &["is not a number"]);
+    warns("sendMessageThreadPoolNums=many", &["is not a number"]);
 }
 
 #[test]
@@ -667,7 +739,7 @@ fn a_secret_is_not_shown() {
 
 #[test]
 fn control_characters_of_a_value_do_not_reach_the_log() {
-    let found = stops("listenPort=1\\u001b[31m\\n2");
+    let found = stops("brokerId=1\\u001b[31m\\n2");
     assert!(found[0].chars().all(|c| !c.is_control()), "{found:?}");
 }
 

@@ -56,16 +56,20 @@ const PERCENT: Kind = Kind::Int { min: 1, max: 100 };
 const POSITIVE: Kind = Kind::Int { min: 1, max: I32_MAX };
 const NOT_NEGATIVE: Kind = Kind::Int { min: 0, max: I32_MAX };
 const I32_MAX: i64 = 2_147_483_647;
+/// For keys that are a Java `long`. The bound, about 30 years in milliseconds, keeps time arithmetic from overflowing.
+const POSITIVE_LONG: Kind = Kind::Int { min: 1, max: LONG_MAX };
+const NOT_NEGATIVE_LONG: Kind = Kind::Int { min: 0, max: LONG_MAX };
+const LONG_MAX: i64 = 1_000_000_000_000;
 
 used_keys! {
     /// Name of the cluster that this broker belongs to. A topic with this name is created if clusterTopicEnable is
     /// true.
-    broker_cluster_name: String = "brokerClusterName", Kind::Text, "DefaultCluster", important;
+    broker_cluster_name: String = "brokerClusterName", Kind::Text, "DefaultCluster", important, default_if_empty;
     /// Name of the replica group. Routes, message queues and queue locks refer to it, so it must not change during the
     /// life of a store.
-    broker_name: String = "brokerName", Kind::Text, "", important;
+    broker_name: String = "brokerName", Kind::Text, "", important, default_if_empty;
     /// 0 for a master. Each of its slaves needs a unique number of 1 or more.
-    broker_id: i64 = "brokerId", Kind::Int { min: -1, max: i64::MAX }, "0", important;
+    broker_id: i64 = "brokerId", Kind::Int { min: -1, max: i64::MAX }, "0", important, strict;
     /// Name server addresses. The broker registers with all of them. Can also be set with -n or the environment
     /// variable NAMESRV_ADDR.
     namesrv_addr: Option<String> = "namesrvAddr", Kind::Addresses, "", important, updatable;
@@ -89,14 +93,14 @@ used_keys! {
     /// Port that slaves connect to for replication. 0 means listenPort + 1.
     ha_listen_port: u16 = "haListenPort", PORT_OR_ZERO, "0";
     /// Address that the broker listens on. Both 0.0.0.0 and :: accept IPv4 and IPv6.
-    bind_address: String = "bindAddress", Kind::Text, "0.0.0.0";
+    bind_address: String = "bindAddress", Kind::Text, "0.0.0.0", loopback_if_empty;
     /// Address advertised in routes and message IDs. Clients must be able to reach the broker at this address.
     /// A runtime update changes only the routes, until the next start.
-    broker_ip1: String = "brokerIP1", Kind::Text, "", important, updatable;
+    broker_ip1: String = "brokerIP1", Kind::Text, "", important, updatable, default_if_empty;
     /// Address advertised to slaves. If it is not set and they cannot connect, they use the host's own address.
     broker_ip2: String = "brokerIP2", Kind::Text, "", important, updatable;
     /// Upper limit on the permissions of all queues on this broker: 2 for write, 4 for read, 6 for both.
-    broker_permission: u32 = "brokerPermission", Kind::Int { min: 0, max: 7 }, "6", important, updatable;
+    broker_permission: u32 = "brokerPermission", Kind::Int { min: 0, max: 7 }, "6", important, updatable, strict;
     /// File that runtime updates are saved to. It is always the file passed with -c.
     broker_config_path: Option<PathBuf> = "brokerConfigPath", Kind::Path, "";
     /// Keys that cannot be updated remotely, separated by semicolons. Keys that require a restart are always protected.
@@ -148,22 +152,22 @@ used_keys! {
     /// Create the system groups of RocketMQ's tools on first use, even if autoCreateSubscriptionGroup is false.
     enable_create_sys_group: bool = "enableCreateSysGroup", Kind::Bool, "true", updatable;
     /// Prevent updateTopic from changing system topics.
-    validate_system_topic_when_update_topic: bool = "validateSystemTopicWhenUpdateTopic", Kind::Bool, "true", updatable;
+    validate_system_topic_when_update_topic: bool = "validateSystemTopicWhenUpdateTopic", Kind::Bool, "true", updatable, strict;
     /// Allow topics with message.type=MIXED.
     enable_mixed_message_type: bool = "enableMixedMessageType", Kind::Bool, "false", updatable;
     /// Maximum number of topics, not counting retry and dead letter topics. Further topics are rejected.
-    max_topic_count: usize = "maxTopicCount", POSITIVE, "200000", updatable;
+    max_topic_count: usize = "maxTopicCount", POSITIVE, "200000", updatable, strict;
     /// Maximum total number of queues in the topics that maxTopicCount counts.
-    max_queue_count: usize = "maxQueueCount", POSITIVE, "2000000", updatable;
+    max_queue_count: usize = "maxQueueCount", POSITIVE, "2000000", updatable, strict;
     /// Maximum number of subscription groups. Further groups are rejected.
-    max_subscription_group_count: usize = "maxSubscriptionGroupCount", POSITIVE, "200000", updatable;
+    max_subscription_group_count: usize = "maxSubscriptionGroupCount", POSITIVE, "200000", updatable, strict;
     /// When a topic is deleted, also delete its pop retry topics, which exist only in a store migrated from an Apache
     /// broker.
     clear_retry_topic_when_delete_topic: bool = "clearRetryTopicWhenDeleteTopic", Kind::Bool, "true", updatable;
     /// Create the topic that clients write message traces to.
     trace_topic_enable: bool = "traceTopicEnable", Kind::Bool, "false";
     /// Name of the topic that clients write message traces to.
-    msg_trace_topic_name: String = "msgTraceTopicName", Kind::Text, "RMQ_SYS_TRACE_TOPIC";
+    msg_trace_topic_name: String = "msgTraceTopicName", Kind::Text, "RMQ_SYS_TRACE_TOPIC", default_if_empty;
     /// Whether clients should write message traces. Returned to them as TRACE_ON.
     trace_on: bool = "traceOn", Kind::Bool, "true", updatable;
     /// Region name. Returned to clients as MSG_REGION.
@@ -205,12 +209,12 @@ used_keys! {
     reject_transaction_message: bool = "rejectTransactionMessage", Kind::Bool, "false", important, updatable;
     /// Time until the first check of an open transaction, in milliseconds. A message can override it with
     /// CHECK_IMMUNITY_TIME_IN_SECONDS.
-    transaction_timeout_ms: i64 = "transactionTimeOut", POSITIVE, "6000", updatable;
+    transaction_timeout_ms: i64 = "transactionTimeOut", POSITIVE_LONG, "6000", updatable, strict;
     /// Interval between checks of an open transaction, in milliseconds.
-    transaction_check_interval_ms: i64 = "transactionCheckInterval", POSITIVE, "30000", updatable;
+    transaction_check_interval_ms: i64 = "transactionCheckInterval", POSITIVE_LONG, "30000", updatable, strict;
     /// Number of transaction checks before the half message is moved to TRANS_CHECK_MAX_TIME_TOPIC. Only checks sent to
     /// a connected producer since the broker started are counted.
-    transaction_check_max: u32 = "transactionCheckMax", POSITIVE, "15", updatable;
+    transaction_check_max: u32 = "transactionCheckMax", POSITIVE, "15", updatable, strict;
 
     /// Consumption mode of groups that use server-side queue assignment, unless mqadmin setConsumeMode has set one.
     default_message_request_mode: String = "defaultMessageRequestMode", Kind::Choice(&["PULL", "POP"]), "PULL", updatable;
@@ -256,24 +260,24 @@ used_keys! {
     /// Hold a pull that finds no messages until one arrives or the consumer's timeout expires.
     long_polling_enable: bool = "longPollingEnable", Kind::Bool, "true", updatable;
     /// How long an empty pull is held if longPollingEnable is false, in milliseconds.
-    short_polling_time_ms: u64 = "shortPollingTimeMills", NOT_NEGATIVE, "1000", updatable;
+    short_polling_time_ms: u64 = "shortPollingTimeMills", NOT_NEGATIVE_LONG, "1000", updatable;
     /// Maximum number of held pulls per core. 0 allows as many as fit into the memory share `long_polls`.
-    max_held_pulls_per_core: usize = "maxHeldPullsPerCore", NOT_NEGATIVE, "0", updatable;
+    max_held_pulls_per_core: usize = "maxHeldPullsPerCore", NOT_NEGATIVE, "0", updatable, strict;
     /// Once maxLmqConsumeQueueNum LMQs exist, reject messages for new LMQs and lite topics with LMQ_QUOTA_EXCEEDED.
     enable_lmq_quota: bool = "enableLmqQuota", Kind::Bool, "false", updatable;
     /// Maximum number of LMQs. Requires enableLmqQuota.
     max_lmq_consume_queue_num: u64 = "maxLmqConsumeQueueNum", NOT_NEGATIVE, "20000", updatable;
     /// Maximum number of lite topic subscriptions per parent topic, over all clients. Further subscriptions get
     /// LITE_SUBSCRIPTION_QUOTA_EXCEEDED.
-    max_lite_subscription_count: u64 = "maxLiteSubscriptionCount", NOT_NEGATIVE, "100000", updatable;
+    max_lite_subscription_count: u64 = "maxLiteSubscriptionCount", NOT_NEGATIVE_LONG, "100000", updatable;
     /// Time after which a client loses its lite topic subscriptions unless it renews them, in milliseconds.
-    lite_subscription_check_timeout_ms: u64 = "liteSubscriptionCheckTimeoutMills", POSITIVE, "180000", updatable;
+    lite_subscription_check_timeout_ms: u64 = "liteSubscriptionCheckTimeoutMills", POSITIVE_LONG, "180000", updatable;
     /// Interval between scans for expired lite topics, in milliseconds. The parent's lite.topic.expiration attribute
     /// sets the expiry.
-    lite_ttl_check_interval_ms: u64 = "liteTtlCheckInterval", POSITIVE, "120000", updatable;
+    lite_ttl_check_interval_ms: u64 = "liteTtlCheckInterval", POSITIVE_LONG, "120000", updatable;
     /// Minimum time before a lite topic is deleted, in milliseconds. It counts from the topic's last message and from
     /// broker startup.
-    min_lite_ttl_ms: u64 = "minLiteTTl", NOT_NEGATIVE, "900000", updatable;
+    min_lite_ttl_ms: u64 = "minLiteTTl", NOT_NEGATIVE_LONG, "900000", updatable, strict;
     /// Accept LITE_PULL_MESSAGE requests, which lite pull consumers send.
     lite_pull_message_enable: bool = "litePullMessageEnable", Kind::Bool, "true", updatable;
     /// Allow consumers to filter messages with SQL92 expressions on their properties (`MessageSelector.bySql`).
@@ -317,10 +321,10 @@ used_keys! {
     use_server_side_reset_offset: bool = "useServerSideResetOffset", Kind::Bool, "true", updatable;
     /// RingMQ only. After a power failure, restore or promotion that may have lost messages: time of service for which
     /// consumers with a position from the lost messages are redirected to the new ones, in milliseconds.
-    loss_window_ms: i64 = "lossWindowMillis", Kind::LONG, "600000", updatable;
+    loss_window_ms: i64 = "lossWindowMillis", Kind::LONG, "600000", updatable, strict;
     /// RingMQ only. After such a loss, continue all queues at a much higher offset instead, so that no offset is assigned
     /// twice. This protects readers that return later, but breaks programs that expect small or consecutive offsets.
-    offset_gap_after_loss: bool = "offsetGapAfterLoss", Kind::Bool, "false";
+    offset_gap_after_loss: bool = "offsetGapAfterLoss", Kind::Bool, "false", strict;
     /// How long the subscription in a pull or pop request is kept for admin queries and lag metrics, in milliseconds. A
     /// subscription from a heartbeat takes precedence.
     subscription_expired_timeout_ms: i64 = "subscriptionExpiredTimeout", Kind::LONG, "600000", updatable;
@@ -334,7 +338,7 @@ used_keys! {
     /// deleted.
     broadcast_offset_expire_max_seconds: i64 = "broadcastOffsetExpireMaxSecond", Kind::LONG, "300", updatable;
     /// Time without a heartbeat after which a client is removed from its groups, in milliseconds.
-    channel_expired_timeout_ms: u64 = "channelExpiredTimeout", POSITIVE, "120000", updatable;
+    channel_expired_timeout_ms: u64 = "channelExpiredTimeout", POSITIVE_LONG, "120000", updatable;
     /// Track connected producers. Required for transaction checks and mqadmin producerConnection.
     enable_register_producer: bool = "enableRegisterProducer", Kind::Bool, "true", updatable;
 
@@ -358,7 +362,7 @@ used_keys! {
     broker_heartbeat_interval_ms: u64 = "brokerHeartbeatInterval", POSITIVE, "1000", updatable;
     /// Time without contact after which the name servers remove this broker, in milliseconds. Without
     /// enableSlaveActingMaster it is at least four registration intervals.
-    broker_not_active_timeout_ms: u64 = "brokerNotActiveTimeoutMillis", POSITIVE, "10000", updatable;
+    broker_not_active_timeout_ms: u64 = "brokerNotActiveTimeoutMillis", POSITIVE_LONG, "10000", updatable;
     /// On SIGTERM, keep serving for shutdownWaitTimeSeconds after unregistering, until clients have the new route. A
     /// master that has handed over forwards requests during that time.
     enable_shutdown_gracefully: bool = "enableShutdownGracefully", Kind::Bool, "false", updatable;
@@ -378,7 +382,7 @@ used_keys! {
     read_only_commit_log_store_paths: Option<PathBuf> = "readOnlyCommitLogStorePaths", Kind::Path, "";
     /// ASYNC_MASTER acknowledges sends without waiting for slaves. SYNC_MASTER waits for slaves (see inSyncReplicas).
     /// SLAVE replicates the master with the same brokerName.
-    broker_role: BrokerRole = "brokerRole", Kind::Choice(BrokerRole::WORDS), "ASYNC_MASTER", important;
+    broker_role: BrokerRole = "brokerRole", Kind::Choice(BrokerRole::WORDS), "ASYNC_MASTER", important, strict;
     /// Redirect a consumer that lags by more than accessMessageInMemoryMaxRatio to the slave configured for its group
     /// (whichBrokerWhenConsumeSlowly), so that it does not evict new messages from the master's memory. Slaves serve
     /// pulls regardless of this key.
@@ -411,10 +415,10 @@ used_keys! {
     ha_max_gap_not_in_sync: u64 = "haMaxGapNotInSync", POSITIVE, "268435456", updatable;
     /// With controllers: time for which a slave may lag before it leaves the SyncStateSet, in milliseconds. Sends wait
     /// for it meanwhile, so RocketMQ's default of 15000 makes them time out. It is at least 500.
-    ha_max_time_slave_not_catchup_ms: i64 = "haMaxTimeSlaveNotCatchup", Kind::LONG, "1500", updatable;
+    ha_max_time_slave_not_catchup_ms: i64 = "haMaxTimeSlaveNotCatchup", Kind::LONG, "1500", updatable, strict;
     /// RingMQ only. Without controllers: time for which a SYNC_MASTER that lost power stays read-only while it waits
     /// for its slaves, in milliseconds. They may have acknowledged messages that it lacks.
-    tail_recovery_timeout_ms: i64 = "tailRecoveryTimeoutMillis", Kind::LONG, "300000", updatable;
+    tail_recovery_timeout_ms: i64 = "tailRecoveryTimeoutMillis", Kind::LONG, "300000", updatable, strict;
     /// Limit replication to maxHaTransferByteInSecond, so that a slave that catches up leaves bandwidth for clients.
     ha_flow_control_enable: bool = "haFlowControlEnable", Kind::Bool, "false", updatable;
     /// With haFlowControlEnable: maximum bytes per second to each slave, over all shards. It is at least 1024.
@@ -430,7 +434,7 @@ used_keys! {
     total_replicas: i64 = "totalReplicas", I32, "1", updatable;
     /// Grant a queue lock only if a majority of totalReplicas grants it, so that an acting master cannot give the queue
     /// to a second consumer. With controllers, locks are always replicated to the SyncStateSet.
-    lock_in_strict_mode: bool = "lockInStrictMode", Kind::Bool, "false", updatable;
+    lock_in_strict_mode: bool = "lockInStrictMode", Kind::Bool, "false", updatable, strict;
     /// With SYNC_MASTER: replication timeout of a send, in milliseconds. FLUSH_SLAVE_TIMEOUT is returned after five
     /// sixths of it, so that a client with the same timeout receives the response. If no slave is connected,
     /// SLAVE_NOT_AVAILABLE is returned immediately. The message remains stored and is replicated later.
@@ -442,7 +446,7 @@ used_keys! {
     async_learner: bool = "asyncLearner", Kind::Bool, "false";
     /// Let controllers elect the master of this replica group, and a new one when it fails. A send gets SEND_OK once
     /// the whole SyncStateSet has the message. See docs/operating/deployment.md.
-    enable_controller_mode: bool = "enableControllerMode", Kind::Bool, "false", important;
+    enable_controller_mode: bool = "enableControllerMode", Kind::Bool, "false", important, strict;
     /// Addresses (host:port) of all controllers, as listed in controllerDLegerPeers.
     controller_addr: Option<String> = "controllerAddr", Kind::Addresses, "", important;
     /// Try every address that the host names in controllerAddr resolve to, instead of only the first.
@@ -450,7 +454,7 @@ used_keys! {
     /// Run a controller in each broker of dLegerPeers, so that the group elects its master without separate
     /// controllers. It implies enableControllerMode, with the peers' addresses as controllerAddr. A group of three
     /// tolerates the loss of one broker.
-    enable_dledger_commit_log: bool = "enableDLegerCommitLog", Kind::Bool, "false", important;
+    enable_dledger_commit_log: bool = "enableDLegerCommitLog", Kind::Bool, "false", important, strict;
     /// With enableDLegerCommitLog: name of the DLedger group.
     dledger_group: String = "dLegerGroup", Kind::Text, "";
     /// With enableDLegerCommitLog: all brokers of the group, as n0-HOST:PORT entries separated by semicolons. PORT is
@@ -482,16 +486,16 @@ used_keys! {
     /// An existing store keeps its segment size.
     mapped_file_size_commit_log: u64 = "mappedFileSizeCommitLog", Kind::Int { min: 1_048_576, max: I32_MAX }, "1073741824";
     /// Message retention time, in hours.
-    file_reserved_time_hours: u64 = "fileReservedTime", POSITIVE, "72", important, updatable;
+    file_reserved_time_hours: u64 = "fileReservedTime", POSITIVE, "72", important, updatable, strict;
     /// Hours of the day at which segments older than fileReservedTime are deleted, separated by semicolons.
     delete_when: String = "deleteWhen", Kind::Text, "04", important, updatable;
     /// Disk usage, in percent, at which segments older than fileReservedTime are deleted regardless of deleteWhen.
-    disk_max_used_space_ratio: u32 = "diskMaxUsedSpaceRatio", PERCENT, "75", updatable;
+    disk_max_used_space_ratio: u32 = "diskMaxUsedSpaceRatio", PERCENT, "75", updatable, strict;
     /// Disk usage, in percent, at which the oldest segments are deleted regardless of their age. Requires
     /// cleanFileForciblyEnable.
-    disk_space_clean_forcibly_ratio: u32 = "diskSpaceCleanForciblyRatio", PERCENT, "85", updatable;
+    disk_space_clean_forcibly_ratio: u32 = "diskSpaceCleanForciblyRatio", PERCENT, "85", updatable, strict;
     /// Disk usage, in percent, at which sends are rejected until space is freed.
-    disk_space_warning_level_ratio: u32 = "diskSpaceWarningLevelRatio", PERCENT, "90", updatable;
+    disk_space_warning_level_ratio: u32 = "diskSpaceWarningLevelRatio", PERCENT, "90", updatable, strict;
     /// Allow diskSpaceCleanForciblyRatio to delete segments that are newer than fileReservedTime.
     clean_file_forcibly_enable: bool = "cleanFileForciblyEnable", Kind::Bool, "true", updatable;
     /// Number of brokers that share the commitlog's disk equally. Above 1, diskMaxUsedSpaceRatio and
@@ -499,10 +503,10 @@ used_keys! {
     replicas_per_disk_partition: i64 = "replicasPerDiskPartition", I32, "1", updatable;
     /// With replicasPerDiskPartition: fraction of this broker's share at which the oldest segments are deleted
     /// regardless of their age. Requires cleanFileForciblyEnable.
-    logical_disk_space_clean_forcibly_threshold: f64 = "logicalDiskSpaceCleanForciblyThreshold", NUMBER, "0.8", updatable;
+    logical_disk_space_clean_forcibly_threshold: f64 = "logicalDiskSpaceCleanForciblyThreshold", NUMBER, "0.8", updatable, strict;
     /// Retain the latest message of each key in topics with cleanup.policy=COMPACTION. If false, their messages expire
     /// like all others.
-    enable_compaction: bool = "enableCompaction", Kind::Bool, "true", updatable;
+    enable_compaction: bool = "enableCompaction", Kind::Bool, "true", updatable, strict;
     /// Interval between checks of disk usage and segment age, in milliseconds.
     clean_resource_interval_ms: u64 = "cleanResourceInterval", POSITIVE, "10000", updatable;
     /// Maximum number of segments that each shard deletes in one retention pass.
@@ -543,16 +547,16 @@ used_keys! {
     /// Headers sent with each request to the collector, as comma-separated name:value pairs.
     metrics_grpc_exporter_header: String = "metricsGrpcExporterHeader", Kind::Text, "";
     /// Timeout of a request to the collector, in milliseconds.
-    metric_grpc_timeout_ms: u64 = "metricGrpcExporterTimeOutInMills", POSITIVE, "3000";
+    metric_grpc_timeout_ms: u64 = "metricGrpcExporterTimeOutInMills", POSITIVE_LONG, "3000";
     /// Interval between exports to the collector, in milliseconds.
-    metric_grpc_interval_ms: u64 = "metricGrpcExporterIntervalInMills", POSITIVE, "60000";
+    metric_grpc_interval_ms: u64 = "metricGrpcExporterIntervalInMills", POSITIVE_LONG, "60000";
     /// With metricsExporterType=OTLP_GRPC: export counters and histograms as the change since the previous export, with
     /// the label aggregation=delta.
     metrics_in_delta: bool = "metricsInDelta", Kind::Bool, "false";
     /// Maximum number of series in one request to the collector.
     metrics_batch_max: usize = "metricsExportBatchMaxDataPoints", POSITIVE, "1000";
     /// With metricsExporterType=LOG: interval between writes to the log, in milliseconds.
-    metric_logging_interval_ms: u64 = "metricLoggingExporterIntervalInMills", POSITIVE, "10000";
+    metric_logging_interval_ms: u64 = "metricLoggingExporterIntervalInMills", POSITIVE_LONG, "10000";
     /// Export request latencies.
     enable_remoting_metrics: bool = "enableRemotingMetrics", Kind::Bool, "true";
     /// Export metrics of the store and of delayed and timer messages.
@@ -598,7 +602,7 @@ used_keys! {
     /// RingMQ only. Console access on the HTTP port (metricsExporterType=PROM) while authentication is disabled: local
     /// allows only this host, all allows any client, and off disables the console. With authenticationEnabled, local
     /// and all are equivalent.
-    console_access: ConsoleAccess = "consoleAccess", Kind::Choice(ConsoleAccess::WORDS), "local";
+    console_access: ConsoleAccess = "consoleAccess", Kind::Choice(ConsoleAccess::WORDS), "local", strict;
     /// RingMQ only. Comma-separated host names that browsers may use to reach the console. IP addresses, localhost and
     /// this host's name are always allowed.
     console_names: String = "consoleNames", Kind::Text, "";
@@ -606,13 +610,13 @@ used_keys! {
     /// RingMQ only. Number of shards of a new store. Each shard has its own commitlog and is served by one core. 0
     /// means one per core, or fewer if memory, disk space or file descriptors are limited, and at most 4 with SYNC_FLUSH
     /// or direct writes. An existing store keeps its shard count.
-    shards: u16 = "shards", Kind::Int { min: 0, max: 64 }, "0", important;
+    shards: u16 = "shards", Kind::Int { min: 0, max: 64 }, "0", important, strict;
     /// RingMQ only. Number of cores (event loop threads) that serve requests. 0 means one per available CPU, but at
     /// most one per 64 MiB of memory and one per 48 file descriptors. With exactly two CPUs it means one, which leaves
     /// a CPU for the kernel, disk I/O and other processes.
-    cores: u16 = "cores", Kind::Int { min: 0, max: 1_024 }, "0", important;
+    cores: u16 = "cores", Kind::Int { min: 0, max: 1_024 }, "0", important, strict;
     /// RingMQ only. Pin each core to its own CPU.
-    pin_cores: bool = "pinCores", Kind::Bool, "false";
+    pin_cores: bool = "pinCores", Kind::Bool, "false", strict;
     /// RingMQ only. File I/O method. auto uses io_uring if the kernel allows it, and blocking threads otherwise. With
     /// io_uring, startup fails if io_uring is unavailable.
     io_path: IoPathChoice = "ioPath", Kind::Choice(IoPathChoice::WORDS), "auto";
@@ -621,19 +625,19 @@ used_keys! {
     write_path: WritePathChoice = "writePath", Kind::Choice(WritePathChoice::WORDS), "auto";
     /// RingMQ only. Whether io_uring or a thread per core writes the commitlog. auto uses io_uring for buffered writes
     /// and the thread for direct writes. Without io_uring the thread is always used.
-    commit_log_writer: LogWriterChoice = "commitLogWriter", Kind::Choice(LogWriterChoice::WORDS), "auto";
+    commit_log_writer: LogWriterChoice = "commitLogWriter", Kind::Choice(LogWriterChoice::WORDS), "auto", strict;
     /// RingMQ only. Size of each shard's cache of recent records for pulls, in bytes. 0 means automatic: 32 MiB (less
     /// on a host with little memory) in addition to the page cache. Automatic caches grow into free memory: into up to
     /// a quarter of it to hold the backlog of an active group, or into half with direct writes. They shrink under memory
     /// pressure and when idle.
-    tail_cache_bytes: usize = "tailCacheBytes", Kind::Int { min: 0, max: 1_099_511_627_776 }, "0";
+    tail_cache_bytes: usize = "tailCacheBytes", Kind::Int { min: 0, max: 1_099_511_627_776 }, "0", strict;
     /// RingMQ only. Size of each shard's cache of older records that were read from disk, in bytes. 0 means automatic:
     /// 32 MiB (less on a host with little memory), growing by up to 512 MiB while consumers reread the same records and
     /// memory is free. It does not grow if tailCacheBytes is set.
-    cold_cache_bytes: usize = "coldCacheBytes", Kind::Int { min: 0, max: 1_099_511_627_776 }, "0";
+    cold_cache_bytes: usize = "coldCacheBytes", Kind::Int { min: 0, max: 1_099_511_627_776 }, "0", strict;
     /// RingMQ only. The highest rate at which the broker reads its stored messages in the background to find corruption,
     /// in bytes per second for all shards together. 0 turns this off.
-    scrub_bytes_per_second: u64 = "scrubBytesPerSecond", NOT_NEGATIVE, "4194304";
+    scrub_bytes_per_second: u64 = "scrubBytesPerSecond", NOT_NEGATIVE, "4194304", strict;
 
     /// RingMQ only. Turns on tiered storage: s3://BUCKET/PREFIX, https://HOST:PORT/BUCKET/PREFIX or an existing directory.
     /// All brokers of a cluster can have the same value.
@@ -650,46 +654,46 @@ used_keys! {
     /// RingMQ only. The region of the bucket. The default is us-east-1.
     object_store_region: Option<String> = "objectStoreRegion", Kind::Text, "";
     /// RingMQ only. Put the bucket into the host name instead of the path.
-    object_store_virtual_hosted: bool = "objectStoreVirtualHosted", Kind::Bool, "false";
+    object_store_virtual_hosted: bool = "objectStoreVirtualHosted", Kind::Bool, "false", strict;
     /// The access key of the bucket.
     object_store_access_key: Option<String> = "objectStoreAccessKey", Kind::Text, "";
     /// The secret key of the bucket.
     object_store_secret_key: Option<String> = "objectStoreSecretKey", Kind::Text, "";
     /// RingMQ only. keys uses objectStoreAccessKey and objectStoreSecretKey. environment uses the AWS_ variables, or else
     /// the role of the container or the instance.
-    object_store_credentials: String = "objectStoreCredentials", Kind::Choice(&["keys", "environment"]), "keys";
+    object_store_credentials: String = "objectStoreCredentials", Kind::Choice(&["keys", "environment"]), "keys", strict;
     /// RingMQ only. A random text of at least 16 characters that encrypts the users in the bucket. Without it, they are
     /// not uploaded and cannot be restored.
     tiered_store_encryption_key: Option<String> = "tieredStoreEncryptionKey", Kind::Text, "";
     /// When uploaded messages are read from the bucket: if they are not on disk, not in memory, or always. DISABLE pauses
     /// uploads and reads, and the disk keeps the backlog. Without a bucket, it gives up the tiered messages.
-    tiered_storage_level: TieredLevel = "tieredStorageLevel", Kind::Choice(TieredLevel::WORDS), "NOT_IN_DISK";
+    tiered_storage_level: TieredLevel = "tieredStorageLevel", Kind::Choice(TieredLevel::WORDS), "NOT_IN_DISK", strict;
     /// Hours for which the bucket keeps the messages of a topic without reserve.time. 0 deletes them at the next cleanup.
-    tiered_store_file_reserved_time_hours: u64 = "tieredStoreFileReservedTime", NOT_NEGATIVE, "72", updatable;
+    tiered_store_file_reserved_time_hours: u64 = "tieredStoreFileReservedTime", NOT_NEGATIVE, "72", updatable, strict;
     /// Remove expired messages and deleted topics from the bucket, and merge small objects.
     tiered_store_delete_file_enable: bool = "tieredStoreDeleteFileEnable", Kind::Bool, "true", updatable;
     /// Interval between two cleanups of the bucket, in milliseconds.
-    tiered_store_delete_file_interval_ms: u64 = "tieredStoreDeleteFileInterval", POSITIVE, "3600000", updatable;
+    tiered_store_delete_file_interval_ms: u64 = "tieredStoreDeleteFileInterval", POSITIVE_LONG, "3600000", updatable;
     /// The longest time that a message waits for its upload to begin, in milliseconds. It determines the recovery point.
     tiered_store_group_commit_timeout_ms: u64 = "tieredStoreGroupCommitTimeout", POSITIVE, "30000", updatable;
     /// Bytes of a shard's log that are uploaded together, from 4 KiB to 256 MiB. 0 means 64 MiB, or 1/64 of the memory if
     /// that is less.
     tiered_store_group_commit_size: u64 = "tieredStoreGroupCommitSize", NOT_NEGATIVE, "0", updatable;
     /// RingMQ only. Uploads in flight, of all shards together. Each takes about twice tieredStoreGroupCommitSize of memory.
-    tiered_store_upload_concurrency: usize = "tieredStoreUploadConcurrency", Kind::Int { min: 1, max: 256 }, "4";
+    tiered_store_upload_concurrency: usize = "tieredStoreUploadConcurrency", Kind::Int { min: 1, max: 256 }, "4", strict;
     /// RingMQ only. Above diskSpaceCleanForciblyRatio, delete messages that are not uploaded, instead of refusing sends.
-    tiered_store_drop_when_disk_full: bool = "tieredStoreDropWhenDiskFull", Kind::Bool, "false", updatable;
+    tiered_store_drop_when_disk_full: bool = "tieredStoreDropWhenDiskFull", Kind::Bool, "false", updatable, strict;
     /// The longest period that a merged object covers, in hours. It is at most a quarter of the retention.
     commit_log_rolling_interval_hours: u64 = "commitLogRollingInterval", NOT_NEGATIVE, "24", updatable;
     /// RingMQ only. Memory for reading from the bucket, including read-ahead. 0 means 256 MiB, or 1/16 of the memory if
     /// that is less.
-    tiered_store_cache_bytes: u64 = "tieredStoreCacheBytes", Kind::Int { min: 0, max: 1 << 40 }, "0", updatable;
+    tiered_store_cache_bytes: u64 = "tieredStoreCacheBytes", Kind::Int { min: 0, max: 1 << 40 }, "0", updatable, strict;
     /// Read tiered messages ahead of their consumer.
     read_ahead_cache_enable: bool = "readAheadCacheEnable", Kind::Bool, "true", updatable;
     /// Bytes of one queue that are read ahead at most.
     read_ahead_message_size_threshold: usize = "readAheadMessageSizeThreshold", NOT_NEGATIVE, "16777216", updatable;
     /// Time after which unused tiered messages leave the cache, in milliseconds.
-    read_ahead_cache_expire_duration_ms: u64 = "readAheadCacheExpireDuration", POSITIVE, "15000", updatable;
+    read_ahead_cache_expire_duration_ms: u64 = "readAheadCacheExpireDuration", POSITIVE_LONG, "15000", updatable;
 }
 
 macro_rules! words {

@@ -139,11 +139,10 @@ fn tools_account() -> Result<Credentials, Error> {
 impl File {
     /// In local mode, returns the configuration file of the in-process broker. `mode` and `broker_file` are
     /// command-line arguments and override the corresponding configuration keys.
-    pub(crate) fn local_broker(
-        &self,
-        mode: Option<&str>,
-        broker_file: Option<&Path>,
-    ) -> Result<Option<PathBuf>, Error> {
+    ///
+    /// # Errors
+    /// The mode is invalid, or the broker's file cannot be found.
+    pub fn local_broker(&self, mode: Option<&str>, broker_file: Option<&Path>) -> Result<Option<PathBuf>, Error> {
         let is_local = |mode: &str| mode.trim().eq_ignore_ascii_case("local");
         match mode {
             Some(mode) if mode.eq_ignore_ascii_case("cluster") => return Ok(None),
@@ -289,6 +288,13 @@ mod tests {
         let file = file(json!({"a": 8080.0, "b": 1.5}));
         assert_eq!(file.number::<u16>("a", 0).unwrap(), 8080);
         assert!(file.number::<u16>("b", 0).is_err());
+    }
+
+    #[test]
+    fn flags_may_be_digits_or_letters() {
+        let file = file(json!({"a": 1, "b": "Y", "c": "0", "d": "N", "e": "yes", "f": 2}));
+        let flags = ["a", "b", "c", "d", "e", "f"].map(|key| file.flag(key, false).ok());
+        assert_eq!(flags, [Some(true), Some(true), Some(false), Some(false), None, None]);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use crate::server::launch;
 use crate::server::status::{self, Status};
 use crate::{Error, Options, Plan, Resources};
 use clap::Parser;
+use remoting::command_line::{PROXY, normalize};
 use remoting::environment;
 use remoting::published::Published;
 use runtime::background::BackgroundService;
@@ -76,7 +77,7 @@ pub struct Hooks {
 
 /// Runs the program and returns its exit code. The first argument is the program name.
 pub fn main(arguments: impl IntoIterator<Item = OsString>, hooks: Hooks) -> ExitCode {
-    let arguments = match Arguments::try_parse_from(environment::without_main_class(arguments).map(long_form)) {
+    let arguments = match Arguments::try_parse_from(normalize("mqproxy", arguments, &[PROXY])) {
         Ok(arguments) => arguments,
         Err(error) => {
             let _closed_pipe = error.print();
@@ -119,21 +120,21 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, hooks: Hooks) -> Exit
     }
 }
 
-/// Expands the two-letter, single-dash options that RocketMQ's scripts use.
-fn long_form(argument: OsString) -> OsString {
-    match argument.to_str() {
-        Some("-pm") => "--proxyMode".into(),
-        Some("-bc") => "--brokerConfigPath".into(),
-        Some("-pc") => "--proxyConfigPath".into(),
-        _ => argument,
-    }
-}
-
 /// Returns the name servers from the command line, the file or the environment, in that order. The environment variable
 /// has the lowest priority, because it may be set for another cluster's tools.
-fn name_servers(arguments: &Arguments, file: &File, environment: Option<String>) -> Option<String> {
-    let argument = arguments.namesrv_addr.clone();
+fn name_servers(argument: Option<String>, file: &File, environment: Option<String>) -> Option<String> {
     argument.or_else(|| file.name_servers()).or(environment)
+}
+
+/// The settings of a proxy in cluster mode. `argument` is the value of `-n`.
+///
+/// # Errors
+/// Same as [`Options::read`].
+pub fn standalone(file: &File, argument: Option<String>) -> Result<(Options, Option<MetricsOptions>), Error> {
+    let addresses = name_servers(argument, file, environment::variable("NAMESRV_ADDR"));
+    let options = Options::read(file, addresses)?;
+    let metrics = file.metrics(options.listen.ip());
+    Ok((options, metrics))
 }
 
 fn task(arguments: &Arguments) -> Result<Task, Error> {
@@ -142,16 +143,14 @@ fn task(arguments: &Arguments) -> Result<Task, Error> {
     let Some(broker_file) =
         file.local_broker(arguments.proxy_mode.as_deref(), arguments.broker_config_path.as_deref())?
     else {
-        let addresses = name_servers(arguments, &file, environment::variable("NAMESRV_ADDR"));
-        let options = Options::read(&file, addresses)?;
-        let metrics = file.metrics(options.listen.ip());
+        let (options, metrics) = standalone(&file, arguments.namesrv_addr.clone())?;
         return Ok(Task::Proxy(Box::new(options), metrics.map(Box::new)));
     };
     let mut words: Vec<OsString> = vec!["--enable-proxy".into(), "-c".into(), broker_file.into()];
     if let Some(path) = path {
         words.extend(["--proxy-config-path".into(), path.into()]);
     }
-    if let Some(addresses) = name_servers(arguments, &file, None) {
+    if let Some(addresses) = name_servers(arguments.namesrv_addr.clone(), &file, None) {
         words.extend(["-n".into(), addresses.into()]);
     }
     Ok(Task::Broker(words))
@@ -198,7 +197,7 @@ mod tests {
 
     fn parsed(arguments: &[&str]) -> Result<Task, Error> {
         let arguments = std::iter::once("mqproxy").chain(arguments.iter().copied());
-        let arguments = Arguments::try_parse_from(arguments.map(|argument| long_form(argument.into())));
+        let arguments = Arguments::try_parse_from(normalize("mqproxy", arguments.map(OsString::from), &[PROXY]));
         task(&arguments.unwrap())
     }
 
@@ -220,7 +219,7 @@ mod tests {
         let chosen = |words: &[&str], json| {
             let arguments = Arguments::parse_from([&["mqproxy"], words].concat());
             name_servers(
-                &arguments,
+                arguments.namesrv_addr,
                 &File::parse(json).unwrap(),
                 Some("environment:1".to_owned()),
             )

@@ -8,6 +8,7 @@
 use clap::{CommandFactory as _, Parser};
 use config::resources::{Host, ResourcePlan, StoreShape};
 use config::{BrokerConfig, Finding, Machine, Severity, Sources, access, plain_acl, preflight};
+use remoting::command_line::{BROKER_SCRIPT, PROPERTIES, PROXY, normalize};
 use remoting::environment;
 use runtime::mounts::{self, Unmounted};
 use runtime::probe::{IoPath, Refusal};
@@ -30,7 +31,7 @@ struct Arguments {
     #[arg(short = 'n', long = "namesrvAddr", value_name = "ADDRESSES")]
     namesrv_addr: Option<String>,
     /// Configuration file in properties format, with RocketMQ's keys
-    #[arg(short = 'c', long = "configFile", value_name = "FILE")]
+    #[arg(short = 'c', long = "configFile", alias = "brokerConfigPath", value_name = "FILE")]
     config_file: Option<PathBuf>,
     /// Print every key with its effective value, and exit
     #[arg(short = 'p', long = "printConfigItem")]
@@ -102,6 +103,17 @@ impl Ending {
         })
     }
 
+    /// The effective values, with warnings about the lines that they do not reflect.
+    fn listing(output: String, findings: &[Finding]) -> Task {
+        let ignored = findings.iter().filter(|finding| finding.fails_check);
+        let errors = ignored.map(|line| format!("mqbroker: warning: {line}\n")).collect();
+        Task::End(Ending {
+            output,
+            errors,
+            code: 0,
+        })
+    }
+
     fn error(code: u8, errors: String) -> Task {
         Task::End(Ending {
             errors,
@@ -111,21 +123,12 @@ impl Ending {
     }
 }
 
-/// Converts an mqproxy option to its long form. RocketMQ's mqbroker script accepts these options with `--enable-proxy`.
-fn long_form(argument: OsString) -> OsString {
-    match argument.to_str() {
-        Some("-pm") => "--proxyMode".into(),
-        Some("-pc") => "--proxy-config-path".into(),
-        Some("-bc" | "--brokerConfigPath") => "--configFile".into(),
-        _ => argument,
-    }
-}
-
 /// Decides what the program does, based on the arguments (the first is the program name) and the machine. `starting` is
 /// called as soon as it is known that a broker will run, before any check that may block, with the names of RocketMQ's
 /// log files for it.
 pub fn task(arguments: impl IntoIterator<Item = OsString>, machine: &Machine, starting: impl FnOnce(&[&str])) -> Task {
-    let arguments = match Arguments::try_parse_from(environment::without_main_class(arguments).map(long_form)) {
+    let arguments = normalize("mqbroker", arguments, &[PROPERTIES, PROXY, BROKER_SCRIPT]);
+    let arguments = match Arguments::try_parse_from(arguments) {
         Ok(arguments) => arguments,
         Err(error) if error.use_stderr() => return Ending::error(BAD_ARGUMENTS, error.render().to_string()),
         Err(help) => return Ending::output(help.render().to_string()),
@@ -176,8 +179,8 @@ pub fn task(arguments: impl IntoIterator<Item = OsString>, machine: &Machine, st
         return check_report(configured, proxy_file.as_ref());
     }
     match configured {
-        Ok((config, _findings)) if arguments.print_all => Ending::output(config.effective_text()),
-        Ok((config, _findings)) if arguments.print_important => Ending::output(config.important_text()),
+        Ok((config, findings)) if arguments.print_all => Ending::listing(config.effective_text(), &findings),
+        Ok((config, findings)) if arguments.print_important => Ending::listing(config.important_text(), &findings),
         Ok((config, findings)) => match proxy_file.map(|file| proxy_options(&file, &config)).transpose() {
             Ok(proxy) => Task::Start(Box::new(config), findings, proxy.map(Box::new)),
             Err(problem) => proxy_failure(problem),
@@ -200,7 +203,10 @@ pub enum ProxyOptionsError {
 }
 
 /// The options of the embedded proxy.
-fn proxy_options(file: &proxy::config::File, config: &BrokerConfig) -> Result<proxy::Options, ProxyOptionsError> {
+///
+/// # Errors
+/// The file is invalid, or contradicts the broker's configuration.
+pub fn proxy_options(file: &proxy::config::File, config: &BrokerConfig) -> Result<proxy::Options, ProxyOptionsError> {
     let guard = access::guard(config)?;
     let mut administrator = None;
     if config.acl_enable && guard.server.is_none() {

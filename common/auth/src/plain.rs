@@ -64,7 +64,8 @@ impl PlainAcl {
                 .location()
                 .map(|at| format!(" in line {}", at.line()))
                 .unwrap_or_default();
-            Invalid(format!("invalid ACL file: parse error{at}"))
+            let fix = "indent with spaces, and remove repeated keys and empty list entries";
+            Invalid(format!("invalid ACL file: parse error{at}; fix: {fix}"))
         })?;
         let file = file.unwrap_or_default();
         let (mut accounts, mut warnings) = (Vec::new(), Vec::new());
@@ -156,14 +157,15 @@ impl Perm {
 
 impl PlainAccount {
     fn read(&self, warnings: &mut Vec<String>) -> Result<Account, Invalid> {
-        let name = &self.access_key;
-        if name.trim().is_empty() || self.secret_key.trim().is_empty() {
+        // A malformed line with the secret can become a continuation of the name.
+        let name = self.access_key.split_whitespace().next().unwrap_or_default();
+        if name.is_empty() || self.secret_key.trim().is_empty() {
             return Err(Invalid(format!(
                 "the account {name:?} has no accessKey or no secretKey"
             )));
         }
         let of = |error: Invalid| Invalid(format!("account {name}: {error}"));
-        let mut account = Account::of_operator(name.clone(), self.secret_key.clone());
+        let mut account = Account::of_operator(self.access_key.clone(), self.secret_key.clone());
         account.is_super = match self
             .admin
             .as_deref()
@@ -353,6 +355,7 @@ dataVersion:
             "accounts:\n  - accessKey: a\n    secretKey: hush\n    topicPerms: [\"T=MAYBE\"]\n",
             "accounts:\n  - accessKey: a\n    secretKey: hush\n    topicPerms: [T]\n",
             "accounts:\n  - secretKey: hush\n",
+            "accounts:\n  - accessKey: a\n      secretKey:hush\n",
             "accounts: hush\n",
             "globalWhiteRemoteAddresses: [here]\n",
         ] {

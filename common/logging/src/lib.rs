@@ -3,9 +3,12 @@
 use runtime::output::Priority;
 use std::io::{self, Write};
 use std::path::PathBuf;
-use tracing::{Level, Metadata};
+use std::sync::mpsc;
+use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets};
-use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
+use tracing_subscriber::fmt::{FormatFields as _, MakeWriter};
+use tracing_subscriber::layer::{Context, Layer};
 use tracing_subscriber::prelude::*;
 
 /// Installs the signal handlers: SIGTERM and SIGINT stop the process in any phase, and SIGHUP is ignored.
@@ -35,6 +38,25 @@ pub fn log_to_standard_error() {
 pub fn log_to_files(paths: impl IntoIterator<Item = PathBuf>) {
     if let Err(error) = runtime::output::copy_to_files(paths.into_iter().collect()) {
         tracing::warn!(%error, "failed to write the log file; standard error has the whole log");
+    }
+}
+
+/// Runs `work`, and returns the events that it logs on this thread instead of writing them.
+pub fn capture<T>(work: impl FnOnce() -> T) -> (T, Vec<(Level, String)>) {
+    let (sender, events) = mpsc::channel();
+    let subscriber = tracing_subscriber::registry().with(Capture(sender).with_filter(LevelFilter::INFO));
+    let result = tracing::subscriber::with_default(subscriber, work);
+    (result, events.try_iter().collect())
+}
+
+struct Capture(mpsc::Sender<(Level, String)>);
+
+impl<S: Subscriber> Layer<S> for Capture {
+    fn on_event(&self, event: &Event<'_>, _context: Context<'_, S>) {
+        let mut text = String::new();
+        // Writing to a string cannot fail, and the receiver outlives the subscriber.
+        let _written = DefaultFields::new().format_fields(Writer::new(&mut text), event);
+        let _sent = self.0.send((*event.metadata().level(), text));
     }
 }
 

@@ -1,8 +1,8 @@
 //! Declarative tables of configuration keys.
 //!
 //! A program declares each key once, as data. File parsing and validation, `-p` and `-m`, get-config responses, live
-//! updates and the reference page are all derived from the table, so none of them can miss a key. An invalid value
-//! prevents startup, and so does an unknown key that is probably a mistake; RocketMQ silently ignores both.
+//! updates and the reference page are all derived from the table, so none of them can miss a key. RocketMQ silently
+//! ignores invalid values and unknown keys. Here they cause a warning, or prevent startup if that is not safe.
 
 use crate::address::normalize_addresses;
 use std::fmt;
@@ -91,6 +91,15 @@ pub struct Key {
     pub important: bool,
     /// Can be changed at run time.
     pub updatable: bool,
+    strict: bool,
+    if_empty: Option<IfEmpty>,
+}
+
+/// What replaces an empty value in a file, for a text key that needs a value.
+#[derive(Clone, Copy, Debug)]
+enum IfEmpty {
+    Default,
+    Loopback,
 }
 
 impl Key {
@@ -105,6 +114,8 @@ impl Key {
             status: Status::Used,
             important: false,
             updatable: false,
+            strict: false,
+            if_empty: None,
         }
     }
 
@@ -164,6 +175,41 @@ impl Key {
             updatable: true,
             ..self
         }
+    }
+
+    /// Makes an invalid value prevent startup, because RocketMQ's fallback could lose data or weaken security, or because
+    /// RocketMQ has no such key. Keys that contain one of the [`CRITICAL_WORDS`] need no mark.
+    #[must_use]
+    pub const fn strict(self) -> Key {
+        Key { strict: true, ..self }
+    }
+
+    /// Makes a text key keep its default if a file gives it no value.
+    #[must_use]
+    pub const fn default_if_empty(self) -> Key {
+        Key {
+            if_empty: Some(IfEmpty::Default),
+            ..self
+        }
+    }
+
+    /// Makes an empty value in a file mean the loopback address, as it does to Java.
+    #[must_use]
+    pub const fn loopback_if_empty(self) -> Key {
+        Key {
+            if_empty: Some(IfEmpty::Loopback),
+            ..self
+        }
+    }
+
+    /// Whether an invalid value prevents startup, although RocketMQ would fall back to another one.
+    #[must_use]
+    pub fn is_strict(&self) -> bool {
+        self.has_effect() && (self.strict || is_critical(self.name))
+    }
+
+    fn has_effect(&self) -> bool {
+        matches!(self.status, Status::Used | Status::RefusedUnlessDefault(_))
     }
 
     /// Whether the key is one of the [`crate::secrets`].
@@ -243,6 +289,8 @@ pub enum NoticeKind {
     Warning,
     /// An unknown key. This is a warning, except in an explicit configuration check, where it is an error.
     UnknownKey,
+    /// An invalid value that was replaced. It has the same severity as an unknown key.
+    InvalidValue,
 }
 
 impl fmt::Display for Notice {
@@ -388,6 +436,11 @@ impl ConfigError {
         })
     }
 
+    /// Whether this is an unknown key that is safe to ignore when its value is empty, whichever key was meant.
+    fn is_harmless_if_empty(&self) -> bool {
+        matches!(self, ConfigError::UnknownKey { key, .. } if !is_critical(key) && is_name(key))
+    }
+
     /// Whether a misspelled key has the value that the similar key has anyway, once the whole file is read.
     fn is_harmless_typo(&self, settings: &Settings) -> bool {
         matches!(self, ConfigError::UnknownKey { key, value, nearest: Some(nearest), .. }
@@ -492,6 +545,7 @@ impl ConfigTable {
     }
 }
 
+mod fallback;
 mod placeholders;
 pub mod reference;
 mod settings;

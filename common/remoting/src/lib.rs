@@ -9,6 +9,7 @@ pub mod access;
 pub mod address;
 pub mod address_server;
 mod balancers;
+pub mod command_line;
 pub mod config_file;
 pub mod config_table;
 mod connection;

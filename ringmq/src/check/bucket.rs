@@ -1,10 +1,11 @@
 //! `ringmq check --bucket`: tries the requests of tiered storage with the location and the keys of each file.
 
+use super::BLOCKING;
+use super::file_kind::FileKind;
 use crate::Failure;
 use broker::config::{BrokerConfig, Machine, Severity};
 use broker::startup::program::{self, BAD_CONFIGURATION, Preflight};
 use broker::startup::start::print_output;
-use runtime::probe::{IoPath, Refusal};
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use tiered::prefix::Prefix;
@@ -31,13 +32,16 @@ pub(super) fn run(files: &[PathBuf]) -> Result<(), Failure> {
 }
 
 fn check_file(file: &Path) -> Result<String, Box<dyn Error>> {
+    if !FileKind::of(file).is_broker() {
+        return Err("this is not a broker's file; fix: pass only those with --bucket".into());
+    }
     // The checks of the machine would fail on the ports and the store of a running broker.
     let configured = program::configure(Some(file), &[], &Machine::detect(), Preflight::Skip);
     let (config, _notices) = configured.map_err(|findings| {
         let first = findings.into_iter().find(|finding| finding.severity == Severity::Stop);
         first.map(|finding| finding.text).unwrap_or_default()
     })?;
-    runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), check_bucket(&config))?
+    runtime::core::run_here(&BLOCKING, check_bucket(&config))?
 }
 
 async fn check_bucket(config: &BrokerConfig) -> Result<String, Box<dyn Error>> {

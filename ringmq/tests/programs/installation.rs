@@ -280,6 +280,7 @@ fn arguments_are_accepted_as_by_apaches_scripts() {
         "-c '' -n a:1",
         "'-n a:1 -c'",
         "-n a:1 -n b:2",
+        "-c missing.conf -c b.conf",
     ] {
         home.prints(&format!("mqbroker -m {arguments}"), 0, &["namesrvAddr=a:1\n"]);
     }

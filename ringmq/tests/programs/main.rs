@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 mod buckets;
+mod configuration;
 mod controller_metrics;
 mod deploy;
 mod failover;

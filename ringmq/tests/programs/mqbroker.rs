@@ -42,7 +42,7 @@ fn text(bytes: &[u8]) -> &str {
 fn a_broken_file_is_refused_with_253() {
     let folder = Folder::new("broken");
     let file = folder.path("broker.conf");
-    std::fs::write(&file, "brokerName=broker-a\nlistenPort=10921x\nbrokerIp1=10.0.0.1\n").unwrap();
+    std::fs::write(&file, "brokerName=broker-a\nfileReservedTime=48h\nbrokerIp1=10.0.0.1\n").unwrap();
     let output = run(&["-c", &file]);
     assert_eq!(output.status.code(), Some(253));
     assert_eq!(text(&output.stdout), "");

@@ -54,7 +54,10 @@ fn check(info: &str, text: &str) -> Option<Result<(), String>> {
         // `-p` validates the file but not the machine, which lacks the snippet's addresses and directories.
         ["properties", program @ ("broker" | "namesrv" | "controller")] => {
             write(dir, "snippet.conf", text);
-            format!("mq{program} -c snippet.conf -p >/dev/null")
+            format!(
+                "mq{program} -c snippet.conf -p >/dev/null 2>errors || {{ cat errors; exit 1; }}
+                ! grep 'as RocketMQ does; fix' errors"
+            )
         }
         ["properties", "tls"] => {
             let file = write(dir, "tls.properties", &with_test_certificate(dir, text));

@@ -76,6 +76,23 @@ impl File {
             return Ok(File::default());
         };
         tracing::info!(path = %path.display(), "reading the proxy's configuration");
+        let file = File::read_unresolved(path.clone())?;
+        if file.secrets().iter().any(|(_key, value)| secrets::is_literal(value)) {
+            let protected = runtime::core::run_here(&BLOCKING, runtime::file::deny_others(&path));
+            protected.map_err(Error::EventLoop)?;
+        }
+        file.with_secrets_resolved()
+    }
+
+    /// Like [`File::read`], but does not restrict the permissions of a file with secrets.
+    ///
+    /// # Errors
+    /// Same as [`File::read`].
+    pub fn inspect(path: &Path) -> Result<File, Error> {
+        File::read_unresolved(path.to_owned())?.with_secrets_resolved()
+    }
+
+    fn read_unresolved(path: PathBuf) -> Result<File, Error> {
         let bytes = match runtime::core::run_here(&BLOCKING, runtime::file::read(&path)).flatten() {
             Ok(bytes) => bytes,
             Err(source) => return Err(Error::ReadFile { path, source }),
@@ -84,15 +101,7 @@ impl File {
             Ok((text, _encoding)) => text,
             Err(source) => return Err(Error::ReadFile { path, source }),
         };
-        let file = match File::parse(&text) {
-            Ok(file) => file,
-            Err(source) => return Err(Error::ParseFile { path, source }),
-        };
-        if file.secrets().iter().any(|(_key, value)| secrets::is_literal(value)) {
-            let protected = runtime::core::run_here(&BLOCKING, runtime::file::deny_others(&path));
-            protected.map_err(Error::EventLoop)?;
-        }
-        file.with_secrets_resolved()
+        File::parse(&text).map_err(|source| Error::ParseFile { path, source })
     }
 
     fn secrets(&self) -> Vec<(String, String)> {
@@ -202,7 +211,11 @@ impl File {
         let Some(text) = self.text(key) else {
             return Ok(default);
         };
-        let flag = text.trim().to_ascii_lowercase().parse();
-        flag.map_err(|_error| Error::InvalidFlag { key, value: text })
+        match text.trim().to_ascii_lowercase().as_str() {
+            // The short forms are those of RocketMQ's parser.
+            "true" | "1" | "y" => Ok(true),
+            "false" | "0" | "n" => Ok(false),
+            _ => Err(Error::InvalidFlag { key, value: text }),
+        }
     }
 }

@@ -41,7 +41,9 @@ pub struct Plan {
 }
 
 impl Resources {
-    pub(crate) fn of_host() -> Resources {
+    /// The resources of a standalone proxy.
+    #[must_use]
+    pub fn of_host() -> Resources {
         Resources {
             cpus: machine::cpus(),
             // The rest is for the process, its connections and its caches.

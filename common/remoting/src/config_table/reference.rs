@@ -1,6 +1,6 @@
 //! Writes tables of keys as Markdown, for `--config-reference`.
 
-use super::{CRITICAL_WORDS, ConfigTable, Key, Status};
+use super::{CRITICAL_WORDS, ConfigTable, Key, Kind, Status};
 use std::fmt::Write as _;
 
 /// A reference page in progress.
@@ -22,10 +22,19 @@ impl Page {
                 (_, default) => format!("`{default}`"),
             };
             let star = if key.updatable { " \\*" } else { "" };
+            let has_fallback = matches!(
+                key.kind,
+                Kind::Bool | Kind::Int { .. } | Kind::Float { .. } | Kind::Choice(_)
+            );
+            let dagger = if has_fallback && key.is_strict() { " †" } else { "" };
             let [kind, text] = [&key.kind.to_string(), description(key).trim()].map(|cell| cell.replace('|', "\\|"));
             self.text += &std::mem::take(&mut head);
             // Writing to a string cannot fail.
-            let _written = writeln!(self.text, "| `{}`{star} | {kind} | {default} | {text} |", key.name);
+            let _written = writeln!(
+                self.text,
+                "| `{}`{star} | {kind}{dagger} | {default} | {text} |",
+                key.name
+            );
         }
     }
 
@@ -67,8 +76,9 @@ impl ConfigTable {
     pub fn reference(&self) -> String {
         let text = format!(
             "# Configuration keys of {}\n\n\
-             A file has lines of the form `key=value`. An invalid value prevents startup. So does an unknown key that \
-             misspells\na key with another value, or contains one of these words: {}. Other unknown keys get a warning.\n\
+             A file has lines of the form `key=value`. [Invalid values](broker-config.md#invalid-values) are treated as by \
+             the broker; a dagger (†) marks the strict keys.\nAn unknown key prevents startup if it \
+             misspells a key with another value, or contains one of these words: {}.\nOther unknown keys get a warning. \
              An asterisk marks keys that can be changed at run time.\n",
             self.program,
             CRITICAL_WORDS.join(", ")

@@ -1,9 +1,10 @@
 //! The values of a table's keys: loading, validation, updates and listings.
 
-use super::{ConfigError, ConfigTable, Key, Kind, Notice, NoticeKind, Origin, SHOWN_MAX, Status, placeholders};
+use super::{ConfigError, ConfigTable, Key, Notice, NoticeKind, Origin, SHOWN_MAX, Status, placeholders};
 use crate::properties_file::{self, Property};
 use crate::secrets::{self, MASK};
 use crate::text_file::{self, Encoding};
+use protocol::body::properties_text::numbered_lines;
 
 /// The validated value of every key of a table.
 #[derive(Clone)]
@@ -62,8 +63,8 @@ impl Settings {
     /// other anomalies.
     ///
     /// # Errors
-    /// Returns all invalid values and all unknown keys that are probably mistakes, so that they can be fixed in one
-    /// pass.
+    /// Returns all invalid values without a safe replacement and all unknown keys that are probably mistakes, so that
+    /// they can be fixed in one pass.
     pub fn read_file(&mut self, file: &str, contents: impl AsRef<[u8]>) -> Result<Vec<Notice>, Vec<ConfigError>> {
         let unreadable = |error: &dyn std::fmt::Display| {
             vec![ConfigError::Unreadable {
@@ -84,6 +85,8 @@ impl Settings {
             .collect();
         let mut errors = Vec::new();
         let mut lines: Vec<(&str, u32)> = Vec::new();
+        let before = self.clone();
+        let is_assignment = |line| numbered_lines(&text).any(|(number, raw, _end)| number == line && raw.contains('='));
         for entry in &parsed.entries {
             let (key, line) = (&entry.key, entry.line);
             if let Some((_key, first)) = lines.iter().find(|(known, _line)| known == key) {
@@ -103,9 +106,9 @@ impl Settings {
                 line,
             };
             if entry.value.is_empty()
-                && let Some(default) = self.default_without_value(key)
+                && let Some(notice) = self.replace_empty(key, &origin)
             {
-                notices.push(information(format!("{key} in {origin} has no value; using {default}")));
+                notices.push(notice);
                 continue;
             }
             match self
@@ -120,8 +123,21 @@ impl Settings {
                     kind: self.notice_kind(key),
                     text,
                 })),
-                // A line without a value may be the remainder of the line above, such as a wrapped address list.
+                Err(error) if entry.value.is_empty() && error.is_harmless_if_empty() && is_assignment(line) => {
+                    let (kind, text) = (NoticeKind::UnknownKey, error.to_string());
+                    notices.push(Notice { kind, text });
+                }
+                // A bare word may be the remainder of the line above, such as a wrapped address list.
                 Err(error @ ConfigError::UnknownKey { .. }) if entry.value.is_empty() => errors.push(error),
+                Err(error) if let Some(known) = self.table.find(key) => {
+                    let replaces = |later: &Property| later.line > line && later.key == *key && !later.value.is_empty();
+                    if !parsed.entries.iter().any(replaces) {
+                        match self.fall_back(known, &entry.value, &before, error) {
+                            Ok(notice) => notices.push(notice),
+                            Err(error) => errors.push(error),
+                        }
+                    }
+                }
                 Err(error) => match error.tolerated() {
                     Some(notice) => notices.push(notice),
                     None => errors.push(error),
@@ -144,13 +160,6 @@ impl Settings {
             Status::Overruled(_) if self.text(key) != known.default => NoticeKind::Warning,
             _ => NoticeKind::Information,
         }
-    }
-
-    /// Returns the value to keep when a key appears without a value. Returns `None` if an empty value is valid, which
-    /// is the case for text keys and keys without a default.
-    fn default_without_value(&self, key: &str) -> Option<&str> {
-        let known = self.table.find(key)?;
-        (known.kind != Kind::Text && !known.default.is_empty()).then(|| self.text(known.name))
     }
 
     /// Expands the `${NAME}` placeholders in a value. Those of secrets are left to [`Settings::set`].
@@ -260,6 +269,16 @@ impl Settings {
             })
     }
 
+    /// Validates a line of a live update. An invalid value is replaced only by what it clearly means, because RocketMQ's
+    /// mqadmin would not show a warning.
+    fn check_live(&self, entry: &Property) -> Result<(&'static Key, String), ConfigError> {
+        self.check(&entry.key, &entry.value, &Origin::Update).or_else(|error| {
+            let known = self.table.find(&entry.key);
+            let intended = known.and_then(|known| known.intended_fallback(&entry.value, self.text(known.name)));
+            self.check(&entry.key, intended.ok_or(error)?, &Origin::Update)
+        })
+    }
+
     /// Validates a live update without applying it, and returns its keys with their canonical values. Unchanged keys
     /// always pass, so that a client can submit an edited copy of the whole configuration.
     ///
@@ -272,7 +291,7 @@ impl Settings {
         })?;
         let mut changes = Vec::new();
         for entry in &parsed.entries {
-            let (known, canonical) = self.check(&entry.key, &entry.value, &Origin::Update)?;
+            let (known, canonical) = self.check_live(entry)?;
             // A listing that is sent back has masked secrets.
             if self.text(known.name) == canonical || (known.is_secret() && canonical == MASK) {
                 continue;
@@ -313,7 +332,7 @@ impl Settings {
     pub fn update_notices(&self, text: &str) -> Vec<String> {
         let entries = properties_file::parse(text).unwrap_or_default().entries;
         let notice = |entry: &Property| {
-            let (known, value) = self.check(&entry.key, &entry.value, &Origin::Update).ok()?;
+            let (known, value) = self.check_live(entry).ok()?;
             let is_unchanged = self.text(known.name) == value || (known.is_secret() && value == MASK);
             let reason = known
                 .without_effect(&value)
@@ -338,13 +357,13 @@ impl Settings {
         &self.get(key).0
     }
 
-    /// A value of kind [`Kind::Bool`].
+    /// A value of kind [`super::Kind::Bool`].
     #[must_use]
     pub fn bool(&self, key: &str) -> bool {
         self.text(key) == "true"
     }
 
-    /// A value of kind [`Kind::Int`].
+    /// A value of kind [`super::Kind::Int`].
     #[must_use]
     #[expect(
         clippy::expect_used,
@@ -356,7 +375,7 @@ impl Settings {
             .expect("a value of kind Int was checked when it was set")
     }
 
-    /// A value of kind [`Kind::Int`], converted to a narrower type. Its bounds in the table must fit that type.
+    /// A value of kind [`super::Kind::Int`], converted to a narrower type. Its bounds in the table must fit that type.
     #[must_use]
     #[expect(
         clippy::expect_used,
@@ -368,7 +387,7 @@ impl Settings {
             .expect("the bounds of the key fit the type it is read as")
     }
 
-    /// A value of kind [`Kind::Path`], with a leading `~` or `$NAME` replaced by `variable("HOME")` or
+    /// A value of kind [`super::Kind::Path`], with a leading `~` or `$NAME` replaced by `variable("HOME")` or
     /// `variable("NAME")`. `None` when it is not set.
     ///
     /// # Errors
@@ -419,11 +438,11 @@ impl Settings {
         place.unwrap_or_default()
     }
 
-    fn get(&self, key: &str) -> &(String, Origin) {
+    pub(super) fn get(&self, key: &str) -> &(String, Origin) {
         &self.values[self.place(key)]
     }
 
-    fn slot(&mut self, key: &str) -> &mut (String, Origin) {
+    pub(super) fn slot(&mut self, key: &str) -> &mut (String, Origin) {
         let place = self.place(key);
         &mut self.values[place]
     }

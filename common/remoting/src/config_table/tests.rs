@@ -5,16 +5,19 @@ use super::*;
 const TABLE: ConfigTable = ConfigTable {
     program: "mqtest",
     keys: &[
-        Key::used("listenPort", Kind::PORT, "10911", "Port.").important(),
+        Key::used("listenPort", Kind::PORT, "10911", "Port.")
+            .important()
+            .strict(),
         Key::used("brokerName", Kind::Text, "", "Name.").updatable(),
         Key::used("fsync", Kind::Bool, "true", "Whether.").updatable(),
-        Key::used("ratio", Kind::Float { min: 0.0, max: 1.0 }, "0.5", "Share."),
+        Key::used("ratio", Kind::Float { min: 0.0, max: 1.0 }, "0.5", "Share.").strict(),
         Key::used(
             "role",
             Kind::Choice(&["ASYNC_MASTER", "SLAVE"]),
             "ASYNC_MASTER",
             "Role.",
-        ),
+        )
+        .strict(),
         Key::used("namesrvAddr", Kind::Addresses, "", "Where."),
         Key::used("home", Kind::Path, "$TEST_HOME/x", "Folder."),
         Key::used("secretKey", Kind::Text, "", "Secret."),
@@ -175,6 +178,33 @@ fn the_black_list_protects_updatable_keys() {
 #[test]
 fn all_errors_of_a_file_are_reported_together() {
     assert_eq!(errors("acl=1\nlistenPort=x\nfsync=1\nbrokerName=ok").len(), 3);
+}
+
+#[test]
+fn only_the_last_value_of_a_key_must_be_valid() {
+    let mut settings = TABLE.defaults();
+    settings
+        .read_file("b.conf", "listenPort=x\nlistenPort=5\nthreads=5\nthreads=x")
+        .unwrap();
+    assert_eq!((settings.int("listenPort"), settings.int("threads")), (5, 8));
+    assert_eq!(errors("listenPort=x\nlistenPort=").len(), 1);
+}
+
+#[test]
+fn an_unknown_key_with_an_empty_value_is_a_warning_unless_it_is_critical() {
+    assert_eq!(notices(&mut TABLE.defaults(), "other=\rbrokerNam =").len(), 2);
+    assert_eq!(errors("useACL=").len(), 1);
+}
+
+#[test]
+fn an_update_accepts_an_invalid_value_only_with_its_plain_meaning() {
+    let changes = |text| {
+        let changes = TABLE.defaults().check_update(text).ok()?;
+        Some(changes.into_iter().map(|(_key, value)| value).collect::<String>())
+    };
+    assert_eq!(changes("fsync=No").as_deref(), Some("false"));
+    assert_eq!(changes("role=async_master\npauseAll=x").as_deref(), Some(""));
+    assert_eq!(changes("fsync=yes"), None);
 }
 
 #[test]

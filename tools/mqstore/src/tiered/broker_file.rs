@@ -106,7 +106,7 @@ mod tests {
         let file = parse("brokerClusterName=east  \nbrokerName=${brokerClusterName}-a\n").unwrap();
         assert_eq!([file.cluster_name, file.broker_name], ["east", "east-a"]);
         assert!(parse("").unwrap_err().contains("brokerName is not set"));
-        let invalid = parse("brokerName=a\nlistenPort=many\n").unwrap_err();
-        assert!(invalid.contains("listenPort"), "{invalid}");
+        let invalid = parse("brokerName=a\nfileReservedTime=many\n").unwrap_err();
+        assert!(invalid.contains("fileReservedTime"), "{invalid}");
     }
 }
