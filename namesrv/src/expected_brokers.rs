@@ -4,12 +4,17 @@
 //! A broker is identified by its name and address, since its ID changes with its role. A new address takes the place of
 //! a broker of the same group that is not registered. So a moved or replaced broker is not missed, and a group is
 //! expected to have as many brokers as were ever registered at once.
+//!
+//! The default broker name is the host name, which changes when a container is recreated. So a group with such a name
+//! and one broker is no longer expected once its store has returned under another default name.
 
 use crate::name_server::NameServer;
 use protocol::body::members::ExpectedBrokers;
 use protocol::body::to_standard_json;
 use runtime::file;
 use runtime::sync::{Notify, Semaphore};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -20,12 +25,36 @@ use std::time::Duration;
 /// Limit the memory that unauthenticated clients can consume.
 const GROUPS_MAX: usize = 10_000;
 const GROUP_SIZE_MAX: usize = 32;
+const STORE_IDENTITY_MAX: usize = 128;
+const CLUSTERS_FILE: &str = "clusters.json";
+const STORES_FILE: &str = "stores.json";
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Broker IDs by address.
 type Group = BTreeMap<String, i64>;
 /// The addresses of a group's registered brokers, by broker ID.
 type Registered = BTreeMap<i64, String>;
+
+/// What a broker reports about its store in a registration.
+#[derive(Debug)]
+pub(crate) struct StoreReport {
+    /// Differs between a store and its copies, and between replicas.
+    pub(crate) identity: String,
+    pub(crate) has_default_name: bool,
+    /// The address at which the store was served before the broker started. A copy has none.
+    pub(crate) former_address: Option<String>,
+}
+
+/// The store of a replica group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Store {
+    /// `None` if the group has a configured name or several brokers, and so is never replaced.
+    identity: Option<String>,
+    /// The store has appeared under another name, and this group has not registered since. A snapshot of a volume has
+    /// the identity of the original, whose next registration clears this.
+    is_renamed: bool,
+}
 
 /// The list and its file.
 #[derive(Debug)]
@@ -34,6 +63,8 @@ pub(crate) struct BrokerList {
     groups: RefCell<BTreeMap<String, Group>>,
     /// The cluster of each group. It has its own file, so that earlier releases can read the list.
     clusters: RefCell<BTreeMap<String, String>>,
+    /// The store of each group whose brokers report it, also in a file of its own.
+    stores: RefCell<BTreeMap<String, Store>>,
     /// The file is not overwritten until it has been read.
     is_loaded: Cell<bool>,
     is_changed: Cell<bool>,
@@ -49,6 +80,7 @@ impl BrokerList {
             path,
             groups: RefCell::default(),
             clusters: RefCell::default(),
+            stores: RefCell::default(),
             is_loaded: Cell::new(false),
             is_changed: Cell::new(false),
             problem: RefCell::default(),
@@ -98,6 +130,75 @@ impl BrokerList {
         }
     }
 
+    /// Records the store of a group that has just registered, and marks the names that it had before.
+    pub(crate) fn record_store(
+        &self,
+        broker_name: &str,
+        report: Option<StoreReport>,
+        is_registered: impl Fn(&str) -> bool,
+    ) {
+        let (groups, clusters) = (self.groups.borrow(), self.clusters.borrow());
+        // The former names may be in the unread file. A periodic registration repeats the report.
+        let Some(group) = groups.get(broker_name).filter(|_group| self.is_loaded.get()) else {
+            return;
+        };
+        let mut stores = self.stores.borrow_mut();
+        let (identity, former_address) = match report {
+            _ if group.len() > 1 => (None, None),
+            Some(report) if report.has_default_name && report.identity.len() <= STORE_IDENTITY_MAX => {
+                (Some(report.identity), report.former_address)
+            }
+            Some(_configured) => (None, None),
+            None => {
+                if stores.remove(broker_name).is_some() {
+                    self.mark_changed();
+                }
+                return;
+            }
+        };
+        let store = |is_renamed| Store {
+            identity: identity.clone(),
+            is_renamed,
+        };
+        let before = stores.insert(broker_name.to_owned(), store(false));
+        if before != Some(store(false)) {
+            self.mark_changed();
+        }
+        if identity.is_none() || before.is_some_and(|before| before.identity == identity) {
+            return;
+        }
+        let is_same = |(name, known): &(&String, &Store)| *name != broker_name && known.identity == identity;
+        let mut former_names: Vec<String> = stores.iter().filter(is_same).map(|(name, _)| name.clone()).collect();
+        if let Some(address) = former_address.filter(|_address| former_names.is_empty()) {
+            // Earlier releases do not report their store, and an upgrade of a container also renames its broker.
+            let is_former = |(name, group): &(&String, &Group)| {
+                group.keys().eq([&address])
+                    && !stores.contains_key(*name)
+                    && !is_registered(name)
+                    && clusters.get(*name) == clusters.get(broker_name)
+            };
+            former_names.extend(groups.iter().filter(is_former).map(|(name, _group)| name.clone()));
+        }
+        stores.extend(former_names.into_iter().map(|name| (name, store(true))));
+    }
+
+    /// Removes the groups whose store has another name now. The registration of a lost host ends only when it expires.
+    pub(crate) fn forget_renamed(&self, is_registered: impl Fn(&str) -> bool) {
+        let stores = self.stores.borrow();
+        let renamed = stores
+            .iter()
+            .filter(|(name, store)| store.is_renamed && !is_registered(name));
+        let renamed: Vec<String> = renamed.map(|(name, _store)| name.clone()).collect();
+        drop(stores);
+        for broker_name in renamed {
+            self.forget(&broker_name, |_address| true);
+            tracing::info!(
+                broker_name,
+                "the broker is no longer expected: its store has a new name"
+            );
+        }
+    }
+
     /// Removes the selected brokers of a group, and returns their addresses.
     pub(crate) fn forget(&self, broker_name: &str, is_selected: impl Fn(&str) -> bool) -> Vec<String> {
         let mut groups = self.groups.borrow_mut();
@@ -109,6 +210,7 @@ impl BrokerList {
         if group.is_empty() {
             groups.remove(broker_name);
             self.clusters.borrow_mut().remove(broker_name);
+            self.stores.borrow_mut().remove(broker_name);
         }
         self.mark_changed();
         selected
@@ -145,22 +247,45 @@ impl BrokerList {
                 self.record(&name, &recent.into_iter().map(|(address, id)| (id, address)).collect());
             }
         }
-        let clusters_path = self.path.with_extension("clusters.json");
-        if !self.is_loaded.get() && remoting::config_file::is_present(&clusters_path).await? {
-            // Registrations rebuild a corrupt file. Until then, tools assume that a group may be in any cluster.
-            let stored = protocol::body::from_slice(&file::read(&clusters_path).await?).unwrap_or_default();
+        if !self.is_loaded.get() {
+            // Until registrations have rebuilt this, tools assume that a group may be in any cluster.
+            let stored = self.read_beside(CLUSTERS_FILE).await?;
             let recent = self.clusters.replace(stored);
             self.clusters.borrow_mut().extend(recent);
+            let mut stores: BTreeMap<String, Store> = self.read_beside(STORES_FILE).await?;
+            // An earlier release may have changed the list.
+            stores.retain(|name, _store| self.groups.borrow().get(name).is_some_and(|group| group.len() == 1));
+            self.stores.replace(stores);
         }
         self.is_loaded.set(true);
         if !self.is_changed.replace(false) {
             return Ok(());
         }
-        let bytes = to_standard_json(&*self.groups.borrow());
-        let saved = crate::name_server::write_file(&self.path, bytes).await;
-        let clusters = to_standard_json(&self.clusters());
-        let saved = saved.and(crate::name_server::write_file(&clusters_path, clusters).await);
+        let files = [
+            (self.path.clone(), to_standard_json(&*self.groups.borrow())),
+            (
+                self.path.with_extension(CLUSTERS_FILE),
+                to_standard_json(&self.clusters()),
+            ),
+            (
+                self.path.with_extension(STORES_FILE),
+                to_standard_json(&*self.stores.borrow()),
+            ),
+        ];
+        let mut saved = Ok(());
+        for (path, bytes) in files {
+            saved = saved.and(crate::name_server::write_file(&path, bytes).await);
+        }
         saved.inspect_err(|_error| self.is_changed.set(true))
+    }
+
+    /// Reads a file with details of the groups. Registrations rebuild it if it is missing or corrupt.
+    async fn read_beside<T: DeserializeOwned + Default>(&self, extension: &str) -> io::Result<T> {
+        let path = self.path.with_extension(extension);
+        if !remoting::config_file::is_present(&path).await? {
+            return Ok(T::default());
+        }
+        Ok(protocol::body::from_slice(&file::read(&path).await?).unwrap_or_default())
     }
 }
 
@@ -229,12 +354,77 @@ mod tests {
         );
     }
 
-    #[test]
-    fn the_list_survives_a_restart_and_an_unreadable_file_is_not_overwritten() {
+    fn simulate(work: impl Future<Output = ()> + 'static) {
         let simulation = Simulation::new(1, Options::default());
         let node = simulation.node("namesrv", [10, 0, 0, 1].into());
         simulation.start(node, std::future::pending::<()>);
-        let work = async {
+        simulation.block_on(node, work, Duration::from_secs(60)).unwrap();
+    }
+
+    /// The expected groups after these steps, with a restart of the name server after each. `+NAME ADDRESS` registers a
+    /// broker, optionally followed by its store, the origin of its name and its former address. `-NAME` removes it.
+    #[track_caller]
+    fn expects(steps: &'static str, names: &'static str) {
+        simulate(async move {
+            let (path, mut live) = (PathBuf::from("/namesrv/brokers.json"), BTreeMap::new());
+            for step in steps.split(", ") {
+                let list = BrokerList::open(path.clone()).await;
+                let words: Vec<&str> = step[1..].split(' ').collect();
+                let name = words[0];
+                if step.starts_with('-') {
+                    live.remove(name);
+                } else {
+                    let group: &mut Vec<&str> = live.entry(name).or_default();
+                    group.retain(|address| *address != words[1]);
+                    group.push(words[1]);
+                    list.record(name, &registered(&Vec::from_iter((0..).zip(group.iter().copied()))));
+                    let report = words.get(2).map(|identity| StoreReport {
+                        identity: (*identity).to_owned(),
+                        has_default_name: words[3] == "host",
+                        former_address: words.get(4).map(|address| (*address).to_owned()),
+                    });
+                    list.record_store(name, report, |name| live.contains_key(name));
+                }
+                list.forget_renamed(|name| live.contains_key(name));
+                list.sync().await.unwrap();
+            }
+            let expected = BrokerList::open(path).await.report().groups;
+            assert_eq!(Vec::from_iter(expected.into_keys()).join(" "), names, "{steps}");
+        });
+    }
+
+    #[test]
+    fn a_store_replaces_only_its_own_default_name_of_one_broker() {
+        expects("+a 1 S host, -a, +b 2 S host 1, -b, +c 3 S host 2, -c", "c");
+        expects("+a 1 S set, -a, +b 2 S host 1", "a b");
+        expects("+a 1 S host, -a, +b 2 S set 1", "a b");
+        expects("+a 1 S host, -a, +b 2 copy host", "a b");
+        expects("+a 1 S host, +a 9 slave set, +a 1 S host, -a, +b 2 S host 1", "a b");
+        // Another store has taken over the name.
+        expects("+a 1 S host, -a, +a 1 other host, -a, +b 2 S host 1", "a b");
+    }
+
+    #[test]
+    fn a_registered_name_is_replaced_only_if_it_expires_without_another_registration() {
+        expects("+a 1 S host, +b 2 S host 1", "a b");
+        expects("+a 1 S host, +b 2 S host 1, +b 2 S host 1, -a", "b");
+        // A snapshot of the volume runs beside the original.
+        expects("+a 1 S host, +b 2 S host 1, +a 1 S host, +b 2 S host 1, -a, -b", "a b");
+    }
+
+    #[test]
+    fn a_store_of_an_earlier_release_is_recognized_by_its_former_address() {
+        expects("+a 1, -a, +b 2 S host 1", "b");
+        expects("+a 1, -a, +b 2 S host 3", "a b");
+        expects("+a 1, +a 9, -a, +b 2 S host 1", "a b");
+        // Another broker has received that address.
+        expects("+x 1, +b 2 S host 1, -x", "b x");
+        expects("+a 1 S host, -a, +x 1, -x, +b 2 S host 1, +b 2 S host 1", "b x");
+    }
+
+    #[test]
+    fn the_list_survives_a_restart_and_an_unreadable_file_is_not_overwritten() {
+        simulate(async {
             let path = PathBuf::from("/namesrv/brokers.json");
             let list = BrokerList::open(path.clone()).await;
             list.record("g", &registered(&[(0, "a"), (1, "b"), (2, "c")]));
@@ -255,7 +445,6 @@ mod tests {
             let report = reopened.report();
             assert_eq!(Vec::from_iter(report.groups["g"].keys()), ["b", "d"]);
             assert_eq!(list.report().problem, None);
-        };
-        simulation.block_on(node, work, Duration::from_secs(60)).unwrap();
+        });
     }
 }

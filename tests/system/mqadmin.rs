@@ -2,6 +2,7 @@
 //! commands.
 
 mod outages;
+mod renamed_hosts;
 mod resets;
 
 use bytes::Bytes;

@@ -139,7 +139,15 @@ pub(crate) async fn registered_master<T, E: From<LookupError>>(
         // Only the response to a registration has the master's HA address.
         let register = async {
             let connection = name_server_requests::connect(settings, rpc, &address).await?;
-            name_server_requests::register(settings, settings.broker_id(), &connection, <_>::default(), &NO_PART).await
+            name_server_requests::register(
+                settings,
+                settings.broker_id(),
+                &connection,
+                <_>::default(),
+                &NO_PART,
+                None,
+            )
+            .await
         };
         match register.await.map(|(response, _outcome)| Master::of(response)) {
             Ok(Some(master)) => contact(master).await.map_err(|error| (true, error)),

@@ -1,5 +1,6 @@
 //! The requests that a broker sends to a name server, and their errors.
 
+use crate::registration_status::ServedStore;
 use bytes::Bytes;
 use config::BrokerConfig;
 use config::settings::Settings;
@@ -88,6 +89,7 @@ pub(crate) async fn register(
     connection: &Rc<Connection>,
     body: RegisterBrokerBody,
     part: &PartialRegistrationRequest,
+    store: Option<&ServedStore>,
 ) -> Result<(RegisterBrokerResponse, RegistrationOutcome), RegistrationError> {
     let (wrapper, compressed) = (
         &body.topic_config_serialize_wrapper,
@@ -104,6 +106,13 @@ pub(crate) async fn register(
     let fill = |out: &mut HeaderWriter<'_>| {
         header.encode(out);
         part.encode(out);
+        if let Some(store) = store {
+            out.put("storeIdentity", &store.identity);
+            out.put_bool("hasDefaultName", !settings.config.is_set("brokerName"));
+            if let Some(address) = &store.former_address {
+                out.put("formerAddr", address);
+            }
+        }
     };
     let response = invoke(settings, connection, RequestCode::REGISTER_BROKER, fill, body).await?;
     Ok((

@@ -1,6 +1,6 @@
 //! Reports which name servers have this broker's routes, for readiness checks, metrics and doctor.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 
 /// The state of the registration with each name server. Empty on all cores but core 0.
@@ -9,6 +9,16 @@ pub struct RegistrationStatus {
     states: RefCell<BTreeMap<String, State>>,
     /// The broker is stopping, and must not appear in the routes again.
     pub(crate) unregistered: Cell<bool>,
+    pub(crate) store: OnceCell<ServedStore>,
+}
+
+/// Lets name servers recognize a store that returns under another host name.
+#[derive(Debug)]
+pub(crate) struct ServedStore {
+    /// Differs between a store and its copies, and between replicas.
+    pub(crate) identity: String,
+    /// The address for clients before this start. `None` for a copy, whose original may still be there.
+    pub(crate) former_address: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

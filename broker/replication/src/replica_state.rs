@@ -9,6 +9,7 @@
 use crate::controller_client::GroupState;
 use crate::log_trust::LogTrust;
 use crate::possible_loss::{LossCause, LossReport, PossibleLoss};
+use crate::registration_status::ServedStore;
 use crate::replica::Replica;
 use crate::{Error, state_files};
 use config::settings::Settings;
@@ -62,6 +63,8 @@ pub struct ReplicaState {
     boot_id: String,
     /// The store is new or was served at another address, so this address may have belonged to another broker.
     pub has_new_address: bool,
+    /// See [`ServedStore::former_address`].
+    former_address: Option<String>,
     trust: Cell<LogTrust>,
     /// Whether the file `may-lack-messages` exists.
     is_marked: Cell<bool>,
@@ -111,6 +114,7 @@ impl ReplicaState {
             has_new_address: stored.address.as_ref().map_or(stored.store_file.is_none(), |before| {
                 *before != settings.store_host.to_string()
             }),
+            former_address: stored.address.clone().filter(|_address| !is_copy && !is_backdated),
             stored: RefCell::new(stored),
             store_file,
             boot_id: String::from_utf8_lossy(&engine::boot_id().await?).trim().to_owned(),
@@ -197,6 +201,11 @@ impl ReplicaState {
     /// Saves the state now and, if `replicates` is set, periodically when it has changed. A master without controllers
     /// never truncates its log, so it skips the periodic writes.
     pub fn start(self: &Rc<Self>, replica: &Rc<Replica>, replicates: bool) {
+        let registration = &replica.coordination().registration_status;
+        registration.store.get_or_init(|| ServedStore {
+            identity: format!("{:x}-{}", replica.store_id, self.store_file),
+            former_address: self.former_address.clone(),
+        });
         let (last_loss, stored) = (&replica.coordination().last_loss, self.stored.borrow().last_loss);
         last_loss.set(last_loss.get().or_else(|| stored.map(LossReport::new)));
         let (this, replica) = (Rc::clone(self), Rc::clone(replica));

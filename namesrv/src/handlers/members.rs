@@ -2,9 +2,10 @@
 
 use crate::dispatch::Response;
 use crate::error::Refusal;
+use crate::expected_brokers::StoreReport;
 use crate::name_server::NameServer;
 use protocol::body::lenient::from_request;
-use protocol::body::members::ForgetBrokers;
+use protocol::body::members::{ExpectedBrokers, ForgetBrokers};
 use protocol::body::route::ClusterInfo;
 use protocol::body::to_standard_json;
 use protocol::frame::Frame;
@@ -24,10 +25,7 @@ struct Topology {
 /// The response to `GET_BROKER_CLUSTER_INFO` with `withExpected`, which mqadmin sends.
 pub(crate) fn topology(server: &NameServer) -> Response {
     let registered = server.routes.borrow().cluster_info();
-    let (groups, clusters) = (
-        server.expected_brokers.report().groups,
-        server.expected_brokers.clusters(),
-    );
+    let (groups, clusters) = (expected(server).groups, server.expected_brokers.clusters());
     Response::body(to_standard_json(&Topology {
         registered,
         groups,
@@ -36,16 +34,38 @@ pub(crate) fn topology(server: &NameServer) -> Response {
 }
 
 pub(crate) fn list(server: &NameServer) -> Response {
-    Response::body(to_standard_json(&server.expected_brokers.report()))
+    Response::body(to_standard_json(&expected(server)))
+}
+
+fn expected(server: &NameServer) -> ExpectedBrokers {
+    let list = &server.expected_brokers;
+    list.forget_renamed(|name| is_registered(server, name));
+    list.report()
+}
+
+fn is_registered(server: &NameServer, broker_name: &str) -> bool {
+    server.routes.borrow().cluster_of(broker_name).is_some()
+}
+
+/// Reads the fields that RingMQ's brokers add to a registration.
+pub(crate) fn store_report(request: &Frame) -> Option<StoreReport> {
+    let field = |name| request.ext().get(name).map(|text| text.into_cow().into_owned());
+    Some(StoreReport {
+        identity: field("storeIdentity")?,
+        has_default_name: field("hasDefaultName")? == "true",
+        former_address: field("formerAddr"),
+    })
 }
 
 /// Records the registered brokers of a group as expected.
-pub(crate) fn record(server: &NameServer, broker_name: &str) {
+pub(crate) fn record(server: &NameServer, broker_name: &str, store: Option<StoreReport>) {
     let group = server.routes.borrow().member_group("", broker_name);
     server.expected_brokers.record(broker_name, &group.broker_addrs);
     if let Some(cluster) = server.routes.borrow().cluster_of(broker_name) {
         server.expected_brokers.record_cluster(broker_name, cluster);
     }
+    let is_registered = |name: &str| is_registered(server, name);
+    server.expected_brokers.record_store(broker_name, store, is_registered);
 }
 
 pub(crate) async fn forget(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {

@@ -252,7 +252,8 @@ impl<'a> Session<'a> {
         body.topic_config_serialize_wrapper.data_version = version;
         body.topic_config_serialize_wrapper.mapping_data_version = version;
         let part = part.unwrap_or(NO_PART);
-        let (response, outcome) = request::register(&settings, broker_id, self.connection, body, &part).await?;
+        let store = self.replica.coordination().registration_status.store.get();
+        let (response, outcome) = request::register(&settings, broker_id, self.connection, body, &part, store).await?;
         if outcome.applied == Some(false) {
             return Err(RegistrationError::NotKept.into());
         }
