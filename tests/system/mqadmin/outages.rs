@@ -1,5 +1,6 @@
 //! Runs every command of `outages.txt`, in mqadmin and through the console, while a part of the cluster is unavailable.
 
+mod health_checks;
 mod redelivery;
 mod verdicts;
 

@@ -4,12 +4,14 @@ use super::error::Error;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Write};
 use std::rc::Rc;
 
 /// A command that makes requests for each topic can have a different failure for each.
 const WARNINGS_PER_GROUP_MAX: usize = 4;
+const ABSENT: &str = "a server is not registered, so the result may be incomplete; `mqadmin cluster health` names it";
 
 /// A reason why a result may be incomplete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -18,6 +20,9 @@ pub struct Warning {
     pub(crate) broker_name: String,
     pub(crate) kind: Gap,
     pub(crate) detail: String,
+    /// The text for [`hides_absent_brokers`], if the warning is about one.
+    #[serde(skip)]
+    unnamed: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -53,8 +58,33 @@ impl Warning {
             broker_name: broker_name.to_owned(),
             kind,
             detail: detail.into(),
+            unnamed: None,
         }
     }
+
+    /// A warning about a broker that is not registered.
+    pub(crate) fn of_absent(broker_name: &str, kind: Gap, detail: impl Into<String>) -> Warning {
+        Warning {
+            unnamed: Some(ABSENT.to_owned()),
+            ..Warning::new(broker_name, kind, detail)
+        }
+    }
+
+    /// A warning about a failed request. Like Apache's mqadmin, its cause always has the address.
+    pub(crate) fn of_failure(broker_name: &str, error: &Error) -> Warning {
+        let is_unanswered = matches!(error, Error::Client(client::Error::NoAnswer { .. }));
+        Warning {
+            unnamed: is_unanswered.then(|| format!("a server is missing from the result: {}", error.summary())),
+            ..Warning::new(broker_name, Gap::Failed, error.summary())
+        }
+    }
+}
+
+/// Whether standard error must not name absent brokers, because this process was started with an Apache command name.
+/// Health checks that were written for Apache's mqadmin search all its output for a broker's name or address.
+pub(crate) fn hides_absent_brokers() -> bool {
+    let command = std::env::args_os().nth(1).unwrap_or_default();
+    crate::registry::entries().any(|entry| !entry.apache.is_empty() && command.eq_ignore_ascii_case(entry.apache))
 }
 
 impl fmt::Display for Warning {
@@ -119,9 +149,15 @@ impl Gaps {
     /// Prints the warnings to standard error, and clears them.
     pub(crate) fn print(&self) -> io::Result<()> {
         let mut out = crate::terminal::guarded(io::stderr().lock());
-        self.take()
-            .iter()
-            .try_for_each(|warning| writeln!(out, "warning: {warning}"))
+        let (hides, mut printed) = (hides_absent_brokers(), BTreeSet::new());
+        for warning in self.take() {
+            let unnamed = warning.unnamed.clone().filter(|_text| hides);
+            let text = unnamed.unwrap_or_else(|| warning.to_string());
+            if printed.insert(text.clone()) {
+                writeln!(out, "warning: {text}")?;
+            }
+        }
+        Ok(())
     }
 
     /// Like [`Gaps::print`], but keeps the verdict, which a closed standard error must not change either.

@@ -3,7 +3,7 @@
 
 use super::context::Context;
 use super::error::Error;
-use super::gaps::{Gap, Warning};
+use super::gaps::{Gap, Warning, hides_absent_brokers};
 use super::targets::Broker;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -161,7 +161,7 @@ impl Missing {
     fn failures(&self) -> impl Iterator<Item = Warning> {
         self.failed
             .iter()
-            .map(|(broker, error)| Warning::new(&broker.name, Gap::Failed, error.summary()))
+            .map(|(broker, error)| Warning::of_failure(&broker.name, error))
     }
 
     fn gaps(&self) -> impl Iterator<Item = Warning> {
@@ -174,6 +174,11 @@ impl Missing {
 
     /// Returns the first failure unchanged, because callers inspect its code, and warns of the others.
     fn first_error(mut self, context: &Context) -> Result<(), Error> {
+        if self.failed.is_empty() && !self.absent.is_empty() && hides_absent_brokers() {
+            self.warn(context);
+            let fix = "start the missing servers, which `mqadmin cluster health` names; then repeat the command";
+            return Err(Error::other("none of the servers to query is registered", fix));
+        }
         if self.failed.is_empty() {
             return self.check(&[]);
         }

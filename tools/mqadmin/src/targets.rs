@@ -46,7 +46,7 @@ impl Group {
 
     fn lacks<T>(&self, what: &str) -> Outcome<T> {
         let detail = if self.data.broker_addrs.is_empty() { DOWN } else { what };
-        Outcome::Absent(Warning::new(&self.data.broker_name, Gap::Failed, detail))
+        Outcome::Absent(Warning::of_absent(&self.data.broker_name, Gap::Failed, detail))
     }
 
     fn lacks_master<T>(&self) -> Outcome<T> {
@@ -112,7 +112,8 @@ impl Targets {
 
     pub(crate) fn warn_of_down_groups(&self) {
         for group in self.groups.iter().filter(|group| group.data.broker_addrs.is_empty()) {
-            self.gaps.warn(Warning::new(&group.data.broker_name, Gap::Failed, DOWN));
+            self.gaps
+                .warn(Warning::of_absent(&group.data.broker_name, Gap::Failed, DOWN));
         }
     }
 

@@ -147,7 +147,7 @@ impl Topology {
                 let detail = "all its brokers are down, so its topics are unknown";
                 context
                     .gaps
-                    .warn(Warning::new(&group.broker_name, Gap::Unchecked, detail));
+                    .warn(Warning::of_absent(&group.broker_name, Gap::Unchecked, detail));
             }
         }
         match unrouted {
