@@ -251,7 +251,7 @@ impl PullConsumer {
             request_source: None,
             proxy_forward_client_id: None,
             lite_topic: None,
-            broker_name: Some((&*queue.broker_name).into()),
+            broker_name: (!self.client.is_static(&queue.topic)).then(|| (&*queue.broker_name).into()),
         }
     }
 

@@ -696,6 +696,18 @@ fn own_queues<'a>(core: &'a Core, topic: &'a str, queues: u32) -> impl Iterator<
     all.filter_map(|queue_id| Some((core.shard(core.map.home(topic, queue_id))?, queue_id)))
 }
 
+/// Omits the messages after the end of a moved queue, which consumers read from its new broker.
+fn without_forwarded(
+    shard: &CoreShard,
+    topic: &str,
+    queue_id: QueueId,
+    (min, max): (QueueOffset, QueueOffset),
+) -> (QueueOffset, QueueOffset) {
+    let end = shard.context.tables.borrow().moved_queue_end(topic, queue_id);
+    let end = end.map_or(max, QueueOffset);
+    (min.min(end), max.min(end))
+}
+
 async fn queue_state(shard: &CoreShard, topic: &str, queue_id: QueueId) -> Result<QueueState, Error> {
     let none = QueueState {
         queue_id,
@@ -707,7 +719,7 @@ async fn queue_state(shard: &CoreShard, topic: &str, queue_id: QueueId) -> Resul
     let Some(queue) = shard.engine.find_queue(topic, queue_id.get()) else {
         return Ok(none);
     };
-    let (min, max) = shard.engine.bounds(queue);
+    let (min, max) = without_forwarded(shard, topic, queue_id, shard.engine.bounds(queue));
     let mut newest_ms = 0;
     if max > min {
         newest_ms = store_time(shard, queue, QueueOffset(max.0 - 1)).await?.unwrap_or(0);
@@ -724,7 +736,8 @@ async fn queue_state(shard: &CoreShard, topic: &str, queue_id: QueueId) -> Resul
 async fn group_state(shard: &PopShard, pair: &Pair, queue_id: QueueId, times: Times) -> Result<GroupState, Error> {
     let (group, topic) = (&*pair.group, &*pair.topic);
     let queue = shard.engine.find_queue(topic, queue_id.get());
-    let (min, max) = queue.map_or((QueueOffset(0), QueueOffset(0)), |queue| shard.engine.bounds(queue));
+    let bounds = queue.map_or((QueueOffset(0), QueueOffset(0)), |queue| shard.engine.bounds(queue));
+    let (min, max) = without_forwarded(shard, topic, queue_id, bounds);
     let consumer_offset = shard
         .consumer_offsets
         .borrow()

@@ -1,6 +1,7 @@
 //! Producer and consumer groups, their clients and their offsets.
 
 use super::Admin;
+use super::topics::PhysicalQueue;
 use crate::core::NoFields;
 use crate::error::Error;
 use bytes::Bytes;
@@ -293,7 +294,7 @@ impl Admin {
             timestamp,
             boundary_type: None,
         };
-        let request = RequestCode::SEARCH_OFFSET_BY_TIMESTAMP;
+        let (request, header) = (RequestCode::SEARCH_OFFSET_BY_TIMESTAMP, PhysicalQueue(header));
         let response: SearchOffsetResponse = self.0.invoke_for_header(broker, request, &header).await?;
         Ok(response.offset)
     }

@@ -252,7 +252,7 @@ impl Admin {
 }
 
 /// Request wrapper that targets the broker's physical queue, bypassing the static topic mapping.
-struct PhysicalQueue<H>(H);
+pub(super) struct PhysicalQueue<H>(pub(super) H);
 
 impl<H: Header> Header for PhysicalQueue<H> {
     fn decode(ext: ExtFields<'_>) -> Result<Self, HeaderError> {

@@ -1,6 +1,7 @@
 //! Runs every command of `outages.txt`, in mqadmin and through the console, while a part of the cluster is unavailable.
 
 mod health_checks;
+mod moved_queues;
 mod redelivery;
 mod verdicts;
 

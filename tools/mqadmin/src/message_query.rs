@@ -4,7 +4,7 @@ use super::clients::any_online;
 use super::context::{Context, request_all};
 use super::error::Error;
 use super::message::send_result_text;
-use super::message_read::replicas;
+use super::message_read::{queues, replicas};
 use super::message_text;
 use super::registry::{Entry, Run};
 use super::topic_groups::existing_groups;
@@ -349,21 +349,28 @@ pub(super) struct QueryMsgByOffset {
 
 impl Run for QueryMsgByOffset {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        let replica = replicas::named(context, self.topic.trim(), self.broker_name.trim(), self.queue_id).await?;
-        let Range { start: min, end: max } = replica.offsets(self.queue_id, None, None).await?;
-        let wanted = self.offset.max(min)..self.offset.saturating_add(1).min(max);
-        let messages = replica.read(self.queue_id, wanted).await?;
-        let Some(message) = messages.first() else {
-            let gaps = if metadata::topic_gaps::is_restore_gap(&(min..max)) {
-                ", with gaps"
-            } else {
-                ""
-            };
-            let fix = format!("the queue has offsets {min} to {}{gaps}", max - 1);
-            return Err(Error::other(format!("no message at offset {}", self.offset), fix));
+        let queues = queues::named(context, self.topic.trim(), self.broker_name.trim(), self.queue_id).await?;
+        for queue in &queues {
+            let Range { start: min, end: max } = queue.replica.offsets(queue.id, None, None).await?;
+            let offset = queue.own_offset(self.offset);
+            let wanted = offset.max(min)..offset.saturating_add(1).min(max);
+            if let Some(message) = queue.replica.read(queue.id, wanted).await?.first() {
+                let bounds = [("MIN_OFFSET", min.to_string()), ("MAX_OFFSET", max.to_string())];
+                return show(context, message, &bounds, out).await;
+            }
+        }
+        let describe = |offsets: Range<i64>| {
+            let has_gaps = metadata::topic_gaps::is_restore_gap(&offsets);
+            let gaps = if has_gaps { ", with gaps" } else { "" };
+            format!("{} to {}{gaps}", offsets.start, offsets.end - 1)
         };
-        let bounds = [("MIN_OFFSET", min.to_string()), ("MAX_OFFSET", max.to_string())];
-        show(context, message, &bounds, out).await
+        let retained: Vec<String> = queues
+            .iter()
+            .filter_map(queues::Queue::user_offsets)
+            .map(describe)
+            .collect();
+        let fix = format!("the queue has offsets {}", retained.join(" and "));
+        Err(Error::other(format!("no message at offset {}", self.offset), fix))
     }
 }
 

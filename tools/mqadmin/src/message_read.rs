@@ -4,6 +4,7 @@ mod body_search;
 mod export;
 mod gap_search;
 mod merge;
+pub(super) mod queues;
 pub(super) mod replicas;
 mod scan;
 mod search;
@@ -21,6 +22,7 @@ use clap::{ArgAction, Args};
 use client::{ReceivedMessage, RouteQueue};
 use merge::{Merge, Query};
 use protocol::header::query::QueryConsumeQueueRequest;
+use queues::Queue;
 use replicas::Replica;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -185,33 +187,30 @@ fn print(
 impl Run for PrintMsg {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let topic = self.topic.trim();
-        let targets = context
-            .targets_of_topic(self.parent.as_deref().map_or(topic, str::trim))
-            .await?;
-        let replicas = replicas::of_targets(context, &targets, topic).await?;
+        let routed = self.parent.as_deref().map_or(topic, str::trim);
+        let queues = queues::all(context, (topic, routed), None).await?;
         let selected = match (self.newest, &self.parent) {
             (Some(count), None) => Some(newest(context, topic, &self.wanted, count).await?),
             _ => None,
         };
-        for replica in &replicas {
-            for &queue_id in replica.queues.keys() {
-                let mut offsets = match &selected {
-                    Some(selected) => match selected.get(&(replica.broker_name.clone(), queue_id)) {
-                        Some(&(from, to)) => from..to,
-                        None => continue,
-                    },
-                    None => replica.offsets(queue_id, self.wanted.begin, self.wanted.end).await?,
-                };
-                if let Some(count) = self.newest {
-                    offsets.start = replica
-                        .skipped
-                        .of(queue_id)
-                        .start_of_last(count.into(), offsets.clone());
-                }
-                match self.print_queue(context, (replica, queue_id), offsets, out).await {
-                    Err(Error::Other { cause, .. }) => context.gaps.fail(replica.warning(Gap::Failed, cause)),
-                    printed => printed?,
-                }
+        for queue in &queues {
+            let (replica, queue_id) = (&queue.replica, queue.id);
+            let mut offsets = match &selected {
+                Some(selected) => match selected.get(&(replica.broker_name.clone(), queue_id)) {
+                    Some(&(from, to)) => from..to,
+                    None => continue,
+                },
+                None => replica.offsets(queue_id, self.wanted.begin, self.wanted.end).await?,
+            };
+            if let Some(count) = self.newest {
+                offsets.start = replica
+                    .skipped
+                    .of(queue_id)
+                    .start_of_last(count.into(), offsets.clone());
+            }
+            match self.print_queue(context, (replica, queue_id), offsets, out).await {
+                Err(Error::Other { cause, .. }) => context.gaps.fail(replica.warning(Gap::Failed, cause)),
+                printed => printed?,
             }
         }
         Ok(())
@@ -273,19 +272,18 @@ pub(super) struct PrintMsgByQueue {
 
 impl Run for PrintMsgByQueue {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        let replica = replicas::named(context, self.topic.trim(), self.broker_name.trim(), self.queue_id).await?;
-        let offsets = replica
-            .offsets(self.queue_id, self.wanted.begin, self.wanted.end)
-            .await?;
-        let mut scan = replica.scan(self.queue_id, offsets);
-        scan.tags = &self.wanted.expression;
+        let queues = queues::named(context, self.topic.trim(), self.broker_name.trim(), self.queue_id).await?;
         let mut counts: BTreeMap<String, u64> = BTreeMap::new();
-        while let Some(messages) = scan.next().await? {
-            for tag in messages.iter().filter_map(ReceivedMessage::tag) {
-                *counts.entry(tag.to_owned()).or_default() += 1;
-            }
-            if self.print {
-                print(context, &replica.queue(self.queue_id), &messages, self.body, out)?;
+        for Queue { replica, id, .. } in queues {
+            let mut scan = replica.scan(id, replica.offsets(id, self.wanted.begin, self.wanted.end).await?);
+            scan.tags = &self.wanted.expression;
+            while let Some(messages) = scan.next().await? {
+                for tag in messages.iter().filter_map(ReceivedMessage::tag) {
+                    *counts.entry(tag.to_owned()).or_default() += 1;
+                }
+                if self.print {
+                    print(context, &replica.queue(id), &messages, self.body, out)?;
+                }
             }
         }
         if !self.count {
@@ -334,34 +332,33 @@ pub(super) struct ConsumeMessage {
 impl Run for ConsumeMessage {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let topic = self.topic.trim();
-        let targets = context
-            .targets_of_topic(topic)
-            .await?
-            .named(self.broker_name.as_deref())?;
+        let queues = match (self.broker_name.as_deref(), self.queue_id) {
+            (Some(broker_name), Some(id)) => queues::named(context, topic, broker_name.trim(), id).await?,
+            (broker_name, _all) => queues::all(context, (topic, topic), broker_name).await?,
+        };
         let mut left = usize::try_from(self.count).unwrap_or(usize::MAX);
         let prints_table = !context.wants_document();
-        for replica in replicas::of_targets(context, &targets, topic).await? {
-            let all = || replica.queues.keys().copied().collect();
-            for queue_id in self.queue_id.map_or_else(all, |queue_id| vec![queue_id]) {
-                let Range { start, end } = replica.offsets(queue_id, self.begin, self.end).await?;
-                let mut scan = replica.scan(queue_id, self.offset.unwrap_or(start).max(start)..end);
-                scan.group = self.group.trim();
-                let queue = replica.queue(queue_id);
-                while let Some(mut messages) = scan.next().await? {
-                    messages.truncate(left);
-                    if !messages.is_empty() && prints_table {
-                        writeln!(out, "Consume ok")?;
-                    }
-                    print(context, &queue, &messages, true, out)?;
-                    left -= messages.len();
-                    if left == 0 {
-                        return Ok(());
-                    }
+        for source in &queues {
+            let (replica, queue_id) = (&source.replica, source.id);
+            let Range { start, end } = replica.offsets(queue_id, self.begin, self.end).await?;
+            let from = self.offset.map_or(start, |offset| source.own_offset(offset));
+            let mut scan = replica.scan(queue_id, from.max(start)..end);
+            scan.group = self.group.trim();
+            let queue = replica.queue(queue_id);
+            while let Some(mut messages) = scan.next().await? {
+                messages.truncate(left);
+                if !messages.is_empty() && prints_table {
+                    writeln!(out, "Consume ok")?;
                 }
-                if prints_table {
-                    let text = queue_text(&queue);
-                    writeln!(out, "{text} print msg finished. status=NO_NEW_MSG, offset={end}")?;
+                print(context, &queue, &messages, true, out)?;
+                left -= messages.len();
+                if left == 0 {
+                    return Ok(());
                 }
+            }
+            if prints_table {
+                let text = queue_text(&queue);
+                writeln!(out, "{text} print msg finished. status=NO_NEW_MSG, offset={end}")?;
             }
         }
         Ok(())

@@ -166,19 +166,12 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Merges one broker's static topic mapping. For each queue, keeps the mapping item list whose last item has the
-    /// highest generation. On a tie, prefers the list whose last item has its start offset assigned.
+    /// Merges one broker's settings and mapping.
     fn merge(&mut self, broker: &str, existing: TopicConfigAndQueueMapping) {
         self.settings.insert(broker.to_owned(), existing.config);
         let Some(mapping) = existing.mapping_detail else { return };
         self.epoch = self.epoch.max(mapping.epoch);
-        let age = |parts: &[LogicQueueItem]| parts.last().map(|last| (last.generation, last.logic_offset));
-        for (queue, parts) in mapping.queues() {
-            let known = self.queues.entry(queue).or_default();
-            if age(known) < age(parts) {
-                *known = parts.to_vec();
-            }
-        }
+        keep_newest(&mut self.queues, &mapping);
     }
 
     /// Returns the number of writable queues on each target broker.
@@ -401,6 +394,18 @@ impl Plan {
             writeln!(out, "{queue:<8} {broker:<32} {queue_id:<10} {from:<12}")?;
         }
         Ok(())
+    }
+}
+
+/// Adds a broker's mapping to the parts of each logical queue. The list whose last part has the highest generation wins,
+/// and on a tie the one in which that part has its start offset.
+pub(crate) fn keep_newest(queues: &mut BTreeMap<i32, Vec<LogicQueueItem>>, mapping: &QueueMapping) {
+    let age = |parts: &[LogicQueueItem]| parts.last().map(|last| (last.generation, last.logic_offset));
+    for (queue, parts) in mapping.queues() {
+        let known = queues.entry(queue).or_default();
+        if age(known) < age(parts) {
+            *known = parts.to_vec();
+        }
     }
 }
 

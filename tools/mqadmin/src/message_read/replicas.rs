@@ -101,7 +101,7 @@ impl Replica {
     }
 }
 
-fn no_such_queue(topic: &str) -> Error {
+pub(super) fn no_such_queue(topic: &str) -> Error {
     let fix = format!(
         "`mqadmin topicRoute -t {}` shows its brokers and queues",
         shell_word(topic)

@@ -12,6 +12,7 @@ use protocol::body::subscription;
 use protocol::ext::ExtText;
 use protocol::frame::Frame;
 use protocol::header::pull::{PullHeader, pull_flag};
+use protocol::header_writer::HeaderWriter;
 use protocol::message::properties::names;
 use protocol::model::names::LMQ_DISPATCH_SEPARATOR;
 use protocol::request_code::RequestCode;
@@ -178,10 +179,12 @@ impl Scan<'_> {
             &replica.address,
             hold + client.request_limit(),
         );
-        let response = client
-            .rpc()
-            .invoke(address, request, |writer| header.encode(writer), Bytes::new(), limit)
-            .await;
+        let write = |writer: &mut HeaderWriter<'_>| {
+            header.encode(writer);
+            // The offsets are those of this broker's own queue, and not of a static topic's logical queue.
+            writer.put_bool("lo", false);
+        };
+        let response = client.rpc().invoke(address, request, write, Bytes::new(), limit).await;
         response.map_err(|error| client::Error::NoAnswer {
             request,
             address: address.clone(),

@@ -1,6 +1,6 @@
 //! Decompresses a message body, up to a size limit.
 
-use flate2::read::ZlibDecoder;
+use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use protocol::message::sys_flag::{self, Compression};
 use ruzstd::decoding::StreamingDecoder;
 use std::borrow::Cow;
@@ -31,7 +31,16 @@ pub(super) struct Body<'a> {
 impl<'a> Body<'a> {
     /// `max` limits decompression. An uncompressed body is never truncated.
     pub(super) fn decode(stored: &'a [u8], flags: i32, max: usize) -> Body<'a> {
-        let (compression, output) = match sys_flag::compression(flags) {
+        // The flag of a gRPC message names no algorithm, so its clients go by the first bytes. None is valid zlib.
+        let algorithm = match (sys_flag::compression(flags), stored) {
+            (Some(Compression::Zlib), [0x04, 0x22, 0x4D, 0x18, ..]) => Some(Compression::Lz4),
+            (Some(Compression::Zlib), [0x28, 0xB5, 0x2F, 0xFD, ..]) => Some(Compression::Zstd),
+            (flagged, _) => flagged,
+        };
+        let (compression, output) = match algorithm {
+            Some(Compression::Zlib) if stored.starts_with(&[0x1F, 0x8B]) => {
+                ("gzip", read(MultiGzDecoder::new(stored), max))
+            }
             Some(Compression::Zlib) => ("zlib", read(ZlibDecoder::new(stored), max)),
             Some(Compression::Lz4) => ("LZ4", read(lz4_flex::frame::FrameDecoder::new(stored), max)),
             Some(Compression::Zstd) => {
@@ -74,7 +83,7 @@ fn read(decoder: impl Read, max: usize) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    /// The samples are this text, compressed by the reference programs `lz4 -9 -BD -B4 -BX` and `zstd -19`.
+    /// The samples are this text, compressed by the reference programs `lz4 -9 -BD -B4 -BX`, `zstd -19` and `gzip -9`.
     fn text() -> Vec<u8> {
         let line = |n: usize| {
             format!(
@@ -86,7 +95,10 @@ mod tests {
         (0..6_000).map(line).collect::<String>().into_bytes()
     }
 
-    const SAMPLES: [(i32, &[u8]); 2] = [
+    const SAMPLES: [(i32, &[u8]); 5] = [
+        (0x1, include_bytes!("samples/orders.gz")),
+        (0x1, include_bytes!("samples/orders.lz4")),
+        (0x1, include_bytes!("samples/orders.zst")),
         (0x101, include_bytes!("samples/orders.lz4")),
         (0x201, include_bytes!("samples/orders.zst")),
     ];
