@@ -241,11 +241,10 @@ impl Checkpoint {
         written.map_err(Error::io("write", &path))
     }
 
-    /// The highest log position recorded in the shard's checkpoints; 0 if there are none.
-    ///
-    /// Returns `None` if the log is known to be empty. A killed broker may have written more than its checkpoints show.
-    pub(crate) async fn reached(directory: &Path, store_id: u64, shard: u8) -> Result<Option<u64>, Error> {
-        let (mut reached, mut is_clean) = (0, None);
+    /// The shard's newest valid checkpoint, whose `end` is raised to the highest position that either one records. A
+    /// killed broker may have written more. Unlike [`Checkpoint::read`], this changes no file.
+    pub(crate) async fn reached(directory: &Path, store_id: u64, shard: u8) -> Result<Option<Checkpoint>, Error> {
+        let mut newest: Option<Checkpoint> = None;
         for path in [current(directory), previous(directory)] {
             let found = match file::read(&path).await {
                 Ok(bytes) => Checkpoint::decode(&bytes).ok(),
@@ -254,11 +253,12 @@ impl Checkpoint {
             };
             let found = found.filter(|found| found.store_id == store_id && found.shard == shard);
             if let Some(found) = found {
-                reached = found.end.max(found.synced).max(reached);
-                is_clean.get_or_insert(found.clean && path == current(directory));
+                let (reached, clean) = (found.end.max(found.synced), found.clean && path == current(directory));
+                let newest = newest.get_or_insert(Checkpoint { clean, ..found });
+                newest.end = newest.end.max(reached);
             }
         }
-        Ok((reached > 0 || is_clean == Some(false)).then_some(reached))
+        Ok(newest)
     }
 
     /// Reads the newest valid checkpoint of this shard in `directory`, and adds errors in the other checkpoints to

@@ -197,7 +197,7 @@ async fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, Error> {
 }
 
 /// The positions of a shard's segments in these paths.
-async fn bases_in(paths: &[CommitlogPath], root: &Path, shard: ShardId) -> Result<BTreeSet<u64>, Error> {
+pub(crate) async fn bases_in(paths: &[CommitlogPath], root: &Path, shard: ShardId) -> Result<BTreeSet<u64>, Error> {
     let mut bases = BTreeSet::new();
     for path in paths {
         let directory = path.of_shard(root, shard);

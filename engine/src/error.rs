@@ -1,6 +1,7 @@
 //! The errors of a store, by kind of operation.
 
 use crate::IndexError;
+use crate::store_files::{ACCEPT_LOSS, shard_directory};
 use protocol::message::record::RecordError;
 use protocol::model::{PhysicalOffset, QueueOffset, ShardId};
 use std::fmt;
@@ -55,9 +56,9 @@ pub enum Error {
     },
     /// A commitlog of the store is missing.
     #[error(
-        "{} has a log that reached at least {reached} in shard {shard}, but {} is missing: mount its disk, or correct storePathCommitLog; to continue \
-         without its messages, create that directory",
-        root.display(), missing.display()
+        "{} has a log that reached at least {reached} in shard {shard}, but {} is missing or empty: mount its disk, or correct \
+         storePathCommitLog; to continue without its messages, create the file {}",
+        root.display(), missing.display(), root.join(shard_directory(shard.get())).join(ACCEPT_LOSS).display()
     )]
     NoLog {
         /// Directory of the store.

@@ -27,6 +27,7 @@ mod limits;
 mod log;
 mod message;
 mod metadata_markers;
+mod missing_logs;
 mod offset_gaps;
 mod open_files;
 mod options;
@@ -80,7 +81,8 @@ pub use role::{EpochStart, Role};
 pub use shard::Shard;
 pub use stats::ShardStats;
 pub use store::{
-    StoreLayout, finish_import, finish_restore, prepare_store, prepare_store_on_paths, prepare_store_with_limits,
+    StoreLayout, check_disks, finish_import, finish_restore, prepare_store, prepare_store_on_paths,
+    prepare_store_with_limits,
 };
 pub use store_state::{Incomplete, StoreState};
 pub use writer::copied_log::CopyError;

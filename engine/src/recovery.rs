@@ -188,6 +188,10 @@ pub(crate) async fn open_shard(
     indexes.drop_below(found.min).await?;
 
     invariant::check_in_simulation(|| invariants(&end, &indexes, &found));
+    if log.len() == 0 && !log.directories().are_several() {
+        // After this, an empty directory means a missing disk; see `missing_logs`.
+        log.prepare(log.base_of(end.end), 0).await?;
+    }
     // The log grows from now on, so the clean-shutdown checkpoint must be replaced.
     checkpoint.clean = false;
     checkpoint.copies = layout.options().copies;

@@ -12,11 +12,11 @@
 
 use crate::admission::commits::CommitAdmission;
 use crate::admission::reads::ReadAdmission;
-use crate::checkpoint::Checkpoint;
 use crate::commitlog_paths::{self, CommitlogPath};
 use crate::error::Error;
 use crate::limits::ResourceLimits;
 use crate::log::LogIdentity;
+use crate::missing_logs;
 use crate::options::{StoreIdentity, StoreOptions};
 use crate::retention::shared_disk::SharedDisk;
 use crate::store_files::{LOCK, MAY_LACK_MESSAGES, STORE_JSON, UNFINISHED, shard_directory};
@@ -278,22 +278,12 @@ pub async fn prepare_store_on_paths(
             expected: original.store_id,
         });
     }
-    let shards = ShardCount::new(description.shards).ok_or_else(|| Error::BadDescription {
-        path: path.clone(),
-        reason: format!("invalid shard count {}; it must be 1 to 128", description.shards),
-    })?;
-    if !(SEGMENT_SIZE_MIN..=SEGMENT_SIZE_MAX).contains(&description.segment_size) {
-        let reason = format!("invalid segment size of {} bytes", description.segment_size);
-        return Err(Error::BadDescription { path, reason });
-    }
-    commitlog_paths::check_listed(&options.root, shards, description.segment_size, &paths).await?;
-    for shard in shards.shards() {
-        check_log_exists(&options.root, &paths, store_id, shard).await?;
-    }
+    let shards = check_logs(&options.root, &paths, &description, options.copies).await?;
     for commitlog in &separate {
         locks.push(lock_directory(commitlog).await?);
         check_commitlog(commitlog, &options.root, &description, store_id).await?;
     }
+    missing_logs::consume_confirmations(&options.root, shards).await?;
     commitlog_paths::update_list(&options.root, shards, &paths).await?;
     if description.shards != options.shards || description.segment_size != options.segment_size {
         tracing::warn!(
@@ -333,6 +323,39 @@ pub async fn prepare_store_on_paths(
         scrub_turn: Semaphore::new(1),
         _locks: locks,
     })))
+}
+
+/// Checks that no disk of a store is missing, as [`prepare_store_on_paths`] does, but locks and writes nothing. With
+/// `copies`, a shard without checkpoints passes, because a slave fetches it again.
+///
+/// # Errors
+/// [`Error::NoLog`], [`Error::NoStore`] or [`Error::BadOption`] for a missing disk; [`Error::BadDescription`], or an I/O
+/// error.
+pub async fn check_disks(root: &Path, paths: &[CommitlogPath], copies: bool) -> Result<(), Error> {
+    let Some(description) = read_description(root).await? else {
+        for commitlog in paths.iter().filter_map(|path| path.directory.as_ref()) {
+            refuse_logs_of_another(root, commitlog).await?;
+        }
+        return Ok(());
+    };
+    match StoreState::read(root).await.map_err(Error::io("inspect", root))? {
+        // The files are being written or moved.
+        StoreState::Unfinished | StoreState::Resynchronizing => Ok(()),
+        _ => check_logs(root, paths, &description, copies).await.map(drop),
+    }
+}
+
+async fn check_logs(
+    root: &Path,
+    paths: &[CommitlogPath],
+    found: &Description,
+    copies: bool,
+) -> Result<ShardCount, Error> {
+    let path = root.join(STORE_JSON);
+    let store = validate(found).map_err(|reason| Error::BadDescription { path, reason })?;
+    commitlog_paths::check_listed(root, store.shards, store.segment_size, paths).await?;
+    missing_logs::check(root, paths, &store, copies).await?;
+    Ok(store.shards)
 }
 
 /// Checks the import marker. A store with an unfinished import can be opened only in import mode, and import mode
@@ -437,7 +460,7 @@ fn check_options(options: &StoreOptions) -> Result<(), Error> {
     Ok(())
 }
 
-async fn path_exists(path: &Path) -> Result<bool, Error> {
+pub(crate) async fn path_exists(path: &Path) -> Result<bool, Error> {
     file::try_exists(path).await.map_err(Error::io("inspect", path))
 }
 
@@ -490,7 +513,10 @@ fn parse(text: &[u8]) -> Result<Description, String> {
 
 /// Decodes `store.json` for read-only tools; see [`crate::inspect`].
 pub(crate) fn inspect(text: &[u8]) -> Result<crate::inspect::Description, String> {
-    let found = parse(text)?;
+    validate(&parse(text)?)
+}
+
+fn validate(found: &Description) -> Result<crate::inspect::Description, String> {
     if !(SEGMENT_SIZE_MIN..=SEGMENT_SIZE_MAX).contains(&found.segment_size) {
         return Err(format!("invalid segment size of {} bytes", found.segment_size));
     }
@@ -585,28 +611,7 @@ async fn has_files(path: PathBuf) -> Result<bool, Error> {
     Ok(false)
 }
 
-/// Fails if a shard's commitlog directory is missing although the log may have data. The log may be on an unmounted
-/// disk or at another path. Treating it as empty would hide its messages, and would hide newly written ones once the
-/// original log is restored.
-async fn check_log_exists(root: &Path, paths: &[CommitlogPath], store_id: u64, shard: ShardId) -> Result<(), Error> {
-    for path in paths {
-        if path_exists(&path.of_shard(root, shard)).await? {
-            return Ok(());
-        }
-    }
-    let missing = paths[0].of_shard(root, shard);
-    let reached = Checkpoint::reached(&root.join(shard_directory(shard.get())), store_id, shard.get()).await?;
-    let Some(reached) = reached else { return Ok(()) };
-    Err(Error::NoLog {
-        root: root.to_owned(),
-        shard,
-        reached,
-        missing,
-    })
-}
-
-/// Like `check_log_exists`, but for a missing root directory: fails if the commitlog directory already belongs to a
-/// store.
+/// Fails if the commitlog directory belongs to a store, although the root has none.
 async fn refuse_logs_of_another(root: &Path, commitlog: &Path) -> Result<(), Error> {
     let Some(found) = read_description(commitlog).await? else {
         return Ok(());

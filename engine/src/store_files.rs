@@ -68,6 +68,8 @@ pub const CRASH_MEMORY: &str = "crash-memory";
 pub const METADATA_WANTED: &str = "metadata-wanted";
 /// With [`METADATA_WANTED`]: the metadata was lost with the checkpoints. An operator accepts that by deleting this file.
 pub(crate) const METADATA_LOST: &str = "metadata-lost";
+/// In a shard's directory: an operator lets the next start continue without the shard's missing files.
+pub(crate) const ACCEPT_LOSS: &str = "accept-loss";
 
 /// The name of a shard's directory.
 #[must_use]
@@ -142,6 +144,7 @@ pub const FILES: &[StoreFile] = &[
     file("shard-*/reserve", Recreated, Recreated, Dropped),
     file("shard-*/metadata-wanted", Refused, Refused, Refused),
     file("shard-*/metadata-lost", Refused, Refused, Refused),
+    file("shard-*/accept-loss", Dropped, Dropped, Dropped),
     file("shard-*/crash-memory", Recreated, Recreated, Dropped),
     file("shard-*/cut-*", Dropped, Dropped, Dropped),
 ];

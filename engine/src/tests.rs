@@ -27,6 +27,7 @@ mod exact_reads;
 mod floors;
 mod imported;
 mod memory;
+mod missing_logs;
 mod reading;
 mod recycled;
 mod released;

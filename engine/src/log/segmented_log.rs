@@ -421,7 +421,9 @@ impl SegmentedLog {
         let opened = File::open(path, OpenOptions::read_write()).await?;
         // An existing file can only be left over from an attempt that a crash interrupted.
         opened.set_len(0).await?;
-        opened.allocate(size).await?;
+        if size > 0 {
+            opened.allocate(size).await?;
+        }
         opened.sync_data().await?;
         file::sync_directory(&directory.path).await?;
         Ok(size)

@@ -298,8 +298,7 @@ fn a_log_without_any_segment_continues_after_its_previous_end() {
         shard.close().await.unwrap();
     });
     fs::remove_dir_all(root.join("shard-00/commitlog")).unwrap();
-    // By creating the directory, the operator confirms that the log is lost.
-    fs::create_dir(root.join("shard-00/commitlog")).unwrap();
+    fs::write(root.join("shard-00/accept-loss"), "").unwrap();
     run(async {
         let (shard, recovered) = open(&options(root)).await;
         assert!(!recovered.reports.is_empty(), "{recovered:?}");

@@ -295,7 +295,7 @@ fn above_the_clean_ratio_only_expired_segments_are_deleted_at_any_hour() {
 
 /// Covers a separate commitlog directory that is unmounted, and a log in the store whose path is reconfigured.
 #[test]
-fn a_missing_log_directory_fails_startup_until_it_is_restored_or_created() {
+fn a_missing_log_directory_fails_startup_until_it_is_restored_or_its_loss_is_accepted() {
     for lies_apart in [true, false] {
         let (root, logs) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let kept = StoreOptions {
@@ -323,7 +323,7 @@ fn a_missing_log_directory_fails_startup_until_it_is_restored_or_created() {
             for _ in 0..2 {
                 let refused = prepare_store(wrong).await.unwrap_err();
                 assert!(matches!(refused, Error::NoLog { .. }), "{refused}");
-                assert!(refused.to_string().contains("create that directory"), "{refused}");
+                assert!(refused.to_string().contains("shard-00/accept-loss"), "{refused}");
             }
         });
         if lies_apart {
@@ -334,8 +334,7 @@ fn a_missing_log_directory_fails_startup_until_it_is_restored_or_created() {
             let (shard, _) = open(&kept).await;
             assert_eq!(read_all(&shard, "t", 0).await, numbered(5));
         });
-        // Once the operator creates the directory, the shard continues without the log.
-        fs::create_dir_all(logs.path().join("disk/shard-00")).unwrap();
+        fs::write(root.path().join("shard-00/accept-loss"), "").unwrap();
         if !lies_apart {
             run(async {
                 let (shard, _) = open(&moved).await;
