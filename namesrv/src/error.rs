@@ -22,7 +22,7 @@ pub enum Error {
     /// A required path is empty.
     #[error("{key} is empty; fix: set it to a path, or remove the line")]
     NoPath { key: &'static str },
-    #[error("{key} is not on its disk: {source}; fix: {}", Unmounted::FIX)]
+    #[error("{key} is not on its disk: {source}; fix: {}", source.fix())]
     Unmounted { key: &'static str, source: Unmounted },
     /// A file that cannot be read or written.
     #[error("{what} {path}: {error}")]

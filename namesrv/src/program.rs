@@ -10,10 +10,10 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use logging::{handle_signals, log_to_standard_error};
 use remoting::command_line::{PROPERTIES, normalize};
 use remoting::config_file::OVERRIDES_FILE;
-use remoting::config_table::{ConfigTable, Origin, Settings};
+use remoting::config_table::{ConfigError, ConfigTable, Origin, Settings};
 use remoting::environment;
 use remoting::published::Published;
-use runtime::mounts::{self, Unmounted};
+use runtime::mounts;
 use runtime::output::{Priority, print};
 use runtime::probe::{IoPath, Refusal};
 use runtime::sync::{Either, race};
@@ -118,18 +118,12 @@ pub fn run(program: Program, arguments: impl IntoIterator<Item = OsString>, star
             return code;
         }
     };
-    if let Some(Err(unmounted)) = arguments.config_file.as_deref().map(mounts::check) {
-        program.print_error(&format!(
-            "failed to read the configuration file: {unmounted}; fix: {}",
-            Unmounted::FIX
-        ));
-        return ExitCode::from(CANNOT_START);
-    }
     let settings = match settings(program, &arguments) {
         Ok(settings) => settings,
         Err(problems) => {
-            problems.iter().for_each(|problem| program.print_error(problem));
-            return ExitCode::from(BAD_CONFIGURATION);
+            problems.iter().for_each(|problem| program.print_error(&problem.text));
+            let is_temporary = problems.iter().any(|problem| problem.is_temporary);
+            return ExitCode::from(if is_temporary { CANNOT_START } else { BAD_CONFIGURATION });
         }
     };
     if arguments.config_reference {
@@ -146,33 +140,56 @@ pub fn run(program: Program, arguments: impl IntoIterator<Item = OsString>, star
     ExitCode::SUCCESS
 }
 
-fn settings(program: Program, arguments: &Arguments) -> Result<Settings, Vec<String>> {
+/// A reason why the configuration cannot be used.
+struct Problem {
+    text: String,
+    /// Whether a file's disk may only be late.
+    is_temporary: bool,
+}
+
+impl Problem {
+    fn new(text: impl std::fmt::Display, is_temporary: bool) -> Problem {
+        let text = text.to_string();
+        Problem { text, is_temporary }
+    }
+}
+
+impl From<ConfigError> for Problem {
+    fn from(error: ConfigError) -> Problem {
+        Problem::new(&error, error.is_temporary())
+    }
+}
+
+fn settings(program: Program, arguments: &Arguments) -> Result<Settings, Vec<Problem>> {
     let mut settings = program.table().defaults();
     for word in &arguments.ignored {
         program.print_warning(&environment::ignored_argument_notice(word));
     }
-    environment::apply_properties(&mut settings).map_err(|error| vec![error.to_string()])?;
+    environment::apply_properties(&mut settings).map_err(|error| vec![Problem::new(error, false)])?;
     if let Some(file) = &arguments.config_file {
         let shown = file.display().to_string();
-        let contents = read(file).map_err(|error| vec![format!("failed to read {shown}: {error}")])?;
+        let contents = read(file).map_err(|error| {
+            let is_temporary = mounts::is_temporary(file, &error);
+            vec![Problem::new(format!("failed to read {shown}: {error}"), is_temporary)]
+        })?;
         let notices = settings
             .read_file(&shown, contents)
-            .map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>())?;
+            .map_err(|errors| errors.into_iter().map(Problem::from).collect::<Vec<_>>())?;
         notices.iter().for_each(|notice| program.print_warning(&notice.text));
     }
     if program == Program::Controller || settings.bool("enableControllerInNamesrv") {
-        crate::jraft::derive_peers(&mut settings).map_err(|error| vec![error.to_string()])?;
+        crate::jraft::derive_peers(&mut settings).map_err(|error| vec![Problem::new(error, false)])?;
     }
     let located = runtime::core::run_here(&BLOCKING, locate_data(program, &mut settings));
     let warnings = located
-        .unwrap_or_else(|error| Err(error.into()))
-        .map_err(|error| vec![error.to_string()])?;
+        .unwrap_or_else(|error| Err(Problem::new(error, false)))
+        .map_err(|problem| vec![problem])?;
     warnings.iter().for_each(|warning| program.print_warning(warning));
     Ok(settings)
 }
 
 /// Checks the configured paths, and moves the default ones below `-Duser.home`. Returns warnings.
-async fn locate_data(program: Program, settings: &mut Settings) -> Result<Vec<String>, Box<dyn std::error::Error>> {
+async fn locate_data(program: Program, settings: &mut Settings) -> Result<Vec<String>, Problem> {
     let mut warnings = settings.check_literal_paths().await?;
     let home = PathBuf::from(environment::variable("HOME").unwrap_or_else(|| "/".to_owned()));
     let has_names = program == Program::NameServer;
@@ -188,7 +205,8 @@ async fn locate_data(program: Program, settings: &mut Settings) -> Result<Vec<St
         if !is_used || *settings.origin(key) != Origin::Default {
             continue;
         }
-        let chosen = environment::data_home(&home, key, marker).await?;
+        let chosen = environment::data_home(&home, key, marker).await;
+        let chosen = chosen.map_err(|error| Problem::new(&error, error.is_temporary()))?;
         if chosen.path != home {
             let path = chosen.path.join(settings.text(key).trim_start_matches("~/"));
             settings.set(key, &path.to_string_lossy(), Origin::Default)?;
@@ -281,7 +299,7 @@ enum Server {
 impl Server {
     async fn start(program: Program, settings: Settings, config_file: Option<PathBuf>) -> Result<Server, Error> {
         let variable = environment::variable;
-        crate::directories::claim(&settings, program == Program::NameServer)?;
+        crate::directories::claim(&settings, config_file.as_deref(), program == Program::NameServer)?;
         if program == Program::NameServer {
             return NameServer::start(settings, config_file, variable)
                 .await

@@ -8,7 +8,7 @@ use crate::layout::{self, Kind, Layout, Placement, Planned};
 use crate::services::{self, Cluster, STOP_LIMIT_S, Service};
 use crate::{Failure, check, existing, first_message, secure, status};
 use broker::config::{BrokerConfig, BrokerRole, Severity};
-use broker::startup::program::{self, BAD_CONFIGURATION, Preflight};
+use broker::startup::program::{self, Preflight};
 use broker::startup::start::{print_error, print_output};
 use runtime::probe::{IoPath, Refusal};
 use runtime::signal::stop_requested;
@@ -272,7 +272,7 @@ fn configured(planned: &[Planned], running: &Cluster, probe: bool) -> Result<Con
     if findings.iter().any(|finding| finding.severity == Severity::Stop) {
         return Err(Failure {
             text: program::format_errors("ringmq", &findings),
-            code: BAD_CONFIGURATION,
+            code: program::exit_code(&findings),
         });
     }
     Ok(configured)

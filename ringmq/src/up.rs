@@ -2,7 +2,7 @@
 
 use crate::layout::{self, Layout, Placement};
 use crate::{Failure, cluster, deploy, existing, single};
-use runtime::mounts::{self, Unmounted};
+use runtime::mounts;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU16;
 use std::path::PathBuf;
@@ -110,8 +110,8 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let first_broker = options
         .data
         .join(if options.layout.is_some() { "broker-a" } else { "broker" });
-    mounts::check(&first_broker)
-        .map_err(|unmounted| format!("--data is not on its disk: {unmounted}; fix: {}", Unmounted::FIX))?;
+    mounts::check(&first_broker, &[])
+        .map_err(|unmounted| format!("--data is not on its disk: {unmounted}; fix: {}", unmounted.fix()))?;
     existing::check_broker_store(&options.data)?;
     let Some(layout) = options.layout else {
         return single::run(options);

@@ -59,3 +59,17 @@ pub enum Error {
     #[error("failed to read {}: {reason}", .path.display())]
     InvalidStoreDescription { path: PathBuf, reason: String },
 }
+
+impl Error {
+    /// Whether a file's disk may only be late.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        use runtime::mounts::is_temporary;
+        match self {
+            Error::Read { path, cause } => is_temporary(path, cause),
+            Error::MissingAclFile { path } => is_temporary(path, &io::ErrorKind::NotFound.into()),
+            Error::AclSecret { cause, .. } => cause.is_temporary(),
+            _ => false,
+        }
+    }
+}

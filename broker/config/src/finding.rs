@@ -58,10 +58,12 @@ impl Finding {
 
     #[must_use]
     pub fn temporary(self) -> Finding {
-        Finding {
-            is_temporary: true,
-            ..self
-        }
+        self.temporary_if(true)
+    }
+
+    #[must_use]
+    pub fn temporary_if(self, is_temporary: bool) -> Finding {
+        Finding { is_temporary, ..self }
     }
 
     /// Applies the stricter rules of `--check`, under which an unknown key, an invalid value or an unresolved brokerIP1 is

@@ -45,7 +45,8 @@ impl BrokerConfig {
             .is_some_and(|config| !config.is_set("storePathRootDir"))
         {
             let home = data_home(&machine.home, "storePathRootDir", &format!("store/{STORE_JSON}")).await;
-            let home = home.map_err(|error| vec![Finding::new(Severity::Stop, error)])?;
+            let home =
+                home.map_err(|error| vec![Finding::new(Severity::Stop, &error).temporary_if(error.is_temporary())])?;
             machine.home = home.path;
             warnings.extend(home.warning);
             located = locate(&Sources {
@@ -59,8 +60,12 @@ impl BrokerConfig {
         }
         let overrides = match located.and_then(|config| config.file()) {
             Some(file) => file.read_overrides().await.map_err(|error| {
-                let fix = "run as the broker's user, or correct or delete that file";
-                vec![Finding::new(Severity::Stop, format_args!("{error}; fix: {fix}"))]
+                let is_temporary = runtime::mounts::is_temporary(&file.overrides, &error);
+                let fix = match is_temporary {
+                    true => "mount its disk, or correct storePathRootDir",
+                    false => "run as the broker's user, or correct or delete that file",
+                };
+                vec![Finding::new(Severity::Stop, format_args!("{error}; fix: {fix}")).temporary_if(is_temporary)]
             })?,
             None => Overrides::default(),
         };
@@ -212,7 +217,8 @@ fn expand_path(settings: &mut Settings, key: &str) -> Result<(), ConfigError> {
 }
 
 fn stop(error: ConfigError) -> Finding {
-    Finding::new(Severity::Stop, error)
+    let is_temporary = error.is_temporary();
+    Finding::new(Severity::Stop, error).temporary_if(is_temporary)
 }
 
 /// Converts errors to findings. All keys of unimplemented features are merged into one finding, which starts with the

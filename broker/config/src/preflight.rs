@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::resources::{Host, ResourcePlan, StoreShape};
 use crate::{BrokerConfig, BrokerRole, Finding, Severity, plain_acl};
 use runtime::machine::{self, DirectoryState};
+use runtime::mounts;
 use std::fmt::Display;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -19,7 +20,7 @@ const FREE_SEGMENTS: u64 = 2;
 
 /// Inspects the host and returns the findings. Waits up to `port_wait` for ports in use to become free.
 pub async fn check(config: &BrokerConfig, port_wait: Duration) -> Vec<Finding> {
-    let mut found = boot::check(config);
+    let mut found = boot::check(config).await;
     // Other findings would describe the wrong disk or address.
     if found.iter().any(|finding| finding.severity == Severity::Stop) {
         return found;
@@ -130,13 +131,8 @@ pub fn evaluate(config: &BrokerConfig, facts: &Facts) -> Vec<Finding> {
     if let Some(error) = &facts.accounts {
         let problem = error.to_string();
         let (what, fix) = problem.split_once("; fix: ").unwrap_or((&problem, "correct the file"));
-        found.push(about(
-            config,
-            Severity::Stop,
-            "aclEnable",
-            format_args!("requires valid ACL files: {what}"),
-            fix,
-        ));
+        let what = format!("requires valid ACL files: {what}");
+        found.push(about(config, Severity::Stop, "aclEnable", what, fix).temporary_if(error.is_temporary()));
     }
     environment::evaluate(config, &facts.environment, &mut found);
     check_resources(config, facts, &mut found);
@@ -211,7 +207,10 @@ fn check_directory(config: &BrokerConfig, key: &str, path: &Path, state: &Direct
             let is_missing = std::path::absolute(path).is_ok_and(|path| path != *at);
             found.push(match error.kind() {
                 _ if is_home => stop(what, "use another directory, or set ProtectHome=no if a systemd unit hides this one"),
-                io::ErrorKind::ReadOnlyFilesystem => stop(what, "mount it writable (mount -o remount,rw), add it to ReadWritePaths in a systemd unit, or use another directory"),
+                _ if mounts::is_temporary(path, error) => stop(what, "mount its disk, or correct the path").temporary(),
+                // A mount point can be on a read-only root.
+                io::ErrorKind::ReadOnlyFilesystem => stop(what, "mount it writable (mount -o remount,rw), add it to ReadWritePaths in a systemd unit, or use another directory")
+                    .temporary_if(is_missing || machine::is_empty_directory(at)),
                 _ if is_missing => stop(what, "mount its disk, or create the directory with this user as its owner").temporary(),
                 _ if machine::is_empty_directory(at) => stop(what, "mount its disk, or make this user the owner of the directory (chown)").temporary(),
                 _ => stop(what, "make this user the owner of the directory (chown), or use another directory"),
@@ -264,16 +263,19 @@ fn check_space(config: &BrokerConfig, facts: &Facts, plan: &ResourcePlan, found:
     let shards = u64::from(plan.store.shards);
     let needed = plan.store.segment_size.saturating_mul(FREE_SEGMENTS * shards);
     if matches!(facts.store, Ok(None)) && space.available < needed {
-        found.push(about(
-            config,
-            Severity::Stop,
-            key,
-            format_args!(
-                "has {} bytes free, but {FREE_SEGMENTS} segments for each of {} shards need {needed}",
-                space.available, shards
-            ),
-            "free some space, use another disk, or lower mappedFileSizeCommitLog",
-        ));
+        found.push(
+            about(
+                config,
+                Severity::Stop,
+                key,
+                format_args!(
+                    "has {} bytes free, but {FREE_SEGMENTS} segments for each of {} shards need {needed}",
+                    space.available, shards
+                ),
+                "free some space, use another disk, or lower mappedFileSizeCommitLog",
+            )
+            .temporary(),
+        );
     }
     let used = space.used_ratio() * 100.0;
     if used >= f64::from(config.disk_space_warning_level_ratio) {

@@ -10,7 +10,7 @@ use config::resources::{Host, ResourcePlan, StoreShape};
 use config::{BrokerConfig, Finding, Machine, Severity, Sources, access, plain_acl, preflight};
 use remoting::command_line::{BROKER_SCRIPT, PROPERTIES, PROXY, normalize};
 use remoting::environment;
-use runtime::mounts::{self, Unmounted};
+use runtime::mounts;
 use runtime::probe::{IoPath, Refusal};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -139,8 +139,9 @@ pub fn task(arguments: impl IntoIterator<Item = OsString>, machine: &Machine, st
     if arguments.requests_reference {
         return Ending::output(crate::serving::request_table::reference());
     }
-    let proxy_failure =
-        |problem: ProxyOptionsError| Ending::error(BAD_ARGUMENTS, format!("mqbroker: --enable-proxy: {problem}\n"));
+    let proxy_failure = |problem: ProxyOptionsError| {
+        Ending::error(problem.exit_code(), format!("mqbroker: --enable-proxy: {problem}\n"))
+    };
     let read_proxy_file = || proxy::config::File::read(arguments.proxy_config_path.as_deref());
     let mode = if arguments.print_all || arguments.print_important {
         Preflight::Skip
@@ -200,6 +201,21 @@ pub enum ProxyOptionsError {
     Proxy(#[from] proxy::Error),
     #[error("the proxy needs an account to look up users; fix: set innerClientAuthenticationCredentials")]
     NoCredentials,
+}
+
+impl ProxyOptionsError {
+    fn exit_code(&self) -> u8 {
+        let is_temporary = match self {
+            ProxyOptionsError::Config(error) => error.is_temporary(),
+            ProxyOptionsError::Proxy(proxy::Error::Secret { source, .. }) => source.is_temporary(),
+            ProxyOptionsError::Proxy(proxy::Error::ReadFile { path, source }) => mounts::is_temporary(path, source),
+            ProxyOptionsError::Proxy(proxy::Error::NoHome { path, .. }) => {
+                mounts::check(&path.join("conf"), &[]).is_err()
+            }
+            _ => false,
+        };
+        if is_temporary { START_FAILED } else { BAD_ARGUMENTS }
+    }
 }
 
 /// The options of the embedded proxy.
@@ -275,7 +291,7 @@ pub fn configure(
         let (mut config, mut findings) = BrokerConfig::load_with_overrides(&Sources { file, options, machine }).await?;
         findings.extend(config::access::exposure(&config));
         if let Err(problem) = remoting::tls::apply_to_server(&config.tls()).await {
-            findings.push(Finding::new(Severity::Stop, problem.to_string()));
+            findings.push(Finding::new(Severity::Stop, &problem).temporary_if(problem.is_temporary()));
         }
         if let Some(timeout) = mode.timeout() {
             config.fetch_name_servers().await;
@@ -300,19 +316,13 @@ pub fn configure(
 }
 
 fn unreadable(path: &Path, error: &std::io::Error) -> Finding {
-    if let Err(unmounted) = mounts::check(path) {
-        let text = format!(
-            "failed to read {}: {unmounted}; fix: {}",
-            path.display(),
-            Unmounted::FIX
-        );
-        return Finding::new(Severity::Stop, text).temporary();
-    }
-    let text = format!(
-        "failed to read {}: {error}; fix: pass the path of a properties file to -c",
-        path.display()
-    );
-    Finding::new(Severity::Stop, text)
+    let is_temporary = mounts::is_temporary(path, error);
+    let fix = match is_temporary {
+        true => "mount its disk, or correct the path",
+        false => "pass the path of a properties file to -c",
+    };
+    let text = format!("failed to read {}: {error}; fix: {fix}", path.display());
+    Finding::new(Severity::Stop, text).temporary_if(is_temporary)
 }
 
 /// The exit code of a start that these findings prevent. Service managers retry only after [`START_FAILED`].

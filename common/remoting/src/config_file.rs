@@ -73,21 +73,10 @@ pub async fn is_present_strict(path: &Path) -> io::Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => return Ok(false),
         other => return other,
     }
-    match path.ancestors().find(|path| is_dangling(path)) {
-        Some(link) => Err(io::Error::other(format!(
-            "{} is a dangling link; fix: restore its target, or remove it",
-            link.display()
-        ))),
+    match runtime::mounts::dangling_link(path) {
+        Some(link) => Err(io::Error::other(format!("{link}; fix: {}", link.fix()))),
         None => Ok(false),
     }
-}
-
-#[expect(
-    clippy::disallowed_methods,
-    reason = "only real disks have links to configuration files"
-)]
-fn is_dangling(path: &Path) -> bool {
-    path.is_symlink() && !path.exists()
 }
 
 impl ConfigFile {

@@ -394,6 +394,7 @@ pub enum ConfigError {
         key: &'static str,
         origin: Origin,
         problem: String,
+        is_temporary: bool,
     },
     /// A value that requires an unsupported feature.
     #[error("{key}={value} in {origin} cannot be honoured: {missing}; remove the line or set {key}={default}")]
@@ -419,6 +420,12 @@ pub enum ConfigError {
 pub const CRITICAL_WORDS: [&str; 7] = ["acl", "auth", "tls", "flush", "sync", "replica", "path"];
 
 impl ConfigError {
+    /// Whether the disk of a file that the value names may only be late.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, ConfigError::BadSecret { is_temporary: true, .. })
+    }
+
     /// Downgrades a configuration file error to a notice if the program can safely start without the offending line.
     fn tolerated(&self) -> Option<Notice> {
         let kind = match self {

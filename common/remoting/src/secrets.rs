@@ -27,6 +27,14 @@ pub enum SecretError {
     Malformed,
 }
 
+impl SecretError {
+    /// Whether the file's disk may only be late.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, SecretError::Unreadable { path, source } if runtime::mounts::is_temporary(path.as_ref(), source))
+    }
+}
+
 /// All keys that hold a secret.
 pub fn keys() -> impl Iterator<Item = &'static str> {
     include_str!("secrets/keys.txt").lines()

@@ -254,8 +254,11 @@ pub fn is_link_or_mount(path: &Path) -> bool {
 pub fn directory_state(path: &Path) -> DirectoryState {
     let absolute = std::path::absolute(path).unwrap_or_else(|_no_working_directory| path.to_owned());
     for (above, place) in absolute.ancestors().enumerate() {
-        let Ok(metadata) = std::fs::metadata(place) else {
-            continue;
+        use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied};
+        let metadata = match std::fs::metadata(place) {
+            Ok(metadata) => metadata,
+            Err(error) if matches!(error.kind(), NotFound | NotADirectory | PermissionDenied) => continue,
+            Err(error) => return DirectoryState::Refused(place.to_owned(), error),
         };
         if !metadata.is_dir() {
             return DirectoryState::NotADirectory(place.to_owned());

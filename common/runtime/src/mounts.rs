@@ -1,120 +1,178 @@
 //! Detects file systems that are mounted late. Until then, their mount points look like unused directories.
+//!
+//! `/etc/fstab` is only a hint, for a directory about which the server has no record of its own.
 
 use crate::world::is_simulated;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, Read as _, Seek as _};
+use std::io::{self, ErrorKind, Read as _, Seek as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// Linux follows at most this many links in one path.
 pub(crate) const LINKS_MAX: usize = 40;
 const MOUNTED: &str = "/proc/self/mounts";
 
-/// A mount point in `/etc/fstab` without a file system.
+/// A sign of a missing file system.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{} is listed in /etc/fstab, but is not mounted", .0.display())]
-pub struct Unmounted(pub PathBuf);
-
-impl Unmounted {
-    pub const FIX: &str = "mount it, or remove it from /etc/fstab";
+pub enum Unmounted {
+    #[error("{} is listed in /etc/fstab, but is not mounted", .0.display())]
+    Listed(PathBuf),
+    #[error("{} is a dangling link", .0.display())]
+    Link(PathBuf),
 }
 
-/// Checks that `path` may be created. One that exists passes, because the entry in `/etc/fstab` may be obsolete.
+impl Unmounted {
+    #[must_use]
+    pub fn fix(&self) -> &'static str {
+        match self {
+            Unmounted::Listed(_) => "mount it, or add the option noauto if the entry is obsolete",
+            Unmounted::Link(_) => "mount its disk, or correct the link",
+        }
+    }
+}
+
+/// Checks that `path` may be created. One that exists passes. For `in_use`, see [`unmounted_above`].
 ///
 /// # Errors
 /// The path is missing, and belongs on a file system that is not mounted.
-pub fn check(path: &Path) -> Result<(), Unmounted> {
+pub fn check(path: &Path, in_use: &[&Path]) -> Result<(), Unmounted> {
     if is_simulated() || path.exists() {
         return Ok(());
     }
-    unmounted_above(path).map_or(Ok(()), Err)
+    let link = path.parent().and_then(dangling_link);
+    link.or_else(|| unmounted_above(path, in_use)).map_or(Ok(()), Err)
 }
 
-/// The file system that would hide `path` if it were mounted.
+/// Whether a failure to access `path` can end without an operator, because its file system is late or does not respond.
 #[must_use]
-pub fn unmounted_above(path: &Path) -> Option<Unmounted> {
-    let places = places_of(path);
-    unmounted(|point| places.iter().any(|place| place.starts_with(point)))
+pub fn is_temporary(path: &Path, error: &io::Error) -> bool {
+    match error.kind() {
+        kind @ (ErrorKind::NotFound | ErrorKind::PermissionDenied | ErrorKind::Other) => {
+            let is_late = dangling_link(path).is_some() || !unmounted_entries(path).is_empty();
+            // A file that was missing may have arrived since.
+            if path.exists() {
+                kind == ErrorKind::NotFound
+            } else {
+                is_late
+            }
+        }
+        ErrorKind::NotADirectory
+        | ErrorKind::IsADirectory
+        | ErrorKind::InvalidData
+        | ErrorKind::InvalidInput
+        | ErrorKind::InvalidFilename
+        | ErrorKind::FileTooLarge
+        | ErrorKind::ReadOnlyFilesystem => false,
+        _ => Errno::from_io_error(error) != Some(Errno::LOOP),
+    }
 }
 
-/// The missing file system of an empty directory beneath `path`, whose relative path starts with `prefix`.
+/// The link without a target that `path` leads through.
 #[must_use]
-pub fn unmounted_beneath(path: &Path, prefix: &str) -> Option<Unmounted> {
-    let place = places_of(path).pop()?;
-    unmounted(|point| {
-        point
-            .strip_prefix(&place)
-            .is_ok_and(|rest| rest.to_string_lossy().starts_with(prefix))
-            && !point.read_dir().is_ok_and(|mut entries| entries.next().is_some())
-    })
+pub fn dangling_link(path: &Path) -> Option<Unmounted> {
+    let is_dangling = |path: &&Path| path.is_symlink() && matches!(path.try_exists(), Ok(false));
+    Some(Unmounted::Link(path.ancestors().find(is_dangling)?.to_owned()))
 }
 
-fn unmounted(is_wanted: impl Fn(&Path) -> bool) -> Option<Unmounted> {
-    // Containers often lack these files.
-    let fstab = std::fs::read("/etc/fstab").ok()?;
-    let mounted: Vec<PathBuf> = mount_points(&std::fs::read(MOUNTED).ok()?).collect();
-    // Mounted file systems are not accessed, because an unrelated one could hang.
-    let mut absent = mount_points(&fstab).filter(|point| point.parent().is_some() && !mounted.contains(point));
-    let is_match = |point: &PathBuf| {
-        places_of(point)
-            .pop()
-            .is_some_and(|point| !mounted.contains(&point) && is_wanted(&point))
+/// The file system that is expected to arrive, and would then hide `path`.
+///
+/// An entry counts as obsolete if its mount point does not exist, or if the server already lives beneath it: with its
+/// program, a pinned directory or an existing file of `in_use`.
+#[must_use]
+pub fn unmounted_above(path: &Path, in_use: &[&Path]) -> Option<Unmounted> {
+    let is_used = |point: &Path| {
+        let files = in_use.iter().map(PathBuf::from).chain(std::env::current_exe());
+        let mut used = files.chain(crate::pinned::paths());
+        used.any(|used| used.canonicalize().is_ok_and(|used| used.starts_with(point)))
     };
-    absent.find(is_match).map(Unmounted)
+    let is_expected = |entry: &Entry| entry.is_automatic && entry.point.canonicalize().is_ok_and(|at| !is_used(&at));
+    let expected = unmounted_entries(path).into_iter().find(is_expected)?;
+    Some(Unmounted::Listed(expected.point))
 }
 
-/// Notices mounts that appear or disappear beneath a directory. All points are relative to it.
+/// The entries of `/etc/fstab` that lie between `path` and the file system that holds it now.
+fn unmounted_entries(path: &Path) -> Vec<Entry> {
+    // Containers often lack these files.
+    let (Ok(fstab), Ok(mounted)) = (std::fs::read("/etc/fstab"), std::fs::read(MOUNTED)) else {
+        return Vec::new();
+    };
+    let places = places_of(path);
+    let is_above = |point: &Path| places.last().is_some_and(|place| place.starts_with(point));
+    let holders = entries(&mounted).map(|entry| entry.point).filter(|at| is_above(at));
+    let holder = holders.max().unwrap_or_else(|| "/".into());
+    entries(&fstab)
+        // Other mount points are not accessed, because they could hang.
+        .filter(|entry| places.iter().any(|place| place.starts_with(&entry.point)))
+        .filter(|entry| {
+            let point = places_of(&entry.point).pop();
+            point.is_some_and(|point| is_above(&point) && !holder.starts_with(point))
+        })
+        .collect()
+}
+
+/// Notices mounts that appear or disappear beneath a directory, or at the targets of its links.
 pub(crate) struct Submounts {
-    table: File,
     directory: PathBuf,
     initial: BTreeSet<PathBuf>,
-    /// `None` while the table has changes that are not read yet.
-    current: Option<BTreeSet<PathBuf>>,
+    table: Mutex<Table>,
+}
+
+struct Table {
+    file: File,
+    /// The mount points that differ from the initial ones. `None` while the file has changes that are not read yet.
+    changed: Option<Arc<[PathBuf]>>,
 }
 
 impl Submounts {
     pub(crate) fn watch(directory: &Path) -> io::Result<Submounts> {
-        let mut submounts = Submounts {
-            table: File::open(MOUNTED)?,
+        let file = File::open(MOUNTED)?;
+        Ok(Submounts {
             directory: directory.canonicalize()?,
-            initial: BTreeSet::new(),
-            current: None,
-        };
-        submounts.initial = submounts.read()?;
-        Ok(submounts)
+            initial: read_points(&file)?,
+            table: Mutex::new(Table { file, changed: None }),
+        })
     }
 
     /// Whether a relative path leads to another file system than it did at first.
-    pub(crate) fn have_replaced(&mut self, path: &Path) -> io::Result<bool> {
+    pub(crate) fn have_replaced(&self, path: &Path) -> io::Result<bool> {
+        let changed = self.changed()?;
+        let is_affected = |place: &PathBuf| changed.iter().any(|point| place.starts_with(point));
+        // Links are followed without the lock, because their disk can stall.
+        Ok(!changed.is_empty() && places_of(&self.directory.join(path)).iter().any(is_affected))
+    }
+
+    fn changed(&self) -> io::Result<Arc<[PathBuf]>> {
+        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
         let has_changed = || {
             poll(
-                &mut [PollFd::new(&self.table, PollFlags::PRI)],
+                &mut [PollFd::new(&table.file, PollFlags::PRI)],
                 Some(&Timespec::default()),
             )
         };
         if rustix::io::retry_on_intr(has_changed)? > 0 {
-            self.current = None;
+            table.changed = None;
         }
-        let current = self.current.take().map_or_else(|| self.read(), Ok)?;
-        Ok(self
-            .current
-            .insert(current)
-            .symmetric_difference(&self.initial)
-            .any(|point| path.starts_with(point)))
+        if let Some(changed) = &table.changed {
+            return Ok(Arc::clone(changed));
+        }
+        let current = read_points(&table.file)?;
+        let changed = current.symmetric_difference(&self.initial);
+        // The directory itself is compared by its inode.
+        let changed = changed.filter(|point| !self.directory.starts_with(point));
+        Ok(Arc::clone(table.changed.insert(changed.cloned().collect())))
     }
+}
 
-    fn read(&mut self) -> io::Result<BTreeSet<PathBuf>> {
-        let mut table = Vec::new();
-        self.table.rewind()?;
-        self.table.read_to_end(&mut table)?;
-        let others = mount_points(&table).filter(|point| *point != self.directory);
-        Ok(others
-            .filter_map(|point| Some(point.strip_prefix(&self.directory).ok()?.to_owned()))
-            .collect())
-    }
+fn read_points(mut file: &File) -> io::Result<BTreeSet<PathBuf>> {
+    let mut table = Vec::new();
+    file.rewind()?;
+    file.read_to_end(&mut table)?;
+    Ok(entries(&table).map(|entry| entry.point).collect())
 }
 
 /// Returns the absolute path, and its form after each symbolic link. A link's target need not exist.
@@ -139,13 +197,25 @@ fn places_of(path: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The second column of a file in the format of fstab(5).
-fn mount_points(table: &[u8]) -> impl Iterator<Item = PathBuf> {
+/// A line of a file in the format of fstab(5).
+#[derive(Debug, PartialEq, Eq)]
+struct Entry {
+    point: PathBuf,
+    /// Whether a boot mounts it.
+    is_automatic: bool,
+}
+
+fn entries(table: &[u8]) -> impl Iterator<Item = Entry> {
     table.split(|byte| *byte == b'\n').filter_map(|line| {
         let mut fields = line.split(u8::is_ascii_whitespace).filter(|field| !field.is_empty());
         fields.next().filter(|source| !source.starts_with(b"#"))?;
         let point = fields.next().filter(|point| point.starts_with(b"/"))?;
-        (fields.next() != Some(b"swap")).then(|| unescape(point))
+        let kind = fields.next().unwrap_or_default();
+        let mut options = fields.next().unwrap_or_default().rsplit(|byte| *byte == b',');
+        (!matches!(kind, b"swap" | b"ignore")).then(|| Entry {
+            point: unescape(point),
+            is_automatic: options.find(|option| matches!(*option, b"auto" | b"noauto")) != Some(b"noauto"),
+        })
     })
 }
 
@@ -169,7 +239,7 @@ mod tests {
     fn comments_and_swap_are_no_mount_points() {
         let table =
             b" # a /old ext4\n\nUUID=1\t/my\\040data/  xfs nofail\r\n/f none swap\n/f /f swap\nlone\nx /\xff\\9";
-        let points: Vec<PathBuf> = mount_points(table).collect();
+        let points: Vec<PathBuf> = entries(table).map(|entry| entry.point).collect();
         assert_eq!(
             points,
             [
@@ -177,6 +247,38 @@ mod tests {
                 OsString::from_vec(b"/\xff\\9".to_vec()).into()
             ]
         );
+    }
+
+    #[test]
+    fn the_last_of_auto_and_noauto_applies() {
+        let table = b"a /a xfs\na /a xfs noauto,auto\na /a xfs noauto_da_alloc\na /a xfs auto,noauto,nofail 0 0";
+        let automatic: Vec<bool> = entries(table).map(|entry| entry.is_automatic).collect();
+        assert_eq!(automatic, [true, true, true, false]);
+    }
+
+    #[test]
+    fn only_errors_of_the_file_system_itself_are_temporary() {
+        let is_late = |errno: Errno| is_temporary(Path::new("/proc/missing"), &errno.into());
+        for errno in [
+            Errno::NOTCONN,
+            Errno::STALE,
+            Errno::IO,
+            Errno::HOSTDOWN,
+            Errno::TIMEDOUT,
+            Errno::NODEV,
+        ] {
+            assert!(is_late(errno), "{errno}");
+        }
+        for errno in [
+            Errno::NOENT,
+            Errno::ACCESS,
+            Errno::ISDIR,
+            Errno::NOTDIR,
+            Errno::LOOP,
+            Errno::NAMETOOLONG,
+        ] {
+            assert!(!is_late(errno), "{errno}");
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError, RwLock};
+use std::sync::{PoisonError, RwLock};
 
 /// The exit code after which a service manager restarts a server.
 const RESTART: i32 = 255;
@@ -23,7 +23,7 @@ struct Pinned {
     /// The descriptor's link in `/proc`, or `path` if that is not mounted.
     link: PathBuf,
     /// `None` without `/proc`.
-    submounts: Option<Mutex<Submounts>>,
+    submounts: Option<Submounts>,
     /// Whether the server can do nothing useful without this directory.
     is_essential: bool,
 }
@@ -52,11 +52,7 @@ fn add(path: &Path, is_essential: bool) -> io::Result<()> {
         path: path.to_owned(),
         directory,
         is_essential,
-        submounts: link
-            .exists()
-            .then(|| Submounts::watch(path))
-            .transpose()?
-            .map(Mutex::new),
+        submounts: link.exists().then(|| Submounts::watch(path)).transpose()?,
         link: if link.exists() { link } else { path.to_owned() },
     };
     PINNED
@@ -96,6 +92,11 @@ pub(crate) fn resolve(path: &Path) -> io::Result<PathBuf> {
     Ok(pinned.link.join(relative))
 }
 
+pub(crate) fn paths() -> Vec<PathBuf> {
+    let all = PINNED.read().unwrap_or_else(PoisonError::into_inner);
+    all.iter().map(|pinned| pinned.path.clone()).collect()
+}
+
 fn containing(path: &Path) -> Option<&'static Pinned> {
     let all = PINNED.read().unwrap_or_else(PoisonError::into_inner);
     let above = all.iter().filter(|pinned| path.starts_with(&pinned.path));
@@ -119,12 +120,7 @@ impl Pinned {
         if (found.st_dev, found.st_ino) != (opened.st_dev, opened.st_ino) {
             return Ok(true);
         }
-        let Some(submounts) = &self.submounts else {
-            return Ok(false);
-        };
-        submounts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .have_replaced(relative)
+        let submounts = self.submounts.as_ref();
+        submounts.map_or(Ok(false), |submounts| submounts.have_replaced(relative))
     }
 }

@@ -9,7 +9,7 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
 use runtime::file::create_directory_blocking;
-use runtime::mounts::{self, Unmounted};
+use runtime::mounts;
 use runtime::objects::{Error, Listed};
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
@@ -45,8 +45,8 @@ impl Directory {
             ))
         };
         let is_used = std::fs::read_dir(root).is_ok_and(|mut entries| entries.next().is_some());
-        if let Some(unmounted) = mounts::unmounted_above(root).filter(|_unmounted| !is_used) {
-            return Err(Error::Unavailable(format!("{unmounted}; fix: {}", Unmounted::FIX)));
+        if let Some(unmounted) = mounts::unmounted_above(root, &[]).filter(|_unmounted| !is_used) {
+            return Err(Error::Unavailable(format!("{unmounted}; fix: {}", unmounted.fix())));
         }
         if creates {
             create_directory_blocking(root).map_err(|error| refused(&error))?;

@@ -339,7 +339,7 @@ fn unreachable_acl_and_tls_files_are_errors() {
     }
     home.prints(
         "ln -s gone tls && JAVA_OPT=-Dtls.config.file=tls mqbroker -p",
-        253,
+        255,
         &["tls is a dangling link"],
     );
 }
@@ -421,7 +421,7 @@ fn existing_data_is_not_left_behind() {
         fs::remove_dir_all(home.path(directory)).unwrap();
         home.prints(
             &format!("ln -s unmounted {directory} && {moved}"),
-            253,
+            255,
             &["dangling link"],
         );
         fs::remove_file(home.path(directory)).unwrap();

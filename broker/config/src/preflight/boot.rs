@@ -1,33 +1,68 @@
 //! Conditions that are normal early in a boot, and under which a broker would run with the wrong store or address.
 
 use super::about;
-use crate::{BrokerConfig, Finding, Severity};
-use engine::store_files::{LOCK, SHARD_PREFIX, STORE_JSON};
-use runtime::machine;
+use crate::{BrokerConfig, BrokerRole, Finding, Severity};
+use engine::store_files::{CONSUME_QUEUES, KEY_INDEX, LOCK, SHARD_PREFIX, STORE_JSON};
 use runtime::mounts::{self, Unmounted};
+use runtime::{file, machine};
 use std::net::IpAddr;
+use std::path::Path;
 
-pub(super) fn check(config: &BrokerConfig) -> Vec<Finding> {
-    let root = ("storePathRootDir", config.store_path_root_dir.join(STORE_JSON));
-    let logs = config
-        .commitlog_directories()
-        .into_iter()
-        .map(|path| ("storePathCommitLog", path.join(LOCK)));
-    let unmounted = std::iter::once(root).chain(logs).filter_map(|(key, file)| {
-        if let Some(part) = [SHARD_PREFIX, "controller"]
-            .iter()
-            .find_map(|name| mounts::unmounted_beneath(file.parent()?, name))
+pub(super) async fn check(config: &BrokerConfig) -> Vec<Finding> {
+    let description = config.store_path_root_dir.join(STORE_JSON);
+    let mut in_use = Vec::from_iter(config.broker_config_path.as_deref());
+    let mut found = Vec::from_iter(check_mount(config, "storePathRootDir", &description, &in_use).await);
+    in_use.push(&description);
+    for directory in config.commitlog_directories() {
+        found.extend(check_mount(config, "storePathCommitLog", &directory.join(LOCK), &in_use).await);
+    }
+    let paths = config.commitlog_paths();
+    // Controllers could elect a broker that lacks a shard.
+    let copies = config.broker_role == BrokerRole::Slave && !config.enable_controller_mode;
+    // The store reports other errors when it is opened.
+    if let Err(
+        missing @ (engine::Error::NoLog { .. } | engine::Error::NoStore { .. } | engine::Error::BadOption { .. }),
+    ) = engine::check_disks(&config.store_path_root_dir, &paths, copies).await
+    {
+        found.push(Finding::new(Severity::Stop, missing).temporary());
+    }
+    found.extend(missing_address(config));
+    found
+}
+
+/// Checks the directory of `marker`, a file that exists once a broker has used that directory.
+async fn check_mount(config: &BrokerConfig, key: &str, marker: &Path, in_use: &[&Path]) -> Option<Finding> {
+    let (severity, unmounted) = match mounts::check(marker, in_use) {
+        Err(unmounted) => (Severity::Stop, unmounted),
+        Ok(()) => match unmounted_part(config, marker.parent()?).await {
+            Some(unmounted) => (Severity::Stop, unmounted),
+            None => (Severity::Warning, mounts::unmounted_above(marker, in_use)?),
+        },
+    };
+    let what = format!("is not on its disk: {unmounted}");
+    Some(about(config, severity, key, what, unmounted.fix()).temporary_if(severity == Severity::Stop))
+}
+
+/// Finds a subdirectory that awaits its own disk. An index or a new log may be empty, so the store cannot know that.
+async fn unmounted_part(config: &BrokerConfig, directory: &Path) -> Option<Unmounted> {
+    let has_logs = config.commitlog_paths().iter().any(|path| path.directory.is_none());
+    let mut parts = vec![directory.join("config")];
+    parts.extend(config.enable_dledger_commit_log.then(|| directory.join("controller")));
+    for entry in file::list(directory).await.ok()? {
+        let name = entry.file_name().unwrap_or_default().to_string_lossy();
+        if name
+            .strip_prefix(SHARD_PREFIX)
+            .is_some_and(|number| number.parse::<u8>().is_ok())
         {
-            let what = format!("is incomplete: {part}");
-            return Some(about(config, Severity::Stop, key, what, Unmounted::FIX).temporary());
+            parts.extend([CONSUME_QUEUES, KEY_INDEX].map(|name| entry.join(name)));
+            parts.extend(has_logs.then(|| entry.join("commitlog")));
+            parts.push(entry);
         }
-        let what = format!("is not on its disk: {}", mounts::unmounted_above(&file)?);
-        Some(match mounts::check(&file) {
-            Ok(()) => about(config, Severity::Warning, key, what, Unmounted::FIX),
-            Err(_new) => about(config, Severity::Stop, key, what, Unmounted::FIX).temporary(),
-        })
-    });
-    unmounted.chain(missing_address(config)).collect()
+    }
+    parts.iter().find_map(|part| match machine::is_empty_directory(part) {
+        true => mounts::unmounted_above(part, &[part.parent()?]),
+        false => mounts::dangling_link(part),
+    })
 }
 
 /// Once the network is up, the broker would register an address that other hosts cannot reach.

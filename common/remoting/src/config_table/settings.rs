@@ -217,6 +217,7 @@ impl Settings {
             key: key.name,
             origin: origin.clone(),
             problem: error.to_string(),
+            is_temporary: error.is_temporary(),
         })
     }
 

@@ -43,6 +43,14 @@ pub enum HomeError {
     },
 }
 
+impl HomeError {
+    /// Whether a home's disk may only be late.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, HomeError::Inspect { path, source, .. } if runtime::mounts::is_temporary(path, source))
+    }
+}
+
 /// The home directory in the user database, if `HOME` is unset, as in a systemd unit without `User=`.
 pub(super) fn account_home() -> Option<PathBuf> {
     std::env::home_dir().filter(|home| super::variable("HOME").is_none() && home.is_absolute())

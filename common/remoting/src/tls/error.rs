@@ -96,3 +96,19 @@ fn rejection(error: &rustls::Error) -> String {
 fn in_parentheses(cause: Option<&rustls_native_certs::Error>) -> String {
     cause.map(|cause| format!(" ({cause})")).unwrap_or_default()
 }
+
+impl TlsError {
+    /// Whether a file's disk may only be late.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        use runtime::mounts::is_temporary;
+        match self {
+            TlsError::Secret { source, .. } => source.is_temporary(),
+            TlsError::ConfigFileMissing { path } => is_temporary(path, &io::ErrorKind::NotFound.into()),
+            TlsError::ReadConfigFile { path, source } | TlsError::ReadPemFile { path, source, .. } => {
+                is_temporary(path, source)
+            }
+            _ => false,
+        }
+    }
+}
