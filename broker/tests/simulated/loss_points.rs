@@ -364,6 +364,8 @@ fn an_offset_that_was_committed_at_the_slave_skips_no_new_message() {
 
 /// The cause and the age in seconds of the possible loss in the metrics.
 fn reported_loss(world: &World) -> Option<(String, u64)> {
+    // A broker that has just been restarted has no metrics yet.
+    send(world, "T", &["serving"]);
     let metrics = world.metrics();
     let line = metrics
         .lines()
