@@ -185,6 +185,32 @@ fn a_queue_keeps_number_offsets_and_messages_when_it_is_moved() {
 }
 
 #[test]
+fn a_rewind_to_before_a_move_does_not_skip_the_rest_of_the_old_part() {
+    let world = World::new("", &[]);
+    ok(map(&world, 1, &[(0, 0)]));
+    create_group(&world, "g");
+    for body in ["a", "b", "c"] {
+        send(&world, "", body);
+    }
+    ok(map(&world, 2, &[(0, 0), (1, 10)]));
+    send(&world, "", "d");
+    let commit = |offset| request(&world, RequestCode::UPDATE_CONSUMER_OFFSET, &[("commitOffset", offset)]);
+    let position = || request(&world, RequestCode::QUERY_CONSUMER_OFFSET, &[]).number("offset");
+    commit("1");
+    commit("10");
+    assert_eq!(position(), 10, "the group has finished the old part");
+
+    let fields = [
+        ("topic", TOPIC),
+        ("group", "g"),
+        ("timestamp", "0"),
+        ("isForce", "true"),
+    ];
+    ok(world.request(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &fields, b""));
+    assert_eq!(position(), 0);
+}
+
+#[test]
 fn queues_that_would_lose_messages_are_refused() {
     let world = World::new("", &[]);
     assert_eq!(map(&world, 5, &[(0, 0)]).code(), ResponseCode::SUCCESS);

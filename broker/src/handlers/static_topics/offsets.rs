@@ -30,6 +30,10 @@ use shard::response::{Outcome, Response};
 use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The broker of an earlier part may be retired, and must not make a consumer's request time out.
+const EARLIER_PART_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An offset request for a logical queue that this broker leads.
 pub(super) struct OffsetRequest {
@@ -197,26 +201,31 @@ impl OffsetRequest {
         Ok(Response::header(GetEarliestMsgStoretimeResponse { timestamp }))
     }
 
-    /// Returns the group's consumer offset from the newest part that has an offset for the group.
+    /// Returns the group's consumer offset from the newest part that has an offset for the group. A reset by time puts
+    /// the group at the start of each later part, so an offset there counts only if the earlier parts are finished.
     async fn query_offset(&self, header: QueryConsumerOffsetRequest) -> Outcome {
         let parts = self.parts();
-        let never_moved = parts.len() == 1;
+        let set_zero = if parts.len() == 1 {
+            header.set_zero_if_not_found
+        } else {
+            Some(false)
+        };
+        let mut found = None;
         for part in parts.into_iter().rev() {
-            let header = QueryConsumerOffsetRequest {
-                queue_id: part.queue_id,
-                set_zero_if_not_found: if never_moved {
-                    header.set_zero_if_not_found
-                } else {
-                    Some(false)
+            let query = self.offset_in(part, &header.consumer_group, set_zero);
+            let offset = match found {
+                None => query.await?,
+                Some(_start) => match runtime::timeout(EARLIER_PART_TIMEOUT, query).await {
+                    Ok(Ok(offset)) if offset != Some(part.end_offset) => offset,
+                    _finished_or_unreadable => break,
                 },
-                ..header.clone()
             };
-            let response = self.call_part(part, Code::QUERY_CONSUMER_OFFSET, &header).await?;
-            if response.response_code() == ResponseCode::QUERY_NOT_FOUND {
-                continue;
+            found = offset.map(|offset| part.to_logical(offset)).or(found);
+            if offset.is_some_and(|offset| offset > part.start_offset) {
+                break;
             }
-            expect_success(&response)?;
-            let offset = part.to_logical(QueryConsumerOffsetResponse::decode(response.ext())?.offset);
+        }
+        if let Some(offset) = found {
             return Ok(Response::header(QueryConsumerOffsetResponse { offset }));
         }
         let remark = "Not found, maybe this consumer group boots first";
@@ -231,30 +240,69 @@ impl OffsetRequest {
         for (later, part) in parts.iter().enumerate().skip(index) {
             let commit_offset = if later == index {
                 part.to_physical(header.commit_offset).max(0)
-            } else if self.knows_group(part, &header).await? {
+            } else if self
+                .offset_in(part, &header.consumer_group, Some(false))
+                .await?
+                .is_some()
+            {
                 -1
             } else {
                 continue;
             };
-            let header = UpdateConsumerOffsetRequest {
-                queue_id: part.queue_id,
-                commit_offset,
-                ..header.clone()
-            };
-            expect_success(&self.call_part(part, Code::UPDATE_CONSUMER_OFFSET, &header).await?)?;
+            self.commit_in(part, &header, commit_offset).await?;
+        }
+        if header.commit_offset == parts[index].logic_offset {
+            // After a failure, the group at worst receives the end of that part again.
+            let finished = runtime::timeout(EARLIER_PART_TIMEOUT, self.finish(&parts[..index], &header));
+            let _best_effort = finished.await;
         }
         Ok(Response::success())
     }
 
-    async fn knows_group(&self, part: &LogicQueueItem, header: &UpdateConsumerOffsetRequest) -> Result<bool, Error> {
-        let query = QueryConsumerOffsetRequest {
-            consumer_group: header.consumer_group.clone(),
-            topic: header.topic.clone(),
+    /// Moves the group's offsets to the end of parts that it has left.
+    async fn finish(&self, parts: &[LogicQueueItem], header: &UpdateConsumerOffsetRequest) -> Result<(), Error> {
+        for part in parts.iter().rev() {
+            let offset = self.offset_in(part, &header.consumer_group, Some(false)).await?;
+            if offset.is_some_and(|offset| offset != part.end_offset) {
+                let (_min, max) = self.bounds(part, &header.topic).await?;
+                self.commit_in(part, header, max).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn commit_in(
+        &self,
+        part: &LogicQueueItem,
+        header: &UpdateConsumerOffsetRequest,
+        commit_offset: i64,
+    ) -> Result<(), Error> {
+        let header = UpdateConsumerOffsetRequest {
             queue_id: part.queue_id,
-            set_zero_if_not_found: Some(false),
+            commit_offset,
+            ..header.clone()
+        };
+        expect_success(&self.call_part(part, Code::UPDATE_CONSUMER_OFFSET, &header).await?)
+    }
+
+    async fn offset_in(
+        &self,
+        part: &LogicQueueItem,
+        group: &str,
+        set_zero_if_not_found: Option<bool>,
+    ) -> Result<Option<i64>, Error> {
+        let query = QueryConsumerOffsetRequest {
+            consumer_group: group.to_owned(),
+            topic: self.topic.mapping.topic.clone(),
+            queue_id: part.queue_id,
+            set_zero_if_not_found,
         };
         let response = self.call_part(part, Code::QUERY_CONSUMER_OFFSET, &query).await?;
-        Ok(response.response_code() == ResponseCode::SUCCESS)
+        if response.response_code() == ResponseCode::QUERY_NOT_FOUND {
+            return Ok(None);
+        }
+        expect_success(&response)?;
+        Ok(Some(QueryConsumerOffsetResponse::decode(response.ext())?.offset))
     }
 }
 
