@@ -84,9 +84,11 @@ async fn run_connection(replica: &Rc<Replica>, rpc: &RpcClient) -> Result<(), Er
     let address = replica.master_ha_address().ok_or(Error::MasterUnknown)?;
     let master = replica.master_broker_address().ok_or(Error::MasterUnknown)?;
     let master = replica.peer(rpc, &master);
-    runtime_info(&master)
-        .await
-        .inspect_err(|_error| replica.skip_master(&address))?;
+    if let Err(source) = master.connection(super::REQUEST_TIMEOUT).await {
+        replica.skip_master(&address);
+        let (master, code) = (master.address, RequestCode::GET_BROKER_CONFIG);
+        return Err(Error::NoResponse { master, code, source });
+    }
     // Fetch the metadata first: an operator may stop the master as soon as the log has caught up.
     if let Some(control) = replica.local::<Control>() {
         super::tables::sync_once(replica, &control, &master, &mut super::tables::Imported::default()).await?;
