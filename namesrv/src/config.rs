@@ -44,6 +44,13 @@ const KEYS: &[Key] = &[
     .loopback_if_empty()
     .important(),
     Key::used(
+        "listeners",
+        Kind::Text,
+        "",
+        "Further ports for clients in other networks, as NAME:PORT separated by commas. Routes on such a port have the \
+         addresses with that name in the brokers' advertisedListeners.",
+    ),
+    Key::used(
         "trustedLoadBalancers",
         Kind::Networks,
         "",

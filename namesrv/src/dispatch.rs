@@ -68,6 +68,15 @@ pub(crate) fn dispatch(server: &Rc<NameServer>, connection: &Rc<Connection>, req
         let refusal = Refusal::rule(ResponseCode::REQUEST_CODE_NOT_SUPPORTED, remark);
         return respond(server, connection, &request, Err(refusal));
     };
+    if row.is_internal
+        && let Some(listener) = server.listeners.name_of(connection)
+    {
+        let remark = format!(
+            "the listener {listener} is only for clients; fix: put the name server's listenPort in namesrvAddr"
+        );
+        let refusal = Refusal::rule(ResponseCode::NO_PERMISSION, remark);
+        return respond(server, connection, &request, Err(refusal));
+    }
     let peer = connection.peer().ip();
     if let Ok(principal) = server.gate.admit_configured(row.question(&request, peer)) {
         return serve(server, connection, row, &principal, request, None);

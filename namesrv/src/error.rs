@@ -38,6 +38,8 @@ pub enum Error {
     /// `bindAddress` is not an IP address.
     #[error("bindAddress={value} is not an IP address")]
     BindAddress { value: String },
+    #[error("listeners={value} {problem}")]
+    Listeners { value: String, problem: &'static str },
     /// A configured account cannot be parsed.
     #[error("invalid {key}: {source}")]
     Credentials {
@@ -53,7 +55,7 @@ pub enum Error {
     /// The port is in use, or the address is not local.
     #[error("failed to listen on {address}: {error}; {}", match error.kind() {
         io::ErrorKind::AddrNotAvailable => "fix: wait for the network, or set bindAddress to a local address",
-        _ => "is another name server running? set listenPort to a free port",
+        _ => "is another name server running? set listenPort and listeners to free ports",
     })]
     Listen { address: SocketAddr, error: io::Error },
     /// The controller's peer list is invalid.

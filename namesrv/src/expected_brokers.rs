@@ -1,5 +1,5 @@
-//! The brokers that this name server has seen, so that health checks notice one that has left the routes. Routing never
-//! uses the list.
+//! The brokers that this name server has seen, so that health checks notice one that has left the routes. Routing
+//! uses only their advertised addresses, which each registration replaces.
 //!
 //! A broker is identified by its name and address, since its ID changes with its role. A new address takes the place of
 //! a broker of the same group that is not registered. So a moved or replaced broker is not missed, and a group is
@@ -28,12 +28,16 @@ const GROUP_SIZE_MAX: usize = 32;
 const STORE_IDENTITY_MAX: usize = 128;
 const CLUSTERS_FILE: &str = "clusters.json";
 const STORES_FILE: &str = "stores.json";
+const ADVERTISED_FILE: &str = "advertised.json";
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Broker IDs by address.
 type Group = BTreeMap<String, i64>;
 /// The addresses of a group's registered brokers, by broker ID.
 type Registered = BTreeMap<i64, String>;
+
+/// A broker's addresses in other networks, by listener.
+pub(crate) type Advertised = BTreeMap<String, String>;
 
 /// What a broker reports about its store in a registration.
 #[derive(Debug)]
@@ -65,6 +69,8 @@ pub(crate) struct BrokerList {
     clusters: RefCell<BTreeMap<String, String>>,
     /// The store of each group whose brokers report it, also in a file of its own.
     stores: RefCell<BTreeMap<String, Store>>,
+    /// By broker name and address, also in a file of its own.
+    advertised: RefCell<BTreeMap<String, BTreeMap<String, Advertised>>>,
     /// The file is not overwritten until it has been read.
     is_loaded: Cell<bool>,
     is_changed: Cell<bool>,
@@ -81,6 +87,7 @@ impl BrokerList {
             groups: RefCell::default(),
             clusters: RefCell::default(),
             stores: RefCell::default(),
+            advertised: RefCell::default(),
             is_loaded: Cell::new(false),
             is_changed: Cell::new(false),
             problem: RefCell::default(),
@@ -127,6 +134,28 @@ impl BrokerList {
         {
             clusters.insert(broker_name.to_owned(), cluster.to_owned());
             self.mark_changed();
+        }
+    }
+
+    pub(crate) fn advertised(&self, broker_name: &str, address: &str) -> Advertised {
+        let all = self.advertised.borrow();
+        let found = all.get(broker_name).and_then(|group| group.get(address));
+        found.cloned().unwrap_or_default()
+    }
+
+    /// Records the addresses of a broker that has just registered, and drops those of the brokers that it has replaced.
+    pub(crate) fn record_advertised(&self, broker_name: &str, address: &str, advertised: Advertised) {
+        let (groups, mut all) = (self.groups.borrow(), self.advertised.borrow_mut());
+        let before = all.remove(broker_name).unwrap_or_default();
+        let mut after = before.clone();
+        after.insert(address.to_owned(), advertised);
+        let group = groups.get(broker_name);
+        after.retain(|known, advertised| !advertised.is_empty() && group.is_some_and(|all| all.contains_key(known)));
+        if after != before {
+            self.mark_changed();
+        }
+        if !after.is_empty() {
+            all.insert(broker_name.to_owned(), after);
         }
     }
 
@@ -211,6 +240,7 @@ impl BrokerList {
             groups.remove(broker_name);
             self.clusters.borrow_mut().remove(broker_name);
             self.stores.borrow_mut().remove(broker_name);
+            self.advertised.borrow_mut().remove(broker_name);
         }
         self.mark_changed();
         selected
@@ -256,6 +286,9 @@ impl BrokerList {
             // An earlier release may have changed the list.
             stores.retain(|name, _store| self.groups.borrow().get(name).is_some_and(|group| group.len() == 1));
             self.stores.replace(stores);
+            let stored = self.read_beside(ADVERTISED_FILE).await?;
+            let recent = self.advertised.replace(stored);
+            self.advertised.borrow_mut().extend(recent);
         }
         self.is_loaded.set(true);
         if !self.is_changed.replace(false) {
@@ -270,6 +303,10 @@ impl BrokerList {
             (
                 self.path.with_extension(STORES_FILE),
                 to_standard_json(&*self.stores.borrow()),
+            ),
+            (
+                self.path.with_extension(ADVERTISED_FILE),
+                to_standard_json(&*self.advertised.borrow()),
             ),
         ];
         let mut saved = Ok(());

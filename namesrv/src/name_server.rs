@@ -8,6 +8,7 @@ use crate::dispatch::dispatch;
 use crate::error::{Error, Refusal};
 use crate::expected_brokers::{self, BrokerList};
 use crate::kv_config::KvConfig;
+use crate::listeners::{Listeners, View};
 use crate::production::Production;
 use crate::request_queues::RequestQueues;
 use crate::request_table::OrderedHandler;
@@ -50,6 +51,7 @@ pub struct NameServer {
     pub(crate) routes: RefCell<RouteTable>,
     pub(crate) deleted_topics: RefCell<DeletedTopics>,
     pub(crate) expected_brokers: BrokerList,
+    pub(crate) listeners: Listeners,
     /// Held for a large registration and for a topic list, so that only one of each occupies memory at a time.
     pub(crate) registering: Semaphore,
     pub(crate) listing: Semaphore,
@@ -97,6 +99,7 @@ impl NameServer {
         let overrides = kv_file.with_file_name(format!("{}-{OVERRIDES_FILE}", settings.text("listenPort")));
         let settings = keep_settings(settings, config_file, overrides, &variable).await?;
         let gate = access::gate(&settings.get())?;
+        let listeners = Listeners::configured(&settings.get())?;
         let kv = load_kv(&kv_file).await?;
         let list_file = kv_file.with_file_name(format!("{}-brokers.json", settings.get().text("listenPort")));
         let expected_brokers = BrokerList::open(list_file).await;
@@ -115,6 +118,10 @@ impl NameServer {
             path: "the listening socket".to_owned(),
             error,
         })?;
+        let mut sockets = vec![listener];
+        for port in listeners.ports() {
+            sockets.push(listen(SocketAddr::new(wanted.ip(), port)).await?);
+        }
         let idle = duration(
             &settings.get(),
             "serverChannelMaxIdleTimeSeconds",
@@ -136,6 +143,7 @@ impl NameServer {
             routes: RefCell::default(),
             deleted_topics: RefCell::default(),
             expected_brokers,
+            listeners,
             registering: Semaphore::new(1),
             listing: Semaphore::new(1),
             ordered_requests: RequestQueues::new(),
@@ -151,12 +159,14 @@ impl NameServer {
             controller,
             production,
         });
-        let handler = Rc::new(Requests(Rc::clone(&server)));
-        let serving = serve(listener, server.connections.clone(), handler);
-        server.tasks.borrow_mut().extend([
+        server.tasks.borrow_mut().extend(sockets.into_iter().map(|socket| {
+            let handler = Rc::new(Requests(Rc::clone(&server)));
+            let serving = serve(socket, server.connections.clone(), handler);
             spawn(async move {
                 serving.await;
-            }),
+            })
+        }));
+        server.tasks.borrow_mut().extend([
             spawn(liveness::watch(Rc::clone(&server))),
             spawn(expected_brokers::persist(Rc::clone(&server))),
         ]);
@@ -197,6 +207,13 @@ impl NameServer {
 
     pub(crate) fn kept_settings(&self) -> &PersistedSettings {
         &self.settings
+    }
+
+    pub(crate) fn view(&self, connection: &Connection) -> View<'_> {
+        View {
+            listener: self.listeners.name_of(connection),
+            brokers: &self.expected_brokers,
+        }
     }
 
     pub(crate) fn rules(&self) -> Rules {

@@ -28,9 +28,25 @@ pub(crate) struct Row {
     /// The permission that the sender needs.
     pub(crate) access: Access,
     pub(crate) serve: Serve,
+    /// Only brokers send the request. On a listener's port, an outsider could use it to redirect the clients.
+    pub(crate) is_internal: bool,
 }
 
 impl Row {
+    const fn new(code: Code, access: Access, serve: Serve) -> Row {
+        Row {
+            code,
+            access,
+            serve,
+            is_internal: false,
+        }
+    }
+
+    const fn internal(mut self) -> Row {
+        self.is_internal = true;
+        self
+    }
+
     pub(crate) fn question<'a>(&self, frame: &'a Frame, peer: IpAddr) -> AccessRequest<'a> {
         let access = self.access;
         AccessRequest { frame, access, peer }
@@ -55,31 +71,30 @@ pub(crate) enum Serve {
 }
 
 const fn row(code: Code, access: Access, serve: fn(&Rc<NameServer>, &Connection, &Frame) -> HandlerResult) -> Row {
-    let serve = Serve::Sync(serve);
-    Row { code, access, serve }
+    Row::new(code, access, Serve::Sync(serve))
 }
 
 /// Declares a row with an asynchronous handler.
 macro_rules! async_row {
     ($code:expr, $access:expr, $handler:path) => {
-        Row {
-            code: $code,
-            access: $access,
-            serve: Serve::Async(|server, request| Box::pin(async move { $handler(&server, &request).await })),
-        }
+        Row::new(
+            $code,
+            $access,
+            Serve::Async(|server, request| Box::pin(async move { $handler(&server, &request).await })),
+        )
     };
 }
 
 /// Declares a row with an [`OrderedHandler`].
 macro_rules! ordered_row {
     ($code:expr, $access:expr, $handler:path) => {
-        Row {
-            code: $code,
-            access: $access,
-            serve: Serve::Ordered(|server, connection, request| {
+        Row::new(
+            $code,
+            $access,
+            Serve::Ordered(|server, connection, request| {
                 Box::pin(async move { $handler(&server, &connection, &request).await })
             }),
-        }
+        )
     };
 }
 
@@ -89,27 +104,27 @@ pub(crate) const REQUESTS: &[Row] = &[
     async_row!(Code::PUT_KV_CONFIG, Cluster(Update), kv::put),
     row(Code::GET_KV_CONFIG, Cluster(Get), |server, _, request| kv::get(server, request)),
     async_row!(Code::DELETE_KV_CONFIG, Cluster(Update), kv::delete),
-    ordered_row!(Code::REGISTER_BROKER, Cluster(Update), broker::register),
-    ordered_row!(Code::UNREGISTER_BROKER, Cluster(Update), broker::unregister),
-    row(Code::GET_ROUTEINFO_BY_TOPIC, Open, |server, _, request| route::get_route(server, request)),
-    row(Code::GET_BROKER_CLUSTER_INFO, Cluster(Get), |server, _, request| Ok(admin::cluster_info(server, request))),
+    ordered_row!(Code::REGISTER_BROKER, Cluster(Update), broker::register).internal(),
+    ordered_row!(Code::UNREGISTER_BROKER, Cluster(Update), broker::unregister).internal(),
+    row(Code::GET_ROUTEINFO_BY_TOPIC, Open, |server, connection, request| route::get_route(server, connection, request)),
+    row(Code::GET_BROKER_CLUSTER_INFO, Cluster(Get), |server, connection, request| Ok(admin::cluster_info(server, connection, request))),
     ordered_row!(Code::WIPE_WRITE_PERM_OF_BROKER, Cluster(Update), admin::wipe_write_perm),
     async_row!(Code::GET_ALL_TOPIC_LIST_FROM_NAMESERVER, Topics(List), topic_lists::all),
     row(Code::DELETE_TOPIC_IN_NAMESRV, Topic(Delete, "topic"), |server, connection, request| admin::delete_topic(server, connection, request)),
-    row(Code::REGISTER_TOPIC_IN_NAMESRV, Cluster(Update), |server, _, request| broker::register_topic(server, request)),
+    row(Code::REGISTER_TOPIC_IN_NAMESRV, Cluster(Update), |server, _, request| broker::register_topic(server, request)).internal(),
     row(Code::GET_KVLIST_BY_NAMESPACE, Cluster(Get), |server, _, request| kv::list(server, request)),
     async_row!(Code::GET_TOPICS_BY_CLUSTER, Topics(List), topic_lists::of_cluster),
-    row(Code::GET_SYSTEM_TOPIC_LIST_FROM_NS, Topics(List), |server, _, _| Ok(admin::system_topics(server))),
+    row(Code::GET_SYSTEM_TOPIC_LIST_FROM_NS, Topics(List), |server, connection, _| Ok(admin::system_topics(server, connection))),
     async_row!(Code::GET_UNIT_TOPIC_LIST, Topics(List), topic_lists::unit),
     async_row!(Code::GET_HAS_UNIT_SUB_TOPIC_LIST, Topics(List), topic_lists::unit_sub),
     async_row!(Code::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST, Topics(List), topic_lists::unit_sub_ununit),
     async_row!(Code::UPDATE_NAMESRV_CONFIG, Cluster(Update), admin::update_config),
     row(Code::GET_NAMESRV_CONFIG, Cluster(Get), |server, _, _| Ok(admin::get_config(server))),
-    row(Code::QUERY_DATA_VERSION, Cluster(Get), |server, connection, request| broker::query_data_version(server, connection, request)),
+    row(Code::QUERY_DATA_VERSION, Cluster(Get), |server, connection, request| broker::query_data_version(server, connection, request)).internal(),
     ordered_row!(Code::ADD_WRITE_PERM_OF_BROKER, Cluster(Update), admin::add_write_perm),
-    row(Code::GET_BROKER_MEMBER_GROUP, Cluster(Get), |server, _, request| broker::member_group(server, request)),
-    row(Code::BROKER_HEARTBEAT, Cluster(Update), |server, connection, request| broker::heartbeat(server, connection, request)),
-    row(Code::GET_EXPECTED_BROKERS, Cluster(Get), |server, _, _| Ok(members::list(server))),
+    row(Code::GET_BROKER_MEMBER_GROUP, Cluster(Get), |server, _, request| broker::member_group(server, request)).internal(),
+    row(Code::BROKER_HEARTBEAT, Cluster(Update), |server, connection, request| broker::heartbeat(server, connection, request)).internal(),
+    row(Code::GET_EXPECTED_BROKERS, Cluster(Get), |server, connection, _| Ok(members::list(server, connection))),
     async_row!(Code::FORGET_BROKERS, Cluster(Update), members::forget),
 ];
 
@@ -123,7 +138,7 @@ const HEAD: &str = "\
 # Name server request codes
 
 Unlisted codes get the response REQUEST_CODE_NOT_SUPPORTED (3). \"Permission\" is the permission that the sender needs when
-authentication is enabled.
+authentication is enabled. Internal requests are refused on the ports in `listeners`.
 
 This page is generated by `mqnamesrv --requests-reference`.
 
@@ -142,8 +157,9 @@ pub(crate) fn reference() -> String {
         } else {
             row.access.to_string()
         };
+        let scope = if row.is_internal { " (internal)" } else { "" };
         // Writing to a string cannot fail.
-        let _written = writeln!(page, "| {} | {name} | {access} |", row.code.0);
+        let _written = writeln!(page, "| {} | {name}{scope} | {access} |", row.code.0);
     }
     page
 }

@@ -698,17 +698,18 @@ impl RouteTable {
     /// Returns the system topics, which are named after the clusters and broker groups. The result also holds the
     /// address of one broker.
     #[must_use]
-    pub fn system_topics(&self) -> TopicList {
+    pub fn system_topics(&self, translate: impl Fn(&str, &mut String)) -> TopicList {
         let names = self
             .clusters
             .iter()
             .flat_map(|(cluster, names)| std::iter::once(cluster).chain(names));
         TopicList {
             topic_list: names.cloned().collect(),
-            broker_addr: self
-                .groups
-                .values()
-                .find_map(|group| group.addresses.values().next().cloned()),
+            broker_addr: self.groups.iter().find_map(|(broker_name, group)| {
+                let mut address = group.addresses.values().next()?.clone();
+                translate(broker_name, &mut address);
+                Some(address)
+            }),
         }
     }
 
@@ -764,7 +765,7 @@ fn show_acting_master(data: &mut BrokerData, queues: Queues) {
     }
 }
 
-fn check_name(what: &'static str, name: &str) -> Result<(), RouteError> {
+pub(crate) fn check_name(what: &'static str, name: &str) -> Result<(), RouteError> {
     if name.is_empty() || name.len() > NAME_LENGTH_MAX || name.chars().any(|c| c.is_control() || c.is_whitespace()) {
         return Err(RouteError::BadName {
             what,

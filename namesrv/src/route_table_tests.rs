@@ -121,10 +121,13 @@ fn a_registered_broker_appears_in_every_query() {
     assert_eq!(table.list(&TopicFilter::Cluster(CLUSTER.into())).len(), 2);
     assert!(table.list(&TopicFilter::Cluster("none".into())).is_empty());
     assert_eq!(
-        table.system_topics().topic_list,
+        table.system_topics(|_name, _address| {}).topic_list,
         BTreeSet::from(["c".into(), "b".into()])
     );
-    assert_eq!(table.system_topics().broker_addr.as_deref(), Some("m:1"));
+    assert_eq!(
+        table.system_topics(|_name, _address| {}).broker_addr.as_deref(),
+        Some("m:1")
+    );
     let info = table.cluster_info();
     assert_eq!(info.cluster_addr_table["c"], BTreeSet::from(["b".to_owned()]));
     assert_eq!(info.broker_addr_table["b"].cluster, "c");

@@ -12,6 +12,7 @@ mod grpc;
 mod hosts;
 mod kill_loop;
 mod layers;
+mod listeners;
 mod metrics;
 mod migration;
 mod mqadmin;

@@ -28,6 +28,7 @@ pub async fn check(config: &BrokerConfig, port_wait: Duration) -> Vec<Finding> {
     let facts = inspect(config, port_wait).await;
     found.extend(evaluate(config, &facts));
     found.extend(names::other_names(config).await);
+    found.extend(listeners::check(config).await);
     found.extend(unused_storage::check(config, &facts).await);
     found
 }
@@ -333,6 +334,7 @@ fn check_address(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>)
 mod boot;
 mod conflicts;
 mod environment;
+mod listeners;
 mod names;
 mod unused_storage;
 pub use conflicts::find_conflicts;

@@ -8,6 +8,7 @@ use crate::{access, dledger};
 use engine::store_files::{LOCK, SHARD_PREFIX, STORE_JSON};
 use protocol::message::delay_levels::DelayLevels;
 use protocol::model::{GROUP_LENGTH_MAX, check_new_topic};
+use remoting::address::{is_listener_name, split_listeners};
 use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
 
@@ -29,6 +30,7 @@ pub(super) fn check(config: &BrokerConfig) -> Vec<Finding> {
     findings.names();
     findings.ports();
     findings.addresses();
+    findings.advertised_listeners();
     findings.paths();
     findings.sizes();
     findings.retention();
@@ -264,6 +266,31 @@ impl Findings<'_> {
         }
     }
 
+    fn advertised_listeners(&mut self) {
+        const KEY: &str = "advertisedListeners";
+        let (config, mut names) = (self.config, Vec::new());
+        for (name, address) in split_listeners(&config.advertised_listeners) {
+            match split_address(address).filter(|_address| is_listener_name(name)) {
+                None => {
+                    let fix = "use a value such as external:mq1.example.com:30911";
+                    return self.stop(KEY, "is not a list of NAME:HOST:PORT", fix);
+                }
+                Some((host, _port)) if is_unconnectable(host) => {
+                    let what = format!("has the host {host}, which clients cannot connect to");
+                    self.stop(
+                        KEY,
+                        &what,
+                        "use the address that the other network forwards to this broker",
+                    );
+                }
+                Some(_valid) if names.contains(&name) => {
+                    self.stop(KEY, &format!("has two addresses for {name}"), "remove one");
+                }
+                Some(_valid) => names.push(name),
+            }
+        }
+    }
+
     fn addresses(&mut self) {
         let config = self.config;
         for (key, host) in [("brokerIP1", &config.broker_ip1), ("brokerIP2", &config.broker_ip2)] {
@@ -277,10 +304,7 @@ impl Findings<'_> {
                     "is neither an IP address nor a host name",
                     "set the address that clients use to reach this host",
                 );
-            } else if host
-                .parse::<IpAddr>()
-                .is_ok_and(|ip| ip.is_unspecified() || ip.is_multicast())
-            {
+            } else if is_unconnectable(host) {
                 self.stop(
                     key,
                     "is not an address that clients can connect to",
@@ -541,6 +565,11 @@ fn check_name(text: &str) -> Result<(), String> {
         }
         None => Ok(()),
     }
+}
+
+fn is_unconnectable(host: &str) -> bool {
+    host.parse::<IpAddr>()
+        .is_ok_and(|ip| ip.is_unspecified() || ip.is_multicast())
 }
 
 fn is_host(text: &str) -> bool {

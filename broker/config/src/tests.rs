@@ -317,6 +317,14 @@ fn a_value_that_does_not_parse_stops_the_start_with_file_and_line() {
     stops_once("namesrvAddr=300.0.0.1:9876", &["namesrvAddr", "host:port"]);
     stops_once("brokerIP1=10.0.0.256", &["brokerIP1", "neither an IP address"]);
     stops_once("brokerIP1=0.0.0.0", &["not an address that clients can connect to"]);
+    for invalid in ["mq1:30911", "10.0.0.1:30911", "external://mq1:30911", "external:mq1:0"] {
+        stops_once(&format!("advertisedListeners={invalid}"), &["NAME:HOST:PORT"]);
+    }
+    stops_once("advertisedListeners=external:0.0.0.0:1", &["cannot connect"]);
+    stops_once(
+        "advertisedListeners=a:mq1:1, b:[fd00::1]:2,a:mq2:1",
+        &["two addresses for a"],
+    );
     stops_once("bindAddress=localhost", &["bindAddress", "not an IP address"]);
     stops_once("deleteWhen=4am", &["deleteWhen", "not an hour"]);
     stops_once("messageDelayLevel=1s 5x", &["messageDelayLevel", "\"5x\""]);

@@ -99,6 +99,9 @@ used_keys! {
     broker_ip1: String = "brokerIP1", Kind::Text, "", important, updatable, default_if_empty;
     /// Address advertised to slaves. If it is not set and they cannot connect, they use the host's own address.
     broker_ip2: String = "brokerIP2", Kind::Text, "", important, updatable;
+    /// RingMQ only. Addresses for clients in other networks, as NAME:HOST:PORT separated by commas. The name selects a
+    /// port in the name servers' listeners. A NAT or load balancer must forward each address to listenPort.
+    advertised_listeners: String = "advertisedListeners", Kind::Text, "", updatable;
     /// Upper limit on the permissions of all queues on this broker: 2 for write, 4 for read, 6 for both.
     broker_permission: u32 = "brokerPermission", Kind::Int { min: 0, max: 7 }, "6", important, updatable, strict;
     /// File that runtime updates are saved to. It is always the file passed with -c.

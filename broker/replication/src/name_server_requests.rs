@@ -106,6 +106,9 @@ pub(crate) async fn register(
     let fill = |out: &mut HeaderWriter<'_>| {
         header.encode(out);
         part.encode(out);
+        if !settings.config.advertised_listeners.is_empty() {
+            out.put("advertisedListeners", &settings.config.advertised_listeners);
+        }
         if let Some(store) = store {
             out.put("storeIdentity", &store.identity);
             out.put_bool("hasDefaultName", !settings.config.is_set("brokerName"));

@@ -116,6 +116,7 @@ async fn put_overrides(config: &config::BrokerConfig, table: &mut BTreeMap<Strin
 /// would otherwise have to fetch the whole configuration.
 fn put_health_inputs(config: &config::BrokerConfig, table: &mut BTreeMap<String, String>) {
     for key in [
+        "advertisedListeners",
         "brokerPermission",
         "controllerAddr",
         "diskSpaceWarningLevelRatio",
@@ -383,7 +384,10 @@ pub(crate) async fn sample_stats(core: Rc<Core>, control: Rc<Control>) {
                 .await;
         }
         let (mut stats, proxied) = (control.stats.borrow_mut(), control.proxied_clients.borrow());
-        stats.sample(Instant::now(), runtime::wall_clock_ms() + i64::from(utc_offset) * 60_000);
+        stats.sample(
+            Instant::now(),
+            runtime::wall_clock_ms() + i64::from(utc_offset) * 60_000,
+        );
         let behind_proxies = std::cell::LazyCell::new(|| proxied.consumer_groups());
         stats.expire_departed(
             Instant::now(),

@@ -30,6 +30,19 @@ pub fn split_addresses(list: &str) -> Vec<String> {
         .collect()
 }
 
+/// Splits a list such as `external:9877,vpn:9879` into the name of each listener and the rest of its entry.
+pub fn split_listeners(list: &str) -> impl Iterator<Item = (&str, &str)> {
+    let entries = list.split([',', ';']).map(str::trim).filter(|entry| !entry.is_empty());
+    entries.map(|entry| entry.split_once(':').unwrap_or(("", entry)))
+}
+
+/// Whether a listener can have this name. It starts with a letter, so that an IP address is never taken for one.
+#[must_use]
+pub fn is_listener_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    name.starts_with(|first: char| first.is_ascii_alphabetic()) && name.bytes().all(is_allowed)
+}
+
 /// Resolves `host:port` for a connection. If DNS is slow or unavailable, returns the previous result. Prefers IPv4,
 /// because RocketMQ's clients identify themselves by IPv4 address.
 ///

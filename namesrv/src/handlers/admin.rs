@@ -15,11 +15,13 @@ use protocol::header::name_server::{
 use protocol::response_code::ResponseCode;
 use remoting::Connection;
 
-pub(crate) fn cluster_info(server: &NameServer, request: &Frame) -> Response {
+pub(crate) fn cluster_info(server: &NameServer, connection: &Connection, request: &Frame) -> Response {
+    let (mut info, view) = (server.routes.borrow().cluster_info(), server.view(connection));
+    view.translate_groups(info.broker_addr_table.values_mut());
     if request.ext().get("withExpected").is_some() {
-        return super::members::topology(server);
+        return super::members::topology(server, view, info);
     }
-    Response::body(to_java_json(&server.routes.borrow().cluster_info()))
+    Response::body(to_java_json(&info))
 }
 
 pub(crate) async fn wipe_write_perm(
@@ -68,8 +70,9 @@ fn count(topics: usize) -> i32 {
     i32::try_from(topics).unwrap_or(i32::MAX)
 }
 
-pub(crate) fn system_topics(server: &NameServer) -> Response {
-    Response::body(to_java_json(&server.routes.borrow().system_topics()))
+pub(crate) fn system_topics(server: &NameServer, connection: &Connection) -> Response {
+    let translate = |broker_name: &str, address: &mut String| server.view(connection).translate(broker_name, address);
+    Response::body(to_java_json(&server.routes.borrow().system_topics(translate)))
 }
 
 pub(crate) fn delete_topic(server: &NameServer, connection: &Connection, request: &Frame) -> Result<Response, Refusal> {

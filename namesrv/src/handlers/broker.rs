@@ -41,6 +41,7 @@ pub(crate) async fn register(
     let header = RegisterBrokerRequest::decode(request.ext())?;
     let (broker_name, address) = (header.broker_name.clone(), header.broker_addr.clone());
     let store = super::members::store_report(request);
+    let advertised = server.listeners.advertised_in(request);
     let is_small = !header.compressed && request.body().len() <= INLINE_BODY_BYTES_MAX;
     let (request, source, peer) = (request.clone(), Source::from(connection.id()), connection.peer());
     // The semaphore is never closed, so acquiring it cannot fail.
@@ -68,6 +69,8 @@ pub(crate) async fn register(
         Registered::Accepted { response, change } => {
             server.brokers_changed();
             super::members::record(server, &broker_name, store);
+            let list = &server.expected_brokers;
+            list.record_advertised(&broker_name, &address, advertised);
             if let Some(mut update) = update {
                 let mut slice = TimeSlice::start();
                 while !server.routes.borrow_mut().apply(&mut update, || slice.is_over()) {

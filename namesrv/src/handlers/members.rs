@@ -3,12 +3,14 @@
 use crate::dispatch::Response;
 use crate::error::Refusal;
 use crate::expected_brokers::StoreReport;
+use crate::listeners::View;
 use crate::name_server::NameServer;
 use protocol::body::lenient::from_request;
 use protocol::body::members::{ExpectedBrokers, ForgetBrokers};
 use protocol::body::route::ClusterInfo;
 use protocol::body::to_standard_json;
 use protocol::frame::Frame;
+use remoting::Connection;
 use std::collections::BTreeMap;
 
 /// Any user may read this, so it has only names and addresses.
@@ -23,9 +25,8 @@ struct Topology {
 }
 
 /// The response to `GET_BROKER_CLUSTER_INFO` with `withExpected`, which mqadmin sends.
-pub(crate) fn topology(server: &NameServer) -> Response {
-    let registered = server.routes.borrow().cluster_info();
-    let (groups, clusters) = (expected(server).groups, server.expected_brokers.clusters());
+pub(crate) fn topology(server: &NameServer, view: View<'_>, registered: ClusterInfo) -> Response {
+    let (groups, clusters) = (expected(server, view).groups, server.expected_brokers.clusters());
     Response::body(to_standard_json(&Topology {
         registered,
         groups,
@@ -33,14 +34,49 @@ pub(crate) fn topology(server: &NameServer) -> Response {
     }))
 }
 
-pub(crate) fn list(server: &NameServer) -> Response {
-    Response::body(to_standard_json(&expected(server)))
+/// The response to `GET_EXPECTED_BROKERS`.
+#[derive(serde::Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    expected: ExpectedBrokers,
+    /// The listener that received the request.
+    listener: Option<&'a str>,
+    /// The address of each registered broker, by listener, broker name and internal address.
+    advertised: BTreeMap<&'a str, BTreeMap<String, BTreeMap<String, Option<String>>>>,
 }
 
-fn expected(server: &NameServer) -> ExpectedBrokers {
+pub(crate) fn list(server: &NameServer, connection: &Connection) -> Response {
+    let view = server.view(connection);
+    let of_listener = |listener| {
+        let groups = server.routes.borrow().cluster_info().broker_addr_table.into_iter();
+        let groups = groups.map(|(name, group)| {
+            let brokers = group.broker_addrs.into_values().map(|address| {
+                let advertised = view.brokers.advertised(&name, &address).remove(listener);
+                (address, advertised)
+            });
+            (group.broker_name, brokers.collect())
+        });
+        (listener, groups.collect())
+    };
+    Response::body(to_standard_json(&Report {
+        expected: expected(server, view),
+        listener: view.listener,
+        advertised: server.listeners.names().map(of_listener).collect(),
+    }))
+}
+
+fn expected(server: &NameServer, view: View<'_>) -> ExpectedBrokers {
     let list = &server.expected_brokers;
     list.forget_renamed(|name| is_registered(server, name));
-    list.report()
+    let mut expected = list.report();
+    for (name, group) in &mut expected.groups {
+        let translated = std::mem::take(group).into_iter().map(|(mut address, id)| {
+            view.translate(name, &mut address);
+            (address, id)
+        });
+        *group = translated.collect();
+    }
+    expected
 }
 
 fn is_registered(server: &NameServer, broker_name: &str) -> bool {
@@ -78,7 +114,14 @@ pub(crate) async fn forget(server: &NameServer, request: &Frame) -> Result<Respo
     list.sync().await.map_err(unsaved)?;
     let registered = server.routes.borrow().member_group("", &broker_name).broker_addrs;
     let forgotten = list.forget(&broker_name, |known| {
-        address.as_deref().is_none_or(|address| address == known) && registered.values().all(|live| live != known)
+        let is_named = |address: &String| {
+            address == known
+                || list
+                    .advertised(&broker_name, known)
+                    .values()
+                    .any(|other| other == address)
+        };
+        address.as_ref().is_none_or(is_named) && registered.values().all(|live| live != known)
     });
     list.sync().await.map_err(unsaved)?;
     tracing::info!(broker_name, ?forgotten, "brokers are no longer expected");

@@ -9,12 +9,13 @@ use protocol::frame::Frame;
 use protocol::header::Header;
 use protocol::header::name_server::{GetRouteInfoRequest, GetRouteInfoResponse};
 use protocol::response_code::ResponseCode;
+use remoting::Connection;
 
 /// Ext fields with which a client restricts routes to its zone.
 const ZONE_NAME: &str = "__ZONE_NAME";
 const ZONE_MODE: &str = "__ZONE_MODE";
 
-pub(crate) fn get_route(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {
+pub(crate) fn get_route(server: &NameServer, connection: &Connection, request: &Frame) -> Result<Response, Refusal> {
     let header = GetRouteInfoRequest::decode(request.ext())?;
     if !server.is_ready() {
         return Err(Refusal::rule(ResponseCode::SYSTEM_ERROR, "name server not ready"));
@@ -35,6 +36,7 @@ pub(crate) fn get_route(server: &NameServer, request: &Frame) -> Result<Response
     if let Some(zone_name) = zone_of(request) {
         keep_zone(&mut route, &zone_name);
     }
+    server.view(connection).translate_groups(&mut route.broker_datas);
     let standard_only = header.accept_standard_json_only.unwrap_or(false);
     let body = route.encode_for(request.version(), standard_only);
     let deleted = server

@@ -14,6 +14,7 @@ mod finding;
 mod forget;
 mod health;
 mod lag;
+mod listeners;
 mod machine;
 mod masters;
 mod members;

@@ -5,6 +5,7 @@
 
 use crate::commitlog_paths::normalize;
 use crate::{BrokerConfig, Finding, Severity};
+use remoting::address::split_listeners;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
@@ -21,6 +22,7 @@ pub fn find_conflicts(brokers: &[(&Path, &BrokerConfig)]) -> Vec<Finding> {
             };
             pair.names(&mut found);
             pair.ports(&mut found);
+            pair.advertised_listeners(&mut found);
             pair.directories(&mut found);
         }
     }
@@ -59,6 +61,15 @@ impl Pair<'_> {
                 self.second.broker_id
             );
             found.push(self.stop("brokerName", what, "use a unique brokerName for each master"));
+        }
+    }
+
+    fn advertised_listeners(&self, found: &mut Vec<Finding>) {
+        for listener @ (_name, address) in split_listeners(&self.second.advertised_listeners) {
+            if split_listeners(&self.first.advertised_listeners).any(|other| other == listener) {
+                let what = format_args!("has {address}, as the other broker does");
+                found.push(self.stop("advertisedListeners", what, "forward a separate port to each broker"));
+            }
         }
     }
 

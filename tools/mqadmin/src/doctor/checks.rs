@@ -5,8 +5,8 @@ use super::lag::causes::{Cause, STUCK_AFTER_S, diagnose};
 use super::lag::failures::failures;
 use super::lag::limited_notice;
 use super::{
-    Finding, Limits, ServerLimits, Severity, capacity, certificates, controllers, error, info, masters, members,
-    memory, ordering, tiered, warning,
+    Finding, Limits, ServerLimits, Severity, capacity, certificates, controllers, error, info, listeners, masters,
+    members, memory, ordering, tiered, warning,
 };
 use crate::output::counted;
 use metadata::backlog::CLIENTS_RETURN;
@@ -43,6 +43,7 @@ pub(super) fn servers(snapshot: &Snapshot, limits: &ServerLimits) -> Vec<Finding
     findings.extend(members::findings(snapshot));
     findings.extend(snapshot.controllers.iter().flat_map(controllers::findings));
     findings.extend(certificates::findings(snapshot));
+    findings.extend(listeners::findings(snapshot));
     findings
 }
 
@@ -174,8 +175,7 @@ fn check_broker(broker: &Broker, limits: &ServerLimits) -> Vec<Finding> {
     let response = match &broker.response {
         Ok(response) => response,
         Err(failure) => {
-            let fix =
-                "check that it is running and that its registered address (brokerIP1 and listenPort) is reachable";
+            let fix = "check that it is running and that its registered address (brokerIP1 and listenPort, or advertisedListeners) is reachable";
             let finding = error("broker_unreachable", about, failure.summary(), fix);
             return vec![unless_denied(finding, failure)];
         }

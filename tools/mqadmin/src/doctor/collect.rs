@@ -3,12 +3,13 @@
 use super::controllers::{self, Controllers};
 use super::lag::causes::{Report, STUCK_AFTER_S};
 use super::lag::reports::{Source, lmq_lag};
+use super::listeners::Listeners;
 use crate::consumer::diff;
 use crate::context::{Context, Target, request_all};
 use crate::error::Error;
 use crate::output::counted;
 use bytes::Bytes;
-use client::{Admin, Client};
+use client::{Admin, Client, NoFields};
 use protocol::body::from_slice;
 use protocol::body::members::ExpectedBrokers;
 use protocol::body::offset::ConsumeStats;
@@ -22,8 +23,8 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Most brokers that are not registered are down, and must not delay each health check by a whole request timeout.
-const UNREGISTERED_TIMEOUT: Duration = Duration::from_secs(1);
+/// An address that is likely to be unreachable must not delay each health check by a whole request timeout.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A name server and its response.
 pub(super) struct NameServer {
@@ -79,6 +80,9 @@ pub(super) struct Snapshot {
     pub(super) unregistered: BTreeMap<String, BrokerState>,
     /// The expected brokers, by the address of each responding name server.
     pub(super) expected: BTreeMap<String, Result<ExpectedBrokers, Error>>,
+    pub(super) listeners: Listeners,
+    /// The broker that responds at each advertised address, if doctor has tried it.
+    pub(super) probed: BTreeMap<String, Option<BrokerState>>,
     /// The replica groups whose write permission a name server has wiped.
     pub(super) wiped: BTreeSet<String>,
     pub(super) controllers: Vec<Controllers>,
@@ -133,6 +137,15 @@ impl Snapshot {
     }
 }
 
+/// The response to `GET_EXPECTED_BROKERS`.
+#[derive(serde::Deserialize)]
+struct Members {
+    #[serde(flatten)]
+    expected: ExpectedBrokers,
+    #[serde(flatten)]
+    listeners: Listeners,
+}
+
 /// The groups for which a RingMQ name server has saved a `wipeWritePerm`.
 async fn wiped_groups(client: &Client, name_server: &str) -> Result<Vec<String>, client::Error> {
     let request = RequestCode::GET_KVLIST_BY_NAMESPACE;
@@ -160,9 +173,13 @@ pub(super) async fn servers(client: &Client) -> Snapshot {
             let mut info = admin.cluster_info_of(&server).await?;
             let foreign = crate::foreign_clusters::remove(&client, &mut info).await;
             let expected = async {
-                let mut expected = admin.expected_brokers(&server).await?;
-                expected.groups.retain(|name, _members| !foreign.contains(name));
-                Ok::<_, client::Error>((expected, wiped_groups(&client, &server).await?))
+                let request = RequestCode::GET_EXPECTED_BROKERS;
+                let mut members: Members = client.invoke_for_body(&server, request, &NoFields).await?;
+                members.expected.groups.retain(|name, _members| !foreign.contains(name));
+                for groups in members.listeners.advertised.values_mut() {
+                    groups.retain(|name, _brokers| !foreign.contains(name));
+                }
+                Ok::<_, client::Error>((members, wiped_groups(&client, &server).await?))
             };
             Ok((info, expected.await.map_err(Error::from)))
         }
@@ -171,9 +188,10 @@ pub(super) async fn servers(client: &Client) -> Snapshot {
     let mut snapshot = Snapshot::default();
     for (address, response) in name_servers.iter().cloned().zip(responses) {
         let response = response.map(|(info, expected)| {
-            let expected = expected.map(|(expected, wiped)| {
+            let expected = expected.map(|(members, wiped)| {
                 snapshot.wiped.extend(wiped);
-                expected
+                snapshot.listeners.merge(members.listeners);
+                members.expected
             });
             snapshot.expected.insert(address.clone(), expected);
             info
@@ -185,8 +203,10 @@ pub(super) async fn servers(client: &Client) -> Snapshot {
         });
     }
     snapshot.brokers = query_brokers(admin, &snapshot.name_servers).await;
-    let names = snapshot.broker_names().into_iter().collect();
-    snapshot.controllers = controllers::query(admin, &snapshot.brokers, names).await;
+    if snapshot.listeners.listener.is_none() {
+        let names = snapshot.broker_names().into_iter().collect();
+        snapshot.controllers = controllers::query(admin, &snapshot.brokers, names).await;
+    }
     snapshot.unregistered = query_unregistered(admin, &snapshot).await;
     snapshot.now_ms = runtime::wall_clock_ms();
     snapshot
@@ -202,15 +222,22 @@ async fn query_unregistered(admin: &Admin, snapshot: &Snapshot) -> BTreeMap<Stri
     for broker in &snapshot.brokers {
         addresses.remove(&broker.address);
     }
+    let responses = probe(admin, addresses).await.into_iter();
+    responses
+        .filter_map(|(address, state)| Some((address, state?)))
+        .collect()
+}
+
+async fn probe(admin: &Admin, addresses: BTreeSet<String>) -> BTreeMap<String, Option<BrokerState>> {
     let responses = request_all(addresses, |address| {
         let admin = admin.clone();
         async move {
-            let response = runtime::timeout(UNREGISTERED_TIMEOUT, query_broker(&admin, &address)).await;
+            let response = runtime::timeout(PROBE_TIMEOUT, query_broker(&admin, &address)).await;
             let response = response.ok().and_then(Result::ok);
-            Ok(response.map(|(state, _request_ms)| (address, state)))
+            Ok((address, response.map(|(state, _request_ms)| state)))
         }
     });
-    responses.await.into_iter().flatten().flatten().collect()
+    responses.await.into_iter().flatten().collect()
 }
 
 async fn query_brokers(admin: &Admin, name_servers: &[NameServer]) -> Vec<Broker> {
@@ -261,6 +288,7 @@ async fn query_broker(admin: &Admin, address: &str) -> Result<(BrokerState, i64)
 /// Queries all servers, their topics and groups, and the clients of at most `groups_max` groups.
 pub(super) async fn snapshot(context: &Context, groups_max: usize) -> Snapshot {
     let mut snapshot = servers(&context.client).await;
+    snapshot.probed = probe(&context.admin, snapshot.listeners.to_probe()).await;
     add_topics(&context.admin, &mut snapshot.name_servers).await;
     add_progress(context, &mut snapshot.brokers).await;
     add_tables(&context.admin, &mut snapshot.brokers).await;
