@@ -2,7 +2,8 @@
 //! same ones that the engine uses.
 //!
 //! A log is valid batch by batch, each up to its [`Seal`]. Consume queue pages are valid only below the durable end of
-//! their [`Manifest`]. The [`Checkpoint`] records which part of the log recovery skips.
+//! their [`Manifest`]. The [`Checkpoint`] records which part of the log recovery skips, and
+//! [`EndSearch`] decides where the log ends.
 
 pub use crate::consume_queue::Deletion;
 pub use crate::consume_queue::inspect::{Manifest, Page, PageRun, RunContent, decode_directory};
@@ -14,8 +15,10 @@ pub use crate::key_index::inspect::{
 pub use crate::log::batch_scan::{BatchScan, InvalidBatch, last_not_zero, records_in, seals_in};
 use crate::log::control_record as control;
 pub use crate::log::control_record::{RecordKind, Seal, own_offset};
+pub use crate::log::log_source::{Gap, LogSource};
 use crate::metadata_markers::Completeness;
 pub use crate::queue_floors::salvage::FloorSalvage;
+pub use crate::recovery::end_search::{EndSearch, InvalidData, are_released};
 use crate::{MetaRecord, StoreIdentity, checkpoint, store};
 use protocol::message::record::RecordView;
 use protocol::model::{OffsetForm, PhysicalOffset, ShardCount, ShardId};

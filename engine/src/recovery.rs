@@ -3,7 +3,7 @@
 //! 1. The log is scanned from the checkpoint. It ends after the last valid batch that links to its predecessor.
 //! 2. Invalid data is classified by the highest synced position in the checkpoint or in any seal, including later ones.
 //!    At or beyond that position it is a torn write, and is truncated. Below it, it is corruption of durable data: the
-//!    range is recorded and never truncated, and the scan continues at the next valid batch.
+//!    range is recorded and never truncated, and the scan continues at the next valid batch. `end_search` decides.
 //! 3. Data that is not known to be durable is rewritten from the verified bytes, and synced. The page cache may hold
 //!    bytes left by a failed sync, which another sync alone would wrongly report as durable.
 //! 4. Missing entries are replayed into the consume queues and the key index, and the metadata records since the
@@ -14,6 +14,7 @@
 //!
 //! Recovery can be interrupted by a crash at any point and repeated.
 
+pub(crate) mod end_search;
 mod replay;
 mod verdict;
 
@@ -22,11 +23,10 @@ use crate::checkpointer::CheckpointerStart;
 use crate::checkpointer::ages::Ages;
 use crate::components::Components;
 use crate::consume_queue::{ConsumeQueueOptions, ConsumeQueues};
-use crate::error::{Error, ReadError};
+use crate::error::Error;
 use crate::key_index::merge_pace::MERGE_BYTES_PER_SECOND;
 use crate::key_index::{KeyIndex, KeyIndexOptions};
 use crate::log::batches::LogPosition;
-use crate::log::control_record::{CLOSING_SIZE, Seal};
 use crate::log::log_walk::{LogWalk, Unsound, VerifiedBatch};
 use crate::log::log_writer::LogWriter;
 use crate::log::recheck::recheck;
@@ -41,6 +41,7 @@ use crate::store_files::{CONSUME_QUEUES, KEY_INDEX};
 use crate::writer::WriterStart;
 use crate::{imported, metadata_markers};
 use bytes::Bytes;
+use end_search::{EndSearch, are_released};
 use protocol::model::{PhysicalOffset, ShardId};
 use replay::Replay;
 use runtime::invariant::{self, Broken, require};
@@ -49,7 +50,6 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
-use verdict::{Place, Verdict};
 
 /// A corrupt range of the log. It is left in place, and reading a message in it returns an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,8 +133,11 @@ pub(crate) async fn open_shard(
         synced.map_err(Error::io("sync the directory", &directory))?;
     }
     let mut walk = LogWalk::new(&log, layout.log_identity(id));
-    if let Some(floors) = &floors {
-        drop_released_segments(&log, &mut walk, checkpoint.as_ref(), floors.log_start).await?;
+    if let (Some(floors), Some(min)) = (&floors, log.min()) {
+        let scanned_from = checkpoint.as_ref().map(|last| last.start);
+        if are_released(&mut walk, min, floors.log_start, scanned_from).await? {
+            log.expire_below(floors.log_start);
+        }
     }
     let mut marked = Vec::new();
     if let Some(checkpoint) = &mut checkpoint {
@@ -265,32 +268,6 @@ fn invariants(log: &LogEnd, indexes: &OpenedIndexes, found: &Recovered) -> Resul
     )
 }
 
-/// Drops the segments below `start`, the recorded start of the log, unless recovery needs them. Retention has released
-/// them, or a new slave allocated them before it learned where its master's log starts.
-async fn drop_released_segments(
-    log: &SegmentedLog,
-    walk: &mut LogWalk<'_>,
-    checkpoint: Option<&Checkpoint>,
-    start: u64,
-) -> Result<(), ReadError> {
-    if log.min() >= Some(start) || log.get(start).is_none_or(|segment| segment.base != start) {
-        return Ok(());
-    }
-    let are_needed = match checkpoint {
-        Some(checkpoint) => checkpoint.start < start,
-        // Their metadata can replace that of the lost checkpoints, but a new slave's are empty.
-        None => match walk.batch(log.min().unwrap_or(0), None).await {
-            Ok(_) => true,
-            Err(Unsound::Corrupt(_)) => false,
-            Err(Unsound::Unreadable(error)) => return Err(error),
-        },
-    };
-    if !are_needed {
-        log.expire_below(start);
-    }
-    Ok(())
-}
-
 /// Marks the holes that the scan did not reach as corrupt. Readers would otherwise take them for expired data, and skip
 /// them silently.
 fn mark_missing_segments(log: &SegmentedLog, end: &mut LogEnd) {
@@ -368,8 +345,6 @@ struct LogEnd {
     start_crc: u32,
     /// All data below this position is known to be durable.
     synced: u64,
-    /// The log is a replica, so the synced positions in its seals refer to the master's disk.
-    copied: bool,
     unsynced: Unsynced,
     /// The end of the data to truncate. For a buffered log, this is the position after the last nonzero byte.
     last_used: u64,
@@ -388,23 +363,17 @@ async fn find_end(
     checkpoint: Option<&Checkpoint>,
     found: &mut Recovered,
 ) -> Result<LogEnd, Error> {
-    let mut end = begin(log, checkpoint, found);
-    let start_crc = checkpoint
-        .filter(|checkpoint| checkpoint.start == end.end)
-        .map(|found| found.start_crc);
-    let mut previous = start_crc;
-    end.start_crc = start_crc.unwrap_or(0);
-    let clean_end = checkpoint
-        .filter(|checkpoint| checkpoint.clean)
-        .map(|checkpoint| checkpoint.end);
-    let reach = checkpoint.map_or(u64::MAX, |checkpoint| checkpoint.unsynced_max);
+    let mut search = EndSearch::new(checkpoint, log.min(), log.end_of(0));
+    let mut end = begin(log, checkpoint, search.start, found);
+    let mut previous = search.link_at(end.start, None);
+    end.start_crc = previous.unwrap_or(0);
     loop {
         if let Some(to) = corrupt_range_end(&end.damage, end.end) {
             end.end = to;
             previous = None;
             continue;
         }
-        if clean_end == Some(end.end) {
+        if search.is_clean_end(end.end) {
             // Nothing was written after a clean shutdown.
             end.last_used = end.end;
             break;
@@ -417,10 +386,8 @@ async fn find_end(
                 }
                 end.boundaries.push_back((end.end, batch.seal.previous));
                 end.epochs.note(batch.seal.epoch, end.end);
-                if !end.copied {
-                    end.synced = end.synced.max(batch.seal.synced_to);
-                }
-                end.unsynced.push(log, &batch, end.synced).await?;
+                search.add_batch(&batch.seal);
+                end.unsynced.push(log, &batch, search.synced()).await?;
                 if checkpoint.is_none() {
                     end.newest_ms = Some(batch.seal.wall_clock_ms);
                 }
@@ -431,26 +398,17 @@ async fn find_end(
             Err(Unsound::Corrupt(reason)) => reason,
             Err(Unsound::Unreadable(error)) => return Err(error.into()),
         };
-        let mut place = Place {
-            position: end.end,
-            synced: end.synced,
-            segment_is_lost: false,
-            synced_in_later_seals: None,
-        };
-        if place.verdict() == Verdict::ScanLaterSeals {
-            scan_later_seals(walk, log, &mut end, &mut place, reach).await?;
-        }
-        let (gap, to);
-        if place.verdict() == Verdict::Corrupt {
-            gap = walk.skip_corrupt_range(end.end).await?;
-            to = place.resume_position(gap.as_ref().map(|gap| gap.to));
-        } else if log.end_of(end.end) - end.end < CLOSING_SIZE as u64 {
-            // Only a wrong seal leads to a position at which the writer could not end the segment.
-            (gap, to) = (None, log.end_of(end.end));
-        } else {
+        let reached = walk.reached;
+        let invalid = search.classify(walk, end.end).await?;
+        let Some(gap) = invalid.corrupt else {
+            // The end of this log's own data: the incomplete batch and any later batches.
+            end.torn_to = reached.max(invalid.sealed_to);
+            // Stale data in a recycled segment may stay, because its stored positions do not match.
+            end.last_used = if log.is_direct() { end.torn_to } else { invalid.used_to };
             break;
-        }
-        previous = gap.and_then(|gap| gap.previous);
+        };
+        let to = gap.to;
+        previous = gap.previous;
         runtime::mark!("damage found in the log");
         tracing::error!(from = end.end, to, %reason, "the log is damaged; marking the range as corrupt");
         end.damage.push(CorruptRange {
@@ -460,6 +418,7 @@ async fn find_end(
         });
         end.end = to;
     }
+    end.synced = search.synced();
     end.chain = previous.unwrap_or(0);
     end.epochs.truncate(end.end);
     if end.epochs.0.is_empty()
@@ -472,62 +431,20 @@ async fn find_end(
     Ok(end)
 }
 
-/// Scans the seals after `place` for their synced positions, and finds the end of any torn write.
-async fn scan_later_seals(
-    walk: &mut LogWalk<'_>,
-    log: &SegmentedLog,
-    end: &mut LogEnd,
-    place: &mut Place,
-    reach: u64,
-) -> Result<(), ReadError> {
-    let from = place.position;
-    place.segment_is_lost = log.get(from).is_none() && walk.next_seal(from).await?.is_some();
-    if place.segment_is_lost {
-        return Ok(());
-    }
-    let (mut later_synced_to, copied) = (0, end.copied);
-    // The end of this log's own data: the incomplete batch and any later batches.
-    let mut own_end = walk.reached;
-    let visit = |seal: &Seal| {
-        // The master's synced position does not apply to this disk.
-        let synced_to = if copied { 0 } else { seal.synced_to };
-        later_synced_to = synced_to;
-        own_end = own_end.max(seal.end());
-        synced_to > from
-    };
-    let last_used = walk.scan_seals(from, from.saturating_add(reach), visit).await?;
-    // Stale data in a recycled segment may stay, because its stored positions do not match.
-    end.last_used = if log.is_direct() { own_end } else { last_used };
-    end.torn_to = own_end;
-    if later_synced_to > from {
-        end.synced = end.synced.max(later_synced_to);
-    }
-    place.synced_in_later_seals = Some(later_synced_to);
-    Ok(())
-}
-
-/// The initial state of the scan.
-fn begin(log: &SegmentedLog, checkpoint: Option<&Checkpoint>, found: &mut Recovered) -> LogEnd {
-    let wanted = checkpoint.map_or(0, |checkpoint| checkpoint.start);
-    let synced = checkpoint.map_or(0, |checkpoint| checkpoint.synced);
+/// The initial state of a scan from `start`.
+fn begin(log: &SegmentedLog, checkpoint: Option<&Checkpoint>, start: u64, found: &mut Recovered) -> LogEnd {
+    let (wanted, synced) = checkpoint.map_or((0, 0), |checkpoint| (checkpoint.start, checkpoint.synced));
     let mut damage = checkpoint.map_or_else(Vec::new, |checkpoint| checkpoint.damage.clone());
-    let start = match log.min() {
-        Some(min) => wanted.max(min),
-        None if synced == 0 => 0,
-        None => {
-            // All segments are missing. Offsets must not be reused, so the log continues after its previous end.
-            let start = log.end_of(synced);
-            found.reports.push(format!(
-                "all segments of a log that reached {synced} are missing; continuing at {start}"
-            ));
-            damage.push(CorruptRange {
-                from: 0,
-                to: start,
-                reason: "its segments are missing".to_owned(),
-            });
-            start
-        }
-    };
+    if log.min().is_none() && start > 0 {
+        found.reports.push(format!(
+            "all segments of a log that reached {synced} are missing; continuing at {start}"
+        ));
+        damage.push(CorruptRange {
+            from: 0,
+            to: start,
+            reason: "its segments are missing".to_owned(),
+        });
+    }
     if start > wanted && checkpoint.is_some() {
         found.reports.push(format!(
             "the log begins at {start}, but the checkpoint requires it from {wanted}"
@@ -538,8 +455,7 @@ fn begin(log: &SegmentedLog, checkpoint: Option<&Checkpoint>, found: &mut Recove
         chain: 0,
         start,
         start_crc: 0,
-        synced: synced.max(start),
-        copied: checkpoint.is_some_and(|checkpoint| checkpoint.copies),
+        synced: start,
         unsynced: Unsynced::default(),
         last_used: start,
         torn_to: start,

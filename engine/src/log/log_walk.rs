@@ -5,8 +5,10 @@ use crate::error::ReadError;
 use crate::log::LogIdentity;
 use crate::log::batch_scan::{InvalidBatch, last_not_zero, records_in, seals_in};
 use crate::log::control_record::{RecordKind, SEAL_SIZE, Seal, kind_and_size};
+use crate::log::log_source::LogSource;
 use crate::log::segmented_log::SegmentedLog;
 use bytes::Bytes;
+use std::ops::Range;
 
 /// Bytes read at once.
 const WINDOW_SIZE: usize = 4 << 20;
@@ -107,13 +109,9 @@ impl<'a> LogWalk<'a> {
             .ok_or_else(|| Unsound::Corrupt("the seal was not read completely".to_owned()))?;
         Ok(VerifiedBatch {
             whole,
-            next: self.next_after(&seal),
+            next: seal.next_batch(self.log.end_of(seal.start)),
             seal,
         })
-    }
-
-    fn next_after(&self, seal: &Seal) -> u64 {
-        seal.next_batch(self.log.end_of(seal.start))
     }
 
     /// Returns `size` bytes at `position`. If the read window must be refilled, it starts at or before `keep_from`.
@@ -191,36 +189,6 @@ impl<'a> LogWalk<'a> {
         (to <= self.window.bytes.len()).then(|| self.window.bytes.slice(from..to))
     }
 
-    /// Scans `from..to`, across segments, for seals of this log that pass their own checksum. Calls `visit` for each,
-    /// in order, until it returns true. Returns the position after the last nonzero byte.
-    pub(crate) async fn scan_seals(
-        &mut self,
-        from: u64,
-        to: u64,
-        mut visit: impl FnMut(&Seal) -> bool,
-    ) -> Result<u64, ReadError> {
-        let mut last_used = from;
-        let mut position = from;
-        while let Some(segment) = self.log.get(position).or_else(|| self.log.first_from(position)) {
-            position = position.max(segment.base);
-            if position >= to {
-                break;
-            }
-            let segment_end = self.log.end_of(position).min(to);
-            // Segments are preallocated, so skipping unwritten space saves hundreds of MiB of reads.
-            for data in segment.data_ranges(position..segment_end).await {
-                // A seal starts with zeros, which may precede the first data that the file system reports.
-                let start = data.start.saturating_sub(SEAL_SIZE as u64 - 1).max(position);
-                let end = (data.end + SEAL_SIZE as u64).min(segment_end);
-                if self.scan_range(start, end, &mut last_used, &mut visit).await? {
-                    return Ok(last_used);
-                }
-            }
-            position = self.log.end_of(segment.base);
-        }
-        Ok(last_used)
-    }
-
     /// Scans a range of one segment. Returns whether `visit` stopped the scan.
     async fn scan_range(
         &mut self,
@@ -254,16 +222,50 @@ impl<'a> LogWalk<'a> {
         }
         Ok(false)
     }
+}
 
-    /// The first seal at or after `from`.
-    pub(crate) async fn next_seal(&mut self, from: u64) -> Result<Option<Seal>, ReadError> {
-        let mut found = None;
-        self.scan_seals(from, u64::MAX, |seal| {
-            found = Some(*seal);
-            true
-        })
-        .await?;
-        Ok(found)
+impl LogSource for LogWalk<'_> {
+    type Error = ReadError;
+
+    fn segment_end(&self, position: u64) -> u64 {
+        self.log.end_of(position)
+    }
+
+    fn has_segment(&self, position: u64) -> bool {
+        self.log.get(position).is_some()
+    }
+
+    async fn has_batch(&mut self, start: u64) -> Result<bool, ReadError> {
+        match self.batch(start, None).await {
+            Ok(_) => Ok(true),
+            Err(Unsound::Corrupt(_)) => Ok(false),
+            Err(Unsound::Unreadable(error)) => Err(error),
+        }
+    }
+
+    /// Returns the position after the last nonzero byte.
+    async fn scan_seals(&mut self, within: Range<u64>, mut visit: impl FnMut(&Seal) -> bool) -> Result<u64, ReadError> {
+        let Range { start: from, end: to } = within;
+        let mut last_used = from;
+        let mut position = from;
+        while let Some(segment) = self.log.get(position).or_else(|| self.log.first_from(position)) {
+            position = position.max(segment.base);
+            if position >= to {
+                break;
+            }
+            let segment_end = self.log.end_of(position).min(to);
+            // Segments are preallocated, so skipping unwritten space saves hundreds of MiB of reads.
+            for data in segment.data_ranges(position..segment_end).await {
+                // A seal starts with zeros, which may precede the first data that the file system reports.
+                let start = data.start.saturating_sub(SEAL_SIZE as u64 - 1).max(position);
+                let end = (data.end + SEAL_SIZE as u64).min(segment_end);
+                if self.scan_range(start, end, &mut last_used, &mut visit).await? {
+                    return Ok(last_used);
+                }
+            }
+            position = self.log.end_of(segment.base);
+        }
+        Ok(last_used)
     }
 }
 
@@ -277,46 +279,5 @@ fn describe(invalid: &InvalidBatch, start: u64, position: u64) -> String {
         InvalidBatch::OtherBatch { .. } => format!("the seal at {position} belongs to another batch"),
         InvalidBatch::Unlinked(_) => format!("the batch at {start} does not follow the one before it"),
         InvalidBatch::WrongChecksum(_) => format!("the checksum of the batch at {start} does not match"),
-    }
-}
-
-/// Where a scan resumes after a corrupt range.
-#[derive(Debug)]
-pub(crate) struct Gap {
-    /// The position at which valid data resumes.
-    pub(crate) to: u64,
-    /// The CRC of the previous seal, if that seal is intact.
-    pub(crate) previous: Option<u32>,
-}
-
-impl LogWalk<'_> {
-    /// Finds the end of the corrupt range that starts with the batch at `from`, using the next intact seal.
-    pub(crate) async fn skip_corrupt_range(&mut self, from: u64) -> Result<Option<Gap>, ReadError> {
-        let mut search = from;
-        loop {
-            let Some(seal) = self.next_seal(search).await? else {
-                return Ok(None);
-            };
-            if seal.start > from {
-                match self.batch(seal.start, None).await {
-                    Ok(_) => {
-                        return Ok(Some(Gap {
-                            to: seal.start,
-                            previous: None,
-                        }));
-                    }
-                    Err(Unsound::Unreadable(error)) => return Err(error),
-                    Err(Unsound::Corrupt(_)) => {}
-                }
-            }
-            // The seal's own batch is corrupt.
-            if seal.start >= from {
-                return Ok(Some(Gap {
-                    to: self.next_after(&seal),
-                    previous: Some(seal.crc),
-                }));
-            }
-            search = seal.own_position() + 1;
-        }
     }
 }

@@ -4,6 +4,7 @@
 //! since.
 
 use crate::checkpoint::CorruptRange;
+use crate::log::log_source::LogSource as _;
 use crate::log::log_walk::{LogWalk, Unsound};
 
 /// The prefix of the reason text that earlier releases recorded for an unreadable range.

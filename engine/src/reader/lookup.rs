@@ -6,6 +6,7 @@ use crate::error::ReadError;
 use crate::indexed::index_keys;
 use crate::key_index::KeyQuery;
 use crate::log::control_record::{RecordKind, kind_and_size, own_offset};
+use crate::log::log_source::LogSource as _;
 use crate::log::log_walk::LogWalk;
 use crate::log::staging::record_size_max;
 use crate::message::Arrival;

@@ -7,6 +7,7 @@
 use crate::checkpoint::CorruptRange;
 use crate::error::ReadError;
 use crate::log::health::Backoff;
+use crate::log::log_source::LogSource as _;
 use crate::log::log_walk::{LogWalk, Unsound};
 use crate::log::recheck::recheck;
 use crate::reader::Reader;

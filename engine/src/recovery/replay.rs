@@ -11,6 +11,7 @@ use crate::consume_queue::{Fed, StoredEntry};
 use crate::error::Error;
 use crate::indexed::{MessageAdds, MetadataAdds};
 use crate::log::control_record::{Metadata, RecordKind};
+use crate::log::log_source::LogSource as _;
 use crate::log::log_walk::{LogWalk, Unsound, VerifiedBatch};
 use crate::log::segmented_log::SegmentedLog;
 use crate::message::{Hooks, MetaRecord};

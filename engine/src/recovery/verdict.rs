@@ -35,11 +35,6 @@ impl Place {
             Some(_) => Verdict::Torn,
         }
     }
-
-    /// Where the log continues after corruption: at the next valid batch, or else at the end of the durable data.
-    pub(super) fn resume_position(&self, next_valid: Option<u64>) -> u64 {
-        next_valid.unwrap_or(self.synced.max(self.synced_in_later_seals.unwrap_or(0)))
-    }
 }
 
 #[cfg(test)]
@@ -97,23 +92,6 @@ mod tests {
         ];
         for (what, place, expected) in table {
             assert_eq!(place.verdict(), expected, "{what}");
-        }
-    }
-
-    #[test]
-    fn the_log_resumes_after_corruption_without_reusing_offsets() {
-        let corrupt = Place { synced: 300, ..PLACE };
-        let known_from_a_seal = Place {
-            synced_in_later_seals: Some(400),
-            ..PLACE
-        };
-        let table = [
-            ("a valid batch follows", corrupt, Some(200), 200),
-            ("no valid batch follows", corrupt, None, 300),
-            ("nothing follows, but a seal records more", known_from_a_seal, None, 400),
-        ];
-        for (what, place, next_valid, expected) in table {
-            assert_eq!(place.resume_position(next_valid), expected, "{what}");
         }
     }
 }

@@ -117,10 +117,10 @@ impl Totals {
 
 /// A crash: its point in the incarnation, and the outcome of each unsynced change.
 #[derive(Clone, Debug)]
-struct Crash {
+pub(crate) struct Crash {
     point: usize,
     /// `None`: the process is killed.
-    fates: Option<Vec<Fate>>,
+    pub(crate) fates: Option<Vec<Fate>>,
 }
 
 impl Crash {
@@ -131,7 +131,7 @@ impl Crash {
         }
     }
 
-    fn disk(&self, incarnation: &Incarnation) -> DiskImage {
+    pub(crate) fn disk(&self, incarnation: &Incarnation) -> DiskImage {
         let point = &incarnation.points[self.point].at;
         match &self.fates {
             None => point.killed(),
@@ -149,19 +149,14 @@ impl fmt::Display for Crash {
     }
 }
 
-/// Checks the states of one seed that `extent` selects.
-pub(crate) fn run_seed(seed: u64, disks: Disks, extent: Extent) -> Totals {
-    let mut totals = Totals {
-        seeds: 1,
-        ..Totals::default()
-    };
+/// The seeds cover both flush modes with both write paths.
+pub(crate) fn options_of(seed: u64) -> StoreOptions {
     let flush = if seed.is_multiple_of(2) {
         FlushMode::Sync
     } else {
         FlushMode::Async
     };
-    // The seeds cover both flush modes with both write paths.
-    let options = StoreOptions {
+    StoreOptions {
         write_path: if seed % 16 >= 8 {
             WritePath::Buffered
         } else {
@@ -170,7 +165,17 @@ pub(crate) fn run_seed(seed: u64, disks: Disks, extent: Extent) -> Totals {
         // The smallest cache makes the consume queues move their runs to scratch files.
         queue_cache_bytes: if seed % 3 == 2 { 64 << 10 } else { 1 },
         ..options(flush)
+    }
+}
+
+/// Checks the states of one seed that `extent` selects.
+pub(crate) fn run_seed(seed: u64, disks: Disks, extent: Extent) -> Totals {
+    let mut totals = Totals {
+        seeds: 1,
+        ..Totals::default()
     };
+    let options = options_of(seed);
+    let flush = options.flush;
     let faults = match disks {
         Disks::Lying => Faults::none().with(FaultKind::LyingSync, MILLION),
         Disks::Honest if seed % 8 >= 6 => Faults::none().with(FaultKind::SyncError, MILLION / 50),
@@ -223,7 +228,7 @@ fn end_of(crash: &Crash, flush: FlushMode, faults: &Faults) -> End {
 }
 
 /// Selects the distinct crashes to check for one incarnation.
-fn crashes(incarnation: &Incarnation, random: &mut fastrand::Rng) -> Vec<Crash> {
+pub(crate) fn crashes(incarnation: &Incarnation, random: &mut fastrand::Rng) -> Vec<Crash> {
     let mut found = Vec::new();
     let last = incarnation.points.len() - 1;
     for (point, moment) in incarnation.points.iter().enumerate() {

@@ -12,6 +12,8 @@ mod examine;
 mod fates;
 mod history;
 mod messages;
+#[cfg(test)]
+mod predictions;
 mod scan;
 mod stale;
 mod store;

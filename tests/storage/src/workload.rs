@@ -272,7 +272,7 @@ impl Worker {
     }
 }
 
-async fn retry_while_busy<T>(append: impl Fn() -> Result<T, AppendError>) -> Result<T, AppendError> {
+pub(crate) async fn retry_while_busy<T>(append: impl Fn() -> Result<T, AppendError>) -> Result<T, AppendError> {
     loop {
         match append() {
             Err(AppendError::Busy { .. } | AppendError::DiskFull { .. }) => {

@@ -11,7 +11,7 @@ mod tables;
 
 use super::diff;
 use super::dump::{Dump, Form};
-use super::extract::extract;
+use super::extract::{Region, extract};
 use super::files::{Error, create_private};
 use super::filter::Filter;
 use super::migrate;
@@ -173,6 +173,11 @@ fn extract_to(arguments: &ExtractArgs, out: &mut dyn Write) -> Result<bool, RunE
     let extracted = extract(
         store,
         &shards,
+        if arguments.torn_tail {
+            Region::TornTail
+        } else {
+            Region::Log
+        },
         &arguments.filter.filter(),
         &mut file,
         &mut |_, position, end| {
@@ -243,6 +248,9 @@ fn compare(arguments: &DiffArgs, out: &mut dyn Write) -> Result<bool, RunError> 
         })?;
         bar.finish_and_clear();
         tables::compared(out, arguments.output, shard, &found)?;
+        for note in &found.notes {
+            let _closed = writeln!(io::stderr().lock(), "note: {note}");
+        }
         same &= found.difference.is_none();
     }
     if arguments.output == Format::Table {
@@ -288,7 +296,7 @@ fn run_repair(arguments: &RepairArgs, out: &mut dyn Write) -> Result<bool, RunEr
         writeln!(
             out,
             "repair complete; moved and quarantined data is in {kept_in}, including {saved} \
-             recovered from corrupt ranges"
+             recovered from corrupt ranges and torn writes"
         )?;
     }
     Ok(plan.stays.is_empty())

@@ -7,6 +7,7 @@
 use super::open::Store;
 use super::scan::Item;
 use super::verify::RunError;
+use super::walk::LogEnd;
 use engine::inspect::{RecordKind, Seal, clear_own_offset};
 use protocol::model::ShardId;
 use serde::Serialize;
@@ -46,6 +47,8 @@ pub struct Compared {
     pub segments: Vec<SegmentCompared>,
     /// End position of each log.
     pub ends: [u64; 2],
+    /// Describes the messages of torn writes after those ends.
+    pub notes: Vec<String>,
     /// The first position at which the logs differ, and each log's content there (`None` if no record starts there).
     pub difference: Option<(u64, [Option<Piece>; 2])>,
 }
@@ -68,7 +71,7 @@ struct Side<'a> {
     formats_differ: bool,
     scan: super::scan::LogScan,
     pieces: std::collections::VecDeque<(u64, Piece)>,
-    end: Option<u64>,
+    end: Option<LogEnd>,
     progress: &'a mut dyn FnMut(u64, u64),
 }
 
@@ -91,7 +94,7 @@ impl Side<'_> {
                 Ok(())
             })?;
             (self.progress)(self.scan.position(), self.scan.estimated_end());
-            self.end = ended.map(|end| end.position);
+            self.end = ended;
         }
         Ok(self.pieces.front())
     }
@@ -100,12 +103,12 @@ impl Side<'_> {
         self.pieces.pop_front()
     }
 
-    fn end(&mut self) -> Result<u64, RunError> {
+    fn end(&mut self) -> Result<LogEnd, RunError> {
         loop {
             if let Some(end) = self.end {
                 return Ok(end);
             }
-            self.end = self.scan.next(&mut |_, _| Ok(()))?.map(|end| end.position);
+            self.end = self.scan.next(&mut |_, _| Ok(()))?;
             (self.progress)(self.scan.position(), self.scan.estimated_end());
         }
     }
@@ -152,6 +155,7 @@ pub fn compare(
         records: 0,
         segments: Vec::new(),
         ends: [0, 0],
+        notes: Vec::new(),
         difference: None,
     };
     loop {
@@ -175,7 +179,14 @@ pub fn compare(
         }
         other.take();
     }
-    compared.ends = [one.end()?, other.end()?];
+    let ends = [one.end()?, other.end()?];
+    for (name, end) in ["first", "second"].into_iter().zip(ends) {
+        let note = end.skipped_messages(shard);
+        compared
+            .notes
+            .extend(note.map(|note| format!("{name} replica, {note}")));
+    }
+    compared.ends = ends.map(|end| end.position);
     Ok(compared)
 }
 

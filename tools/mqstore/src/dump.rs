@@ -159,7 +159,8 @@ impl Dump<'_> {
                 }
                 _ => Ok(()),
             })?;
-            if ended.is_some() {
+            if let Some(end) = ended {
+                end.note_skipped(shard);
                 break;
             }
         }

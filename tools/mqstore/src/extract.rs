@@ -3,7 +3,7 @@
 
 use super::filter::Filter;
 use super::open::Store;
-use super::scan::Item;
+use super::scan::{Item, LogScan};
 use super::stats::{Progress, Share};
 use super::verify::RunError;
 use super::walk::CorruptRange;
@@ -11,6 +11,15 @@ use protocol::message::record::RecordView;
 use protocol::model::ShardId;
 use std::io::Write;
 use std::path::PathBuf;
+
+/// The messages that an extraction selects from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Region {
+    /// Those that the broker's next start keeps.
+    Log,
+    /// Those that it truncates. An Apache log has no readable record after its end.
+    TornTail,
+}
 
 /// The result of an extraction.
 #[derive(Debug, Default)]
@@ -29,6 +38,7 @@ pub struct Extracted {
 pub fn extract(
     mut store: Store,
     shards: &[ShardId],
+    region: Region,
     filter: &Filter,
     out: &mut dyn Write,
     progress: Progress<'_>,
@@ -38,8 +48,22 @@ pub fn extract(
         Store::RingMq(files) => files.skip_lost_paths()?,
         Store::Apache(_) => Vec::new(),
     };
+    let mut write = |position, record: &RecordView<'_>| -> Result<(), RunError> {
+        if filter.wants(record, position) {
+            out.write_all(record.bytes)?;
+            written.records += 1;
+            written.bytes += record.bytes.len() as u64;
+        }
+        Ok(())
+    };
     for &shard in shards {
         let mut scan = store.scan(shard)?;
+        if region == Region::TornTail {
+            if let LogScan::RingMq(walk) = &mut scan {
+                walk.torn_messages(&mut write)?;
+            }
+            continue;
+        }
         if !lost_paths.is_empty() && scan.position() > 0 {
             let reason = "these segments have expired or were on a missing path".to_owned();
             let (from, to) = (0, scan.position());
@@ -54,11 +78,8 @@ pub fn extract(
             let ended = scan.next(&mut |position, item| {
                 match item {
                     Item::Message(bytes) => {
-                        let record = RecordView::decode(bytes);
-                        if record.is_ok_and(|record| filter.wants(&record, position)) {
-                            out.write_all(bytes)?;
-                            written.records += 1;
-                            written.bytes += bytes.len() as u64;
+                        if let Ok(record) = RecordView::decode(bytes) {
+                            write(position, &record)?;
                         }
                     }
                     Item::Corrupt(range) => skipped.push((shard, range.clone())),
@@ -67,7 +88,8 @@ pub fn extract(
                 Ok(())
             })?;
             progress(shard, scan.position(), estimated_end);
-            if ended.is_some() {
+            if let Some(end) = ended {
+                end.note_skipped(shard);
                 break;
             }
         }

@@ -2,8 +2,9 @@
 //! unaffected.
 
 use super::commitlog_paths;
+use super::walk::reader::{LogReader, run_search};
 use engine::StoreState;
-use engine::inspect::{Checkpoint, Description};
+use engine::inspect::{Checkpoint, Description, are_released};
 use engine::store_files::{self, CHECKPOINT, PREVIOUS_CHECKPOINT, QUEUE_FLOORS, STORE_JSON, shard_directory};
 use protocol::model::ShardId;
 use std::collections::BTreeMap;
@@ -201,23 +202,33 @@ impl StoreFiles {
     /// # Errors
     /// A checkpoint file exists but cannot be read.
     pub fn checkpoint(&self, shard: ShardId) -> Result<Option<Checkpoint>, Error> {
+        Ok(self.checkpoint_with_file(shard)?.map(|(checkpoint, _file)| checkpoint))
+    }
+
+    pub(crate) fn checkpoint_with_file(&self, shard: ShardId) -> Result<Option<(Checkpoint, Vec<u8>)>, Error> {
         for name in CHECKPOINTS {
-            let bytes = read_if_exists(&self.shard_dir(shard).join(name))?;
-            if let Some(mut found) = bytes.and_then(|bytes| self.decode_checkpoint(shard, &bytes).ok()) {
-                // The broker may have restarted and appended to the log after the previous checkpoint.
-                found.clean &= name == CHECKPOINT;
-                return Ok(Some(found));
+            if let Some(bytes) = read_if_exists(&self.shard_dir(shard).join(name))?
+                && let Ok(found) = self.decode_checkpoint(shard, name, &bytes)
+            {
+                return Ok(Some((found, bytes)));
             }
         }
         Ok(None)
     }
 
-    /// Like recovery, this accepts only a checkpoint that `shard` has written.
-    pub(crate) fn decode_checkpoint(&self, shard: ShardId, bytes: &[u8]) -> Result<Checkpoint, &'static str> {
-        let checkpoint = Checkpoint::decode(bytes)?;
+    /// Like recovery, this accepts only a checkpoint that `shard` has written. `name` is that of its file.
+    pub(crate) fn decode_checkpoint(
+        &self,
+        shard: ShardId,
+        name: &str,
+        bytes: &[u8],
+    ) -> Result<Checkpoint, &'static str> {
+        let mut checkpoint = Checkpoint::decode(bytes)?;
         if checkpoint.store_id != self.description.store_id || checkpoint.shard != shard.get() {
             return Err("the file belongs to another store or shard");
         }
+        // The broker may have restarted and appended to the log after the previous checkpoint.
+        checkpoint.clean &= name == CHECKPOINT;
         Ok(checkpoint)
     }
 
@@ -248,12 +259,17 @@ impl StoreFiles {
                 }
             }
         }
-        let mut log = LogFiles::find(directories, self.description.segment_size)?;
-        if let Some(start) = self.recorded_log_start(shard)
-            && log.min() < Some(start)
-            && log.bases.contains_key(&start)
-            && self.checkpoint(shard)?.is_some_and(|last| last.start >= start)
-        {
+        let log = LogFiles::find(directories, self.description.segment_size)?;
+        let below_start = log.min().zip(self.recorded_log_start(shard));
+        let Some((min, start)) = below_start.filter(|(min, start)| min < start) else {
+            return Ok(log);
+        };
+        let scanned_from = self.checkpoint(shard)?.map(|last| last.start);
+        let mut reader = LogReader::new(log, shard, &self.description);
+        let skips = run_search(are_released(&mut reader, min, start, scanned_from));
+        let mut log = reader.window.log;
+        // A segment that cannot be read stays, so that the walk reports it.
+        if log.check_available().is_ok() && skips {
             log.start = start;
             log.refresh()?;
         }
@@ -461,6 +477,12 @@ impl LogFiles {
             Some((_path, error)) if self.salvages && error.raw_os_error() == bad_sector => Ok(()),
             _ => self.check_available(),
         }
+    }
+
+    /// Whether a read error is recorded.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.failure.is_some()
     }
 
     /// Clears the recorded read error, after the affected bytes have passed verification.

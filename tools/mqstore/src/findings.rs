@@ -123,6 +123,11 @@ pub struct Counts {
     pub bytes: u64,
     /// Size in bytes of a torn or in-progress write after the end of the log. This is not corruption.
     pub torn_bytes: u64,
+    /// Readable messages in those bytes. They are not counted in `messages`.
+    pub torn_messages: u64,
+    /// Only later seals show that some corrupt range was durable.
+    #[serde(skip)]
+    pub relies_on_seals: bool,
     /// Consume queue pages in use.
     pub pages: u64,
     /// Consume queue entries compared with the log.

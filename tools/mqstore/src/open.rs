@@ -74,16 +74,7 @@ impl Store {
     /// [`Error::Io`]
     pub fn scan(&self, shard: ShardId) -> Result<LogScan, Error> {
         match self {
-            Store::RingMq(files) => {
-                let checkpoint = files.checkpoint(shard)?;
-                let walk = LogWalk::new(
-                    files.log(shard)?.salvaging(),
-                    shard,
-                    &files.description,
-                    checkpoint.as_ref(),
-                );
-                Ok(LogScan::RingMq(walk))
-            }
+            Store::RingMq(files) => Ok(LogScan::RingMq(LogWalk::open(files, shard)?.salvaging())),
             Store::Apache(store) => Ok(LogScan::Apache(store.walk_over(store.log()?.salvaging())?)),
         }
     }

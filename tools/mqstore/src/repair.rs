@@ -5,10 +5,10 @@
 //! 1. A corrupt index (consume queues or key index) is moved aside. The broker rebuilds it from the log at its next
 //!    start, as it does for any missing index.
 //! 2. A corrupt checkpoint is moved aside. The next start uses the previous one, or replays the whole log.
-//! 3. A torn write is erased, as the next start would do.
+//! 3. A torn write is copied, its readable messages are saved as records, and it is erased, as the next start would do.
 //! 4. A corrupt log range is copied, its readable messages are saved as records, and it is listed in
-//!    `quarantine.json`. The engine serves none of it, and `verify` no longer reports it. Bytes before the end of the
-//!    log are never changed, which preserves the seal chain and keeps replicas consistent.
+//!    `quarantine.json`. `verify` no longer reports it. Bytes before the end of the log are
+//!    never changed, which preserves the seal chain and keeps replicas consistent.
 
 mod floors;
 
@@ -16,9 +16,10 @@ use super::files::{CHECKPOINTS, Error, StoreFiles, read_if_exists};
 use super::findings::{Finding, Part};
 use super::quarantine::{self, LostRange, Quarantine, crc_of_range, visit_range};
 use super::verify::{RunError, Watcher, verify_shard};
+use super::walk::reader::LogReader;
 use super::window::Window;
 use engine::store_files::{CONSUME_QUEUES, KEY_INDEX, LOCK, shard_directory};
-use protocol::message::record::RecordView;
+use mqadmin::output::counted;
 use protocol::model::ShardId;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -26,9 +27,6 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-
-/// Maximum number of bytes to search for messages within a corrupt range.
-const SEARCH_MAX: usize = 64 << 20;
 
 /// One step of a repair.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -45,6 +43,8 @@ pub enum Action {
         from: u64,
         /// Number of bytes to erase.
         bytes: u64,
+        /// Number of readable messages in them, which are saved.
+        messages: u64,
     },
     /// Quarantines a corrupt range of the log.
     #[serde(rename_all = "camelCase")]
@@ -71,7 +71,7 @@ pub struct Plan {
 pub struct Outcome {
     /// The directory with the moved and copied data.
     pub kept_in: PathBuf,
-    /// Number of messages recovered from quarantined ranges.
+    /// Number of messages recovered from quarantined ranges and torn writes.
     pub saved_messages: u64,
 }
 
@@ -84,12 +84,16 @@ impl std::fmt::Display for Action {
                 part.name(),
                 path.display()
             ),
-            Action::CutTail { shard, from, bytes } => {
-                write!(
-                    f,
-                    "shard {shard}: erase {bytes} bytes of a torn write after the end of the log at {from}"
-                )
-            }
+            Action::CutTail {
+                shard,
+                from,
+                bytes,
+                messages,
+            } => write!(
+                f,
+                "shard {shard}: erase {bytes} bytes of a torn write after the end of the log at {from}, and save its {}",
+                counted(*messages, "readable message")
+            ),
             Action::Quarantine {
                 shard,
                 from,
@@ -147,12 +151,13 @@ pub fn plan(files: &StoreFiles, shards: &[ShardId]) -> Result<Plan, RunError> {
             };
             plan.move_away(shard, part, files.shard_dir(shard).join(name));
         }
-        if counts.torn_bytes > 0 {
-            let (from, bytes) = (counts.end, counts.torn_bytes);
+        // Without the seals in the torn write, the next start could truncate the log at the corrupt range.
+        if counts.torn_bytes > 0 && !counts.relies_on_seals {
             plan.actions.push(Action::CutTail {
                 shard: shard.get(),
-                from,
-                bytes,
+                from: counts.end,
+                bytes: counts.torn_bytes,
+                messages: counts.torn_messages,
             });
         }
     }
@@ -175,7 +180,7 @@ impl Plan {
         for name in CHECKPOINTS {
             let path = files.shard_dir(shard).join(name);
             let Some(bytes) = read_if_exists(&path)? else { continue };
-            if files.decode_checkpoint(shard, &bytes).is_err() {
+            if files.decode_checkpoint(shard, name, &bytes).is_err() {
                 self.move_away(shard, Part::Checkpoint, path);
             }
         }
@@ -235,12 +240,13 @@ pub fn apply(files: &StoreFiles, plan: &Plan, _held: &Lock, name: &str) -> Resul
                 sync_directory(&directory)?;
                 sync_directory(path.parent().unwrap_or(root))?;
             }
-            Action::CutTail { shard, from, bytes } => {
-                let id = shard_id(files, *shard)?;
-                let copy = kept_directory(&kept_in, *shard)?.join(format!("tail-{from}"));
-                let mut window = Window::new(files.log(id)?);
-                copy_range(&mut window, *from, from.saturating_add(*bytes), &copy)?;
-                wipe(&window, *from, from.saturating_add(*bytes))?;
+            Action::CutTail { shard, from, bytes, .. } => {
+                let (directory, to) = (kept_directory(&kept_in, *shard)?, from.saturating_add(*bytes));
+                let mut reader = reader_of(files, *shard)?;
+                copy_range(&mut reader.window, *from, to, &directory.join(format!("tail-{from}")))?;
+                done.saved_messages += save_messages(&mut reader, *from, to, &directory)?;
+                sync_directory(&directory)?;
+                wipe(&reader.window, *from, to)?;
             }
             Action::Quarantine {
                 shard,
@@ -249,20 +255,23 @@ pub fn apply(files: &StoreFiles, plan: &Plan, _held: &Lock, name: &str) -> Resul
                 reason,
             } => {
                 let directory = kept_directory(&kept_in, *shard)?;
-                let id = shard_id(files, *shard)?;
-                let mut window = Window::new(files.log(id)?);
-                copy_range(&mut window, *from, *to, &directory.join(format!("log-{from}-{to}")))?;
-                let records = directory.join(format!("records-{from}-{to}"));
-                done.saved_messages += save_messages(&mut window, (files, id), (*from, *to), &records)?;
+                let mut reader = reader_of(files, *shard)?;
+                copy_range(
+                    &mut reader.window,
+                    *from,
+                    *to,
+                    &directory.join(format!("log-{from}-{to}")),
+                )?;
+                done.saved_messages += save_messages(&mut reader, *from, *to, &directory)?;
                 let range = LostRange {
                     shard: *shard,
                     from: *from,
                     to: *to,
-                    crc32: crc_of_range(&mut window, *from, *to),
+                    crc32: crc_of_range(&mut reader.window, *from, *to),
                     reason: reason.clone(),
                     kept_in: format!("{name}/{}", shard_directory(*shard)),
                 };
-                window.log.check_available()?;
+                reader.window.log.check_available()?;
                 note(root, range)?;
             }
         }
@@ -277,6 +286,11 @@ fn shard_id(files: &StoreFiles, shard: u8) -> Result<ShardId, Error> {
         shard,
         shards: shards.get(),
     })
+}
+
+fn reader_of(files: &StoreFiles, shard: u8) -> Result<LogReader, Error> {
+    let shard = shard_id(files, shard)?;
+    Ok(LogReader::new(files.log(shard)?, shard, &files.description))
 }
 
 fn kept_directory(kept_in: &Path, shard: u8) -> Result<PathBuf, Error> {
@@ -323,46 +337,20 @@ fn wipe(window: &Window, from: u64, to: u64) -> Result<(), Error> {
     Ok(())
 }
 
-/// Salvages messages from a corrupt range and saves them in the `extract` format. Only messages with a valid position
-/// and body CRC are saved. Returns the number saved.
-fn save_messages(
-    window: &mut Window,
-    (files, shard): (&StoreFiles, ShardId),
-    (from, to): (u64, u64),
-    path: &Path,
-) -> Result<u64, Error> {
-    let offsets = files.description.offset_form();
-    let mut content = Vec::new();
-    let read: Result<(), std::convert::Infallible> = visit_range(window, from, to, |position, bytes| {
-        let at = usize::try_from(position - from).unwrap_or(SEARCH_MAX);
-        if at < SEARCH_MAX {
-            content.resize(at, 0);
-            content.extend_from_slice(bytes);
-        }
-        Ok(())
-    });
-    let Ok(()) = read;
-    let (mut saved, mut at, mut file) = (0, 0, None);
-    while let Some(rest) = content.get(at..).filter(|rest| !rest.is_empty()) {
-        let here = offsets.offset(shard, from + at as u64);
-        let record = RecordView::decode(rest)
-            .ok()
-            .filter(|record| record.physical_offset == here);
-        let Some(record) = record.filter(|record| record.check_body().is_ok()) else {
-            at += 1;
-            continue;
-        };
+/// Saves the readable messages of a range in the `extract` format, and returns their number.
+fn save_messages(reader: &mut LogReader, from: u64, to: u64, directory: &Path) -> Result<u64, Error> {
+    let (path, mut file) = (&directory.join(format!("records-{from}-{to}")), None);
+    let saved = reader.salvage(from..to, |_position, record| {
         let file = match &mut file {
             Some(file) => file,
             none => none.insert(crate::files::create_private(path).map_err(Error::io("create", path))?),
         };
-        file.write_all(record.bytes).map_err(Error::io("write", path))?;
-        saved += 1;
-        at += record.size();
-    }
+        file.write_all(record.bytes).map_err(Error::io("write", path))
+    })?;
     if let Some(file) = file {
         file.sync_all().map_err(Error::io("sync", path))?;
     }
+    reader.window.log.check_available()?;
     Ok(saved)
 }
 

@@ -146,6 +146,7 @@ impl Stats {
                 })?;
                 progress(shard, scan.position(), estimated_end);
                 if let Some(end) = ended {
+                    end.note_skipped(shard);
                     break end.position;
                 }
             };

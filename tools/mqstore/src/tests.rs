@@ -11,6 +11,7 @@ mod pending;
 mod rehearsal;
 mod secrets;
 mod store_files;
+mod torn_writes;
 mod verification;
 
 use super::diff::{self, Compared, Piece};
@@ -394,7 +395,6 @@ fn an_empty_segment_before_the_start_of_a_new_slaves_log_is_not_corruption() {
 fn arbitrary_bytes_do_not_cause_a_panic() {
     let store = TestStore::new();
     let mut random = 0x9e37_79b9_7f4a_7c15_u64;
-    // Few rounds, because without a checkpoint `verify` waits up to a second for a possible writer.
     for _ in 0..6 {
         for file in [
             "commitlog/00000000000000000000",
@@ -518,7 +518,8 @@ fn a_torn_tail_is_wiped_and_kept() {
         [Action::CutTail {
             shard: 0,
             from: end,
-            bytes: 300
+            bytes: 300,
+            messages: 0
         }]
     );
     assert_eq!(

@@ -106,7 +106,7 @@ pub fn verify_shard(files: &StoreFiles, shard: ShardId, watcher: &mut dyn Watche
     let checkpoint = verify.checkpoints()?;
     let manifest = verify.manifest()?;
     verify.rebuilt_from = manifest.as_ref().map_or(0, |manifest| manifest.rebuilt_from);
-    let mut walk = LogWalk::new(files.log(shard)?, shard, &files.description, checkpoint.as_ref());
+    let mut walk = LogWalk::open(files, shard)?;
     if checkpoint.is_none() && walk.position() > 0 {
         let reason = "no checkpoint is valid, and the topics, users and consumer offsets of deleted segments are lost";
         verify.found_in_file(Part::Checkpoint, &files.shard_dir(shard), reason)?;
@@ -124,7 +124,7 @@ pub fn verify_shard(files: &StoreFiles, shard: ShardId, watcher: &mut dyn Watche
     if let Some(manifest) = manifest {
         verify.consume_queues(&manifest, &mut walk)?;
     }
-    verify.key_index(checkpoint.as_ref())?;
+    verify.key_index()?;
     Ok(verify.counts)
 }
 
@@ -161,7 +161,7 @@ impl Verify<'_> {
         for name in CHECKPOINTS {
             let path = self.files.shard_dir(self.shard).join(name);
             let Some(bytes) = read_if_exists(&path)? else { continue };
-            match self.files.decode_checkpoint(self.shard, &bytes) {
+            match self.files.decode_checkpoint(self.shard, name, &bytes) {
                 Ok(found) => newest = newest.or(Some(found)),
                 Err(reason) => self.found_in_file(Part::Checkpoint, &path, reason)?,
             }
@@ -227,7 +227,9 @@ impl Verify<'_> {
                 }
                 Step::End(end) => {
                     (self.counts.end, self.counts.torn_bytes) = (end.position, end.torn_bytes);
-                    self.counts.synced = walk.synced;
+                    (self.counts.synced, self.counts.torn_messages) = (walk.synced(), end.torn_messages);
+                    let synced = checkpoint.map_or(0, |checkpoint| checkpoint.synced);
+                    self.counts.relies_on_seals = self.corruption.last().is_some_and(|range| range.to > synced);
                     return Ok(());
                 }
             }

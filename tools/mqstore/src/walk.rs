@@ -1,27 +1,20 @@
-//! Iterates over one shard's log batch by batch, as broker recovery does, but read-only. Memory use does not grow with
-//! the log or with a batch.
+//! Iterates over one shard's log batch by batch, read-only. Memory use does not grow with the log or with a batch.
 //!
-//! 1. The records of a batch are returned only after [`BatchScan`] has verified the whole batch.
-//! 2. If a batch is invalid and a valid seal of this log follows, the bytes in between are corrupt and the walk
-//!    continues there. A batch that a running broker is writing can briefly look invalid, so it is reread first.
-//! 3. If no seal follows, the log ends. Any later bytes are a torn or in-progress write. They are not corruption,
-//!    unless the checkpoint or a seal shows that the log was durable beyond that point.
+//! The records of a batch are returned only after the whole batch is verified. Where a batch is invalid, the engine's
+//! [`EndSearch`] decides between corruption and the end of the log, so the walk ends where the broker's next start does.
+//! This file adds only what a running broker requires: it may write, create or delete a segment at any time.
 
-use super::files::{Error, LogFiles};
+pub(crate) mod reader;
+
+use super::files::{Error, StoreFiles};
 use super::quarantine::crc_of_range;
-use super::window::{SECTOR_SIZE, WINDOW_SIZE, Window};
-use engine::inspect::{
-    BatchScan, Checkpoint, Description, InvalidBatch, RecordKind, SEAL_SIZE, Seal, kind_and_size, last_not_zero,
-    seals_in,
-};
-use protocol::model::{OffsetForm, ShardId};
-use std::io;
-use std::time::Duration;
-
-/// The delay before rereading a batch that a broker may still be writing, and the maximum number of such retries per
-/// scan.
-const SETTLE_TIME: Duration = Duration::from_millis(20);
-const SETTLE_WAITS_MAX: u32 = 50;
+use engine::inspect::{EndSearch, Gap, LogSource as _, RecordKind, SEAL_SIZE, Seal};
+use mqadmin::output::counted;
+use protocol::message::record::RecordView;
+use protocol::model::ShardId;
+use reader::{LogReader, run_search};
+use std::convert::Infallible;
+use std::io::{self, Write as _};
 
 /// The result of one step of the walk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,59 +51,107 @@ pub struct LogEnd {
     pub position: u64,
     /// Bytes of a torn or in-progress write after that position.
     pub torn_bytes: u64,
+    /// The readable messages in those bytes.
+    pub torn_messages: u64,
+}
+
+impl LogEnd {
+    /// Describes the torn write of a RingMQ log.
+    #[must_use]
+    pub fn describe_torn(&self, shard: u8) -> String {
+        let advice = match self.torn_messages {
+            0 => "",
+            _ => "; to save the messages first, run mqstore extract --torn-tail",
+        };
+        format!(
+            "shard {shard}: the {} bytes after the end of the log at {} are a torn write with {}; unless the broker \
+             is still writing them, its next start truncates them{advice}",
+            self.torn_bytes,
+            self.position,
+            counted(self.torn_messages, "readable message")
+        )
+    }
+
+    /// Tells the user of a command about the messages that it has skipped after the end of the log, if there are any.
+    #[must_use]
+    pub fn skipped_messages(&self, shard: ShardId) -> Option<String> {
+        (self.torn_messages > 0).then(|| self.describe_torn(shard.get()))
+    }
+
+    /// Prints [`LogEnd::skipped_messages`] on standard error.
+    pub(crate) fn note_skipped(&self, shard: ShardId) {
+        if let Some(note) = self.skipped_messages(shard) {
+            let _closed = writeln!(io::stderr().lock(), "note: {note}");
+        }
+    }
 }
 
 /// A cursor over one shard's log.
 #[derive(Debug)]
 pub struct LogWalk {
-    window: Window,
-    shard: ShardId,
-    store_id: u64,
-    offsets: OffsetForm,
+    files: StoreFiles,
+    reader: LogReader,
+    search: EndSearch,
     position: u64,
     previous: Option<u32>,
-    /// The log's end according to the checkpoint, if the store was closed cleanly.
-    clean_end: Option<u64>,
-    /// Maximum distance by which writes can extend beyond the durable position.
-    reach: u64,
-    /// The log is known to have been durable up to this position.
-    pub synced: u64,
-    waits: u32,
+    /// The steps below this position are not returned.
+    wanted_from: u64,
 }
 
 impl LogWalk {
     /// Starts at the first retained byte.
-    #[must_use]
-    pub fn new(log: LogFiles, shard: ShardId, store: &Description, checkpoint: Option<&Checkpoint>) -> LogWalk {
-        let position = log.min().unwrap_or(0);
-        LogWalk {
-            window: Window::new(log),
-            shard,
-            store_id: store.store_id,
-            offsets: store.offset_form(),
-            position,
-            previous: None,
-            clean_end: checkpoint.filter(|found| found.clean).map(|found| found.end),
-            reach: checkpoint.map_or(u64::MAX, |found| found.unsynced_max),
-            synced: checkpoint.map_or(0, |found| found.synced),
-            waits: 0,
+    ///
+    /// # Errors
+    /// The checkpoint or the directory of the log cannot be read.
+    pub fn open(files: &StoreFiles, shard: ShardId) -> Result<LogWalk, Error> {
+        // What a checkpoint describes is in the log before the checkpoint is written, so it is read first.
+        let (checkpoint, file) = files.checkpoint_with_file(shard)?.unzip();
+        let is_clean = checkpoint.is_some_and(|last| last.clean);
+        let log = files.log(shard)?;
+        let search = EndSearch::begin(file.as_deref(), log.min(), log.segment_size());
+        let mut search = search.expect("the checkpoint was decoded before");
+        if !is_clean {
+            search.forget_clean_end();
         }
+        Ok(LogWalk {
+            files: files.clone(),
+            position: log.min().unwrap_or(0),
+            reader: LogReader::new(log, shard, &files.description),
+            search,
+            previous: None,
+            wanted_from: 0,
+        })
+    }
+
+    /// See [`crate::files::LogFiles::salvaging`].
+    #[must_use]
+    pub fn salvaging(mut self) -> LogWalk {
+        self.reader.window.log = self.reader.window.log.salvaging();
+        self
+    }
+
+    /// The log is known to have been durable up to this position.
+    #[must_use]
+    pub fn synced(&self) -> u64 {
+        self.search.synced()
     }
 
     #[must_use]
     pub fn position(&self) -> u64 {
-        self.position
+        self.position.max(self.wanted_from)
     }
 
     /// Returns the position after the last segment.
     #[must_use]
     pub fn estimated_end(&self) -> u64 {
-        self.window.log.max().unwrap_or(0)
+        self.reader.window.log.max().unwrap_or(0)
     }
 
     /// Skips the segments before the one containing `position`. Every segment starts with a batch.
     pub fn skip_to_segment_of(&mut self, position: u64) {
-        let base = self.window.log.base_of(position);
+        self.wanted_from = self.wanted_from.max(self.reader.window.log.base_of(position));
+        // The log may end anywhere after its durable part, so the rest must be read.
+        let base = self.reader.window.log.base_of(position.min(self.synced()));
         if base > self.position {
             (self.position, self.previous) = (base, None);
         }
@@ -126,14 +167,14 @@ impl LogWalk {
     /// # Errors
     /// The directory cannot be listed.
     pub fn has_more(&mut self) -> Result<bool, Error> {
-        self.window.forget();
-        self.window.log.refresh()?;
-        if !self.window.log.has(self.position) {
+        self.reader.window.forget();
+        self.reader.window.log.refresh()?;
+        if !self.reader.window.log.has(self.position) {
             return Ok(false);
         }
         // If the shard has been written since, the checkpoint's clean end no longer applies.
-        self.clean_end = None;
-        Ok(self.check_batch(self.position, self.previous).is_ok())
+        self.search.forget_clean_end();
+        Ok(self.check_next().is_ok())
     }
 
     /// Returns the next batch, corrupt range or the end. Calls after the end return the end again.
@@ -141,195 +182,154 @@ impl LogWalk {
     /// # Errors
     /// The directory cannot be listed, or a segment cannot be read.
     pub fn step(&mut self) -> Result<Step, Error> {
-        let step = self.next_step()?;
-        match step {
-            Step::Batch(_) => self.window.log.clear_failure(),
-            Step::Corrupt(_) => self.window.log.check_skippable()?,
-            Step::End(_) => self.check_available()?,
+        loop {
+            let mut step = self.next_step()?;
+            match &mut step {
+                Step::Batch(_) => self.reader.window.log.clear_failure(),
+                Step::Corrupt(range) => {
+                    self.reader.window.log.check_skippable()?;
+                    range.from = range.from.max(self.wanted_from);
+                }
+                Step::End(_) => return self.check_available().map(|()| step),
+            }
+            if self.position > self.wanted_from {
+                return Ok(step);
+            }
         }
-        Ok(step)
     }
 
-    /// See [`LogFiles::check_available`].
+    /// See [`crate::files::LogFiles::check_available`].
     ///
     /// # Errors
     /// [`Error::Unavailable`]
     pub fn check_available(&mut self) -> Result<(), Error> {
-        self.window.log.check_available()
+        self.reader.window.log.check_available()
     }
 
     fn next_step(&mut self) -> Result<Step, Error> {
-        if let Some(step) = self.skip_missing_segment()? {
-            return Ok(step);
-        }
-        match self.check_batch(self.position, self.previous) {
-            Ok(batch) => Ok(self.advance(batch)),
-            Err(_) if self.clean_end == Some(self.position) => Ok(self.end(0)),
-            Err(reason) => {
-                // Check first, since the search for the next seal would try every sector of an unreadable log.
-                self.window.log.check_before_search()?;
-                self.classify_failure(reason)
+        let from = self.position;
+        let checked = self.check_next();
+        if self.search.is_clean_end(from) {
+            if checked.is_err() {
+                return Ok(self.end(from));
+            }
+            let newest = self.files.checkpoint(self.reader.shard)?;
+            if newest.is_some_and(|last| last.clean && last.end == from) {
+                let sealed_to = self.last_seal_end(from);
+                return Ok(self.end(sealed_to));
             }
         }
+        match checked {
+            Ok(batch) => Ok(self.advance(batch)),
+            Err(reason) => self.step_at_invalid_batch(reason),
+        }
+    }
+
+    fn step_at_invalid_batch(&mut self, reason: String) -> Result<Step, Error> {
+        // Check first, since the search for the next seal would try every sector of an unreadable log.
+        self.reader.window.log.check_before_search()?;
+        if self.follow_segments()? {
+            return self.next_step();
+        }
+        let (from, reached, is_unreadable) = (self.position, self.reader.reached, self.reader.window.log.has_failed());
+        let found = run_search(self.search.classify(&mut self.reader, from));
+        if found.corrupt.is_none() && found.sealed_to == from {
+            return Ok(self.end(reached.max(found.used_to)));
+        }
+        // A running broker may have written the batch since. A seal that calls it durable was written after it, so
+        // there is no need to wait.
+        self.reader.window.forget();
+        if self.follow_segments()? {
+            return self.next_step();
+        }
+        if let Ok(batch) = self.check_next() {
+            return Ok(self.advance(batch));
+        }
+        // No broker starts on a bad sector, so a salvage continues after it in any case.
+        let salvaged = || is_unreadable.then(|| run_search(self.reader.skip_corrupt_range(from)))?;
+        match found.corrupt.or_else(salvaged).filter(|gap| gap.to > from) {
+            Some(gap) => Ok(self.corruption(gap, reason)),
+            None => {
+                let sealed_to = self.last_seal_end(found.sealed_to);
+                Ok(self.end(sealed_to.max(found.used_to)))
+            }
+        }
+    }
+
+    fn check_next(&mut self) -> Result<Batch, String> {
+        let previous = self.search.link_at(self.position, self.previous);
+        self.reader.check_batch(self.position, previous)
+    }
+
+    /// Lists the segments again. Returns whether the current one was created since, or retention has deleted it; the
+    /// walk then continues at the first one.
+    fn follow_segments(&mut self) -> Result<bool, Error> {
+        let log = &mut self.reader.window.log;
+        let was_listed = log.has(self.position);
+        log.refresh()?;
+        if let Some(min) = log.min().filter(|min| *min > self.position) {
+            (self.position, self.previous) = (min, None);
+            return Ok(true);
+        }
+        Ok(!was_listed && log.has(self.position))
     }
 
     fn advance(&mut self, batch: Batch) -> Step {
-        self.position = self.position_after(&batch.seal, batch.seal_position);
+        self.position = batch
+            .seal
+            .next_batch(self.reader.window.log.end_of(batch.seal_position));
         self.previous = Some(batch.seal.crc);
-        self.synced = self.synced.max(batch.seal.synced_to);
+        self.search.add_batch(&batch.seal);
         Step::Batch(batch)
     }
 
-    fn end(&self, torn_bytes: u64) -> Step {
+    /// A slave's batches can continue far beyond the part that decides about the end of its log.
+    fn last_seal_end(&mut self, from: u64) -> u64 {
+        let mut end = from;
+        run_search(self.reader.scan_seals(from..u64::MAX, |seal| {
+            end = seal.position().map_or(end, |at| at + SEAL_SIZE as u64);
+            false
+        }));
+        end
+    }
+
+    fn end(&mut self, torn_to: u64) -> Step {
+        let counted = self
+            .reader
+            .salvage(self.position..torn_to, |_, _| Ok::<(), Infallible>(()));
+        let Ok(torn_messages) = counted;
         Step::End(LogEnd {
             position: self.position,
-            torn_bytes,
+            torn_bytes: torn_to.saturating_sub(self.position),
+            torn_messages,
         })
     }
 
-    fn corruption(&mut self, to: u64, previous: Option<u32>, reason: String) -> Step {
-        let from = self.position;
-        (self.position, self.previous) = (to, previous);
+    fn corruption(&mut self, gap: Gap, reason: String) -> Step {
+        let (from, to) = (self.position, gap.to);
+        let reason = if self.reader.window.log.has(from) {
+            self.reader.explain(from, reason)
+        } else {
+            format!("segment {:020} is missing", self.reader.window.log.base_of(from))
+        };
+        (self.position, self.previous) = (to, gap.previous);
         Step::Corrupt(CorruptRange { from, to, reason })
     }
 
-    /// Handles a missing segment. It is reported as corruption if a later segment exists, unless retention deleted it
-    /// during the scan.
-    fn skip_missing_segment(&mut self) -> Result<Option<Step>, Error> {
-        while !self.window.log.has(self.position) {
-            let was_first = self.window.log.min().is_none_or(|min| min >= self.position);
-            self.window.log.refresh()?;
-            if self.window.log.has(self.position) {
-                break;
-            }
-            let is_first = self.window.log.min().is_none_or(|min| min > self.position);
-            match self.window.log.first_from(self.position) {
-                Some(next) if is_first || was_first => {
-                    (self.position, self.previous) = (next, None);
-                }
-                Some(next) => {
-                    let reason = format!("segment {:020} is missing", self.window.log.base_of(self.position));
-                    return Ok(Some(self.corruption(next, None, reason)));
-                }
-                None if self.position < self.synced => {
-                    let reason =
-                        "the log was durable up to the end of this range, but its last segments are missing".to_owned();
-                    return Ok(Some(self.corruption(self.synced, None, reason)));
-                }
-                None => return Ok(Some(self.end(0))),
-            }
+    /// Visits the readable messages of the torn write after the end of the log.
+    ///
+    /// # Errors
+    /// An error from `visit`, or a segment cannot be read.
+    pub fn torn_messages<E: From<Error>>(
+        &mut self,
+        visit: impl FnMut(u64, &RecordView<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.skip_to_segment_of(u64::MAX);
+        if let Step::End(end) = self.step()? {
+            self.reader
+                .salvage(end.position..end.position + end.torn_bytes, visit)?;
         }
-        Ok(None)
-    }
-
-    /// Classifies an invalid batch as corruption or the end of the log (rules 2 and 3 in the module documentation).
-    fn classify_failure(&mut self, reason: String) -> Result<Step, Error> {
-        let from = self.position;
-        if self.is_segment_deleted(from)? {
-            return self.next_step();
-        }
-        let to = if from < self.synced {
-            u64::MAX
-        } else {
-            from.saturating_add(self.reach)
-        };
-        let (seal, last_used) = self.find_seal(from, to);
-        if seal.is_none() && from >= self.synced {
-            return Ok(self.end(last_used.saturating_sub(from)));
-        }
-        if let Some(batch) = self.reread_batch(from) {
-            return Ok(self.advance(batch));
-        }
-        // Retention may have deleted the segment during the waits above.
-        if self.is_segment_deleted(from)? {
-            return self.next_step();
-        }
-        let reason = self.explain(from, reason);
-        let Some((to, previous)) = self.resume_position(from) else {
-            let to = self.synced.max(from);
-            let reason = format!("{reason}; no valid batch follows, although the log was durable up to {to}");
-            return Ok(self.corruption(to, None, reason));
-        };
-        Ok(self.corruption(to, previous, reason))
-    }
-
-    /// Whether retention has deleted the segment containing `position`.
-    fn is_segment_deleted(&mut self, position: u64) -> Result<bool, Error> {
-        self.window.log.refresh()?;
-        Ok(!self.window.log.has(position))
-    }
-
-    fn reread_batch(&mut self, from: u64) -> Option<Batch> {
-        loop {
-            self.window.forget();
-            if let Ok(batch) = self.check_batch(from, self.previous) {
-                return Some(batch);
-            }
-            if self.waits == SETTLE_WAITS_MAX || self.clean_end.is_some() {
-                return None;
-            }
-            self.waits += 1;
-            std::thread::sleep(SETTLE_TIME);
-        }
-    }
-
-    /// Returns the position at which to resume after corruption at `from`, and the CRC of the preceding seal if it is
-    /// known.
-    fn resume_position(&mut self, from: u64) -> Option<(u64, Option<u32>)> {
-        let mut search = from;
-        loop {
-            let (seal, position) = self.find_seal(search, u64::MAX).0?;
-            if seal.start > from && self.check_batch(seal.start, None).is_ok() {
-                return Some((seal.start, None));
-            }
-            // This seal's own batch is corrupt.
-            if seal.start >= from {
-                return Some((self.position_after(&seal, position), Some(seal.crc)));
-            }
-            search = position + 1;
-        }
-    }
-
-    fn position_after(&self, seal: &Seal, position: u64) -> u64 {
-        seal.next_batch(self.window.log.end_of(position))
-    }
-
-    /// Verifies the batch at `start`, and returns it or a description of the problem.
-    fn check_batch(&mut self, start: u64, previous: Option<u32>) -> Result<Batch, String> {
-        let mut crc = crc32fast::Hasher::new();
-        let mut scan = BatchScan::new(self.store_id, self.shard, Some(self.offsets), start, previous);
-        // Keep the batch in the window, since its records are visited next.
-        self.window.keep_from(start);
-        loop {
-            let position = scan.position();
-            let (kind, size) = self.record_size(position)?;
-            let record = self.window.bytes(position, size)?;
-            match scan.push(kind, record, |_| crc.clone().finalize()) {
-                Ok(None) => crc.update(record),
-                Ok(Some(seal)) => {
-                    return Ok(Batch {
-                        seal,
-                        seal_position: position,
-                    });
-                }
-                Err(invalid) => return Err(describe(&invalid, start, position, self.offsets)),
-            }
-        }
-    }
-
-    fn record_size(&mut self, position: u64) -> Result<(RecordKind, usize), String> {
-        let segment_end = self.window.log.end_of(position);
-        let header = self.window.bytes(position, 8)?;
-        let (kind, size) = kind_and_size(header).ok_or_else(|| {
-            let hex: String = header.iter().map(|byte| format!("{byte:02x}")).collect();
-            format!("no valid record at {position}: size and magic are {hex}")
-        })?;
-        if position + size as u64 > segment_end {
-            return Err(format!(
-                "the record at {position} of {size} bytes extends beyond its segment"
-            ));
-        }
-        Ok((kind, size))
+        Ok(self.check_available()?)
     }
 
     /// Visits the records of an intact batch, excluding its seal.
@@ -343,8 +343,12 @@ impl LogWalk {
     ) -> Result<(), E> {
         let mut position = batch.seal.start;
         while position < batch.seal_position {
-            let (kind, size) = self.record_size(position).map_err(reread_error)?;
-            visit(kind, position, self.window.bytes(position, size).map_err(reread_error)?)?;
+            let (kind, size) = self.reader.record_size(position).map_err(reread_error)?;
+            visit(
+                kind,
+                position,
+                self.reader.window.bytes(position, size).map_err(reread_error)?,
+            )?;
             position += size as u64;
         }
         Ok(())
@@ -355,17 +359,17 @@ impl LogWalk {
     /// # Errors
     /// A description of why no such record is there.
     pub fn record_at(&mut self, position: u64, size: usize) -> Result<(RecordKind, &[u8]), String> {
-        self.window.fill(position, size.max(8))?;
-        let (kind, found) = self.record_size(position)?;
+        self.reader.window.fill(position, size.max(8))?;
+        let (kind, found) = self.reader.record_size(position)?;
         if found != size {
             return Err(format!("the record at {position} has {found} bytes"));
         }
-        Ok((kind, self.window.bytes(position, size)?))
+        Ok((kind, self.reader.window.bytes(position, size)?))
     }
 
     /// Returns the CRC-32 of the readable bytes of a range.
     pub fn crc_of_range(&mut self, from: u64, to: u64) -> u32 {
-        crc_of_range(&mut self.window, from, to)
+        crc_of_range(&mut self.reader.window, from, to)
     }
 
     /// Whether `position` is below the current first segment.
@@ -374,79 +378,11 @@ impl LogWalk {
     /// The directory cannot be listed.
     pub fn is_deleted(&mut self, position: u64) -> Result<bool, Error> {
         // A previously listed segment may have been deleted since.
-        let path = self.window.log.path_of(position);
+        let path = self.reader.window.log.path_of(position);
         if path.is_none_or(|path| !path.exists()) {
-            self.window.log.refresh()?;
+            self.reader.window.log.refresh()?;
         }
-        Ok(self.window.log.min().is_none_or(|min| position < min))
-    }
-
-    /// Extends `reason` with the first corrupt message of the batch, if one can be identified.
-    fn explain(&mut self, start: u64, reason: String) -> String {
-        let mut position = start;
-        while let Ok((kind, size)) = self.record_size(position) {
-            if kind == RecordKind::Seal {
-                break;
-            }
-            let Ok(bytes) = self.window.bytes(position, size) else {
-                break;
-            };
-            if kind == RecordKind::Message {
-                let record = protocol::message::record::RecordView::decode(bytes);
-                if let Err(error) = record.and_then(|record| record.check_body()) {
-                    return format!("{reason}; the message at {position}: {error}");
-                }
-            }
-            position += size as u64;
-        }
-        reason
-    }
-
-    /// Searches `from..to` for the first valid seal of this log. Returns the seal with its position, and the position
-    /// after the last non-zero byte scanned.
-    fn find_seal(&mut self, from: u64, to: u64) -> (Option<(Seal, u64)>, u64) {
-        let (mut position, mut last_used) = (from, from);
-        loop {
-            if !self.window.log.has(position) {
-                match self.window.log.first_from(position) {
-                    Some(base) => position = base,
-                    None => return (None, last_used),
-                }
-            }
-            let segment_end = self.window.log.end_of(position);
-            if position >= to {
-                return (None, last_used);
-            }
-            let written = self.window.log.data_from(position);
-            if written > position {
-                // Skip unwritten space, which cannot contain a seal.
-                position = written;
-                continue;
-            }
-            if self.window.fill(position, WINDOW_SIZE).is_err() {
-                position = (position - position % SECTOR_SIZE + SECTOR_SIZE).min(segment_end);
-                continue;
-            }
-            if let Some(last) = last_not_zero(self.window.content()) {
-                let content = self.window.content();
-                let used = content.get(..(last + SEAL_SIZE).min(content.len())).unwrap_or_default();
-                let seals = || seals_in(used, position, self.store_id, self.shard);
-                if let Some((at, seal)) = seals().find(|(at, seal)| seal.position() == Some(*at)) {
-                    return (Some((seal, at)), last_used);
-                }
-                // A recycled segment is full of its old content, which is not a torn write.
-                if !seals().any(|(at, seal)| seal.position() < Some(at)) {
-                    last_used = position + last as u64 + 1;
-                }
-            }
-            let read = self.window.content().len();
-            // Windows overlap by one byte less than a seal, so that none is missed at a boundary.
-            position = match read {
-                0..SEAL_SIZE => segment_end,
-                _ if position + read as u64 >= segment_end => segment_end,
-                _ => position + (read - (SEAL_SIZE - 1)) as u64,
-            };
-        }
+        Ok(self.reader.window.log.min().is_none_or(|min| position < min))
     }
 }
 
@@ -457,25 +393,4 @@ fn reread_error<E: From<Error>>(reason: String) -> E {
         path: "the log".into(),
         source,
     })
-}
-
-/// Describes why the batch at `start` is invalid. Its scan stopped at `position`.
-fn describe(invalid: &InvalidBatch, start: u64, position: u64, offsets: OffsetForm) -> String {
-    match invalid {
-        InvalidBatch::WrongOffset(own) => {
-            let claimed = own.map_or("missing".to_owned(), |own| {
-                format!("{} of shard {}", offsets.position(own), offsets.shard(own))
-            });
-            format!("the record at {position} has the wrong physical offset: {claimed}")
-        }
-        InvalidBatch::CorruptSeal | InvalidBatch::OtherLog(_) | InvalidBatch::MisplacedSeal(_) => {
-            format!("the seal at {position} is corrupt")
-        }
-        InvalidBatch::OtherBatch { seal, records } => format!(
-            "a batch of {records} records starts at {start}, but its seal covers {} records starting at {}",
-            seal.records, seal.start
-        ),
-        InvalidBatch::Unlinked(_) => format!("the batch at {start} does not link to the previous seal"),
-        InvalidBatch::WrongChecksum(_) => format!("checksum mismatch in the batch at {start}"),
-    }
 }

@@ -72,6 +72,16 @@ impl Window {
         Ok(self.content().get(from..from.saturating_add(size)).unwrap_or_default())
     }
 
+    /// Returns all buffered bytes from `position` on, which are at least `size`.
+    ///
+    /// # Errors
+    /// See [`Window::bytes`].
+    pub fn bytes_from(&mut self, position: u64, size: usize) -> Result<&[u8], String> {
+        self.bytes(position, size)?;
+        let from = usize::try_from(position - self.position).unwrap_or(usize::MAX);
+        Ok(self.content().get(from..).unwrap_or_default())
+    }
+
     fn holds(&self, position: u64, size: usize) -> bool {
         let end = self.position + self.content().len() as u64;
         position >= self.position && position.saturating_add(size as u64) <= end

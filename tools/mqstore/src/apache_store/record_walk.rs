@@ -319,6 +319,7 @@ impl RecordWalk {
         Step::End(LogEnd {
             position: self.position,
             torn_bytes,
+            torn_messages: 0,
         })
     }
 }

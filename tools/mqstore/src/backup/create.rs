@@ -207,7 +207,7 @@ impl Copier<'_> {
         while cursor.chain.position < cut.end {
             match self.copy_chunk(&mut cursor, cut.end)? {
                 Some(chunk) => chunks.push(chunk),
-                None if cursor.skip_corrupt(cut.checkpoint.as_ref())? => {}
+                None if cursor.skip_corrupt()? => {}
                 None => break,
             }
         }
@@ -262,6 +262,7 @@ impl Copier<'_> {
 
     fn finish(&mut self, cut: &ShardCut, chunks: Vec<Chunk>) -> Result<ShardCopy, Error> {
         let (shard, repository) = (cut.shard.get(), self.repository);
+        self.warnings.extend(cut.skipped.clone());
         if cut.lacks_floors {
             self.warnings.insert(format!(
                 "shard {shard} has no current queue-floors file, so restored queues whose messages have all expired \

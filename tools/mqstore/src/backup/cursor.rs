@@ -3,8 +3,8 @@
 
 use super::Error;
 use crate::files::{LogFiles, StoreFiles};
-use crate::walk::{LogWalk, Step};
-use engine::inspect::{BatchScan, Checkpoint, SEAL_SIZE, Seal, kind_and_size};
+use crate::walk::{LogEnd, LogWalk, Step};
+use engine::inspect::{BatchScan, SEAL_SIZE, Seal, kind_and_size};
 use protocol::message::record::BLANK_SIZE_MIN;
 use protocol::model::ShardId;
 use std::fs::File;
@@ -70,6 +70,8 @@ pub(super) struct Cursor<'a> {
     log: LogFiles,
     segment: Option<BufReader<File>>,
     pub(super) chain: Chain,
+    /// The end that [`Cursor::skip_corrupt`] has found.
+    pub(super) end: Option<LogEnd>,
 }
 
 impl<'a> Cursor<'a> {
@@ -79,6 +81,7 @@ impl<'a> Cursor<'a> {
             shard,
             log: files.log(shard)?,
             segment: None,
+            end: None,
             chain: Chain {
                 store_id: files.description.store_id,
                 shard: shard.get(),
@@ -133,9 +136,8 @@ impl<'a> Cursor<'a> {
 
     /// Finds out why no valid batch follows. Skips a corrupt range and returns true, or returns false at the end of
     /// the log.
-    pub(super) fn skip_corrupt(&mut self, checkpoint: Option<&Checkpoint>) -> Result<bool, Error> {
-        let (log, position) = (self.files.log(self.shard)?, self.chain.position);
-        let mut walk = LogWalk::new(log, self.shard, &self.files.description, checkpoint);
+    pub(super) fn skip_corrupt(&mut self) -> Result<bool, Error> {
+        let (mut walk, position) = (LogWalk::open(self.files, self.shard)?, self.chain.position);
         walk.continue_at(position, self.chain.previous);
         match walk.step()? {
             Step::Corrupt(range) if range.from == position && range.to > position => {
@@ -144,7 +146,10 @@ impl<'a> Cursor<'a> {
             }
             // The batch was still being written.
             Step::Batch(batch) if batch.seal.start == position => Ok(false),
-            Step::End(end) if end.position == position => Ok(false),
+            Step::End(end) if end.position == position => {
+                self.end = Some(end);
+                Ok(false)
+            }
             _ => Err(Error::Changed {
                 shard: self.shard.get(),
                 reason: "retention deleted segments before they were copied",

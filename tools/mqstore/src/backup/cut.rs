@@ -36,11 +36,13 @@ pub(crate) struct ShardCut {
     pub(super) end_crc: Option<u32>,
     pub(super) checkpoint_file: Option<Vec<u8>>,
     /// The decoded checkpoint, without its metadata.
-    pub(super) checkpoint: Option<Checkpoint>,
+    checkpoint: Option<Checkpoint>,
     pub(super) floors_file: Option<Vec<u8>>,
     /// The queue floors do not apply to `start`.
     pub(super) lacks_floors: bool,
     pub(super) is_replica: bool,
+    /// Describes the messages of a torn write after `end`.
+    pub(super) skipped: Option<String>,
     truncations: Vec<String>,
 }
 
@@ -51,7 +53,7 @@ pub(crate) fn take(files: &StoreFiles, pause: &mut dyn FnMut()) -> Result<Vec<Sh
         // Everything that a checkpoint reflects is in the log before the checkpoint is written.
         let cut = ShardCut::begin(files, shard)?;
         let mut cursor = Cursor::new(files, shard, cut.end)?;
-        while cursor.next_batch(&mut batch)?.is_some() || cursor.skip_corrupt(cut.checkpoint.as_ref())? {}
+        while cursor.next_batch(&mut batch)?.is_some() || cursor.skip_corrupt()? {}
         cuts.push(cut);
         cursors.push(cursor);
     }
@@ -67,6 +69,9 @@ pub(crate) fn take(files: &StoreFiles, pause: &mut dyn FnMut()) -> Result<Vec<Sh
         for (cut, cursor) in cuts.iter_mut().zip(&mut cursors) {
             let next = cursor.advance_through(newest_ms, &mut batch)?;
             (cut.end, cut.end_crc) = (cursor.chain.position, cursor.chain.previous);
+            // A write that was only in progress has been completed since.
+            let torn = cursor.end.filter(|end| end.position == cut.end && next.is_none());
+            cut.skipped = torn.and_then(|end| end.skipped_messages(cut.shard));
             topic_ms = topic_ms.or(next.filter(|_| has_topic(&batch)).map(|seal| seal.wall_clock_ms));
         }
         let Some(topic_ms) = topic_ms else { break };
@@ -114,6 +119,7 @@ impl ShardCut {
             floors_file,
             lacks_floors: floors_start.unwrap_or(0) < start,
             is_replica: false,
+            skipped: None,
             truncations,
         };
         // As in recovery, the previous checkpoint replaces a missing or corrupt one.
@@ -122,7 +128,7 @@ impl ShardCut {
             let path = directory.join(name);
             let Some(bytes) = read_if_exists(&path)? else { continue };
             let corrupt = |reason| Error::corrupt(&path, reason);
-            let mut checkpoint = match files.decode_checkpoint(shard, &bytes) {
+            let mut checkpoint = match files.decode_checkpoint(shard, name, &bytes) {
                 Ok(checkpoint) => checkpoint,
                 Err(reason) => {
                     corruption.get_or_insert(corrupt(reason));
@@ -130,8 +136,6 @@ impl ShardCut {
                 }
             };
             checkpoint.metadata = Vec::new();
-            // The shard may have been opened since.
-            checkpoint.clean = false;
             cut.is_replica = engine::backup::is_replica(&bytes).map_err(corrupt)?;
             cut.end = start.max(checkpoint.start);
             (cut.checkpoint, cut.checkpoint_file) = (Some(checkpoint), Some(bytes));

@@ -55,7 +55,8 @@ Exit codes: 0 no corruption, 1 corruption found (a line of kind `damage`) or the
 
 Checks on a RingMQ store: each batch's records (size, magic, position), its seal and the seal chain; each message's
 fields and body CRC; consecutive queue offsets; consume queue pages, and each entry against the log; checkpoints; key
-index pages. Bytes after the last seal are a torn write, not corruption, unless the log was durable beyond that point.
+index pages. As at the broker's next start, the log ends at the first invalid batch that is not known to have been
+durable. The bytes after it are a torn write, not corruption.
 
 Checks on an Apache RocketMQ store: each record's size, magic, lengths, position, body CRC and CRC property (if any);
 consecutive queue offsets; each consume queue and key index entry against the log; missing entries. Apache's checksum
@@ -79,7 +80,8 @@ Exit codes: 0 found, 1 not found or unreadable, 2 usage.")]
     /// Copy message records to a file byte for byte, continuing past corrupt data
     #[command(after_help = "Examples:
   mqstore extract ~/store --to orders.records -t Orders --since 2026-11-27
-  mqstore extract ~/broken-store --to saved.records        all readable messages
+  mqstore extract ~/broken-store --to saved.records        all readable messages of the log
+  mqstore extract ~/store --to torn.records --torn-tail    after a power failure, before the broker starts
 
 The file contains consecutive records, each starting with its four-byte size, as in a pull response.
 
@@ -100,8 +102,8 @@ Exit codes: 0 identical, 1 different or unreadable, 2 usage.")]
   mqstore repair ~/store --apply    repair the store; the broker must be stopped
 
 Corrupt indexes and checkpoints are moved aside, and the broker rebuilds them from the log at its next start. A torn
-write is erased. A corrupt log range is quarantined: its bytes and readable messages are saved, and the range is
-recorded in quarantine.json. All moved, erased and quarantined data is kept in the store's repair-TIME/ directory.
+write is erased. A corrupt log range is quarantined: it is recorded in quarantine.json. The bytes and readable messages
+of both, and all moved files, are kept in the store's repair-TIME/ directory.
 Only RingMQ stores can be repaired.
 
 Exit codes: 0 no repair needed or repair complete, 1 repair needed (--plan) or not possible, 2 usage.")]
@@ -345,6 +347,9 @@ pub(super) struct ExtractArgs {
     /// Output file; must not exist
     #[arg(long, value_name = "FILE")]
     pub(super) to: PathBuf,
+    /// Copy only the readable messages of torn writes, which the broker's next start truncates
+    #[arg(long)]
+    pub(super) torn_tail: bool,
     #[command(flatten)]
     pub(super) filter: FilterArgs,
     /// Hide the progress bar

@@ -2,6 +2,7 @@
 
 use crate::findings::{Counts, Finding};
 use crate::verify::Watcher;
+use crate::walk::LogEnd;
 use indicatif::{ProgressBar, ProgressStyle};
 use mqadmin::output::{Format, counted, json_line};
 use protocol::model::ShardId;
@@ -76,11 +77,12 @@ impl<'a> Screen<'a> {
             )?;
         }
         if counts.torn_bytes > 0 {
-            writeln!(
-                self.out,
-                "shard {}: {} bytes after the last seal are a torn write; the broker truncates them at its next start",
-                counts.shard, counts.torn_bytes
-            )?;
+            let end = LogEnd {
+                position: counts.end,
+                torn_bytes: counts.torn_bytes,
+                torn_messages: counts.torn_messages,
+            };
+            writeln!(self.out, "{}", end.describe_torn(counts.shard))?;
         }
         self.out.flush()
     }

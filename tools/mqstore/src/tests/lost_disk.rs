@@ -1,7 +1,7 @@
 //! A store that has lost one of its commitlog disks.
 
 use super::{SEGMENT_SIZE, run, send};
-use crate::extract::extract;
+use crate::extract::{Region, extract};
 use crate::files::{Error, numbered_files};
 use crate::filter::Filter;
 use crate::open::Store;
@@ -41,6 +41,7 @@ fn extract_saves_the_remaining_disk_and_names_every_lost_position() {
             let found = extract(
                 store,
                 &[ShardId::ZERO],
+                Region::Log,
                 &Filter::default(),
                 &mut Vec::new(),
                 &mut |_, _, _| {},

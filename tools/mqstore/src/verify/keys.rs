@@ -77,7 +77,7 @@ impl Verify<'_> {
         Ok(covered)
     }
 
-    pub(super) fn key_index(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), RunError> {
+    pub(super) fn key_index(&mut self) -> Result<(), RunError> {
         let mut findings = Vec::new();
         if let Some(runs) = KeyRuns::open(&self.key_dir(), self.shard, &mut findings)? {
             let covered = self.still_covered(&self.covered, &runs.manifest)?;
@@ -91,7 +91,7 @@ impl Verify<'_> {
             (self.counts.key_pages, self.counts.index_entries) = (checked.pages, entries);
             // With a corrupt run, all of its entries would be reported as missing.
             if checked.is_whole {
-                self.keys_one_by_one(&sums, checkpoint, &mut findings)?;
+                self.keys_one_by_one(&sums, &mut findings)?;
             }
         }
         for (path, reason) in findings {
@@ -111,15 +111,10 @@ impl Verify<'_> {
 
     /// Compares entries individually in the ranges whose checksums differ, and stops after the first pass that finds a
     /// problem.
-    fn keys_one_by_one(
-        &self,
-        sums: &KeySums,
-        checkpoint: Option<&Checkpoint>,
-        findings: &mut Vec<(PathBuf, String)>,
-    ) -> Result<(), RunError> {
+    fn keys_one_by_one(&self, sums: &KeySums, findings: &mut Vec<(PathBuf, String)>) -> Result<(), RunError> {
         let mut next = sums.differing_from(0);
         while let Some(from) = next {
-            let mut expected = self.expected(sums, from, checkpoint)?;
+            let mut expected = self.expected(sums, from)?;
             let Some(runs) = KeyRuns::open(&self.key_dir(), self.shard, findings)? else {
                 return Ok(());
             };
@@ -147,13 +142,8 @@ impl Verify<'_> {
     }
 
     /// Rereads the mismatching ranges starting at `from`, up to the memory limit, and collects their expected entries.
-    fn expected(&self, sums: &KeySums, from: u64, checkpoint: Option<&Checkpoint>) -> Result<Expected, RunError> {
-        let mut walk = LogWalk::new(
-            self.files.log(self.shard)?,
-            self.shard,
-            &self.files.description,
-            checkpoint,
-        );
+    fn expected(&self, sums: &KeySums, from: u64) -> Result<Expected, RunError> {
+        let mut walk = LogWalk::open(self.files, self.shard)?;
         let mut expected = Expected {
             entries: BTreeSet::new(),
             covered: self.covered.clone(),

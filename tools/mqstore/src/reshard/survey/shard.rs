@@ -194,8 +194,7 @@ impl ShardSurvey {
     }
 
     pub(in crate::reshard) fn walk(&self, files: &StoreFiles) -> Result<LogWalk, Error> {
-        let log = files.log(self.id)?;
-        Ok(LogWalk::new(log, self.id, &files.description, Some(&self.checkpoint)))
+        Ok(LogWalk::open(files, self.id)?)
     }
 
     pub(super) fn bytes(&self) -> u64 {
