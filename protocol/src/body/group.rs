@@ -122,7 +122,7 @@ pub struct QuerySubscriptionResponseBody {
 }
 
 /// Delays of an exponential [`GroupRetryPolicy`], in milliseconds.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ExponentialRetryPolicy {
     /// The first delay.
@@ -131,6 +131,17 @@ pub struct ExponentialRetryPolicy {
     pub max: i64,
     /// The factor between consecutive delays.
     pub multiplier: i64,
+}
+
+/// RocketMQ's values. With zeros, a policy that omits a field would retry without any delay.
+impl Default for ExponentialRetryPolicy {
+    fn default() -> Self {
+        Self {
+            initial: 5_000,
+            max: 7_200_000,
+            multiplier: 2,
+        }
+    }
 }
 
 /// Delays of a customized [`GroupRetryPolicy`], in milliseconds.
