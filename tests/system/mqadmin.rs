@@ -1,6 +1,7 @@
 //! RingMQ's mqadmin against a running broker: the test cases for Apache's mqadmin, and those for the additional
 //! commands.
 
+mod arguments;
 mod outages;
 mod renamed_hosts;
 mod resets;

@@ -8,6 +8,7 @@ pub(crate) use state::UserState;
 use super::args::BrokerSelector;
 use super::context::Context;
 use super::error::Error;
+use super::gaps::{Gap, Warning};
 use super::registry::{Entry, Run};
 use super::targets::Broker;
 use crate::permitted::unless_denied;
@@ -23,6 +24,7 @@ use protocol::response_code::ResponseCode;
 use state::rules_of;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::io::Write;
 
 /// Limit on the memory for the rules of one command, each of which repeats all actions and addresses. The console runs
@@ -148,6 +150,14 @@ fn no_such_user(name: &str) -> Error {
     )
 }
 
+/// Apache's brokers accept the type of a subject in any case.
+fn subject(text: &str) -> Result<String, Infallible> {
+    Ok(match text.split_once(':') {
+        Some((kind, name)) if kind.eq_ignore_ascii_case("User") => format!("User:{name}"),
+        _ => text.to_owned(),
+    })
+}
+
 fn username_of(subject: &str) -> Result<&str, Error> {
     let username = subject.trim().strip_prefix("User:");
     username.ok_or_else(|| Error::other(format!("invalid subject {subject:?}"), "use User:NAME"))
@@ -203,10 +213,16 @@ pub(super) struct CreateUser {
 
 impl Run for CreateUser {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
+        let is_known = |kind: &String| ["", "super", "normal"].contains(&kind.trim().to_ascii_lowercase().as_str());
+        let user_type = self.user_type.clone().filter(is_known);
+        if user_type != self.user_type {
+            let text = "its type is neither Super nor Normal, so it is a normal user, as in Apache";
+            context.gaps.warn(Warning::new(&self.username, Gap::Notice, text));
+        }
         let user = UserInfo {
             username: Some(self.username.clone()),
             password: Some(self.password.clone()),
-            user_type: self.user_type.clone(),
+            user_type,
             user_status: None,
         };
         let send = async |broker: &Broker| {
@@ -394,7 +410,13 @@ pub(super) struct CopyUser {
     #[arg(short, long = "toBroker", value_name = "HOST:PORT")]
     to_broker: String,
     /// Comma-separated user names (default: all)
-    #[arg(short, long, value_name = "NAMES", value_delimiter = ',')]
+    #[arg(
+        short,
+        long = "usernames",
+        alias = "username",
+        value_name = "NAMES",
+        value_delimiter = ','
+    )]
     username: Vec<String>,
 }
 
@@ -436,7 +458,7 @@ struct AclRules {
     #[command(flatten)]
     of: BrokerSelector,
     /// Subject, as User:NAME
-    #[arg(short, long, value_name = "SUBJECT")]
+    #[arg(short, long, value_name = "SUBJECT", value_parser = subject)]
     subject: String,
     /// Comma-separated resources: Topic:NAME, Group:NAME or Cluster:NAME; a trailing * matches a prefix
     #[arg(short, long, value_name = "RESOURCES", required = true, value_delimiter = ',')]
@@ -533,7 +555,7 @@ pub(super) struct DeleteAcl {
     #[command(flatten)]
     of: BrokerSelector,
     /// Subject, as User:NAME
-    #[arg(short, long, value_name = "SUBJECT")]
+    #[arg(short, long, value_name = "SUBJECT", value_parser = subject)]
     subject: String,
     /// Only the rules for these comma-separated resources
     #[arg(short, long = "resources", value_name = "RESOURCES")]
@@ -625,7 +647,7 @@ pub(super) struct GetAcl {
     #[command(flatten)]
     of: BrokerSelector,
     /// Subject, as User:NAME
-    #[arg(short, long, value_name = "SUBJECT")]
+    #[arg(short, long, value_name = "SUBJECT", value_parser = subject)]
     subject: String,
 }
 
@@ -711,7 +733,7 @@ pub(super) struct CopyAcl {
     #[arg(short, long = "toBroker", value_name = "HOST:PORT")]
     to_broker: String,
     /// Comma-separated subjects (User:NAME) (default: all)
-    #[arg(short, long, value_name = "SUBJECTS", value_delimiter = ',')]
+    #[arg(short, long, value_name = "SUBJECTS", value_delimiter = ',', value_parser = subject)]
     subjects: Vec<String>,
 }
 

@@ -48,6 +48,15 @@ impl OptionalBrokerSelector {
     }
 }
 
+/// The seconds between two rounds of a command. In Apache's mqadmin, a blank value means 3, and 0 means no pause.
+pub(super) fn interval(text: &str) -> Result<u64, String> {
+    match text.parse() {
+        Ok(seconds @ 0..=86_400) => Ok(u64::max(seconds, 1)),
+        _ if text.is_empty() => Ok(3),
+        _ => Err("use a number of seconds up to 86400".to_owned()),
+    }
+}
+
 /// `+KEY=VALUE` sets an attribute, `-KEY` removes one.
 pub(super) fn attribute(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {

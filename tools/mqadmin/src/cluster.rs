@@ -31,7 +31,7 @@ pub(super) struct ClusterList {
     #[arg(short, long = "moreStats")]
     more_stats: bool,
     /// Repeat every S seconds until interrupted
-    #[arg(short, long, value_name = "S", value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(short, long, value_name = "S", value_parser = super::args::interval)]
     interval: Option<u64>,
     /// Only this cluster
     #[arg(short, long = "clusterName", alias = "cluster", value_name = "NAME")]

@@ -107,7 +107,7 @@ pub(super) struct SyncStateSets {
     #[arg(short, long = "clusterName", value_name = "NAME")]
     cluster_name: Option<String>,
     /// Repeat every S seconds until interrupted
-    #[arg(short, long, value_name = "S", value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(short, long, value_name = "S", value_parser = super::args::interval)]
     interval: Option<u64>,
 }
 
@@ -137,7 +137,8 @@ impl SyncStateSets {
                     .collect()
             }
         };
-        let replicas = context.admin.replicas(self.address.trim(), &names).await?;
+        let controller = addresses(&self.address).next().unwrap_or_default();
+        let replicas = context.admin.replicas(controller, &names).await?;
         if context.wants_document() {
             return context.document(out, &replicas.replicas_info_table);
         }
@@ -240,6 +241,15 @@ pub(super) struct Clean {
 
 impl Run for Clean {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
+        // Controllers take an empty list for the whole replica group.
+        if self
+            .broker_ids
+            .as_deref()
+            .is_some_and(|ids| addresses(ids).next().is_none())
+        {
+            let fix = "list the IDs, or omit -b to remove the whole replica group";
+            return Err(Error::other("the list of broker IDs is blank", fix));
+        }
         let header = CleanBrokerDataRequest {
             cluster_name: self.cluster_name.clone(),
             broker_name: self.broker_name.clone(),

@@ -1,14 +1,16 @@
 //! Files that commands read and write.
 
+use super::context::Context;
 use super::error::Error;
+use super::gaps::{Gap, Warning};
 use serde::de::DeserializeOwned;
 use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
-/// Reads a non-empty JSON array from a file. `what` describes the elements in error messages.
-pub(super) fn read_list<T: DeserializeOwned>(path: &Path, what: &str) -> Result<Vec<T>, Error> {
+/// Reads a JSON array from a file. `what` describes the elements in error messages.
+pub(super) fn read_list<T: DeserializeOwned>(context: &Context, path: &Path, what: &str) -> Result<Vec<T>, Error> {
     let name = path.display();
     let bytes = fs::read(path).map_err(|error| {
         Error::other(
@@ -16,19 +18,23 @@ pub(super) fn read_list<T: DeserializeOwned>(path: &Path, what: &str) -> Result<
             "pass a readable file with -f",
         )
     })?;
-    let list: Vec<T> = serde_json::from_slice(&bytes).map_err(|error| {
+    let json: &[u8] = if bytes.trim_ascii().is_empty() { b"[]" } else { &bytes };
+    let list: Vec<T> = parse_json(json).map_err(|error| {
         Error::other(
             format!("{name} is not a valid JSON array: {error}"),
             format!("write an array of {what}"),
         )
     })?;
     if list.is_empty() {
-        return Err(Error::other(
-            format!("the array in {name} is empty"),
-            format!("write an array of {what}"),
-        ));
+        let text = "the file lists nothing, so nothing changes";
+        context.gaps.warn(Warning::new(&name.to_string(), Gap::Notice, text));
     }
     Ok(list)
+}
+
+/// Also accepts the extensions of Apache's parser, such as single quotes. The error has the line and the column.
+pub(super) fn parse_json<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
+    serde_json::from_slice(json).or_else(|error| protocol::body::from_slice(json).map_err(|_also| error))
 }
 
 /// Writes a file, creating its parent directories.

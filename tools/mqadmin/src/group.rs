@@ -3,7 +3,7 @@
 use super::args::{BrokerSelector, attribute};
 use super::context::{Context, Target};
 use super::error::Error;
-use super::files::read_list;
+use super::files::{parse_json, read_list};
 use super::outcomes::addresses;
 use super::registry::{Entry, Run};
 use super::settings::Settings as _;
@@ -99,7 +99,7 @@ pub(super) struct UpdateSubGroup {
 }
 
 fn retry_policy(text: &str) -> Result<GroupRetryPolicy, String> {
-    serde_json::from_str(text).map_err(|error| format!("{error}; expected a JSON object with a `type` field"))
+    parse_json(text.as_bytes()).map_err(|error| format!("{error}; expected a JSON object with a `type` field"))
 }
 
 impl Run for UpdateSubGroup {
@@ -222,7 +222,7 @@ pub(super) struct UpdateSubGroupList {
 impl Run for UpdateSubGroupList {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let what = "groups, such as [{\"groupName\":\"Billing\"}]";
-        let groups: Vec<SubscriptionGroupConfig> = read_list(&self.filename, what)?;
+        let groups: Vec<SubscriptionGroupConfig> = read_list(context, &self.filename, what)?;
         let what = "submit batch of subscription group config to";
         let targets = context.targets(&self.of.target()?).await?;
         let outcomes = targets

@@ -125,7 +125,7 @@ pub(super) struct HaStatus {
     #[command(flatten)]
     of: BrokerSelector,
     /// Repeat every S seconds until interrupted
-    #[arg(short, long, value_name = "S", value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(short, long, value_name = "S", value_parser = super::args::interval)]
     interval: Option<u64>,
 }
 
@@ -174,7 +174,7 @@ pub(super) struct BrokerEpochs {
     #[arg(short, long = "clusterName", value_name = "NAME")]
     cluster_name: Option<String>,
     /// Repeat every S seconds until interrupted
-    #[arg(short, long, value_name = "S", value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(short, long, value_name = "S", value_parser = super::args::interval)]
     interval: Option<u64>,
 }
 

@@ -2,7 +2,9 @@
 
 use super::context::Context;
 use super::error::Error;
+use super::gaps::{Gap, Warning};
 use super::registry::{Entry, Run};
+use super::trace;
 use clap::{ArgAction, Args};
 use client::{Message, Producer, RouteQueue, SendResult};
 use protocol::model::java_trim;
@@ -36,20 +38,16 @@ pub(super) struct SendMessage {
     /// Broker name to send to
     #[arg(short, long, value_name = "NAME")]
     broker: Option<String>,
-    /// Queue ID to send to; requires --broker
-    #[arg(short = 'i', long, value_name = "N", requires = "broker", value_parser = clap::value_parser!(i32).range(0..))]
+    /// Queue ID to send to, or -1 for any; requires --broker
+    #[arg(short = 'i', long, value_name = "N", requires = "broker", value_parser = clap::value_parser!(i32).range(-1..))]
     qid: Option<i32>,
-    /// Apache's message trace option; only false is supported
+    /// Also send a trace of the message to the default trace topic: true or false
     #[arg(short = 'm', long = "msgTraceEnable", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     trace: bool,
 }
 
 impl Run for SendMessage {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        if self.trace {
-            let fix = "omit -m, or send from a client with message tracing enabled";
-            return Err(Error::other("mqadmin does not send message traces", fix));
-        }
         let mut message = Message::new(self.topic.trim(), java_trim(&self.body).to_owned());
         if let Some(tags) = &self.tags {
             message = message.tag(java_trim(tags));
@@ -57,14 +55,27 @@ impl Run for SendMessage {
         if let Some(keys) = &self.key {
             message = message.keys(java_trim(keys));
         }
-        let producer = Producer::new(&context.client, &runtime::wall_clock_ms().to_string());
+        let begun_ms = runtime::wall_clock_ms();
+        let group = begun_ms.to_string();
+        let producer = Producer::new(&context.client, &group);
         let result = match &self.broker {
             None => producer.send(&message).await?,
             Some(broker_name) => {
-                let queue = find_queue(&producer, &message.topic, broker_name.trim(), self.qid).await?;
+                let queue_id = self.qid.filter(|&id| id >= 0);
+                let queue = find_queue(&producer, &message.topic, broker_name.trim(), queue_id).await?;
                 producer.send_to(&queue, &message).await?
             }
         };
+        if self.trace
+            && let Err(error) = producer
+                .send(&trace::of_send(&group, begun_ms, &message, &result))
+                .await
+        {
+            let text = format!("the message is sent, but its trace is not: {error}");
+            context
+                .gaps
+                .warn(Warning::new(&result.queue.broker_name, Gap::Notice, text));
+        }
         print_result(context, &result, out)
     }
 }

@@ -3,15 +3,17 @@
 use super::clients::any_online;
 use super::context::{Context, request_all};
 use super::error::Error;
+use super::gaps::{Gap, Warning};
 use super::message::send_result_text;
 use super::message_read::{queues, replicas};
-use super::message_text;
+use super::message_text::{self, Charset, charset};
 use super::registry::{Entry, Run};
 use super::topic_groups::existing_groups;
 use clap::{ArgAction, Args};
 use client::{Admin, KeyQuery, Message, Producer, ReceivedMessage};
 use protocol::body::heartbeat::{ConsumeType, MessageModel};
 use protocol::body::subscription::matches_all;
+use protocol::message::id::OffsetMessageId;
 use protocol::message::properties::{self, names};
 use protocol::message::sys_flag;
 use protocol::model::java_trim;
@@ -52,20 +54,12 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
 ];
 
-/// Accepts only UTF-8, the one charset in which bodies are printed.
-fn only_utf8(text: &str) -> Result<String, String> {
-    if text.eq_ignore_ascii_case("utf-8") || text.eq_ignore_ascii_case("utf8") {
-        return Ok("UTF-8".to_owned());
-    }
-    Err("only UTF-8 is supported; for other charsets, use -o json and a converter".to_owned())
-}
-
 #[derive(Debug, Args)]
 pub(super) struct QueryMsgById {
     /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// Comma-separated offset message IDs
+    /// Comma-separated offset message IDs or unique IDs
     #[arg(
         short = 'i',
         long = "msgId",
@@ -86,9 +80,9 @@ pub(super) struct QueryMsgById {
     /// Ignored; accepted for compatibility with Apache
     #[arg(short = 'u', long = "unitName", value_name = "NAME")]
     _unit_name: Option<String>,
-    /// Charset for the body; only UTF-8 is supported
-    #[arg(short = 'f', long = "bodyFormat", value_name = "CHARSET", value_parser = only_utf8)]
-    _body_format: Option<String>,
+    /// Charset of the body; JSON and YAML ignore it
+    #[arg(short = 'f', long = "bodyFormat", value_name = "CHARSET", default_value = "UTF-8", value_parser = charset)]
+    charset: Charset,
     /// Ignored, because the ID identifies the broker; accepted for compatibility with Apache
     #[arg(short = 'c', long = "cluster", value_name = "NAME")]
     _cluster: Option<String>,
@@ -98,11 +92,20 @@ impl Run for QueryMsgById {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let topic = self.topic.trim();
         for id in self.ids.iter().map(|id| id.trim()).filter(|id| !id.is_empty()) {
+            // Where an offset message ID has its port, a unique ID has a larger number.
+            let found = match OffsetMessageId::decode(id) {
+                Ok(_offset_id) => None,
+                Err(_other) => Some(by_unique_id(context, topic, id, 0..i64::MAX).await?.swap_remove(0)),
+            };
             if let (Some(group), Some(client_id)) = (&self.consumer_group, &self.client_id) {
-                consume_now(context, (group.trim(), client_id.trim()), (topic, id), out).await?;
+                let place = found.as_ref().map_or_else(|| id.to_owned(), message_text::offset_id);
+                consume_now(context, (group.trim(), client_id.trim()), (topic, &place), out).await?;
                 continue;
             }
-            let message = replicas::by_offset_id(context, topic, id).await?;
+            let message = match found {
+                Some(message) => message,
+                None => replicas::by_offset_id(context, topic, id).await?,
+            };
             if self.resend {
                 let result = Producer::new(&context.client, "ReSendMsgById")
                     .send(&copy_of(&message))
@@ -110,7 +113,7 @@ impl Run for QueryMsgById {
                 writeln!(out, "prepare resend msg. originalMsgId={id}")?;
                 writeln!(out, "{}", send_result_text(&result))?;
             } else {
-                show(context, &message, &[], out).await?;
+                show(context, &message, &[], self.charset, out).await?;
             }
         }
         Ok(())
@@ -191,9 +194,12 @@ pub(super) struct QueryMsgByKey {
     /// Maximum number of messages
     #[arg(short = 'm', long = "maxNum", value_name = "N", default_value_t = 64)]
     max: i32,
-    /// Index to search; only K, the index of keys, is supported
-    #[arg(short = 'p', long = "keyType", value_name = "TYPE", value_parser = ["K"])]
-    _key_type: Option<String>,
+    /// Index to search: K for keys, U for unique IDs
+    #[arg(short = 'p', long = "keyType", value_name = "TYPE", default_value = "K", value_parser = ["K", "U"])]
+    key_type: String,
+    /// Ignored, because only Apache's RocksDB index has pages; accepted for compatibility with Apache
+    #[arg(short = 'l', long = "lastKey", value_name = "KEY")]
+    last_key: Option<String>,
     /// Ignored, because all brokers of the topic are queried; accepted for compatibility with Apache
     #[arg(short = 'c', long = "cluster", value_name = "NAME")]
     _cluster: Option<String>,
@@ -204,11 +210,15 @@ impl Run for QueryMsgByKey {
         let query = KeyQuery {
             topic: self.topic.trim().to_owned(),
             key: java_trim(&self.key).to_owned(),
-            by_unique_id: false,
+            by_unique_id: self.key_type == "U",
             max: self.max,
             begin: self.begin,
             end: self.end,
         };
+        if self.last_key.is_some() {
+            let text = "-l has no effect, so this is the first page; -m sets its size";
+            context.gaps.warn(Warning::new(&query.topic, Gap::Notice, text));
+        }
         let messages = find(context, &query).await?;
         if context.wants_document() {
             return context.document(
@@ -265,6 +275,33 @@ pub(super) async fn find(context: &Context, query: &KeyQuery) -> Result<Vec<Rece
     Ok(messages)
 }
 
+/// Returns at least one message, the oldest first.
+async fn by_unique_id(
+    context: &Context,
+    topic: &str,
+    id: &str,
+    stored: Range<i64>,
+) -> Result<Vec<ReceivedMessage>, Error> {
+    let query = KeyQuery {
+        topic: topic.to_owned(),
+        key: id.to_owned(),
+        by_unique_id: true,
+        max: 32,
+        begin: stored.start,
+        end: stored.end,
+    };
+    let mut messages = find(context, &query).await?;
+    if messages.is_empty() {
+        let fix = "check the topic and ID; the message may also have expired";
+        return Err(Error::other(
+            format!("topic {topic} has no message with unique ID {id}"),
+            fix,
+        ));
+    }
+    messages.sort_by_key(|message| message.store_timestamp);
+    Ok(messages)
+}
+
 #[derive(Debug, Args)]
 pub(super) struct QueryMsgByUniqueKey {
     /// Topic name
@@ -296,30 +333,14 @@ pub(super) struct QueryMsgByUniqueKey {
 impl Run for QueryMsgByUniqueKey {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let (topic, id) = (self.topic.trim(), self.id.trim());
-        let query = KeyQuery {
-            topic: topic.to_owned(),
-            key: id.to_owned(),
-            by_unique_id: true,
-            max: 32,
-            begin: self.begin,
-            end: self.end,
-        };
-        let mut messages = find(context, &query).await?;
-        messages.sort_by_key(|message| message.store_timestamp);
-        let Some(first) = messages.first() else {
-            let fix = "check the topic and ID; the message may also have expired";
-            return Err(Error::other(
-                format!("topic {topic} has no message with unique ID {id}"),
-                fix,
-            ));
-        };
+        let messages = by_unique_id(context, topic, id, self.begin..self.end).await?;
         if let (Some(group), Some(client_id)) = (&self.consumer_group, &self.client_id) {
-            let place = message_text::offset_id(first);
+            let place = message_text::offset_id(&messages[0]);
             return consume_now(context, (group.trim(), client_id.trim()), (topic, &place), out).await;
         }
         let shown = if self.all { messages.len() } else { 1 };
         for message in messages.iter().take(shown) {
-            show(context, message, &[], out).await?;
+            show(context, message, &[], encoding_rs::UTF_8, out).await?;
         }
         Ok(())
     }
@@ -342,9 +363,9 @@ pub(super) struct QueryMsgByOffset {
     /// Ignored, because the broker of an LMQ is found by its name; accepted for compatibility with Apache
     #[arg(short = 'r', long = "routeTopic", value_name = "TOPIC")]
     _route_topic: Option<String>,
-    /// Charset for the body; only UTF-8 is supported
-    #[arg(short = 'f', long = "bodyFormat", value_name = "CHARSET", value_parser = only_utf8)]
-    _body_format: Option<String>,
+    /// Charset of the body; JSON and YAML ignore it
+    #[arg(short = 'f', long = "bodyFormat", value_name = "CHARSET", default_value = "UTF-8", value_parser = charset)]
+    charset: Charset,
 }
 
 impl Run for QueryMsgByOffset {
@@ -356,7 +377,7 @@ impl Run for QueryMsgByOffset {
             let wanted = offset.max(min)..offset.saturating_add(1).min(max);
             if let Some(message) = queue.replica.read(queue.id, wanted).await?.first() {
                 let bounds = [("MIN_OFFSET", min.to_string()), ("MAX_OFFSET", max.to_string())];
-                return show(context, message, &bounds, out).await;
+                return show(context, message, &bounds, self.charset, out).await;
             }
         }
         let describe = |offsets: Range<i64>| {
@@ -379,6 +400,7 @@ async fn show(
     context: &Context,
     message: &ReceivedMessage,
     more: &[(&str, String)],
+    charset: Charset,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     let tracks = tracks(context, message).await;
@@ -389,7 +411,7 @@ async fn show(
         document["tracks"] = json!(tracks.unwrap_or_default());
         return context.document(out, &document);
     }
-    message_text::lines(out, message, more, context.body_max)?;
+    message_text::lines(out, message, more, charset, context.body_max)?;
     let tracks = tracks?;
     if tracks.is_empty() {
         return Ok(writeln!(out, "\n\nWARN: No Consumer")?);

@@ -14,7 +14,7 @@ use super::context::{Context, Target};
 use super::error::Error;
 use super::gaps::Gap;
 use super::message::queue_text;
-use super::message_text;
+use super::message_text::{self, Charset, charset};
 use super::registry::{Entry, Run};
 use super::targets::Broker;
 use super::time_text::parse;
@@ -87,9 +87,9 @@ pub(super) const COMMANDS: &[Entry] = &[
 /// Message selection options.
 #[derive(Debug, Args)]
 struct Wanted {
-    /// Charset for bodies; only UTF-8 is supported
-    #[arg(short = 'c', long = "charsetName", value_name = "CHARSET", default_value = "UTF-8", value_parser = ["UTF-8", "utf-8"])]
-    _charset: String,
+    /// Charset of the bodies; JSON and YAML ignore it
+    #[arg(short = 'c', long = "charsetName", value_name = "CHARSET", default_value = "UTF-8", value_parser = charset)]
+    charset: Charset,
     /// Tag expression, such as TagA || TagB
     #[arg(short = 's', long = "subExpression", value_name = "TAGS", default_value = "*")]
     expression: String,
@@ -155,17 +155,18 @@ async fn newest(
     Ok(bounds)
 }
 
+/// Prints the bodies only if they have a charset.
 fn print(
     context: &Context,
     queue: &RouteQueue,
     messages: &[ReceivedMessage],
-    with_body: bool,
+    bodies: Option<Charset>,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     for message in messages {
         if context.wants_document() {
             let mut document = message_text::document(message, context.body_max);
-            if let (false, Some(fields)) = (with_body, document.as_object_mut()) {
+            if let (None, Some(fields)) = (bodies, document.as_object_mut()) {
                 fields.remove("body");
                 fields.remove("bodyBase64");
             }
@@ -174,10 +175,9 @@ fn print(
             continue;
         }
         let text = message_text::java_text(message, &queue.broker_name);
-        let body = if with_body {
-            message_text::body(message, context.body_max)
-        } else {
-            "NOT PRINT BODY".to_owned()
+        let body = match bodies {
+            Some(charset) => message_text::body_in(charset, message, context.body_max),
+            None => "NOT PRINT BODY".to_owned(),
         };
         writeln!(out, "MSGID: {} {text} BODY: {body}", message_text::id(message))?;
     }
@@ -233,7 +233,13 @@ impl PrintMsg {
         let mut scan = replica.scan(queue_id, offsets);
         scan.tags = &self.wanted.expression;
         while let Some(messages) = scan.next().await? {
-            print(context, &queue, &messages, self.body, out)?;
+            print(
+                context,
+                &queue,
+                &messages,
+                self.body.then_some(self.wanted.charset),
+                out,
+            )?;
             if messages.is_empty() && prints_table {
                 let next = scan.unread.start;
                 writeln!(out, "{text} no matched msg. status=NO_MATCHED_MSG, offset={next}")?;
@@ -260,7 +266,7 @@ pub(super) struct PrintMsgByQueue {
     #[command(flatten)]
     wanted: Wanted,
     /// Print each message: true or false
-    #[arg(short, long = "printMsg", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
+    #[arg(short, long = "printMsg", alias = "print msg", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     print: bool,
     /// Print message bodies: true or false
     #[arg(short = 'd', long = "printBody", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
@@ -282,7 +288,13 @@ impl Run for PrintMsgByQueue {
                     *counts.entry(tag.to_owned()).or_default() += 1;
                 }
                 if self.print {
-                    print(context, &replica.queue(id), &messages, self.body, out)?;
+                    print(
+                        context,
+                        &replica.queue(id),
+                        &messages,
+                        self.body.then_some(self.wanted.charset),
+                        out,
+                    )?;
                 }
             }
         }
@@ -321,7 +333,7 @@ pub(super) struct ConsumeMessage {
     /// Start time: Unix milliseconds or yyyy-MM-dd#HH:mm:ss:SSS
     #[arg(short = 's', long = "beginTimestamp", value_name = "TIME", value_parser = parse)]
     begin: Option<i64>,
-    /// End time (exclusive)
+    /// End time (exclusive); 0 for none
     #[arg(short, long = "endTimestamp", value_name = "TIME", value_parser = parse)]
     end: Option<i64>,
     /// Maximum number of messages
@@ -340,7 +352,9 @@ impl Run for ConsumeMessage {
         let prints_table = !context.wants_document();
         for source in &queues {
             let (replica, queue_id) = (&source.replica, source.id);
-            let Range { start, end } = replica.offsets(queue_id, self.begin, self.end).await?;
+            let Range { start, end } = replica
+                .offsets(queue_id, self.begin, self.end.filter(|&end| end != 0))
+                .await?;
             let from = self.offset.map_or(start, |offset| source.own_offset(offset));
             let mut scan = replica.scan(queue_id, from.max(start)..end);
             scan.group = self.group.trim();
@@ -350,7 +364,7 @@ impl Run for ConsumeMessage {
                 if !messages.is_empty() && prints_table {
                     writeln!(out, "Consume ok")?;
                 }
-                print(context, &queue, &messages, true, out)?;
+                print(context, &queue, &messages, Some(encoding_rs::UTF_8), out)?;
                 left -= messages.len();
                 if left == 0 {
                     return Ok(());

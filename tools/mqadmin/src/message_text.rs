@@ -7,11 +7,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use body::{Body, Stop};
 use client::ReceivedMessage;
+use encoding_rs::{Encoding, UTF_8};
 use protocol::message::id::OffsetMessageId;
 use protocol::message::properties::{self, names};
 use protocol::model::{PhysicalOffset, names as topics};
 use serde_json::{Value, json};
 use std::io::{self, Write};
+
+pub(super) type Charset = &'static Encoding;
 
 /// The size of the start of a body in lists, in bytes.
 const PREVIEW_MAX: usize = 256;
@@ -36,7 +39,23 @@ pub(super) fn id(message: &ReceivedMessage) -> String {
 
 /// Returns the body as text, decompressed up to `max` bytes. Invalid UTF-8 becomes replacement characters.
 pub(super) fn body(message: &ReceivedMessage, max: u64) -> String {
-    text_of(&decode(message, max))
+    body_in(UTF_8, message, max)
+}
+
+/// Like [`body`], for a body in any charset.
+pub(super) fn body_in(charset: Charset, message: &ReceivedMessage, max: u64) -> String {
+    text_of(charset, &decode(message, max))
+}
+
+/// Parses the name of a charset.
+pub(super) fn charset(name: &str) -> Result<Charset, &'static str> {
+    // Without a byte order mark, Java reads UTF-16 as big-endian.
+    let label = if name.eq_ignore_ascii_case("UTF-16") {
+        "UTF-16BE"
+    } else {
+        name
+    };
+    Encoding::for_label_no_replacement(label.as_bytes()).ok_or("use a charset such as UTF-8 or GBK")
 }
 
 /// Returns the body, decompressed up to `max` bytes, and whether that is all of it.
@@ -53,8 +72,12 @@ fn decode(message: &ReceivedMessage, max: u64) -> Body<'_> {
     )
 }
 
-fn text_of(body: &Body<'_>) -> String {
-    let (text, size) = (String::from_utf8_lossy(&body.bytes), body.bytes.len());
+fn text_of(charset: Charset, body: &Body<'_>) -> String {
+    let text = match charset == UTF_8 {
+        true => String::from_utf8_lossy(&body.bytes),
+        false => charset.decode(&body.bytes).0,
+    };
+    let size = body.bytes.len();
     match body.stop {
         None => text.into_owned(),
         Some(Stop::Limit) => format!("{text} (truncated after {size} bytes)"),
@@ -145,7 +168,7 @@ fn describe(message: &ReceivedMessage, body: &Body<'_>) -> Value {
         "properties": properties,
         "flag": message.flag,
         "waiting": waiting(message),
-        "body": text_of(body),
+        "body": text_of(UTF_8, body),
         "bodyBase64": (!is_text).then(|| STANDARD.encode(&body.bytes)),
         "bodySize": size,
         "storedBodySize": message.body.len(),
@@ -160,6 +183,7 @@ pub(super) fn lines(
     out: &mut dyn Write,
     message: &ReceivedMessage,
     more: &[(&str, String)],
+    charset: Charset,
     body_max: u64,
 ) -> io::Result<()> {
     let mut line = |name: &str, value: &str| writeln!(out, "{name:<20} {value}");
@@ -182,5 +206,5 @@ pub(super) fn lines(
     line("Store Host:", &message.store_host.to_string())?;
     line("System Flag:", &message.sys_flag.to_string())?;
     line("Properties:", &format!("{{{}}}", properties.join(", ")))?;
-    line("Message Body:", &body(message, body_max))
+    line("Message Body:", &body_in(charset, message, body_max))
 }

@@ -5,8 +5,10 @@ use super::error::Error;
 use super::message::send_result_text;
 use super::registry::{Entry, Run};
 use super::replica_groups::{find, master_of};
-use clap::Args;
+use clap::{ArgAction, Args};
 use client::{Message, Producer};
+use jiff::Timestamp;
+use jiff::tz::Offset;
 use runtime::Instant;
 use serde_json::json;
 use std::io::Write;
@@ -33,7 +35,7 @@ pub(super) const COMMANDS: &[Entry] = &[
 #[derive(Debug, Args)]
 pub(super) struct ClusterRt {
     /// Messages per broker and round; the first is excluded from the average
-    #[arg(short, long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(2..))]
+    #[arg(short, long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     amount: u32,
     /// Body size in bytes
     #[arg(short, long, value_name = "BYTES", default_value_t = 128)]
@@ -44,6 +46,18 @@ pub(super) struct ClusterRt {
     /// Seconds between rounds
     #[arg(short, long, value_name = "S", default_value_t = 10)]
     interval: u64,
+    /// Print log lines, with the time in UTC+8, instead of a table: true or false
+    #[arg(short, long = "printLog", alias = "print log", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
+    print_log: bool,
+    /// Name of the machine room in log lines
+    #[arg(
+        short,
+        long = "machineRoom",
+        alias = "machine room",
+        value_name = "NAME",
+        default_value = "noname"
+    )]
+    machine_room: String,
     /// Number of rounds (default: until interrupted)
     #[arg(long, value_name = "N")]
     rounds: Option<u64>,
@@ -52,7 +66,7 @@ pub(super) struct ClusterRt {
 impl Run for ClusterRt {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let producer = Producer::new(&context.client, "mqadmin");
-        if !context.wants_document() {
+        if !context.wants_document() && !self.print_log {
             heading!(
                 context,
                 out,
@@ -99,14 +113,18 @@ impl ClusterRt {
                     } else {
                         failed += 1;
                     }
-                    if number > 0 {
+                    if number > 0 || self.amount == 1 {
                         total += begun.elapsed();
                     }
                 }
-                let average = total.as_secs_f64() * 1_000.0 / f64::from(self.amount - 1);
+                let average = total.as_secs_f64() * 1_000.0 / f64::from(self.amount.max(2) - 1);
                 if context.wants_document() {
                     let row = json!({"clusterName": cluster, "brokerName": broker, "rtMs": average, "successCount": sent, "failCount": failed});
                     context.document(out, &row)?;
+                } else if self.print_log {
+                    let now = Timestamp::from_millisecond(runtime::wall_clock_ms()).unwrap_or_default();
+                    let time = Offset::constant(8).to_datetime(now).strftime("%F %T");
+                    writeln!(out, "{time}|{}|{cluster}|{broker}|{average:.0}", self.machine_room)?;
                 } else {
                     writeln!(
                         out,
@@ -165,7 +183,7 @@ pub(super) struct CheckMsgSendRt {
     #[arg(short, long)]
     topic: String,
     /// Number of messages; the first is excluded from the average
-    #[arg(short, long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(2..))]
+    #[arg(short, long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     amount: u32,
     /// Body size in bytes
     #[arg(short, long, value_name = "BYTES", default_value_t = 128)]
@@ -214,7 +232,7 @@ impl Run for CheckMsgSendRt {
             let begun = Instant::now();
             let is_sent = producer.send_to(queue, &message).await.is_ok();
             let elapsed = begun.elapsed();
-            if number > 0 {
+            if number > 0 || self.amount == 1 {
                 total += elapsed;
             }
             if context.wants_document() {
@@ -229,7 +247,7 @@ impl Run for CheckMsgSendRt {
                 )?;
             }
         }
-        let average = total.as_secs_f64() * 1_000.0 / f64::from(self.amount - 1);
+        let average = total.as_secs_f64() * 1_000.0 / f64::from(self.amount.max(2) - 1);
         if context.wants_document() {
             return context.document(out, &json!({"averageRtMs": average, "sends": rows}));
         }

@@ -110,7 +110,8 @@ pub(super) struct UpdateTopicList {
 
 impl Run for UpdateTopicList {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        let topics: Vec<TopicConfig> = read_list(&self.filename, "topics, such as [{\"topicName\":\"Orders\"}]")?;
+        let topics: Vec<TopicConfig> =
+            read_list(context, &self.filename, "topics, such as [{\"topicName\":\"Orders\"}]")?;
         let what = "submit batch of topic config to";
         let targets = context.targets(&self.of.target()?).await?;
         let outcomes = targets
@@ -252,6 +253,9 @@ impl Run for UpdateOrderConf {
             }
             Method::Put => {
                 let conf = conf.as_deref().unwrap_or_default();
+                if conf.is_empty() {
+                    return Err(Error::other("orderConf is blank", "pass a value, or use -m delete"));
+                }
                 put_kv(context, ORDER_NAMESPACE, topic, conf).await?;
             }
             Method::Delete => {

@@ -10,8 +10,9 @@ use super::message_text::body;
 use super::registry::{Entry, Run};
 use super::time_text::local;
 use clap::Args;
-use client::{KeyQuery, ReceivedMessage};
-use protocol::message::properties::{NAME_VALUE_SEPARATOR, PROPERTY_SEPARATOR};
+use client::{KeyQuery, Message, ReceivedMessage, SendResult};
+use protocol::message::id::OffsetMessageId;
+use protocol::message::properties::{self, NAME_VALUE_SEPARATOR, PROPERTY_SEPARATOR, names};
 use protocol::model::names::TRACE_TOPIC;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -113,6 +114,33 @@ fn line(step: &Step, out: &mut dyn Write) -> Result<(), Error> {
         out,
         "{kind:<10} {group:<20} {host:<20} {time:<20} {cost:<10} {status}"
     )?)
+}
+
+/// The trace message that a Java producer writes after a send.
+pub(super) fn of_send(group: &str, begun_ms: i64, message: &Message, result: &SendResult) -> Message {
+    let property = |name| properties::iter(message.properties()).find(|(found, _value)| *found == name);
+    let [tags, keys] = [names::TAGS, names::KEYS].map(|name| property(name).map_or("", |(_name, value)| value));
+    let (id, offset_id) = (&result.unique_id, &result.offset_message_id);
+    let store_host = OffsetMessageId::decode(offset_id).map(|id| id.store_host.to_string());
+    let fields = [
+        "Pub",
+        &begun_ms.to_string(),
+        "DefaultRegion",
+        group,
+        &message.topic,
+        id,
+        tags,
+        keys,
+        &store_host.unwrap_or_default(),
+        &message.body.len().to_string(),
+        &(runtime::wall_clock_ms() - begun_ms).to_string(),
+        // The type of a normal message.
+        "0",
+        offset_id,
+        "true",
+    ];
+    let entry = fields.join(&NAME_VALUE_SEPARATOR.to_string());
+    Message::new(TRACE_TOPIC, format!("{entry}{PROPERTY_SEPARATOR}")).keys(format!("{id} {keys}").trim_end())
 }
 
 /// Returns the events for message `id` in a trace message.

@@ -5,6 +5,7 @@
 
 use super::{Normalized, is_output_format};
 use clap::{Arg, ArgAction, Command};
+use protocol::model::java_trim;
 use std::any::TypeId;
 use std::ffi::{OsStr, OsString};
 
@@ -18,6 +19,28 @@ const UNLIMITED_DELETIONS: [(&str, &str); 5] = [
     ("deleteExpiredCommitLog", "bc"),
     ("deleteAcl", "r"),
     ("cleanBrokerMetadata", "b"),
+];
+
+/// Options that Apache treats as omitted if their value is blank. None of them limits a change.
+const OPTIONAL_VALUES: [(&str, &str); 8] = [
+    ("clusterList", "clusterName"),
+    ("queryCq", "broker"),
+    ("queryMsgByUniqueKey", "startTime"),
+    ("queryMsgByUniqueKey", "endTime"),
+    ("statsAll", "topic"),
+    ("updateSubGroup", "attributes"),
+    ("updateSubGroup", "groupRetryPolicy"),
+    ("updateTopic", "attributes"),
+];
+
+/// Apache ignores the first option of each pair without the second.
+const DEPENDENT_OPTIONS: [(&str, char, char); 6] = [
+    ("consumerProgress", 'c', 'g'),
+    ("consumerProgress", 't', 'g'),
+    ("queryMsgById", 'd', 'g'),
+    ("queryMsgById", 'g', 'd'),
+    ("queryMsgByUniqueKey", 'd', 'g'),
+    ("queryMsgByUniqueKey", 'g', 'd'),
 ];
 
 /// The options in one word. Only the last can have a value.
@@ -61,6 +84,15 @@ pub(super) fn normalize(
                 let next = rest.next_if(|(next, _position)| takes_next && !is_option(command, next));
                 next.map(|(value, _position)| unquoted(value))
             });
+            // The console attaches its values, and its sign-in keeps the spaces around a password.
+            let is_verbatim = options.attached.is_some() && options.last.get_long() == Some("password");
+            let value = value.map(|value| {
+                if is_verbatim {
+                    value
+                } else {
+                    line.typed(options.last, value)
+                }
+            });
             line.add(options.last, value);
         } else if word.len() > 1 && word.as_encoded_bytes().starts_with(b"-") {
             unknown.push(word);
@@ -68,7 +100,7 @@ pub(super) fn normalize(
             extra.push((word, position));
         }
     }
-    line.prefer_broker_to_cluster();
+    line.drop_ineffective_options();
     for (word, position) in extra {
         if line.is_unlimited_deletion() {
             unknown.push(word);
@@ -93,7 +125,6 @@ pub(super) fn normalize(
 
 impl<'a> Line<'a> {
     fn add(&mut self, option: &'a Arg, value: Option<OsString>) {
-        let value = value.map(|value| self.typed(option, value));
         let first = self
             .given
             .iter()
@@ -111,17 +142,16 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// Trims a value that is not text, and spells a Boolean as clap expects it.
+    /// Trims a value and the items of a list, and spells a Boolean as clap expects it.
     fn typed(&mut self, option: &Arg, value: OsString) -> OsString {
-        let kind = option.get_value_parser().type_id();
-        let Some(text) = value
-            .to_str()
-            .map(str::trim)
-            .filter(|_text| kind != TypeId::of::<String>())
-        else {
+        let Some(text) = value.to_str().map(java_trim) else {
             return value;
         };
-        if kind != TypeId::of::<bool>() {
+        if let Some(delimiter) = option.get_value_delimiter() {
+            let items = text.split(delimiter).map(java_trim).filter(|item| !item.is_empty());
+            return Vec::from_iter(items).join(&delimiter.to_string()).into();
+        }
+        if option.get_value_parser().type_id() != TypeId::of::<bool>() {
             return text.into();
         }
         let word = text.to_ascii_lowercase();
@@ -142,12 +172,32 @@ impl<'a> Line<'a> {
             .any(|(given, _value)| given.get_short() == Some(short))
     }
 
-    fn prefer_broker_to_cluster(&mut self) {
+    fn drop_ineffective_options(&mut self) {
+        let command = self.command.get_name();
         let mut groups = self.command.get_groups();
-        if self.has('b') && self.has('c') && groups.any(|group| group.get_id().as_str().ends_with("BrokerSelector")) {
-            self.given.retain(|(given, _value)| given.get_short() != Some('c'));
-            self.warnings
-                .push("-c has no effect together with -b; fix: remove one of them".to_owned());
+        if self.has('b') && groups.any(|group| group.get_id().as_str().ends_with("BrokerSelector")) {
+            self.drop_option('c', "together with -b; fix: remove one of them");
+        }
+        if command == "exportMetadata" && self.has('t') {
+            self.drop_option('g', "together with -t; fix: omit both to export topics and groups");
+        }
+        for (name, short, other) in DEPENDENT_OPTIONS {
+            if name == command && !self.has(other) {
+                self.drop_option(short, &format!("without -{other}; fix: add that option"));
+            }
+        }
+        let blank = self.given.extract_if(.., |(option, value)| {
+            let is_optional = OPTIONAL_VALUES.contains(&(command, option.get_long().unwrap_or_default()));
+            is_optional && value.as_ref().is_some_and(|value| value.is_empty())
+        });
+        let warning = |(option, _value)| format!("{} is blank, and has no effect; fix: remove it", name(option));
+        self.warnings.extend(blank.map(warning));
+    }
+
+    fn drop_option(&mut self, short: char, reason: &str) {
+        if self.has(short) {
+            self.given.retain(|(given, _value)| given.get_short() != Some(short));
+            self.warnings.push(format!("-{short} has no effect {reason}"));
         }
     }
 
@@ -294,6 +344,18 @@ mod tests {
                 "clusterList -i 5\r -o json --watch",
                 "--interval=5 --output=json --watch",
             ),
+            (
+                "copyUser -f a:1\r -t b:1 --usernames \tx,,y\r,",
+                "--fromBroker=a:1 --toBroker=b:1 --usernames=x,y",
+            ),
+            (
+                "updateUser -c C -u a -p x\r",
+                "--clusterName=C --username=a --password=x",
+            ),
+            (
+                "updateUser -c C -u a --password=x\t",
+                "--clusterName=C --username=a --password=x\t",
+            ),
             ("topicList -n a:1 -n a:1", "--namesrvAddr=a:1"),
             ("sendMessage -t T -p \"a\"b\"", "--topic=T --body=\"a\"b\""),
             ("sendMessage -t T -p -1", "--topic=T --body=-1"),
@@ -319,6 +381,10 @@ mod tests {
             ("deleteTopic -c C -t A -t B", "--clusterName=C --topic=A"),
             ("deleteSubGroup -c C -b a:1 -g G", "--brokerAddr=a:1 --groupName=G"),
             ("cleanUnusedTopic -c C now", "--clusterName=C"),
+            ("consumerProgress -c C", ""),
+            ("queryMsgById -t T -i 1 -g G", "--topic=T --msgId=1"),
+            ("exportMetadata -c C -g -t", "--clusterName=C --topic"),
+            ("updateTopic -c C -a  -t T", "--clusterName=C --topic=T"),
             (
                 "updateTopic -c C -t T -o yes",
                 "--clusterName=C --topic=T --order=false",

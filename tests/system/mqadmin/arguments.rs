@@ -1,0 +1,106 @@
+//! Arguments of single commands that mean what they mean to Apache's mqadmin. `tests/apache/conformance` compares all.
+
+use client::{Client, Message, Producer};
+use runtime::probe::{IoPath, Refusal};
+use serde_json::{Value, json};
+use std::process::{Command, Output};
+use std::time::Duration;
+use tests::harness::{FlushMode, Separate, Setup, await_that, binary, write};
+
+/// A cluster with the topic `T`.
+fn start() -> Separate {
+    let cluster = Separate::with(&Setup::new(FlushMode::Async).line("cores=1\ntraceTopicEnable=true"));
+    text(&cluster, "updateTopic -c DefaultCluster -t T -r 1 -w 1");
+    await_that("the topic has a route", Duration::from_secs(60), || {
+        run(&cluster, "topicRoute -t T").status.success()
+    });
+    cluster
+}
+
+fn run(cluster: &Separate, line: &str) -> Output {
+    let mut command = Command::new(binary("mqadmin"));
+    command.args(line.split(' ')).args(["--timeout", "30"]);
+    command.env("NAMESRV_ADDR", cluster.ports.namesrv_address());
+    command.output().expect("mqadmin runs")
+}
+
+fn text(cluster: &Separate, line: &str) -> String {
+    let output = run(cluster, line);
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).expect("the output is text")
+}
+
+fn document(cluster: &Separate, line: &str) -> Value {
+    serde_json::from_str(&text(cluster, &format!("{line} --output json"))).expect("the output is JSON")
+}
+
+#[test]
+fn a_message_is_found_by_the_id_that_its_send_printed_and_has_a_trace() {
+    let cluster = start();
+    let sent = document(&cluster, "sendMessage -t T -p hello -b broker-a -i -1 -m true");
+    let id = sent["messageId"].as_str().unwrap();
+    let found = document(&cluster, &format!("queryMsgById -t T -i {id}"));
+    assert_eq!(found["body"], "hello");
+    assert!(text(&cluster, &format!("queryMsgByKey -t T -k {id} -p U")).contains(id));
+    assert!(text(&cluster, "consumeMessage -t T -e 0").contains("BODY: hello"));
+    let trace = document(&cluster, &format!("queryMsgTraceById -i {id}"));
+    assert_eq!(trace[0]["status"], "success", "{trace}");
+}
+
+#[test]
+fn a_body_is_printed_in_its_charset() {
+    let cluster = start();
+    let send = async {
+        let client = Client::new(&cluster.ports.namesrv_address()).unwrap();
+        let message = Message::new("T", &b"\xb6\xa9\xb5\xa5"[..]);
+        Producer::new(&client, "P").send(&message).await.unwrap();
+    };
+    runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), send).unwrap();
+    for line in [
+        "printMsg -t T -c GBK",
+        "printMsgByQueue -t T -a broker-a -i 0 -p true -d true -c gb2312",
+        "queryMsgByOffset -t T -b broker-a -i 0 -o 0 -f GBK",
+    ] {
+        assert!(text(&cluster, line).contains("订单"), "{line}");
+    }
+}
+
+#[test]
+fn json_is_read_as_apache_reads_it() {
+    let (cluster, dir) = (start(), tempfile::tempdir().unwrap());
+    let policy = "{'type':'EXPONENTIAL','exponentialRetryPolicy':{'initial':100}}";
+    let created = document(&cluster, &format!("updateSubGroup -c DefaultCluster -g G -p {policy}"));
+    assert_eq!(
+        created["group"]["groupRetryPolicy"]["exponentialRetryPolicy"],
+        json!({"initial": 100, "max": 7_200_000, "multiplier": 2})
+    );
+    for (list, count) in [("[{topicName:'U'},]", 1), ("[]", 0), ("\n", 0)] {
+        let file = write(dir.path(), "topics.json", list);
+        let line = format!("updateTopicList -c DefaultCluster -f {}", file.display());
+        assert_eq!(document(&cluster, &line)["topics"].as_array().unwrap().len(), count);
+    }
+}
+
+#[test]
+fn one_round_of_one_message_is_printed_as_a_log_line() {
+    let line = text(&start(), "clusterRT -a 1 -p true -m hall --rounds 1");
+    let fields: Vec<&str> = line.trim_end().split('|').collect();
+    assert_eq!(fields[1..4], ["hall", "DefaultCluster", "broker-a"], "{line}");
+    assert!(fields[4].parse::<u32>().is_ok(), "{line}");
+}
+
+#[test]
+fn a_blank_value_removes_nothing() {
+    let cluster = start();
+    let address = cluster.ports.namesrv_address();
+    for line in [
+        &format!("cleanBrokerMetadata -a {address} -b  -bn broker-a -c DefaultCluster"),
+        "updateOrderConf -v  -t T -m put",
+    ] {
+        let output = run(&cluster, line);
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains("is blank"),
+            "{output:?}"
+        );
+    }
+}
