@@ -158,7 +158,8 @@ async fn start(options: StoreOptions) -> (Shard, View) {
         corrupt: Vec::from_iter(corrupt.map(|range| shard.position(range.from)..shard.position(range.to))),
         messages: BTreeSet::new(),
     };
-    for queue in all_queues() {
+    // A corrupt range may have held a deletion, so the contents of the other topic are then undefined.
+    for queue in all_queues().filter(|queue| recovered.damage.is_empty() || TOPICS[queue.0] == "kept") {
         let (mut next, max) = shard.bounds(request(&shard, queue, 0).unwrap().queue);
         while next < max {
             let read = shard.read(&request(&shard, queue, next.0).unwrap()).await;
