@@ -623,6 +623,7 @@ fn a_slave_that_lost_power_is_compared_with_a_restored_master_and_not_dropped_fo
         group.run_for(2);
         group.simulation.restart(slave.node);
         group.await_master(slave);
+        group.await_that("the new master shows its log", || group.messages(slave) > 0);
         assert_eq!(group.messages(slave), 10);
     }
 }
