@@ -306,14 +306,16 @@ impl Reader {
             self.log.end_of(entries[first].position),
             count + gathering.entries_wanted(),
         );
-        let mut rest = &entries[first..];
+        let (mut rest, mut previous) = (&entries[first..], 0);
         while let [entry, after @ ..] = rest
             && count < count_max
         {
             if request.wants(entry.tag_hash) {
-                if gathering.would_be_full((count, size), entry) || entry.position >= segment_end {
+                // Entries are out of order if a corrupt range has held the deletion of their topic.
+                if gathering.would_be_full((count, size), entry) || !(previous..segment_end).contains(&entry.position) {
                     break;
                 }
+                previous = entry.position;
                 (count, size) = (count + 1, size + entry.record_size as usize);
                 if entry.position < tail_start {
                     old.add(entry);

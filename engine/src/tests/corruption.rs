@@ -99,3 +99,34 @@ fn a_slave_with_corruption_adopts_the_offsets_of_its_master() {
         assert_eq!(bodies(&read), numbered(11)[10..]);
     });
 }
+
+/// Replay then puts the first message of the new topic before the remaining ones of the old topic.
+#[test]
+fn a_queue_is_readable_after_a_corrupt_range_has_swallowed_its_deletion() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path();
+    let deletion_position = run(async {
+        let (shard, _) = open(&options(root)).await;
+        for _ in 0..3 {
+            send(&shard, "t", 0, b"old").await;
+        }
+        let deletion = shard.delete_queues("t").unwrap();
+        let neighbor = append(&shard, "other", 0, b"in the same batch").await;
+        shard.committed(deletion).await.unwrap();
+        send_large(&shard, "other", 4).await;
+        send(&shard, "t", 0, b"new").await;
+        shard.close().await.unwrap();
+        neighbor.physical_offset.to_wire().cast_unsigned()
+    });
+    flip(&segment(root, 0), deletion_position + 20);
+    std::fs::remove_dir_all(root.join("shard-00/consumequeue")).unwrap();
+    run(async {
+        let options = StoreOptions {
+            tail_cache_bytes: 1,
+            ..options(root)
+        };
+        let (shard, _) = open(&options).await;
+        let read = shard.read(&request(&shard, "t", 0, 0)).await.unwrap();
+        assert_eq!(bodies(&read)[0], (0, b"new".to_vec()));
+    });
+}

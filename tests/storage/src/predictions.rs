@@ -158,8 +158,7 @@ async fn start(options: StoreOptions) -> (Shard, View) {
         corrupt: Vec::from_iter(corrupt.map(|range| shard.position(range.from)..shard.position(range.to))),
         messages: BTreeSet::new(),
     };
-    // A corrupt range may have held a deletion, so the contents of the other topic are then undefined.
-    for queue in all_queues().filter(|queue| recovered.damage.is_empty() || TOPICS[queue.0] == "kept") {
+    for queue in all_queues() {
         let (mut next, max) = shard.bounds(request(&shard, queue, 0).unwrap().queue);
         while next < max {
             let read = shard.read(&request(&shard, queue, next.0).unwrap()).await;
