@@ -1,6 +1,7 @@
 # Two broker groups of a master and a slave, with automatic failover and without authentication.
 #   docker compose -f compose-2m2s.yaml up -d --wait
-# Clients in this network use the name servers. Clients on the host use the proxy.
+# Clients in this network use port 9876 of the name servers. The host reaches their port 9877, where routes have the
+# brokers' published ports. A broker also publishes the port 2 below, for the VIP channel.
 name: ringmq-2m2s
 
 x-server: &server
@@ -28,38 +29,55 @@ services:
     command: nameserver -c /namesrv-0
     configs: [namesrv-0]
     volumes: [namesrv-0:/home/rocketmq/store]
+    ports:
+      - 127.0.0.1:9876:9877
   namesrv-1:
     <<: *server
     command: nameserver -c /namesrv-1
     configs: [namesrv-1]
     volumes: [namesrv-1:/home/rocketmq/store]
+    ports:
+      - 127.0.0.1:9886:9877
   namesrv-2:
     <<: *server
     command: nameserver -c /namesrv-2
     configs: [namesrv-2]
     volumes: [namesrv-2:/home/rocketmq/store]
+    ports:
+      - 127.0.0.1:9896:9877
   broker-a-0:
     <<: *broker
     command: broker -c /broker-a-0
     configs: [broker-a-0]
     volumes: [broker-a-0:/home/rocketmq/store]
     ports:
+      - 127.0.0.1:10911:10911
+      - 127.0.0.1:10909:10909
       - 127.0.0.1:5557:5557 # console
   broker-a-1:
     <<: *broker
     command: broker -c /broker-a-1
     configs: [broker-a-1]
     volumes: [broker-a-1:/home/rocketmq/store]
+    ports:
+      - 127.0.0.1:10931:10911
+      - 127.0.0.1:10929:10909
   broker-b-0:
     <<: *broker
     command: broker -c /broker-b-0
     configs: [broker-b-0]
     volumes: [broker-b-0:/home/rocketmq/store]
+    ports:
+      - 127.0.0.1:10951:10911
+      - 127.0.0.1:10949:10909
   broker-b-1:
     <<: *broker
     command: broker -c /broker-b-1
     configs: [broker-b-1]
     volumes: [broker-b-1:/home/rocketmq/store]
+    ports:
+      - 127.0.0.1:10971:10911
+      - 127.0.0.1:10969:10909
   proxy:
     <<: *server
     command: proxy -pc /proxy
@@ -80,6 +98,7 @@ volumes:
 configs:
   namesrv-0:
     content: |
+      listeners=external:9877
       enableControllerInNamesrv=true
       controllerDLegerGroup=controllers
       controllerDLegerSelfId=n0
@@ -90,6 +109,7 @@ configs:
       metricsPromExporterPort=5557
   namesrv-1:
     content: |
+      listeners=external:9877
       enableControllerInNamesrv=true
       controllerDLegerGroup=controllers
       controllerDLegerSelfId=n1
@@ -100,6 +120,7 @@ configs:
       metricsPromExporterPort=5557
   namesrv-2:
     content: |
+      listeners=external:9877
       enableControllerInNamesrv=true
       controllerDLegerGroup=controllers
       controllerDLegerSelfId=n2
@@ -112,6 +133,7 @@ configs:
     content: |
       brokerName=broker-a
       brokerIP1=broker-a-0
+      advertisedListeners=external:127.0.0.1:10911
       consoleAccess=all
       mappedFileSizeCommitLog=134217728
       enableControllerMode=true
@@ -121,6 +143,7 @@ configs:
     content: |
       brokerName=broker-a
       brokerIP1=broker-a-1
+      advertisedListeners=external:127.0.0.1:10931
       mappedFileSizeCommitLog=134217728
       enableControllerMode=true
       controllerAddr=namesrv-0:9878;namesrv-1:9878;namesrv-2:9878
@@ -129,6 +152,7 @@ configs:
     content: |
       brokerName=broker-b
       brokerIP1=broker-b-0
+      advertisedListeners=external:127.0.0.1:10951
       mappedFileSizeCommitLog=134217728
       enableControllerMode=true
       controllerAddr=namesrv-0:9878;namesrv-1:9878;namesrv-2:9878
@@ -137,6 +161,7 @@ configs:
     content: |
       brokerName=broker-b
       brokerIP1=broker-b-1
+      advertisedListeners=external:127.0.0.1:10971
       mappedFileSizeCommitLog=134217728
       enableControllerMode=true
       controllerAddr=namesrv-0:9878;namesrv-1:9878;namesrv-2:9878

@@ -7,12 +7,15 @@ services:
     image: ${RINGMQ_IMAGE:-ringmq}
     # The image is built locally. A registry may have an unrelated image of this name.
     pull_policy: never
-    # Routes contain this host. For remoting clients in other services of this file, set RINGMQ_HOST=ringmq.
-    command: ringmq up --data /home/rocketmq/store --advertise ${RINGMQ_HOST:-127.0.0.1}
+    # Other services get routes to `ringmq` on port 9876, and the host gets routes to 127.0.0.1 on port 9877.
+    # RINGMQ_HOST replaces both addresses.
+    command: >-
+      ringmq up --data /home/rocketmq/store
+      --advertise ${RINGMQ_HOST:-ringmq} --external ${RINGMQ_HOST:-127.0.0.1}
     # The servers size their buffers and caches to this limit.
     mem_limit: ${RINGMQ_MEMORY:-4g}
     ports:
-      - 127.0.0.1:9876:9876 # name server
+      - 127.0.0.1:9876:9877 # name server
       - 127.0.0.1:10911:10911 # broker
       - 127.0.0.1:10909:10909 # broker, VIP channel
       - 127.0.0.1:8081:8081 # gRPC

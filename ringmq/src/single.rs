@@ -88,7 +88,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
 /// is using the port.
 fn port_conflict(options: &Options) -> Option<String> {
     let port = options.port;
-    let all = [
+    let mut all = vec![
         (port, format!("--port {port}")),
         (port - 2, format!("--port {port} (the VIP channel uses this port - 2)")),
         (
@@ -99,6 +99,8 @@ fn port_conflict(options: &Options) -> Option<String> {
         (options.grpc_port, format!("--grpc-port {}", options.grpc_port)),
         (options.http_port, format!("--http-port {}", options.http_port)),
     ];
+    let external = options.external_namesrv_port();
+    all.extend(external.map(|port| (port, "--external (uses --namesrv-port + 1)".to_owned())));
     let pairs = all
         .iter()
         .enumerate()
@@ -139,6 +141,13 @@ fn broker_config(options: &Options, accounts: Option<&Accounts>) -> Result<Broke
     if options.advertise.is_some() {
         settings.push(("--advertise", "metricsPromExporterHost", &listen));
     }
+    let external = options.external.as_ref();
+    let external = external.map(|(host, port)| format!("external:{host}:{}", port.unwrap_or(options.port)));
+    settings.extend(
+        external
+            .as_deref()
+            .map(|value| ("--external", "advertisedListeners", value)),
+    );
     settings.extend(access.iter().map(|(key, value)| ("--secure", *key, value.as_str())));
     let file = Some(options.data.join(BROKER_FILE)).filter(|file| file.is_file());
     match program::configure(file.as_deref(), &settings, &Machine::detect(), Preflight::Wait) {
@@ -166,12 +175,15 @@ fn name_server_settings(options: &Options, accounts: Option<&Accounts>) -> Resul
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
         Err(error) => return Err(format!("failed to read {saved}: {error}")),
     }
-    for (option, key, value) in [
+    let listener = options.external_namesrv_port();
+    let listener = listener.map(|port| ("--external", "listeners", format!("external:{port}")));
+    let arguments = [
         ("--namesrv-port", "listenPort", options.namesrv_port.to_string()),
         ("--host", "bindAddress", options.bind_address()),
         ("--data", "kvConfigPath", path("kvConfig.json")),
         ("--data", "configStorePath", saved.clone()),
-    ] {
+    ];
+    for (option, key, value) in arguments.into_iter().chain(listener) {
         settings
             .set(key, &value, Origin::Argument(option))
             .map_err(|error| error.to_string())?;
@@ -379,6 +391,8 @@ mod tests {
             "{message}"
         );
         assert!(problem(&["--http-port", "8081"]).is_some());
+        assert_eq!(problem(&["--http-port", "9877"]), None);
+        assert!(problem(&["--http-port", "9877", "--external", "localhost"]).is_some());
     }
 
     #[test]

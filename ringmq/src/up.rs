@@ -33,6 +33,9 @@ pub(crate) struct Options {
     /// Broker address in routes, for a container with mapped ports; listens on all interfaces [default port: --port]
     #[arg(long, value_name = "HOST[:PORT]", conflicts_with_all = ["layout", "host"], value_parser = advertised)]
     pub(crate) advertise: Option<(String, Option<u16>)>,
+    /// Broker address for clients outside a NAT, which use --namesrv-port + 1 as their name server [default port: --port]
+    #[arg(long, value_name = "HOST[:PORT]", conflicts_with = "layout", value_parser = advertised)]
+    pub(crate) external: Option<(String, Option<u16>)>,
     /// Require authentication and create an admin user, saved in conf/tools.yml under --data; later runs stay secured
     #[arg(long)]
     pub(crate) secure: bool,
@@ -60,6 +63,13 @@ impl Options {
             Some(_) => "0.0.0.0".to_owned(),
             None => layout::listen_on(self.host),
         }
+    }
+
+    /// The name server's port for the clients of `--external`.
+    pub(crate) fn external_namesrv_port(&self) -> Option<u16> {
+        self.external
+            .as_ref()
+            .map(|_address| self.namesrv_port.saturating_add(1))
     }
 
     pub(crate) fn note_explicit(&mut self, matches: &clap::ArgMatches) {

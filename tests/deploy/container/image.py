@@ -10,6 +10,7 @@ import re
 import shutil
 import sys
 import tempfile
+from itertools import product
 from pathlib import Path
 
 import engine
@@ -116,9 +117,18 @@ def single_node(home: Path) -> None:
     for step in send, expect:
         compose_up(FILES / "compose.yaml")
         step(home, "persistent")
+        assert "persistent" in shell("ringmq-ringmq-1", "mqadmin printMsg -n 127.0.0.1:9876 -t orders")
+        assert "persistent" in run("podman", "run", "--rm", "--network=ringmq_default", IMAGE,
+                                   "mqadmin", "printMsg", "-n", "ringmq:9876", "-t", "orders")
         run(*GET_CONSOLE)
         stop("ringmq-ringmq-1")
         run("docker-compose", "-f", FILES / "compose.yaml", "down")
+    os.environ["RINGMQ_HOST"] = "mq.test:20911"
+    compose_up(FILES / "compose.yaml")
+    del os.environ["RINGMQ_HOST"]
+    words = "topicRoute -n 127.0.0.1:9876 -t orders"
+    for route in admin(home, words), shell("ringmq-ringmq-1", f"mqadmin {words}"):
+        assert "mq.test:20911" in route, route
 
 
 def failover(home: Path) -> None:
@@ -131,10 +141,11 @@ def failover(home: Path) -> None:
         return re.search(r"#MasterAddr\s+([\w-]+)", inside("getSyncStateSet -a namesrv-0:9878 -b broker-a"))[1]
 
     def send_and_verify() -> None:
-        for group in "ab":
+        # The proxy, and each name server.
+        for port, group in product([8080, 9876, 9886, 9896], "ab"):
             body = f"body-{len(sent)}"
-            words = f"sendMessage -n 127.0.0.1:8080 -t orders -b broker-{group} -i 0 -p {body}"
-            until("a send through the proxy", lambda words=words: "SEND_OK" in admin(home, words))
+            words = f"sendMessage -n 127.0.0.1:{port} -t orders -b broker-{group} -i 0 -p {body}"
+            until(f"a send through port {port}", lambda words=words: "SEND_OK" in admin(home, words))
             sent.add(body)
         until("reading all messages", lambda: sent <= set(re.findall(r"body-\d+", inside("printMsg -t orders"))))
 
@@ -143,6 +154,11 @@ def failover(home: Path) -> None:
     inside("updateTopic -c DefaultCluster -t orders -r 1 -w 1")
     inside("updateBrokerConfig -c DefaultCluster -a true -k fileReservedTime -v 99")
     send_and_verify()
+    # Each published port leads to the broker that advertises it.
+    for port, broker in zip(range(10911, 10972, 20), ["a-0", "a-1", "b-0", "b-1"], strict=True):
+        for channel in port, port - 2:
+            config = admin(home, f"getBrokerConfig -b 127.0.0.1:{channel}")
+            assert f"broker-{broker}" in config and f"external:127.0.0.1:{port}" in config, config
     killed = master()
     run("docker-compose", "-f", file, "kill", killed)
     send_and_verify()
