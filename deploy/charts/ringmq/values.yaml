@@ -25,6 +25,22 @@ tls:
   # A Secret with the keys tls.crt, tls.key and ca.crt. If empty, the first install generates one.
   existingSecret: ""
 
+# Remoting clients outside Kubernetes: one Service for the name servers, and one for each broker.
+external:
+  enabled: false
+  # NodePort or LoadBalancer.
+  type: NodePort
+  # The host at which clients reach a broker. POD_NAME stands for the name of its pod, which its Service also has.
+  # If empty, the IP address of the pod's node. LoadBalancer needs a name, such as POD_NAME.mq.example.com.
+  host: ""
+  nameServerPort: 30876
+  # Local keeps the clients' addresses for ACLs and logs.
+  externalTrafficPolicy: ""
+  # Of each Service. POD_NAME stands for its name.
+  annotations: {}
+  # Permits external Services with auth.enabled=false.
+  allowUnauthenticated: false
+
 # The account of all pods. serviceAccountName under nameServer, broker or proxy overrides it.
 serviceAccount:
   create: false
@@ -68,6 +84,8 @@ broker:
   resources:
     requests: {cpu: "2", memory: 4Gi}
     limits: {cpu: "2", memory: 4Gi}
+  # With external.enabled, pod N has this port + 4 * N, and the port 2 below that. Each group needs its own range.
+  externalPort: 30911
   # How long a stopping broker forwards requests. It must exceed twice the clients' route refresh interval (30 s).
   shutdownWaitSeconds: 70
   # The path of container/seccomp.json below the kubelet's seccomp directory. It allows io_uring.

@@ -23,6 +23,12 @@ VALUE_SETS: dict[str, Json] = {
                          "tolerations": [{"key": "mq", "operator": "Exists"}], "podAnnotations": {"a": "b"},
                          "groups": [{"name": "a"}, {"name": "2", "replicas": 3, "storage": {"className": "ssd"}}]}},
     "existing": {"auth": {"existingSecret": "users"}, "tls": {"enabled": True, "existingSecret": "certificate"}},
+    "ports": {"external": {"enabled": True},
+              "broker": {"groups": [{"name": "a"}, {"name": "b", "replicas": 3, "externalPort": 31011}]}},
+    "balancers": {"auth": {"enabled": False},
+                  "external": {"enabled": True, "type": "LoadBalancer", "host": "POD_NAME.mq.example.com",
+                               "externalTrafficPolicy": "Local", "annotations": {"name": "POD_NAME.mq.example.com"},
+                               "allowUnauthenticated": True}},
     "tiered": {"serviceAccount": {"create": True, "annotations": {"role": "history"}},
                "proxy": {"serviceAccountName": "default"},
                "broker": {"config": {"tieredStoreUrl": "s3://history/ringmq", "objectStoreCredentials": "environment",
@@ -46,6 +52,14 @@ INVALID: list[tuple[Json, str]] = [
     ({"broker": {"config": {"objectStoreSecretKey": "x${KEY}"}}}, "secret in a ConfigMap"),
     ({"broker": {"config": {"initAuthenticationUser": "${USER}"}}}, "set by the chart"),
     ({"broker": {"extraVolumes": [{"name": "data", "emptyDir": {}}]}}, "rename the volume"),
+    ({"external": {"enabled": True}, "auth": {"enabled": False}}, "external.allowUnauthenticated=true"),
+    ({"external": {"enabled": True, "type": "LoadBalancer"}}, "external.host is empty"),
+    ({"external": {"host": "mq.example.com:30911"}}, "/external/host"),
+    ({"external": {"enabled": True, "nameServerPort": 30913}}, "both need the external port 30913"),
+    ({"external": {"enabled": True}, "broker": {"groups": [{"name": "a"}, {"name": "b"}]}}, "its own externalPort"),
+    ({"external": {"enabled": True}, "broker": {"groups": [{"name": "a"}, {"name": "a-0", "externalPort": 31011}]}},
+     "rename the group"),
+    ({"external": {"enabled": True}, "broker": {"config": {"advertisedListeners": "a:b:3"}}}, "set by the chart"),
 ]
 # Stands in for the Prometheus Operator's definition, so the PodMonitor's spec is not validated.
 POD_MONITORS = {
@@ -118,7 +132,7 @@ def check_release(namespace: str, values: Json) -> None:
         return [secret["data"] for secret in generated], generations
 
     installed = state()
-    assert len(installed[0]) == {"defaults": 1, "large": 2, "tiered": 1}.get(namespace, 0)
+    assert len(installed[0]) == {"defaults": 1, "large": 2, "ports": 1, "tiered": 1}.get(namespace, 0)
     refused("could stop a second replica", "helm", "upgrade", *release)
     for one in get(namespace, "statefulsets"):
         status = dict.fromkeys(["replicas", "readyReplicas"], one["spec"]["replicas"])
@@ -156,6 +170,8 @@ def main() -> None:
             refused(reason, "helm", "template", "mq", CHART, "-f", "-", text=json.dumps(values))
         assert "mappedFileSizeCommitLog=1073741824\\n" in json.dumps(render(VALUE_SETS["large"]))
         assert json.dumps(render(VALUE_SETS["tiered"])).count('"serviceAccountName": "mq"') == 2
+        assert "external" not in json.dumps(render({})).lower()
+        assert '"name": "mq-broker-a-1.mq.example.com"' in json.dumps(render(VALUE_SETS["balancers"]))
         check_memory_limits()
         start_api_server(stack)
         for namespace, values in VALUE_SETS.items():

@@ -15,6 +15,8 @@ from pathlib import Path
 from chart import Json, run
 
 DOMAIN = "shop.svc.cluster.local"
+# The caller's own host stands in for the node.
+NODE = "10.0.0.1"
 
 
 class Pod:
@@ -24,6 +26,7 @@ class Pod:
         self.cluster, self.workload, self.host = cluster, workload, host.split()
         self.name = f"{workload['metadata']['name']}-{ordinal}"
         self.spec = workload["spec"]["template"]["spec"]
+        self.labels = workload["spec"]["template"]["metadata"]["labels"] | {"statefulset.kubernetes.io/pod-name": self.name}
         (self.container,) = self.spec["containers"]
         self.home = cluster.home / self.name
         self.root = self.home / "root"
@@ -34,9 +37,10 @@ class Pod:
         for source in self.container.get("envFrom", []):
             data = cluster.find("Secret", source["secretRef"]["name"])["data"]
             self.environment += [f"{key}={base64.b64decode(text).decode()}" for key, text in data.items()]
+        fields = {"metadata.name": self.name, "status.hostIP": NODE}
         for variable in self.container["env"]:
-            assert "value" in variable or variable["valueFrom"] == {"fieldRef": {"fieldPath": "metadata.name"}}
-            self.environment.append(f"{variable['name']}={variable.get('value', self.name)}")
+            value = variable["value"] if "value" in variable else fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
+            self.environment.append(f"{variable['name']}={value}")
         (self.root / "etc").mkdir(parents=True)
         (self.root / "etc/nsswitch.conf").write_text("hosts: files\n")
 
@@ -161,6 +165,18 @@ class Cluster:
         for pod in self.pods:
             (pod.root / "etc/hosts.new").write_text("".join(f"{ip} {name}\n" for name, ip in self.names.items()))
             (pod.root / "etc/hosts.new").replace(pod.root / "etc/hosts")
+
+    def forward_node_ports(self) -> None:
+        """Like kube-proxy, for connections from the caller's host. A Service always leads to its first pod."""
+        rules = []
+        for service in self.objects:
+            if service["kind"] == "Service" and service["spec"].get("type") == "NodePort":
+                pod = next(pod for pod in self.pods if service["spec"]["selector"].items() <= pod.labels.items())
+                rules += [f"ip daddr {NODE} tcp dport {port['nodePort']} dnat to {pod.address}:{port['targetPort']};"
+                          for port in service["spec"]["ports"]]
+        run("nft", "-f", "-", text=f"""table ip services; flush table ip services
+            table ip services {{ chain output {{ type nat hook output priority -100; {" ".join(rules)} }}; }}
+            """)
 
     def kill(self) -> None:
         for pod in self.pods:

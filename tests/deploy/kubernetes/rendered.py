@@ -14,12 +14,15 @@ import sys
 import tempfile
 import time
 import uuid
+from collections.abc import Callable
+from functools import partial
+from itertools import product
 from pathlib import Path
 
 import grpc
 from chart import render, run, until
 from google.protobuf.duration_pb2 import Duration
-from pods import DOMAIN, Cluster, Pod
+from pods import DOMAIN, NODE, Cluster, Pod
 from rocketmq.grpc_protocol import definition_pb2 as model
 from rocketmq.grpc_protocol import service_pb2 as calls
 from rocketmq.grpc_protocol.service_pb2_grpc import MessagingServiceStub
@@ -28,9 +31,10 @@ PASSWORD = "a \"quoted\" \\ $password & 'more'"
 VALUES = {
     "auth": {"existingSecret": "users"},
     "tls": {"enabled": True},
+    "external": {"enabled": True},
     "proxy": {"replicas": 1},
     "broker": {
-        "groups": [{"name": "a"}, {"name": "b"}],
+        "groups": [{"name": "a"}, {"name": "b", "externalPort": 31011}],
         "shutdownWaitSeconds": 2,
         # The longer timeouts keep a loaded test machine from causing elections.
         "config": {"mappedFileSizeCommitLog": 16777216, "shards": 2, "controllerHeartBeatTimeoutMills": 5000,
@@ -58,6 +62,12 @@ class Scenario:
     def admin(self, *words: str) -> str:
         return self.brokers[-1].execute("sh", "/etc/ringmq/config/mqadmin.sh", *words)
 
+    def external_admin(self, *words: str) -> str:
+        """Runs mqadmin on the node, where the names of the pods do not resolve."""
+        self.cluster.forward_node_ports()
+        return run("env", "RINGMQ_TLS=true", "RINGMQ_ACCESS_KEY=admin", f"RINGMQ_SECRET_KEY={PASSWORD}",
+                   str(self.cluster.programs / "mqadmin"), *words, "-n", f"{NODE}:30876")
+
     def call(self, name: str, request: object, password: str = PASSWORD) -> list:
         date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
         signature = hmac.digest(password.encode(), date.encode(), "sha1").hex().upper()
@@ -83,15 +93,15 @@ class Scenario:
         return response.status.code
 
     def send(self) -> None:
-        """Sends to each group with remoting, and through the proxy with gRPC."""
-        def remoting(group: str) -> bool:
+        """Sends to each group with remoting, from inside and outside, and through the proxy with gRPC."""
+        def remoting(admin: Callable[..., str], group: str) -> bool:
             body = f"body-{uuid.uuid4().hex}"
-            assert "SEND_OK" in self.admin("sendMessage", "-t", "orders", "-p", body, "-b", group, "-i", "0")
+            assert "SEND_OK" in admin("sendMessage", "-t", "orders", "-p", body, "-b", group, "-i", "0")
             self.acknowledged.add(body)
             return True
 
-        until("a send to group a", lambda: remoting("a"))
-        until("a send to group b", lambda: remoting("b"))
+        for admin, group in product([self.admin, self.external_admin], "ab"):
+            until(f"a send to group {group} with {admin.__name__}", partial(remoting, admin, group))
         for _ in range(8):
             until("a gRPC send", lambda: self.send_grpc() == model.Code.OK)
 

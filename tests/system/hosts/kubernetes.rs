@@ -46,7 +46,7 @@ fn an_api_server_accepts_the_chart() {
 #[test]
 #[ignore = "long: runs a cluster of eight servers three times"]
 fn the_rendered_chart_survives_late_names_and_new_addresses() {
-    let path = path_with(&["helm", "kubectl"]);
+    let path = path_with(&["helm", "kubectl", "nft"]);
     let hosts = Hosts::new(9).unwrap_or_else(|why| skip::because(&why));
     let mut prefix = hosts.prefix(1);
     prefix.extend(["env".to_owned(), format!("PATH={path}")]);

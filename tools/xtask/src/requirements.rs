@@ -85,6 +85,12 @@ const CLIENTS: &[Requirement] = &[
         needed_for: "clusters in network namespaces",
     },
     Requirement {
+        program: "nft",
+        arguments: &["--version"],
+        package: "nftables",
+        needed_for: "clients behind a NAT",
+    },
+    Requirement {
         program: "mkfs.ext4",
         arguments: &["-V"],
         package: "e2fsprogs",

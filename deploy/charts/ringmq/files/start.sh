@@ -47,6 +47,11 @@ rm -f "$file"
         exit
     fi
     property brokerIP1 "$POD_NAME.$POD_DOMAIN"
+    {{- if (.Values.external).enabled }}
+    # The host and the port of this pod's Service in external.yaml.
+    host=$(echo "$EXTERNAL_HOST" | sed "s/POD_NAME/$POD_NAME/g; s/.*:.*/[&]/")
+    property advertisedListeners "external:$host:$((EXTERNAL_PORT + 4 * ${POD_NAME##*-}))"
+    {{- end }}
     if [ -n "$server" ]; then
         password=$(secret admin-password)
         property initAuthenticationUser "{\"username\":\"$ADMIN_USER\",\"password\":\"$password\"}"

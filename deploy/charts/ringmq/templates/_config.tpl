@@ -10,6 +10,9 @@
 {{- end }}
 {{- $owned := concat (keys $keys) (list "brokerIP1" "brokerIP2" "controllerDLegerSelfId" "bindAddress" "metricsPromExporterHost") }}
 {{- $owned = concat $owned (list "initAuthenticationUser" "innerClientAuthenticationCredentials") }}
+{{- if ($values.external).enabled }}
+{{- $owned = append $owned "advertisedListeners" }}
+{{- end }}
 {{- $secrets := .root.Files.Get "files/secret-keys.txt" | lower | splitList "\n" }}
 {{- range $key, $value := .values.config }}
 {{- if has (lower $key) (join " " $owned | lower | splitList " ") }}
@@ -30,7 +33,7 @@ server.conf: |
 {{- end }}
 {{- end }}
 start.sh: |
-  {{- .root.Files.Get "files/start.sh" | trim | nindent 2 }}
+  {{- tpl (.root.Files.Get "files/start.sh") .root | trim | nindent 2 }}
 {{- if eq .role "broker" }}
 mqadmin.sh: |
   {{- .root.Files.Get "files/mqadmin.sh" | trim | nindent 2 }}

@@ -66,6 +66,16 @@ spec:
           value: {{ quote $values.auth.adminUser }}
         - name: NAMESRV_ADDR
           value: {{ quote .keys.namesrvAddr }}
+        {{- if ($values.external).enabled }}
+        - name: EXTERNAL_PORT
+          value: {{ int .values.externalPort | quote }}
+        - name: EXTERNAL_HOST
+          {{- with $values.external.host }}
+          value: {{ quote . }}
+          {{- else }}
+          valueFrom: {fieldRef: {fieldPath: status.hostIP}}
+          {{- end }}
+        {{- end }}
         {{- end }}
         {{- range .values.env }}
         - {{ toJson . }}
