@@ -10,6 +10,7 @@ mod cluster;
 mod drill;
 mod faults;
 mod many_topics;
+mod nat;
 mod server_stops;
 mod sync_flush;
 

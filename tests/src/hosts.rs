@@ -16,6 +16,11 @@ pub struct Hosts {
     count: u8,
 }
 
+/// The public address of the NAT of [`Hosts::add_outside_host`].
+pub const NAT: &str = "192.0.2.1";
+/// The address of the host outside the NAT.
+pub const OUTSIDE: &str = "192.0.2.2";
+
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
 impl Hosts {
@@ -56,6 +61,39 @@ impl Hosts {
             ip(&["-n", &name, "route", "add", "default", "dev", "eth0"])?;
         }
         Ok(())
+    }
+
+    /// Adds a host that has no route to the others, and returns its number. It reaches them only through a NAT at
+    /// [`NAT`], which forwards each `(public port, host, port)` and hides the source address.
+    pub fn add_outside_host(&mut self, forwarded: &[(u16, u8, u16)]) -> u8 {
+        skip::unless_installed("nft");
+        self.count += 1;
+        let (router, outside) = (self.switch(), self.name(self.count));
+        let words = |line: String| ip(&line.split(' ').collect::<Vec<_>>()).unwrap_or_else(|error| panic!("{error}"));
+        words(format!("netns add {outside}"));
+        words(format!(
+            "-n {router} link add wan up type veth peer name eth0 netns {outside}"
+        ));
+        words(format!("-n {router} address add {NAT}/24 dev wan"));
+        words(format!("-n {router} address add {}/24 dev bridge", address(254)));
+        words(format!("-n {outside} address add {OUTSIDE}/24 dev eth0"));
+        words(format!("-n {outside} link set eth0 up"));
+        words(format!("-n {outside} link set lo up"));
+        let rule = |(public, host, port): &(u16, u8, u16)| {
+            format!("iifname wan tcp dport {public} dnat to {}:{port};", address(*host))
+        };
+        let table = format!(
+            "table ip nat {{ chain inbound {{ type nat hook prerouting priority -100; {} }}; \
+             chain outbound {{ type nat hook postrouting priority 100; ip saddr {OUTSIDE} masquerade; }}; }}",
+            forwarded.iter().map(rule).collect::<String>()
+        );
+        let script = r#"echo 1 >/proc/sys/net/ipv4/ip_forward && nft "$0""#;
+        let output = Command::new("nsenter")
+            .arg(format!("--net=/run/netns/{router}"))
+            .args(["sh", "-c", script, &table])
+            .output();
+        assert!(output.as_ref().is_ok_and(|done| done.status.success()), "{output:?}");
+        self.count
     }
 
     fn switch(&self) -> String {

@@ -62,6 +62,10 @@ func main() {
 		delivery(os.Args[2], os.Args[3])
 		return
 	}
+	if len(os.Args) == 6 && os.Args[1] == "--member" {
+		member(os.Args[2], os.Args[3], os.Args[4], os.Args[5])
+		return
+	}
 	var namesrv string
 	chosen := map[string]bool{}
 	for i := 1; i < len(os.Args); i++ {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tests::disks::{Ext4, Journal, Loop};
 use tests::fake_clock::FakeClock;
 use tests::harness::{Process, Programs, SHORT_RUN, Server};
-use tests::hosts::address;
+use tests::hosts::{NAT, address};
 use tests::load::run_on_loop;
 use tests::samples;
 use tests::servers_on_hosts::{Testbed, name_servers};
@@ -45,6 +45,15 @@ impl Service {
         let (Service::NameServer(host) | Service::Broker(_, host)) = self;
         host
     }
+
+    /// The port for clients outside a NAT, and the port on the service's host to which the NAT forwards it.
+    pub(crate) fn external_ports(self) -> (u16, u16) {
+        let port = match self {
+            Service::NameServer(_) => 9877,
+            Service::Broker(name, host) => initial_role(name, host).1,
+        };
+        (20_000 + 100 * u16::from(self.host()) + port % 100, port)
+    }
 }
 
 /// Field order is drop order: processes before their disks, and disks before the directories that contain them.
@@ -55,10 +64,11 @@ pub(crate) struct Cluster {
     /// Controller addresses by host.
     controllers: BTreeMap<u8, String>,
     pub(crate) servers: Testbed,
-    /// These three apply to processes that are started later.
+    /// These four apply to processes that are started later.
     pub(crate) programs: Programs,
     pub(crate) elects: bool,
     pub(crate) broker_keys: &'static str,
+    pub(crate) is_behind_nat: bool,
 }
 
 impl Cluster {
@@ -73,6 +83,7 @@ impl Cluster {
             programs,
             elects: true,
             broker_keys: "",
+            is_behind_nat: false,
         })
     }
 
@@ -211,10 +222,17 @@ impl Cluster {
 
     fn server(&self, service: Service) -> Server {
         let host = service.host();
-        let (program, name, text) = match service {
+        let (program, name, mut text) = match service {
             Service::NameServer(_) => ("mqnamesrv", "namesrv", self.name_server_file(host)),
             Service::Broker(name, _) => ("mqbroker", name, self.broker_file(name, host)),
         };
+        if self.is_behind_nat {
+            let (public, port) = service.external_ports();
+            text += &match service {
+                Service::NameServer(_) => format!("listeners=external:{port}\n"),
+                Service::Broker(..) => format!("advertisedListeners=external:{NAT}:{public}\n"),
+            };
+        }
         // Apache's seven JVMs share the CPUs. With the default options, a restart under load takes over a minute.
         let is_apache = matches!(self.programs, Programs::Apache(_));
         let jvm_options = is_apache.then(|| ("JDK_JAVA_OPTIONS", SHORT_RUN.join(" ")));

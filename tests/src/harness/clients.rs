@@ -85,7 +85,7 @@ impl Report {
 }
 
 /// A client program, built and ready to run.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Client {
     name: &'static str,
     program: PathBuf,
@@ -249,6 +249,25 @@ impl Client {
         [
             Client::java_program("ringmq.interop.Lagging", &[]),
             Client::java_class(&out, "grpc.jar", "ringmq.grpc.Lagging", &[]),
+        ]
+    }
+
+    /// A producer and a push consumer in each client, by name. The one for Java 4.9 uses the VIP channel.
+    pub fn members() -> [(&'static str, Client); 4] {
+        const CLASS: &str = "ringmq.interop.Member";
+        let mut old = Client::old_java("4.9.8").property("com.rocketmq.sendMessageWithVIPChannel", "true");
+        // The class path and the main class come last.
+        old.leading.pop();
+        *old.leading.last_mut().expect("a class path") += &format!(":{}/interop.jar", build_java().display());
+        old.leading.push(CLASS.to_owned());
+        let mut go = Client::go();
+        go.leading.push("--member".to_owned());
+        let out = build_maven("Java gRPC client", "tests/clients/grpc", "grpc", "grpc.jar");
+        [
+            ("java4", old),
+            ("java5", Client::java_program(CLASS, &[])),
+            ("go", go),
+            ("grpc", Client::java_class(&out, "grpc.jar", "ringmq.grpc.Member", &[])),
         ]
     }
 
