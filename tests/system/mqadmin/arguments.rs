@@ -41,7 +41,6 @@ fn a_message_is_found_by_the_id_that_its_send_printed_and_has_a_trace() {
     let id = sent["messageId"].as_str().unwrap();
     let found = document(&cluster, &format!("queryMsgById -t T -i {id}"));
     assert_eq!(found["body"], "hello");
-    assert!(text(&cluster, &format!("queryMsgByKey -t T -k {id} -p U")).contains(id));
     assert!(text(&cluster, "consumeMessage -t T -e 0").contains("BODY: hello"));
     let trace = document(&cluster, &format!("queryMsgTraceById -i {id}"));
     assert_eq!(trace[0]["status"], "success", "{trace}");

@@ -194,9 +194,9 @@ pub(super) struct QueryMsgByKey {
     /// Maximum number of messages
     #[arg(short = 'm', long = "maxNum", value_name = "N", default_value_t = 64)]
     max: i32,
-    /// Index to search: K for keys, U for unique IDs
-    #[arg(short = 'p', long = "keyType", value_name = "TYPE", default_value = "K", value_parser = ["K", "U"])]
-    key_type: String,
+    /// Index to search; only K, the index of keys, is supported
+    #[arg(short = 'p', long = "keyType", value_name = "TYPE", value_parser = ["K"])]
+    _key_type: Option<String>,
     /// Ignored, because only Apache's RocksDB index has pages; accepted for compatibility with Apache
     #[arg(short = 'l', long = "lastKey", value_name = "KEY")]
     last_key: Option<String>,
@@ -210,7 +210,7 @@ impl Run for QueryMsgByKey {
         let query = KeyQuery {
             topic: self.topic.trim().to_owned(),
             key: java_trim(&self.key).to_owned(),
-            by_unique_id: self.key_type == "U",
+            by_unique_id: false,
             max: self.max,
             begin: self.begin,
             end: self.end,

@@ -266,10 +266,12 @@ fn find_long<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
     })
 }
 
-/// Omits RingMQ's own options, which would make an abbreviation ambiguous. Each of Apache's also has a short name.
+/// Omits RingMQ's own options, which would make an abbreviation ambiguous. All but one of Apache's have a short name.
 fn apaches(command: &Command) -> impl Iterator<Item = (&Arg, &str)> {
-    let has_short = |option: &&Arg| option.get_short().is_some() || option.get_all_aliases().is_some();
-    let options = command.get_arguments().filter(has_short);
+    let has_short = |option: &Arg| option.get_short().is_some() || option.get_all_aliases().is_some();
+    let options = command
+        .get_arguments()
+        .filter(move |option| has_short(option) || option.get_long() == Some("attributes"));
     options
         .filter_map(|option| Some((option, option.get_long()?)))
         .filter(|(_option, long)| *long != "output")
