@@ -1,6 +1,8 @@
 //! Differential tests: the Java driver in this directory sends the same seeded operations to Apache RocketMQ 5.5.1 and
 //! to RingMQ, and compares the responses. This file starts both clusters and the driver.
 
+mod mqadmin;
+
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -98,6 +100,7 @@ fn java(class: &str, home: &Path) -> Command {
         .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xms256m", "-Xmx1g"])
         .arg("-Dfile.encoding=UTF-8")
         .arg(format!("-Duser.home={}", home.display()))
+        .arg(format!("-Djava.io.tmpdir={}", home.display()))
         .arg("-cp")
         .arg(format!("{0}/conformance.jar:{0}/lib/*", built.display()))
         .arg(class)

@@ -19,8 +19,11 @@ pub(crate) struct Options {
     /// Run only this episode of the seed, and print each step with both responses.
     #[arg(long, conflicts_with = "operations")]
     episode: Option<u32>,
+    /// Compare the two mqadmin programs instead: all subcommands, or those that match a regular expression.
+    #[arg(long, value_name = "REGEX", num_args = 0..=1, default_missing_value = ".*", conflicts_with_all = ["operations", "episode"])]
+    mqadmin: Option<String>,
     /// Compare nothing; write the accepted differences into docs/concepts/differences.md.
-    #[arg(long, conflicts_with_all = ["seed", "operations", "episode"])]
+    #[arg(long, conflicts_with_all = ["seed", "operations", "episode", "mqadmin"])]
     update_manual: bool,
 }
 
@@ -35,7 +38,12 @@ pub(crate) fn run(options: &Options) -> Result<Tally, String> {
     // Unlike `cargo build`, this builds the programs with the features of the tests, so nothing is compiled twice.
     run::check("cargo", &["test", "--workspace", "--no-run", "--test", "programs"])?;
     let episode = options.episode.map(|number| number.to_string());
-    test("every_difference")?
+    let name = options
+        .mqadmin
+        .as_ref()
+        .map_or("every_difference", |_commands| "mqadmin::");
+    test(name)?
+        .variable("RINGMQ_CONFORMANCE_COMMANDS", options.mqadmin.as_ref())
         .variable("RINGMQ_CONFORMANCE_SEED", Some(options.seed.to_string()))
         .variable("RINGMQ_CONFORMANCE_OPERATIONS", Some(options.operations.to_string()))
         .variable("RINGMQ_CONFORMANCE_EPISODE", episode)

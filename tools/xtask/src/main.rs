@@ -90,7 +90,7 @@ enum Task {
     Soak(faults::SoakOptions),
     /// Send the same seeded operations to RingMQ and Apache RocketMQ, and compare the responses. Needs Java and Maven.
     #[command(
-        after_help = "Examples:\n  cargo xtask conformance --seed 7 --operations 20000\n  cargo xtask conformance --seed 7 --episode 31    one episode from a failure report"
+        after_help = "Examples:\n  cargo xtask conformance --seed 7 --operations 20000\n  cargo xtask conformance --seed 7 --episode 31    one episode from a failure report\n  cargo xtask conformance --mqadmin                every subcommand of mqadmin"
     )]
     Conformance(conformance::Options),
     /// Run libFuzzer on each target of the `fuzz` crate, for 60 seconds in total by default.

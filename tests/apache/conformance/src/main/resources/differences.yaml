@@ -297,3 +297,213 @@ intended:
 
 # An entry here has `effect` instead of `reason`.
 defects: []
+
+# The intended differences of mqadmin. An operation is the subcommand, its options in their short form with the
+# placeholders of mqadmin/samples.yaml, and any variation in parentheses. If only one tool succeeds, the field is `code`,
+# with values such as `ok`, `ok with changes` and `failed: CAUSE`. Other fields are changes to the state.
+mqadmin:
+  - subject: Cluster, broker, topic, queue, group, user, rule or message that does not exist
+    ringmq: Exits with 1, and changes nothing
+    apache: Many commands print nothing or report success. `copyUser` and the commands for static topics use the other names of a list, and resets ignore `-c`.
+    reason: A typing error must not look like a success.
+    rules:
+      - {operation: '.* -c (defaultcluster|Nowhere|EMPTY)( .*)?', field: code, apache: ok, ringmq: 'failed: exit 1, cluster \w* not found'}
+      - {operation: '(resetOffsetByTime|skipAccumulatedMessage|\w+StaticTopic): .*-c (defaultcluster|Elected|.*Nowhere).*', field: code,
+         apache: ok with changes, ringmq: 'failed: exit 1, (cluster \w+ not found|no broker of that cluster has topic Orders)'}
+      - {operation: '.* -b (BROKER-A|Nobody|EMPTY)', field: code, apache: ok,
+         ringmq: 'failed: exit 1, (replica group \S* is not registered|no matching broker is named.*)'}
+      - {operation: '(checkMsgSendRT|statsAll): -t (\{newTopic}|orders|EMPTY).*', field: code, apache: ok,
+         ringmq: 'failed: exit 1, (TOPIC_NOT_EXIST.*|topic orders not found.*)'}
+      - {operation: '(printMsgByQueue: .*-i (5|-1)|resetOffsetByTime: .*-q 5).*', field: code, apache: ok,
+         ringmq: 'failed: exit 1, .*(no such queue|queue 5 does not exist).*'}
+      - {operation: 'getConsumerConfig: -g (\{newGroup}|EMPTY)', field: code, apache: ok, ringmq: 'failed: exit 1, consumer group \w* not found.*'}
+      - {operation: 'get(Lite|Parent)\w+Info: .*(-p Orders|-g \{group}|-g EMPTY).*', field: code, apache: ok,
+         ringmq: 'failed: exit 1, .*(type not match|not a LITE group|SUBSCRIPTION_GROUP_NOT_EXIST).*'}
+      - {operation: '(get|delete)User: .*(\{b}|\{newUser}).*', field: code, apache: ok, ringmq: 'failed: exit 1, user \w+ does not exist'}
+      - {operation: 'copyUser: .*,\{newUser}', field: code, apache: ok with changes, ringmq: 'failed: exit 1, \S+ has nothing to copy for newUser'}
+      - {operation: 'deleteAcl: .* -r Topic:Other', field: code, apache: ok, ringmq: 'failed: exit 1, User:user has no rule for Topic:Other'}
+      - {operation: '(queryMsgByOffset: .* -o (6|99|-1)|queryMsgByUniqueKey: .* -e (\{mark}|0|-1))', field: code, apache: ok,
+         ringmq: 'failed: exit 1, (no message at offset|topic Parcels has no message with).*'}
+
+  - subject: Neither `-b` nor `-c`, an unknown charset, or a blank or unknown new value in `updateUser`
+    ringmq: Fails
+    apache: Does nothing
+    reason: The command cannot do its work.
+    rules:
+      - {operation: '(exportPopRecord|getColdDataFlowCtrInfo|setCommitLogReadAheadMode): (-m 0)?', field: code, apache: ok,
+         ringmq: 'failed: exit 2, the following required.*'}
+      - {operation: 'printMsg(ByQueue)?: .*-c (nonsense|EMPTY).*', field: code, apache: ok, ringmq: 'failed: exit 2, .*--charsetName.*'}
+      - {operation: 'updateUser: .* -[pts] (nonsense|EMPTY)', field: code, apache: ok, ringmq: 'failed: exit 1, (\w+ is blank|.*invalid user).*'}
+
+  - subject: Unknown key or invalid value of a setting or a cold read limit; `enableElectUncleanMaster`
+    ringmq: Fails
+    apache: Reports success, and ignores or stores the value
+    reason: The update would have no effect, or cause a loss of messages.
+    rules:
+      - {operation: 'update\w+Config: .*(-k (FILERESERVEDTIME|unknownKey|EMPTY) .*|-v (0|-1|yes|EMPTY))', field: code, apache: 'ok( with changes)?',
+         ringmq: 'failed: exit (1, .* in a request to update the configuration is not|1, .*invalid limit|2, .*--threshold).*'}
+      - {operation: 'updateColdDataFlowCtrGroupConfig: .* -g EMPTY .*', field: code, apache: ok with changes, ringmq: 'failed: .*group is blank.*'}
+      - {operation: 'updateControllerConfig: .*enableElectUncleanMaster.*', field: code, apache: ok with changes, ringmq: 'failed: .*cannot be changed.*'}
+
+  - subject: Negative count, size or interval; a probe without messages
+    ringmq: Exits with 2
+    apache: Stores the queue count, sends nothing, or fails after the first round
+    reason: The value has no meaning.
+    rules:
+      - {operation: '(checkMsgSendRT|clusterRT|sendMsgStatus): .*(-[asci] -1|-a 0).*', field: code, apache: ok, ringmq: 'failed: exit 2, invalid value .(-1|0).*'}
+      - {operation: '(clusterList|haStatus|getSyncStateSet|getBrokerEpoch): .*-i -1', field: code, apache: ok, ringmq: 'failed: exit 2, .*--interval.*'}
+      - {operation: '(updateTopic: .* -[rw]|updateSubGroup: .* -q) -1', field: code, apache: ok with changes, ringmq: 'failed: exit 2, .*QueueNums.*'}
+
+  - subject: A word other than `true` or `false` for `updateSubGroup -s` and `-d`, or `exportPopRecord -d`
+    ringmq: Exits with 2
+    apache: Means false
+    reason: With `-s yes`, the group's consumers would stop.
+    rules:
+      - {operation: '(updateSubGroup: .* -[sd]|exportPopRecord: .* -d) (yes|EMPTY)', field: code, apache: 'ok( with changes)?', ringmq: 'failed: exit 2, .*<BOOL>.*'}
+
+  - subject: Blank or invalid limit of `deleteAcl`, `cleanBrokerMetadata`, `copyUser`, `copyAcl` or a rule's addresses; an extra word in place of a deletion's limit
+    ringmq: Fails
+    apache: Acts on everything
+    reason: An unset variable must not widen a deletion or a permission.
+    rules:
+      - {operation: '(deleteAcl: .* -r (Orders|EMPTY)|cleanBrokerMetadata: .* -b EMPTY .*|copy\w+: .* -[us] EMPTY|\w+Acl: .* -i EMPTY.*)', field: code,
+         apache: ok with changes, ringmq: 'failed: exit 1, (.* is blank|invalid resource "Orders".*|\S+ has nothing to copy for)'}
+      - {operation: 'deleteAcl: .* -s \S+ \((extra word|end of options)\)', field: code, apache: ok with changes, ringmq: 'failed: exit 2, unexpected argument.*'}
+
+  - subject: '`resetOffsetByTime` with only one of `-b` and `-q`, or with `-f false`'
+    ringmq: Resets only that broker or queue; moves no offset forward
+    apache: Resets every queue of every broker; skips messages, unless `useServerSideResetOffset=false`
+    reason: A reset never acts more widely than its arguments say.
+    rules:
+      - {operation: 'resetOffsetByTime: .* -b \{a}( -q -1)?( \(.*)?', field: 'broker-b offset \w+ Orders/.', apache: '2', ringmq: <absent>}
+      - {operation: 'resetOffsetByTime: .* -s \S+ -q 1( \(.*)?', field: 'broker-. offset \w+ Orders/0', apache: '2', ringmq: <absent>}
+      - {operation: 'resetOffsetByTime: .* -s \{later} -f (false|yes|EMPTY)(?!.*old mode).*', field: 'broker-. offset \w+ Orders/.', apache: '4', ringmq: <absent>}
+
+  - subject: '`resetOffsetByTime` with a time below -1, or with an `-o` that is outside the queue or lacks `-b` or `-q`'
+    ringmq: Fails, and changes nothing
+    apache: Rewinds or skips all messages, stores the offset, or ignores `-o` and resets every queue
+    reason: Skipped messages are never consumed.
+    rules:
+      - {operation: 'resetOffsetByTime: .* -s -5.*', field: code, apache: ok with changes, ringmq: 'failed: exit 1, the time -5 is ambiguous.*'}
+      - {operation: 'resetOffsetByTime: .* -o -1.*', field: code, apache: ok, ringmq: 'failed: exit 2, .*--offset.*'}
+      - {operation: 'resetOffsetByTime: .* -o 99.*', field: 'broker-a offset group Orders/1', apache: '99', ringmq: <absent>}
+      - {operation: 'resetOffsetByTime: .* -s \S+ -[bq] \S+ -o 5.*', field: code, apache: ok with changes, ringmq: 'failed: exit 2, the following required.*'}
+
+  - subject: '`cleanBrokerMetadata -l` with `-b`; `deleteSubGroup -c` for a cluster without the group'
+    ringmq: Deletes only what the options name
+    apache: Deletes the whole replica group; deletes the routes of the group's retry topic in other clusters
+    reason: A deletion never acts more widely than its arguments say.
+    rules:
+      - {operation: 'cleanBrokerMetadata: .* -b 3 .* -l.*', field: 'controller (master|members)', apache: <deleted>, ringmq: '<absent>|\[1, 2]'}
+      - {operation: 'deleteSubGroup: -c Elected .*', field: 'namesrv route %RETRY%group broker-.', apache: <deleted>, ringmq: <absent>}
+
+  - subject: '`deleteAcl -r` with several resources'
+    ringmq: Deletes each rule
+    apache: Reports success, and deletes none
+    reason: '`createAcl` takes the same list.'
+    rules:
+      - {operation: 'deleteAcl: .* -r Topic:Orders,Topic:Parcels', field: 'broker-a acl User:user .*', apache: <absent>, ringmq: <deleted>}
+
+  - subject: '`deleteSubGroup`'
+    ringmq: Also deletes the group's cold read limit
+    apache: Keeps it
+    reason: A new group of that name must not inherit it.
+    rules:
+      - {operation: 'deleteSubGroup: .*', field: 'broker-. coldReads group', apache: <absent>, ringmq: <deleted>}
+
+  - subject: Repeated option that takes a list, such as `createAcl -r`
+    ringmq: All values apply.
+    apache: The first applies.
+    reason: Scripts for earlier releases rely on it.
+    rules:
+      - {operation: '(create|update)Acl: .* \(repeat\)', field: 'broker-. acl User:user .*', apache: '.*', ringmq: '[^<].*'}
+      - {operation: 'remappingStaticTopic: -b .* \(repeat\)', field: '(broker-. topic|namesrv route) newTopic .*', apache: '.*', ringmq: '.*'}
+      - {operation: 'allocateMQ: .* \(repeat\)', field: names, apache: '.*', ringmq: '\[Orders, .*'}
+      - {operation: 'queryMsgById: .* -s true .*\(repeat\)', field: sent, apache: '.*=1}', ringmq: '.*=2}'}
+
+  - subject: '`updateBrokerConfig -a false`'
+    ringmq: Updates only the masters
+    apache: Updates the slaves too, whatever the value
+    reason: The option says so.
+    rules:
+      - {operation: 'updateBrokerConfig: -c Elected -a (false|yes|EMPTY) .*', field: 'slave-c config \w+', apache: '48', ringmq: <absent>}
+
+  - subject: '`-e` of `printMsg`, `printMsgByQueue` and `consumeMessage`; `consumeMessage -b` without `-i`'
+    ringmq: Prints only the selected messages
+    apache: Prints up to 31 later messages of each queue; ignores `-b`
+    reason: The options say so.
+    rules:
+      - {operation: '(printMsg(ByQueue)?|consumeMessage): .* -e \{date}.*', field: messages, apache: '.*later.*', ringmq: '\[(mark\d(, )?)+]'}
+      - {operation: '(printMsg(ByQueue)?|consumeMessage): .* -e \{later}.*', field: messages, apache: '.*end.*', ringmq: '\[(later\d, )+(mark\d(, )?)+]'}
+      - {operation: 'consumeMessage: -t Orders -b broker-a( -o 2| -c 100)?', field: messages, apache: '.*mark7]', ringmq: '\[([a-z]+[0-3](, )?){12}]'}
+
+  - subject: '`sendMessage -b -i` to a read-only topic'
+    ringmq: Fails
+    apache: Stores the message
+    reason: The topic's permission forbids it.
+    rules:
+      - {operation: 'sendMessage: .* -b broker-b -i 1', field: code, apache: ok with changes, ringmq: 'failed: exit 1, topic topic has no writable queue.*'}
+
+  - subject: '`-mf` of `updateStaticTopic` and `remappingStaticTopic`'
+    ringmq: Applies the file, or fails if it is invalid
+    apache: Ignores the option, and computes a new mapping
+    reason: The option says so.
+    rules:
+      - {operation: '\w+StaticTopic: .* -mf .*', field: code, apache: 'ok( with changes)?', ringmq: 'failed: exit (1, invalid mapping file|2, .*--mapFile).*'}
+
+  - subject: '`exportMetadata -b` without `-t` or `-g`'
+    ringmq: Exports topics and groups
+    apache: Writes nothing
+    reason: '`-c` exports both too.'
+    rules:
+      - {operation: 'exportMetadata: (-c \w+ )?-b \S+ -f \S+( -s)?( \(.*)?', field: file metadata.json, apache: <absent>, ringmq: '\[Orders.*'}
+
+  - subject: '`electMaster -b -1`'
+    ringmq: Keeps the master
+    apache: Can leave the group without a master
+    reason: No broker has that ID.
+    rules:
+      - {operation: 'electMaster: .* -b -1 .*', field: controller master, apache: <deleted>, ringmq: <absent>}
+
+  - subject: Query without a result
+    ringmq: '`queryMsgByKey`, `queryMsgTraceById`, `queryCq`, `consumerProgress` and `getSyncStateSet` print an empty result.'
+    apache: They throw an exception.
+    reason: An empty list is a valid result.
+    rules:
+      - {operation: 'queryMsg(ByKey|TraceById): .*(MARK0|EMPTY|\{mark}| 0| -1| 00|\{offsetId}|-t Orders$|-k red( -p K)?$).*', field: code,
+         apache: 'failed: .*query message by key finished, but no message.', ringmq: ok}
+      - {operation: 'queryCq: .* -i (6|99|-1)', field: code, apache: 'failed: .*NullPointerException.*', ringmq: ok}
+      - {operation: 'consumerProgress: -g (\{newGroup}|EMPTY) .*', field: code, apache: 'failed: .*No topic route info.*%RETRY%.*', ringmq: ok}
+      - {operation: 'getSyncStateSet: .* -c (Nowhere|EMPTY)', field: code, apache: 'failed: .*specified clusterName exists.*', ringmq: ok}
+
+  - subject: Other command lines that Apache refuses
+    ringmq: Accepts more, such as `now`, times without milliseconds or in the future, both `-b` and `-c`, several changes in one `updateUser`, an empty body, and a change that is already in effect
+    apache: Fails
+    reason: Their meaning is clear.
+    rules:
+      - {operation: '(printMsg(ByQueue)?|consumeMessage|resetOffsetByTime): .* -[bs] (now|NOW|.\{date yyyy-MM-dd#HH:mm:ss}.).*', field: code,
+         apache: 'failed: NullPointerException.*', ringmq: 'ok( with changes)?'}
+      - {operation: 'resetOffsetByTime: -g \{group} .* -b .* -q .*old mode\)', field: code, apache: 'failed( with changes)?: .*Consumer not online.*',
+         ringmq: ok with changes}
+      - {operation: 'consumeMessage: .* -[se] (9000000000000|-1)', field: code, apache: 'failed: Please .*Timestamp.*', ringmq: ok}
+      - {operation: '.*( -b .* -c | -c .* -b |updateUser: .* -p new -[ts] ).*', field: code, apache: 'failed: AlreadySelectedException.*', ringmq: 'ok( with changes)?'}
+      - {operation: '.* \(values between spaces\)|clusterList: -i EMPTY', field: code, apache: 'failed: (NumberFormatException|SubCommandException: file  ).*', ringmq: ok}
+      - {operation: 'statsAll: .* \(values between spaces\)', field: names, apache: '\[]', ringmq: '\[Orders, group, online]'}
+      - {operation: '(sendMessage: .* -p EMPTY|sendMsgStatus: .* -s 0) .*', field: code, apache: 'failed: .*body length is zero', ringmq: 'ok( with changes)?'}
+      - {operation: 'checkMsgSendRT: .* -s 0', field: sent, apache: <absent>, ringmq: '.*0 bytes.=2}'}
+      - {operation: '\w+Acl: .* -i .\*..*', field: code, apache: 'failed: .*The source ip is invalid.', ringmq: ok with changes}
+      - {operation: 'deleteAcl: -c .*', field: code, apache: 'failed( with changes)?: .*The acl is not exist.', ringmq: ok with changes}
+      - {operation: 'electMaster: .* -b 1 .*', field: code, apache: 'failed: .*old master 1 is still alive.*', ringmq: ok}
+      - {operation: 'cleanBrokerMetadata: .* -bn \S+( -c EMPTY)?', field: code, apache: 'failed: .*clusterName option can not be empty.', ringmq: ok with changes}
+      - {operation: '(allocateMQ: .* -i|getControllerConfig: -a) EMPTY', field: code, apache: 'failed: .*(currentCID is empty|1010 not supported)', ringmq: ok}
+      - {operation: 'getSyncStateSet: -a \S+', field: code, apache: 'failed: usage: .*', ringmq: ok}
+      - {operation: 'queryMsgBy\w+: .* (-c defaultcluster|-r orders)', field: code, apache: 'failed: .*(not matched route info|not exist)', ringmq: ok}
+      - {operation: 'switchTimerEngine: .* -e R', field: code, apache: 'failed: .*timerRocksDBEnable must be.*', ringmq: ok}
+
+  - subject: '`resetMasterFlushOffset`, and the commands for RocksDB and broker containers'
+    ringmq: Exits with 1, and names the alternative
+    apache: Supported
+    reason: RingMQ lacks these features.
+    rules:
+      - {operation: '(resetMasterFlushOffset|checkRocksdbCqWriteProgress|rocksDBConfigToJson): .*', field: code, apache: ok,
+         ringmq: 'failed: exit 1, \w+ is not supported.*'}

@@ -8,7 +8,7 @@ import java.util.SplittableRandom;
 public final class Dice {
     private final SplittableRandom random;
 
-    Dice(long seed, int episode) {
+    public Dice(long seed, int episode) {
         random = new SplittableRandom(new SplittableRandom(seed).nextLong() + episode);
     }
 

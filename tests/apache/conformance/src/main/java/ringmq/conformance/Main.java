@@ -51,8 +51,9 @@ public final class Main {
         report.printSummary();
         boolean isExhaustive = options.operations() >= EXHAUSTIVE_OPERATIONS && options.scenarios().equals(".*");
         return report.isClean()
-            & isEmpty("these operations never succeeded", report.neverSucceeded())
-            & (!isExhaustive || isEmpty("remove these unused entries from differences.yaml", report.unusedEntries()));
+            & report.expectNone("these operations never succeeded", report.neverSucceeded())
+            & (!isExhaustive
+                || report.expectNone("remove these unused entries from differences.yaml", report.unusedEntries()));
     }
 
     private void runEpisodes() {
@@ -83,12 +84,5 @@ public final class Main {
             }
             report.abort(episode == null ? Episode.place(options, number, kind.name(), 0) : episode.place(), failure);
         }
-    }
-
-    private static boolean isEmpty(String problem, List<String> items) {
-        if (!items.isEmpty()) {
-            System.out.println("FAILED: " + problem + ": " + items);
-        }
-        return items.isEmpty();
     }
 }

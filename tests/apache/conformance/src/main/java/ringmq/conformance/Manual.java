@@ -16,6 +16,7 @@ public final class Manual {
         AllowList allowList = AllowList.load();
         String text = Files.readString(page);
         String expected = fill(fill(text, "intended", allowList.table(true)), "defects", allowList.table(false));
+        expected = fill(expected, "mqadmin", AllowList.ofMqadmin().table(true));
         if (arguments.length > 1 && arguments[1].equals("--update")) {
             Files.writeString(page, expected);
         } else if (!text.equals(expected)) {

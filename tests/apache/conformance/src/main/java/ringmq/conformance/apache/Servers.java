@@ -55,7 +55,7 @@ public final class Servers {
      * The proxy fails to start without the cluster's route. The broker skips its first registration if its background
      * scan has not yet reached the name server, and repeats it only after ten seconds.
      */
-    private static void awaitRegistration(BrokerController broker, NamesrvController nameServer)
+    static void awaitRegistration(BrokerController broker, NamesrvController nameServer)
             throws InterruptedException {
         String cluster = broker.getBrokerConfig().getBrokerClusterName();
         while (nameServer.getRouteInfoManager().pickupTopicRouteData(cluster) == null) {
@@ -94,13 +94,13 @@ public final class Servers {
             .start();
     }
 
-    private static String resource(String name) throws IOException {
+    static String resource(String name) throws IOException {
         try (InputStream in = Servers.class.getResourceAsStream("/" + name)) {
             return new String(in.readAllBytes(), StandardCharsets.UTF_8);
         }
     }
 
-    private static String write(Path home, String name, String text) throws IOException {
+    static String write(Path home, String name, String text) throws IOException {
         return Files.writeString(home.resolve(name), text).toString();
     }
 }

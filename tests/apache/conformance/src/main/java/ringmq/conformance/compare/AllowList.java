@@ -22,12 +22,23 @@ public record AllowList(List<Entry> entries) {
         }
     }
 
+    /** The differences of the responses. */
     public static AllowList load() {
+        return load("intended", "defects");
+    }
+
+    /** The differences of mqadmin. It has no known defects. */
+    public static AllowList ofMqadmin() {
+        return load("mqadmin");
+    }
+
+    private static AllowList load(String... names) {
         InputStream file = AllowList.class.getResourceAsStream("/differences.yaml");
         Map<String, List<Map<String, Object>>> sections = new Yaml().load(file);
         List<Entry> entries = new ArrayList<>();
-        sections.get("intended").forEach(entry -> entries.add(entry(true, entry)));
-        sections.get("defects").forEach(entry -> entries.add(entry(false, entry)));
+        for (String name : names) {
+            sections.get(name).forEach(entry -> entries.add(entry(!name.equals("defects"), entry)));
+        }
         return new AllowList(entries);
     }
 

@@ -98,6 +98,14 @@ public final class Report {
             .map(AllowList.Entry::subject).toList();
     }
 
+    /** Prints the items as a failure, and returns whether there are none. */
+    public boolean expectNone(String problem, List<String> items) {
+        if (!items.isEmpty()) {
+            out.println("FAILED: " + problem + ": " + items);
+        }
+        return items.isEmpty();
+    }
+
     public synchronized void printSummary() {
         String row = "%-32s %9s %9s %9s %11s%n";
         out.printf(row, "operation", "compared", "succeeded", "explained", "unexplained");
