@@ -14,13 +14,15 @@ fn boots(server: &str) -> String {
     format!("grep -m 1 'boot success' < <(exec {server})")
 }
 
-/// Succeeds if the proxy starts, and sends no response to the preface of a plain gRPC client.
+/// Succeeds if the proxy starts, and sends no response to the preface of a plain gRPC client. The preface is one
+/// write, because `printf` writes each line, and fails once the proxy has closed the connection.
 fn rejects_plain_grpc(proxy: &str) -> String {
     format!(
         r"exec 3< <(exec {proxy})
         grep -m 1 'boot success' <&3
         exec 4<>/dev/tcp/127.0.0.1/8081
-        printf 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n' >&4
+        printf 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n' >preface
+        cat preface >&4
         test $(head -c 1 <&4 | wc -c) = 0 || {{ echo 'it accepts plain gRPC'; false; }}"
     )
 }
