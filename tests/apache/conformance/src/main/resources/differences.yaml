@@ -304,12 +304,14 @@ defects: []
 mqadmin:
   - subject: Cluster, broker, topic, queue, group, user, rule or message that does not exist
     ringmq: Exits with 1, and changes nothing
-    apache: Many commands print nothing or report success. `copyUser` and the commands for static topics use the other names of a list, and resets ignore `-c`.
+    apache: Many commands print nothing or report success. `copyUser` and the commands for static topics use the other names of a list, resets ignore `-c`, deletions remove routes, and exports write an empty file.
     reason: A typing error must not look like a success.
     rules:
       - {operation: '.* -c (defaultcluster|Nowhere|EMPTY)( .*)?', field: code, apache: ok, ringmq: 'failed: exit 1, cluster \w* not found'}
       - {operation: '(resetOffsetByTime|skipAccumulatedMessage|\w+StaticTopic): .*-c (defaultcluster|Elected|.*Nowhere).*', field: code,
          apache: ok with changes, ringmq: 'failed: exit 1, (cluster \w+ not found|no broker of that cluster has topic Orders)'}
+      - {operation: '(deleteSubGroup|deleteTopic|exportConfigs|exportMetadata): .*-c (defaultcluster|EMPTY).*', field: code,
+         apache: ok with changes, ringmq: 'failed: exit 1, cluster \w* not found'}
       - {operation: '.* -b (BROKER-A|Nobody|EMPTY)', field: code, apache: ok,
          ringmq: 'failed: exit 1, (replica group \S* is not registered|no matching broker is named.*)'}
       - {operation: '(checkMsgSendRT|statsAll): -t (\{newTopic}|orders|EMPTY).*', field: code, apache: ok,
