@@ -370,16 +370,17 @@ mqadmin:
     rules:
       - {operation: '(deleteAcl: .* -r (Orders|EMPTY)|cleanBrokerMetadata: .* -b EMPTY .*|copy\w+: .* -[us] EMPTY|\w+Acl: .* -i EMPTY.*)', field: code,
          apache: ok with changes, ringmq: 'failed: exit 1, (.* is blank|invalid resource "Orders".*|\S+ has nothing to copy for)'}
-      - {operation: 'deleteAcl: .* -s \S+ \((extra word|end of options)\)', field: code, apache: ok with changes, ringmq: 'failed: exit 2, unexpected argument.*'}
+      - {operation: 'deleteAcl: -b .* -s \S+ \((extra word|end of options)\)', field: code, apache: ok with changes, ringmq: 'failed: exit 2, unexpected argument.*'}
+      - {operation: 'deleteAcl: -c .* -s \S+ \((extra word|end of options)\)', field: 'broker-a acl User:user .*', apache: <deleted>, ringmq: <absent>}
 
   - subject: '`resetOffsetByTime` with only one of `-b` and `-q`, or with `-f false`'
     ringmq: Resets only that broker or queue; moves no offset forward
-    apache: Resets every queue of every broker; skips messages, unless `useServerSideResetOffset=false`
+    apache: Resets every queue of every broker; skips messages, except for an offline group with `useServerSideResetOffset=false`
     reason: A reset never acts more widely than its arguments say.
     rules:
       - {operation: 'resetOffsetByTime: .* -b \{a}( -q -1)?( \(.*)?', field: 'broker-b offset \w+ Orders/.', apache: '2', ringmq: <absent>}
       - {operation: 'resetOffsetByTime: .* -s \S+ -q 1( \(.*)?', field: 'broker-. offset \w+ Orders/0', apache: '2', ringmq: <absent>}
-      - {operation: 'resetOffsetByTime: .* -s \{later} -f (false|yes|EMPTY)(?!.*old mode).*', field: 'broker-. offset \w+ Orders/.', apache: '4', ringmq: <absent>}
+      - {operation: 'resetOffsetByTime: .* -s \{later} -f (false|yes|EMPTY).*', field: 'broker-. offset \w+ Orders/.', apache: '4', ringmq: <absent>}
 
   - subject: '`resetOffsetByTime` with a time below -1, or with an `-o` that is outside the queue or lacks `-b` or `-q`'
     ringmq: Fails, and changes nothing
@@ -460,6 +461,14 @@ mqadmin:
     rules:
       - {operation: 'exportMetadata: (-c \w+ )?-b \S+ -f \S+( -s)?( \(.*)?', field: file metadata.json, apache: <absent>, ringmq: '\[Orders.*'}
 
+  - subject: '`updateTopic -c` with `-o true`'
+    ringmq: The `orderConf` lists the brokers by name.
+    apache: It lists them in the order of a Java hash set.
+    reason: Earlier releases use this order, and another would move ordered keys to other queues. `updateOrderConf` sets any order.
+    rules:
+      - {operation: 'updateTopic: -c .* -o true.*', field: namesrv kv ORDER_TOPIC_CONFIG newTopic, apache: 'broker-b:\d+;broker-a:\d+',
+         ringmq: 'broker-a:\d+;broker-b:\d+'}
+
   - subject: '`electMaster -b -1`'
     ringmq: Keeps the master
     apache: Can leave the group without a master
@@ -502,10 +511,11 @@ mqadmin:
       - {operation: 'queryMsgBy\w+: .* (-c defaultcluster|-r orders)', field: code, apache: 'failed: .*(not matched route info|not exist)', ringmq: ok}
       - {operation: 'switchTimerEngine: .* -e R', field: code, apache: 'failed: .*timerRocksDBEnable must be.*', ringmq: ok}
 
-  - subject: '`resetMasterFlushOffset`, and the commands for RocksDB and broker containers'
-    ringmq: Exits with 1, and names the alternative
+  - subject: '`queryMsgByKey -p T`, `resetMasterFlushOffset`, and the commands for RocksDB and broker containers'
+    ringmq: Fails
     apache: Supported
     reason: RingMQ lacks these features.
     rules:
       - {operation: '(resetMasterFlushOffset|checkRocksdbCqWriteProgress|rocksDBConfigToJson): .*', field: code, apache: ok,
          ringmq: 'failed: exit 1, \w+ is not supported.*'}
+      - {operation: 'queryMsgByKey: .* -p T.*', field: code, apache: ok, ringmq: 'failed: exit 2, .*--keyType.*'}

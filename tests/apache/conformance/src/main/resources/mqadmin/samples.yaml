@@ -281,7 +281,8 @@ commands:
     options: {attributes: groupAttributes, brokerId: count}
   updateSubGroupList: {lines: ['-b {a} -f {in}/groups.json', '-c DefaultCluster -f {in}/groups.json'], options: {filename: groupsFile}}
   updateTopic:
-    lines: ['-b {a} -t {newTopic}', '-c DefaultCluster -t {newTopic}']
+    lines: ['-b {a} -t {newTopic}', '-c DefaultCluster -t {newTopic}', '-b {a} -t {newTopic} -o false',
+            '-c DefaultCluster -t {newTopic} -o true']
     options: {topic: anyTopic, attributes: topicAttributes}
   updateTopicList: {lines: ['-b {a} -f {in}/topics.json', '-c DefaultCluster -f {in}/topics.json'], options: {filename: topicsFile}}
   updateTopicPerm: {lines: ['-b {a} -t {topic} -p 2', '-c DefaultCluster -t {topic} -p 2'], options: {topic: topic}}

@@ -196,7 +196,7 @@ public final class Main {
         }
         String output = outcome.output();
         if (succeeded && command.compare.equals("names")) {
-            observation.put("names", general(State.names(output)));
+            observation.put("names", State.names(output));
         } else if (succeeded && command.compare.matches("messages|bodies")) {
             observation.put(Observation.MESSAGES,
                 messages.keySet().stream().filter(output::contains).map(messages::get).sorted().toList());

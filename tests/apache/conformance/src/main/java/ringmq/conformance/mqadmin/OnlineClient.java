@@ -70,6 +70,12 @@ final class OnlineClient implements NettyRequestProcessor {
         send(RequestCode.HEART_BEAT, null, heartbeat.encode());
     }
 
+    /** Returns once this client has handled the requests that the brokers have sent so far. */
+    void catchUp() throws Exception {
+        send(RequestCode.GET_ALL_DELAY_OFFSET, null, null);
+        executor.submit(() -> {}).get();
+    }
+
     private void send(int code, UnregisterClientRequestHeader header, byte[] body) throws Exception {
         for (String broker : brokers) {
             RemotingCommand request = RemotingCommand.createRequestCommand(code, header);

@@ -227,6 +227,7 @@ final class Site {
 
     /** The fields that differ from those after the last renewal, with their new values. */
     Map<String, String> changes() throws Exception {
+        client.catchUp();
         Map<String, String> current = state.read();
         Map<String, String> changes = new HashMap<>(current);
         changes.entrySet().removeAll(prepared.entrySet());

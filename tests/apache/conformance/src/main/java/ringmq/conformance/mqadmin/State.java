@@ -14,8 +14,6 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
 import java.util.TreeMap;
-import java.util.TreeSet;
-import java.util.regex.MatchResult;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.apache.rocketmq.common.MixAll;
@@ -55,7 +53,9 @@ final class State {
 
     /** The names of the test's objects in a text. */
     static String names(String text) {
-        return new TreeSet<>(NAMES.matcher(text).results().map(MatchResult::group).toList()).toString();
+        // The offsets of replaced groups can remain.
+        return NAMES.matcher(text).results().map(found -> Site.SUFFIX.matcher(found.group()).replaceAll(""))
+            .distinct().sorted().toList().toString();
     }
 
     /** The messages that the next read finds do not count as sent. */
