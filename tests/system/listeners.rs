@@ -161,6 +161,13 @@ fn doctor_finds_missing_and_wrong_external_addresses() {
 
     cluster.advertise(1, &format!("external:{}", external(first)));
     cluster.await_findings(&cluster.inside, &[about_second("external_address_wrong")]);
+    let (is_ok, text) = mqadmin(&cluster.outside, "updateSubGroup -c DefaultCluster -g G");
+    assert!(!is_ok && text.contains("share the address"), "{text}");
+    let report = mqadmin(&cluster.outside, "doctor --no-machine").1;
+    assert!(
+        report.contains("also or only leads") && !report.contains("forget"),
+        "{report}"
+    );
 
     // The two ports are forwarded crosswise.
     cluster.advertise(0, &format!("external:{}", external(second)));

@@ -15,13 +15,15 @@ use std::collections::BTreeMap;
 
 /// Any user may read this, so it has only names and addresses.
 #[derive(serde::Serialize)]
-struct Topology {
+struct Topology<'a> {
     #[serde(flatten)]
     registered: ClusterInfo,
     /// The expected brokers, by broker name and address.
     groups: BTreeMap<String, BTreeMap<String, i64>>,
     /// The cluster of each expected group.
     clusters: BTreeMap<String, String>,
+    /// The listener that received the request.
+    listener: Option<&'a str>,
 }
 
 /// The response to `GET_BROKER_CLUSTER_INFO` with `withExpected`, which mqadmin sends.
@@ -31,6 +33,7 @@ pub(crate) fn topology(server: &NameServer, view: View<'_>, registered: ClusterI
         registered,
         groups,
         clusters,
+        listener: view.listener,
     }))
 }
 

@@ -31,6 +31,8 @@ struct Expected {
     groups: BTreeMap<String, BTreeMap<String, i64>>,
     /// By broker name. Earlier releases do not record clusters.
     clusters: BTreeMap<String, String>,
+    /// The name server's listener, if the addresses are external ones.
+    listener: Option<String>,
 }
 
 impl Topology {
@@ -47,6 +49,9 @@ impl Topology {
         };
         let info: ClusterInfo = protocol::body::from_slice(response.body()).map_err(invalid)?;
         let mut expected: Expected = protocol::body::from_slice(response.body()).map_err(invalid)?;
+        if let Some(listener) = &expected.listener {
+            check_distinct(&info, listener)?;
+        }
         if expected.groups.is_empty() && !info.broker_addr_table.is_empty() {
             // Release 0.2.0 has only this request, which needs a permission on the cluster.
             let listed = context.admin.expected_brokers(&address).await;
@@ -186,6 +191,20 @@ fn or_unchecked<T: Default>(context: &Context, result: Result<T, Error>) -> Resu
         }
         result => result,
     }
+}
+
+/// A command would otherwise succeed twice on one broker, and never reach the other.
+fn check_distinct(info: &ClusterInfo, listener: &str) -> Result<(), Error> {
+    let mut owners = BTreeMap::new();
+    for (name, group) in &info.broker_addr_table {
+        for address in group.broker_addrs.values() {
+            if let Some(other) = owners.insert(address, name) {
+                let cause = format!("brokers of {other} and {name} share the address {address} of listener {listener}");
+                return Err(Error::other(cause, "give each broker its own in advertisedListeners"));
+            }
+        }
+    }
+    Ok(())
 }
 
 impl Context {

@@ -44,6 +44,10 @@ pub(super) fn servers(snapshot: &Snapshot, limits: &ServerLimits) -> Vec<Finding
     findings.extend(snapshot.controllers.iter().flat_map(controllers::findings));
     findings.extend(certificates::findings(snapshot));
     findings.extend(listeners::findings(snapshot));
+    // From outside, two brokers with one address look like one, and the other must not be retired for that.
+    if snapshot.listeners.listener.is_some() && findings.iter().any(|found| found.code == "external_address_wrong") {
+        findings.retain(|found| !["replica_group_missing", "broker_missing"].contains(&found.code));
+    }
     findings
 }
 
