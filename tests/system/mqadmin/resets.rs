@@ -18,7 +18,7 @@ struct Masters {
 
 impl Masters {
     fn start() -> Masters {
-        let common = "cores=1\nmappedFileSizeCommitLog=33554432";
+        let common = "cores=1\nmappedFileSizeCommitLog=33554432\nenableLmq=true\nenableMultiDispatch=true";
         let first = Separate::with(&Setup::new(FlushMode::Async).line(common));
         let (folder, ports) = (tempfile::tempdir().expect("a temporary directory"), PortBlock::free());
         let second = Config::broker("broker-b", ports, &folder.path().join("store"))
@@ -127,6 +127,7 @@ fn a_reset_acts_no_more_widely_than_its_arguments_say() {
         "-s -3600000".to_owned(),
         "-s now -c OtherCluster".to_owned(),
         "-s now -b ".to_owned(),
+        "-s now -c ".to_owned(),
         format!("-s now -b {first} -o 0"),
         format!("-s now -b {first} -q -1 -o 0"),
         format!("-s now -b {first} -q 0 -o -1"),
@@ -163,4 +164,30 @@ fn a_rewind_by_an_hour_never_skips_in_any_time_zone() {
     let zone = [("TZ", "GMT-8")];
     assert_eq!(masters.after(&rewind(-8), &zone), (vec![0; 4], true));
     assert_eq!(masters.after(&rewind(8), &zone), (vec![BEFORE; 4], false));
+}
+
+#[test]
+fn an_lmq_is_rewound_without_force_in_both_modes() {
+    let masters = Masters::start();
+    let send = async {
+        let client = client::Client::new(&masters.first.ports.namesrv_address()).unwrap();
+        let producer = client::Producer::new(&client, "producers");
+        for queue in producer.queues("T").await.unwrap().iter() {
+            let message = client::Message::new("T", "body").property("INNER_MULTI_DISPATCH", "%LMQ%box");
+            producer.send_to(queue, &message).await.unwrap();
+        }
+    };
+    runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), send).unwrap();
+    for (options, expected) in [("-s -1", 2), ("-s 0 -f false", 0), ("-s -1 -f false", 0)] {
+        let line = format!("resetOffsetByTime -g G -t %LMQ%box -c DefaultCluster -o json {options}");
+        let output = masters.mqadmin(&line, &[]);
+        assert!(output.status.success(), "{options}: {output:?}");
+        let document: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        let offsets = document["offsets"].as_array().unwrap().iter();
+        assert_eq!(
+            Vec::from_iter(offsets.map(|row| &row["offset"])),
+            [expected; 2],
+            "{options}"
+        );
+    }
 }

@@ -161,7 +161,7 @@ impl Run for SkipAccumulatedMessage {
 /// its parent topic.
 async fn masters(context: &Context, cluster: Option<&str>, topic: &str) -> Result<Targets, Error> {
     // In RocketMQ 4, -c is a switch for C++ clients, which scripts pass as `-c true`.
-    let is_name = |name: &&str| !["", "true", "false"].contains(&name.to_ascii_lowercase().as_str());
+    let is_name = |name: &&str| !["true", "false"].contains(&name.to_ascii_lowercase().as_str());
     let Some(name) = cluster.map(str::trim).filter(is_name) else {
         return context.targets_of_topic(topic).await;
     };
@@ -268,12 +268,18 @@ impl Reset<'_> {
         let stats = admin
             .stored_consume_stats(address, self.group, Some(self.topic))
             .await?;
+        let ends = stats.offset_table.into_iter();
+        let mut ends: Offsets = ends.map(|(queue, offsets)| (queue, offsets.broker_offset)).collect();
+        if ends.is_empty() {
+            // A group's statistics omit LMQs.
+            let queues = admin.topic_stats(address, self.topic).await?.offset_table.into_iter();
+            ends.extend(queues.map(|(queue, offsets)| (queue, offsets.max_offset)));
+        }
         let mut plan = Plan::default();
-        for (queue, offsets) in stats.offset_table {
+        for (queue, end) in ends {
             if queue.topic != self.topic || ![ALL_QUEUES, queue.queue_id].contains(&self.queue_id) {
                 continue;
             }
-            let end = offsets.broker_offset;
             let target = match (self.offset, self.time) {
                 (Some(offset), _) if offset > end + 1 => {
                     let cause = format!("the offset {offset} is after the end of queue {}", queue.queue_id);

@@ -175,7 +175,8 @@ impl<'a> Line<'a> {
     fn drop_ineffective_options(&mut self) {
         let command = self.command.get_name();
         let mut groups = self.command.get_groups();
-        if self.has('b') && groups.any(|group| group.get_id().as_str().ends_with("BrokerSelector")) {
+        let has_selector = groups.any(|group| group.get_id().as_str().ends_with("BrokerSelector"));
+        if self.has('b') && (has_selector || command == "resetOffsetByTime") {
             self.drop_option('c', "together with -b; fix: remove one of them");
         }
         if command == "exportMetadata" && self.has('t') {

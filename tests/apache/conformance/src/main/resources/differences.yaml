@@ -308,8 +308,8 @@ mqadmin:
     reason: A typing error must not look like a success.
     rules:
       - {operation: '.* -c (defaultcluster|Nowhere|EMPTY)( .*)?', field: code, apache: ok, ringmq: 'failed: exit 1, cluster \w* not found'}
-      - {operation: '(resetOffsetByTime|skipAccumulatedMessage|\w+StaticTopic): .*-c (defaultcluster|Elected|.*Nowhere).*', field: code,
-         apache: ok with changes, ringmq: 'failed: exit 1, (cluster \w+ not found|no broker of that cluster has topic Orders)'}
+      - {operation: '(resetOffsetByTime|skipAccumulatedMessage|\w+StaticTopic): .*-c (defaultcluster|Elected|EMPTY|.*Nowhere).*', field: code,
+         apache: ok with changes, ringmq: 'failed: exit 1, (cluster \w* not found|no broker of that cluster has topic Orders)'}
       - {operation: '(deleteSubGroup|deleteTopic|exportConfigs|exportMetadata): .*-c (defaultcluster|EMPTY).*', field: code,
          apache: ok with changes, ringmq: 'failed: exit 1, cluster \w* not found'}
       - {operation: '.* -b (BROKER-A|Nobody|EMPTY)', field: code, apache: ok,
