@@ -114,6 +114,12 @@ pub fn property(name: &str) -> Option<String> {
 /// The zone of local times: that of `-Duser.timezone`, `TZ` or the host.
 #[must_use]
 pub fn time_zone() -> &'static TimeZone {
+    &time_zones().zone
+}
+
+/// [`time_zone`], and the other zone that a local time may be meant in.
+#[must_use]
+pub fn time_zones() -> &'static time_zone::Local {
     time_zone::local(|| property("user.timezone"))
 }
 

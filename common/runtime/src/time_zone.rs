@@ -37,17 +37,36 @@ const SHORT_IDS: [(&str, &str); 25] = [
     ("VST", "Asia/Ho_Chi_Minh"),
 ];
 
-/// The zone of this process, which is UTC in a simulation. `property` returns `-Duser.timezone`; only the first call
-/// evaluates it.
-pub fn local(property: impl FnOnce() -> Option<String>) -> &'static TimeZone {
-    static UTC: TimeZone = TimeZone::UTC;
-    static LOCAL: OnceLock<TimeZone> = OnceLock::new();
+/// The time zone of this process.
+#[derive(Debug)]
+pub struct Local {
+    pub zone: TimeZone,
+    /// The zone in which `date`, or another version of the JVM, reads local times. It often equals `zone`.
+    pub rival: TimeZone,
+}
+
+/// Both zones are UTC in a simulation. `property` returns `-Duser.timezone`; only the first call evaluates it.
+pub fn local(property: impl FnOnce() -> Option<String>) -> &'static Local {
+    static SIMULATED: Local = Local {
+        zone: TimeZone::UTC,
+        rival: TimeZone::UTC,
+    };
+    static LOCAL: OnceLock<Local> = OnceLock::new();
     if is_simulated() {
-        return &UTC;
+        return &SIMULATED;
     }
     LOCAL.get_or_init(|| match property().or_else(variable) {
-        Some(id) => of_id(&id).unwrap_or_else(|| TimeZone::fixed(offset_of_c_library())),
-        None => of_host(),
+        Some(id) => Local {
+            zone: of_id(&id).unwrap_or_else(|| TimeZone::fixed(offset_of_c_library())),
+            rival: TimeZone::system(),
+        },
+        None => {
+            // Unlike `date`, the JVM also reads this file if TZ is empty.
+            let localtime = std::fs::read("/etc/localtime").ok();
+            let localtime = localtime.and_then(|bytes| TimeZone::tzif("localtime", &bytes).ok());
+            let name = std::fs::read_to_string("/etc/timezone").unwrap_or_default();
+            of_host(localtime, name.lines().next().and_then(of_id), TimeZone::system())
+        }
     })
 }
 
@@ -65,14 +84,13 @@ fn variable() -> Option<String> {
 }
 
 /// Older JVMs prefer /etc/timezone, and newer ones /etc/localtime. Images have UTC in both, and their users set either.
-fn of_host() -> TimeZone {
-    let system = TimeZone::system();
-    let is_utc = system.is_unknown() || system.following(jiff::Timestamp::UNIX_EPOCH).next().is_none();
-    let named = || of_id(std::fs::read_to_string("/etc/timezone").ok()?.lines().next()?);
-    (is_utc && utc_offset_minutes(&system) == 0)
-        .then(named)
-        .flatten()
-        .unwrap_or(system)
+fn of_host(localtime: Option<TimeZone>, named: Option<TimeZone>, of_date: TimeZone) -> Local {
+    let is_set =
+        |zone: &TimeZone| utc_offset_minutes(zone) != 0 || zone.following(jiff::Timestamp::UNIX_EPOCH).next().is_some();
+    let zone = localtime.filter(is_set).or(named.clone()).unwrap_or(TimeZone::UTC);
+    let differs = |other: &TimeZone| utc_offset_minutes(other) != utc_offset_minutes(&zone);
+    let rival = named.filter(differs).unwrap_or(of_date);
+    Local { zone, rival }
 }
 
 /// The zone with this ID, unless the JVM does not know it.
@@ -140,6 +158,22 @@ mod tests {
         assert_eq!(["GMT-3:30", "CST", "UTC"].map(minutes), [-210, -360, 0].map(Some));
         for (short, _name) in SHORT_IDS {
             assert!(minutes(short).is_some(), "{short}");
+        }
+    }
+
+    #[test]
+    fn the_file_that_is_not_utc_decides_and_the_other_is_the_rival() {
+        for (localtime, named, expected) in [
+            ("Asia/Shanghai", "Etc/UTC", [480, 0]),
+            ("Etc/UTC", "Asia/Shanghai", [480, 0]),
+            ("", "Asia/Shanghai", [480, 0]),
+            ("Asia/Tokyo", "Asia/Shanghai", [540, 480]),
+            ("Asia/Tokyo", "", [540, 540]),
+            ("", "", [0, 0]),
+        ] {
+            let of_date = of_id(localtime).unwrap_or(TimeZone::UTC);
+            let Local { zone, rival } = of_host(of_id(localtime), of_id(named), of_date);
+            assert_eq!([&zone, &rival].map(utc_offset_minutes), expected, "{localtime} {named}");
         }
     }
 

@@ -3,7 +3,7 @@
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};
-use remoting::environment::time_zone;
+use remoting::environment::{time_zone, time_zones};
 
 /// Formats as `yyyy-MM-dd HH:mm:ss`, or as the raw number if it is out of range.
 pub(super) fn local(millis: i64) -> String {
@@ -41,11 +41,11 @@ pub(super) fn parse(text: &str) -> Result<i64, String> {
 
 /// Like [`parse`], for commands that cannot be undone.
 pub(super) fn read(text: &str) -> Result<Reading, String> {
-    read_in(text.trim(), time_zone(), &TimeZone::system())
+    read_in(text.trim(), time_zone(), &time_zones().rival)
         .ok_or_else(|| "expected now, Unix milliseconds, or a local time such as 2026-01-31#08:00:00:000".to_owned())
 }
 
-fn read_in(text: &str, zone: &TimeZone, system_zone: &TimeZone) -> Option<Reading> {
+fn read_in(text: &str, zone: &TimeZone, rival_zone: &TimeZone) -> Option<Reading> {
     // The JVM takes the later of two equal local times.
     let instant = |local, zone: &TimeZone| Some(zone.to_ambiguous_timestamp(local).later().ok()?.as_millisecond());
     let reading = |millis, doubt| Some(Reading { millis, doubt });
@@ -70,11 +70,11 @@ fn read_in(text: &str, zone: &TimeZone, system_zone: &TimeZone) -> Option<Readin
         let local = forms.iter().find_map(|form| DateTime::strptime(form, text).ok())?;
         Some((local, 0))
     })?;
-    let (whole, of_system) = (instant(local, zone)?, instant(local, system_zone)?);
+    let (whole, of_rival) = (instant(local, zone)?, instant(local, rival_zone)?);
     let doubt = if millis >= 1_000 {
         Some((whole, "without its last field, which exceeds 999 milliseconds"))
     } else {
-        (of_system != whole).then_some((of_system + millis, "in the time zone of `date` instead of the JVM's"))
+        (of_rival != whole).then_some((of_rival + millis, "in the time zone of `date` or of /etc/timezone"))
     };
     reading(whole + millis, doubt)
 }
@@ -145,8 +145,8 @@ mod tests {
     #[test]
     fn a_time_with_another_likely_meaning_has_a_doubt() {
         let east = TimeZone::fixed(jiff::tz::offset(8));
-        let other = |text, system_zone| {
-            read_in(text, &TimeZone::UTC, system_zone)
+        let other = |text, rival_zone| {
+            read_in(text, &TimeZone::UTC, rival_zone)
                 .unwrap()
                 .doubt
                 .map(|doubt| doubt.0)
