@@ -57,7 +57,8 @@ pub enum Error {
     /// A commitlog of the store is missing.
     #[error(
         "{} has a log that reached at least {reached} in shard {shard}, but {} is missing or empty: mount its disk, or correct \
-         storePathCommitLog; to continue without its messages, create the file {}",
+         storePathCommitLog; if the disk is lost, replace this store from another replica or a backup; to continue \
+         without its messages instead, create the file {}",
         root.display(), missing.display(), root.join(shard_directory(shard.get())).join(ACCEPT_LOSS).display()
     )]
     NoLog {

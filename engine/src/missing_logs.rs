@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::inspect::Description;
 use crate::queue_floors::QueueFloors;
 use crate::store::path_exists;
-use crate::store_files::{ACCEPT_LOSS, CHECKPOINT, QUEUE_FLOORS, REPLICA_STATE, shard_directory};
+use crate::store_files::{ACCEPT_LOSS, CHECKPOINT, MAY_LACK_MESSAGES, QUEUE_FLOORS, REPLICA_STATE, shard_directory};
 use protocol::model::{ShardCount, ShardId};
 use runtime::file;
 use std::collections::BTreeSet;
@@ -69,12 +69,15 @@ pub(crate) async fn check(
     Ok(())
 }
 
-/// Deletes the confirmations, so that none applies to a later start.
+/// Deletes the confirmations, so that none applies to a later start, and marks the store so that the loss is reported.
 pub(crate) async fn consume_confirmations(root: &Path, shards: ShardCount) -> Result<(), Error> {
     for shard in shards.shards() {
         let directory = root.join(shard_directory(shard.get()));
         let path = directory.join(ACCEPT_LOSS);
         if path_exists(&path).await? {
+            let marker = root.join(MAY_LACK_MESSAGES);
+            let marked = file::replace(&marker, Vec::new()).await;
+            marked.map_err(Error::io("write", &marker))?;
             let removed = async {
                 file::remove(&path).await?;
                 file::sync_directory(&directory).await
@@ -97,8 +100,9 @@ async fn check_directory(directory: &Path, has_log: bool) -> Result<(), Error> {
     Err(Error::BadOption {
         option: "a shard directory",
         value: directory.display().to_string(),
-        reason: "it was in use, but its files are missing; fix: mount its disk; to continue without them, create the \
-                 file accept-loss in that directory",
+        reason: "it was in use, but its files are missing; fix: mount its disk; if that is lost, replace this store from \
+                 another replica or a backup; to continue without them instead, create the file accept-loss in that \
+                 directory",
     })
 }
 

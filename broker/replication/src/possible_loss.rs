@@ -43,7 +43,7 @@ impl LossCause {
             LossCause::Restore => "its store was restored, copied or moved, and may be older than the original",
             LossCause::Promotion => "it was promoted without proof that it had all messages of the previous master",
             LossCause::ShortLog => "its log ended before a position that had been acknowledged",
-            LossCause::Marked => "an operator or an earlier run left the file may-lack-messages in its store",
+            LossCause::Marked => "its store had the file accept-loss or may-lack-messages",
         }
     }
 }

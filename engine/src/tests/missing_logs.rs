@@ -72,6 +72,7 @@ fn an_accepted_loss_applies_to_one_start() {
         unmount(home, point);
         fs::write(home.join("store/shard-00/accept-loss"), "").unwrap();
         fill(home, &[], 1);
+        assert!(home.join("store/may-lack-messages").exists());
         fill(home, &[], 1);
         fs::remove_dir_all(home.join("disk")).unwrap();
         unmount(home, point);
