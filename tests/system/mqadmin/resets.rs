@@ -122,12 +122,21 @@ fn a_reset_acts_no_more_widely_than_its_arguments_say() {
         assert_eq!(after, (expected.to_vec(), true), "{options}");
     }
     assert_eq!(masters.after("skipAccumulatedMessage", &[]), (vec![2; 4], true));
+    let without_offsets = masters.mqadmin("resetOffsetByTime -g G -t T -s now -f false", &[]);
+    let error = String::from_utf8_lossy(&without_offsets.stderr);
+    assert!(
+        !without_offsets.status.success() && error.contains("has no offset of group G"),
+        "{error}"
+    );
+    masters.must("resetOffsetByTime -g G -t T -s 0 -f false");
     for options in [
         "-s now -o 0".to_owned(),
         "-s -3600000".to_owned(),
         "-s now -c OtherCluster".to_owned(),
         "-s now -b ".to_owned(),
         "-s now -c ".to_owned(),
+        "-s 2999-31-01#00:00:00:000".to_owned(),
+        format!("-s now {first}"),
         format!("-s now -b {first} -o 0"),
         format!("-s now -b {first} -q -1 -o 0"),
         format!("-s now -b {first} -q 0 -o -1"),

@@ -2,7 +2,7 @@
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use jiff::{Span, Timestamp};
+use jiff::{SignedDuration, Span, Timestamp};
 use remoting::environment::{time_zone, time_zones};
 
 /// Formats as `yyyy-MM-dd HH:mm:ss`, or as the raw number if it is out of range.
@@ -30,8 +30,16 @@ pub(super) fn local_with_offset(millis: i64) -> String {
 pub(super) struct Reading {
     /// The time as Apache's mqadmin reads it, in Unix milliseconds.
     pub(super) millis: i64,
-    /// Another time that the text may mean, with the reason.
-    pub(super) doubt: Option<(i64, &'static str)>,
+    pub(super) doubt: Option<Doubt>,
+}
+
+/// Why a text may mean another time than it does to Apache's mqadmin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Doubt {
+    /// A field is out of range, as with a day in place of the month.
+    Carried,
+    /// The other time, and how to read the text for it.
+    Rival(i64, &'static str),
 }
 
 /// Parses ISO 8601 and Apache's forms: `now`, Unix milliseconds and `yyyy-MM-dd#HH:mm:ss:SSS`.
@@ -57,31 +65,26 @@ fn read_in(text: &str, zone: &TimeZone, rival_zone: &TimeZone) -> Option<Reading
         let other = compact
             .filter(|_local| text.len() == 14)
             .and_then(|local| instant(local, zone));
-        return reading(
-            millis,
-            other.zip(Some("as yyyyMMddHHmmss instead of Unix milliseconds")),
-        );
+        let doubt = other.map(|other| Doubt::Rival(other, "as yyyyMMddHHmmss instead of Unix milliseconds"));
+        return reading(millis, doubt);
     }
     if let Ok(time) = text.parse::<Timestamp>() {
         return reading(time.as_millisecond(), None);
     }
-    let (local, millis) = lenient(text).or_else(|| {
+    let (local, is_carried) = lenient(text).or_else(|| {
         let forms = ["%Y-%m-%d#%H:%M:%S", "%Y-%m-%d %H:%M:%S", "%Y-%m-%dT%H:%M:%S"];
         let local = forms.iter().find_map(|form| DateTime::strptime(form, text).ok())?;
-        Some((local, 0))
+        Some((local, false))
     })?;
-    let (whole, of_rival) = (instant(local, zone)?, instant(local, rival_zone)?);
-    let doubt = if millis >= 1_000 {
-        Some((whole, "without its last field, which exceeds 999 milliseconds"))
-    } else {
-        (of_rival != whole).then_some((of_rival + millis, "in the time zone of `date` or of /etc/timezone"))
-    };
-    reading(whole + millis, doubt)
+    let (millis, of_rival) = (instant(local, zone)?, instant(local, rival_zone)?);
+    let rival = Doubt::Rival(of_rival, "in the time zone of `date` or of /etc/timezone");
+    let doubt = is_carried.then_some(Doubt::Carried);
+    reading(millis, doubt.or((of_rival != millis).then_some(rival)))
 }
 
 /// Parses Apache's form like Java's `SimpleDateFormat`: a field that is out of range carries over, as in `24:00:00`,
-/// and text after the milliseconds is ignored. Returns the milliseconds separately.
-fn lenient(text: &str) -> Option<(DateTime, i64)> {
+/// and text after the milliseconds is ignored. Also returns whether a field has carried over.
+fn lenient(text: &str) -> Option<(DateTime, bool)> {
     let (mut fields, mut rest) = ([0_i32; 7], text);
     for (field, separator) in fields.iter_mut().zip(["", "-", "-", "#", ":", ":", ":"]) {
         rest = rest.strip_prefix(separator)?.trim_start_matches([' ', '\t']);
@@ -93,8 +96,12 @@ fn lenient(text: &str) -> Option<(DateTime, i64)> {
     let [year, month, day, hour, minute, second, millis] = fields.map(i64::from);
     let start = DateTime::new(i16::try_from(year).ok()?, 1, 1, 0, 0, 0, 0).ok()?;
     let seconds = (((day - 1) * 24 + hour) * 60 + minute) * 60 + second;
-    let month = start.checked_add(Span::new().try_months(month - 1).ok()?).ok()?;
-    Some((month.checked_add(Span::new().try_seconds(seconds).ok()?).ok()?, millis))
+    let months = Span::new().try_months(month - 1).ok()?;
+    let rest = SignedDuration::from_millis(seconds * 1_000 + millis);
+    let local = start.checked_add(months).ok()?.checked_add(rest).ok()?;
+    let read_back = [local.month(), local.day(), local.hour(), local.minute(), local.second()].map(i64::from);
+    let is_end_of_day = [hour, minute, second, millis] == [24, 0, 0, 0] && month <= 12;
+    Some((local, read_back != [month, day, hour, minute, second] && !is_end_of_day))
 }
 
 fn format(millis: i64, form: &str, zone: &TimeZone) -> String {
@@ -145,19 +152,22 @@ mod tests {
     #[test]
     fn a_time_with_another_likely_meaning_has_a_doubt() {
         let east = TimeZone::fixed(jiff::tz::offset(8));
-        let other = |text, rival_zone| {
-            read_in(text, &TimeZone::UTC, rival_zone)
-                .unwrap()
-                .doubt
-                .map(|doubt| doubt.0)
-        };
-        assert_eq!(other("2024-01-01#08:00:00:000", &east), Some(1_704_067_200_000));
-        assert_eq!(other("2024-01-01#00:00:00:123456789", &east), Some(1_704_067_200_000));
-        assert_eq!(other("20240101000000", &east), Some(1_704_067_200_000));
-        for text in ["now", "1704061200000", "2024-01-01T00:00:00Z"] {
-            assert_eq!(other(text, &east), None, "{text}");
+        let doubt = |text, rival_zone: &TimeZone| read_in(text, &TimeZone::UTC, rival_zone).unwrap().doubt;
+        for text in ["2024-01-01#08:00:00:000", "20240101000000"] {
+            assert!(
+                matches!(doubt(text, &east), Some(Doubt::Rival(1_704_067_200_000, _))),
+                "{text}"
+            );
         }
-        assert_eq!(other("2024-01-01#08:00:00:999", &TimeZone::UTC), None);
+        for text in ["2024-01-01#00:00:00:123456789", "2024-31-01#00:00:00:000"] {
+            assert_eq!(doubt(text, &east), Some(Doubt::Carried), "{text}");
+        }
+        for text in ["now", "1704061200000", "2024-01-01T00:00:00Z"] {
+            assert_eq!(doubt(text, &east), None, "{text}");
+        }
+        for text in ["2024-01-01#08:00:00:999", "2024-01-01#24:00:00:000"] {
+            assert_eq!(doubt(text, &TimeZone::UTC), None, "{text}");
+        }
     }
 
     #[test]

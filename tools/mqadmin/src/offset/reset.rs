@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::gaps::{Gap, Warning};
 use crate::registry::Run;
 use crate::targets::{Broker, Targets};
-use crate::time_text::{Reading, local_with_offset, read};
+use crate::time_text::{Doubt, Reading, local_with_offset, read};
 use clap::{ArgAction, Args};
 use protocol::body::offset::ResetOffsetBody;
 use protocol::body::queue::WireQueue;
@@ -107,18 +107,25 @@ impl ResetOffsetByTime {
             return Err(Error::other(cause, "use -s now to skip them, or -s 0 to rewind"));
         }
         let shown = local_with_offset(time);
-        let notice = match self.timestamp.doubt {
-            Some((other, how)) => {
-                let doubt = format!("-s means {shown}, but {} {how}", local_with_offset(other));
-                if time > now && other <= now {
-                    let fix = "pass Unix milliseconds, or a time with its offset, such as 2026-01-31T08:00:00+08:00";
-                    return Err(Error::other(format!("{doubt}; the first would skip all messages"), fix));
-                }
-                doubt
+        let (notice, may_be_past) = match self.timestamp.doubt {
+            Some(Doubt::Carried) => (format!("-s has a field that is out of range, and means {shown}"), true),
+            Some(Doubt::Rival(other, how)) => {
+                let text = format!("-s means {shown}, but {} {how}", local_with_offset(other));
+                (text, other <= now)
             }
-            None if time > now && self.force => format!("{shown} is in the future, so the reset skips all messages"),
+            None if time > now && self.force => (
+                format!("{shown} is in the future, so the reset skips all messages"),
+                false,
+            ),
             None => return Ok(()),
         };
+        if time > now && may_be_past {
+            let fix = "pass Unix milliseconds, or a time with its offset, such as 2026-01-31T08:00:00+08:00";
+            return Err(Error::other(
+                format!("{notice}; the reset would skip all messages"),
+                fix,
+            ));
+        }
         reset.context.gaps.warn(Warning::new(reset.group, Gap::Notice, notice));
         Ok(())
     }
@@ -264,7 +271,7 @@ impl Reset<'_> {
     }
 
     async fn plan(&self, address: &str) -> Result<Plan, Error> {
-        let (admin, client) = (&self.context.admin, &self.context.client);
+        let admin = &self.context.admin;
         let stats = admin
             .stored_consume_stats(address, self.group, Some(self.topic))
             .await?;
@@ -288,11 +295,7 @@ impl Reset<'_> {
                 (None, END) => end,
                 _ => self.target_in(address, queue.queue_id).await?,
             };
-            let limit = match self.is_forced {
-                true => None,
-                false => committed(client, address, self.group, &queue).await?,
-            };
-            match limit.filter(|&limit| limit < target) {
+            match self.limit_in(address, &queue, target).await? {
                 Some(limit) => plan.kept.insert(queue, limit),
                 None => plan.changed.insert(queue, target),
             };
@@ -302,6 +305,26 @@ impl Reset<'_> {
             return Err(Error::other(cause, "`mqadmin topicStatus` lists the queues"));
         }
         Ok(plan)
+    }
+
+    /// The group's offset, if the reset must not move it forward to `target`.
+    async fn limit_in(&self, address: &str, queue: &WireQueue, target: i64) -> Result<Option<i64>, Error> {
+        if self.is_forced {
+            return Ok(None);
+        }
+        if let Some(offset) = committed(&self.context.client, address, self.group, queue).await? {
+            return Ok((offset < target).then_some(offset));
+        }
+        // Broadcasting consumers keep their own offsets, and a new group may start at the oldest message.
+        let oldest = self.context.admin.search_offset(address, self.topic, queue.queue_id, 0);
+        if target <= oldest.await? {
+            return Ok(None);
+        }
+        let cause = format!(
+            "{address} has no offset of group {} in queue {}, so the reset could skip messages despite -f false",
+            self.group, queue.queue_id
+        );
+        Err(Error::other(cause, "omit -f false"))
     }
 
     fn print(&self, offsets: &Offsets, out: &mut dyn Write) -> Result<(), Error> {

@@ -102,7 +102,7 @@ pub(super) fn normalize(
     }
     line.drop_ineffective_options();
     for (word, position) in extra {
-        if line.is_unlimited_deletion() {
+        if line.may_be_limit(word) {
             unknown.push(word);
         }
         line.warnings.push(format!(
@@ -202,10 +202,21 @@ impl<'a> Line<'a> {
         }
     }
 
-    fn is_unlimited_deletion(&self) -> bool {
-        UNLIMITED_DELETIONS
+    /// Whether an extra word may be meant to limit a deletion or a reset, such as an address without its `-b`.
+    fn may_be_limit(&self, word: &OsStr) -> bool {
+        let command = self.command.get_name();
+        let is_address = word
+            .to_string_lossy()
+            .rsplit_once(':')
+            .is_some_and(|(_host, port)| port.parse::<u16>().is_ok());
+        let is_final = ["delete", "clean", "reset", "skip"]
             .iter()
-            .any(|(name, limits)| self.command.get_name() == *name && !limits.chars().any(|short| self.has(short)))
+            .any(|verb| command.starts_with(verb));
+        // A shell or a script can split a list of name servers into words.
+        let is_name_server = word.as_encoded_bytes().ends_with(b":9876");
+        let is_unlimited =
+            |(name, limits): &(&str, &str)| command == *name && !limits.chars().any(|short| self.has(short));
+        (is_final && is_address && !is_name_server && !self.has('b')) || UNLIMITED_DELETIONS.iter().any(is_unlimited)
     }
 }
 
@@ -403,6 +414,7 @@ mod tests {
             "updateSubGroup -c C -g G -s yes",
             "updateSubGroup -c C -g G -d 1",
             "cleanUnusedTopic DefaultCluster",
+            "deleteSubGroup -c C -g G a:10911",
             "deleteAcl -c C -s User:a Topic:T",
             "deleteTopic -t -c C",
             "deleteTopic -c C -t A -t",
