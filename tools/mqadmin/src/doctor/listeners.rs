@@ -78,11 +78,7 @@ pub(super) fn findings(snapshot: &Snapshot) -> Vec<Finding> {
         ) {
             (Some(other), _) => other,
             (None, Some(Some(state))) if advertised_by(state).all(|found| found != (listener, address)) => {
-                let name = state
-                    .statistics
-                    .get("brokerName")
-                    .map_or("another group", String::as_str);
-                format!("a broker of {name}")
+                "another broker".to_owned()
             }
             // From outside, this is an unreachable broker. Many gateways do not forward connections from inside.
             (None, Some(None)) if snapshot.listeners.listener.is_none() => {
