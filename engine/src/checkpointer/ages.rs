@@ -57,7 +57,8 @@ impl Ages {
             self.gaps.0.pop();
         }
         let now_ms = self.now_ms();
-        self.downtime = self.downtime_until(now_ms);
+        // A clock that is slightly behind can happen to read the end of an earlier gap, such as that of a restore.
+        self.downtime = self.downtime_until(self.anchor.0).filter(|gap| gap.end == now_ms);
         now_ms
     }
 
@@ -162,6 +163,21 @@ mod tests {
         assert_eq!(hours(&ages, START - 2 * HOUR, START + YEAR), Some(2));
         ages.follow(START + YEAR);
         assert_eq!(hours(&ages, START - 2 * HOUR, START + YEAR), Some(2));
+    }
+
+    #[test]
+    fn a_restores_gap_is_no_downtime_for_a_clock_that_reads_its_end() {
+        let simulation = runtime::sim::Simulation::new(1, runtime::sim::Options::default());
+        let node = simulation.node("broker", [10, 0, 0, 1].into());
+        simulation.start(node, std::future::pending::<()>);
+        let (gaps, kept) = simulation.on(node, || {
+            let now_ms = runtime::wall_clock_ms();
+            let gaps = Vec::from_iter(std::iter::once(now_ms - 240 * HOUR..now_ms));
+            let mut ages = Ages::new(now_ms + 1, gaps.clone());
+            ages.start_ms(false);
+            (gaps, ages.gaps_to_keep(true))
+        });
+        assert_eq!(kept, gaps);
     }
 
     #[test]
