@@ -85,7 +85,11 @@ impl Site {
         self.note(format!("{} {}={value}", self.machines[index].name, key.name));
         let started = self.machines[index].started;
         self.update_config(index, key.name, &value);
-        let after = self.settings_of(index).unwrap_or_default();
+        let mut after = self.settings_of(index).unwrap_or_default();
+        if self.plan.controllers > 0 {
+            // These show the elected role, which can change at any time.
+            after.retain(|name, _value| !["brokerId", "brokerRole"].contains(&name.as_str()));
+        }
         let changed = before
             .iter()
             .find(|(name, value)| after.get(*name).is_some_and(|after| after != *value));
