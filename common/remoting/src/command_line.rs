@@ -3,7 +3,7 @@
 
 use crate::environment::without_main_class;
 use runtime::output::{self, Priority};
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 /// An option of a RocketMQ server.
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +64,7 @@ pub fn normalize(
         let mut long = OsString::from(format!("--{}", option.long));
         if let Some(value) = value {
             long.push("=");
-            long.push(value.to_str().and_then(unquoted).map_or(&*value, AsRef::as_ref));
+            long.push(unquoted(&value));
         }
         words.push(long);
     }
@@ -95,9 +95,13 @@ fn find<'a>(options: &[ServerOption], word: &'a str) -> Option<(ServerOption, Op
     }
 }
 
-fn unquoted(value: &str) -> Option<&str> {
-    let inner = value.strip_prefix('"')?.strip_suffix('"')?;
-    (!inner.contains('"')).then_some(inner)
+/// Removes quotes that no shell has removed, unless there are more inside them.
+#[must_use]
+pub fn unquoted(value: &OsStr) -> &OsStr {
+    let inner = value
+        .to_str()
+        .and_then(|text| text.strip_prefix('"')?.strip_suffix('"'));
+    inner.filter(|inner| !inner.contains('"')).map_or(value, OsStr::new)
 }
 
 #[cfg(test)]
@@ -107,7 +111,7 @@ mod tests {
     fn normalized(line: &str) -> String {
         let words = line.split(' ').map(OsString::from);
         let words = normalize("mqtest", words, &[PROPERTIES, PROXY, BROKER_SCRIPT]);
-        words.join(std::ffi::OsStr::new(" ")).into_string().unwrap()
+        words.join(OsStr::new(" ")).into_string().unwrap()
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use super::{Normalized, is_output_format};
 use clap::{Arg, ArgAction, Command};
 use protocol::model::java_trim;
+use remoting::command_line::unquoted;
 use std::any::TypeId;
 use std::ffi::{OsStr, OsString};
 
@@ -82,7 +83,7 @@ pub(super) fn normalize(
             let takes_next = takes_value(options.last) && !options.last.is_require_equals_set();
             let value = options.attached.map(OsString::from).or_else(|| {
                 let next = rest.next_if(|(next, _position)| takes_next && !is_option(command, next));
-                next.map(|(value, _position)| unquoted(value))
+                next.map(|(value, _position)| unquoted(value).to_owned())
             });
             // The console attaches its values, and its sign-in keeps the spaces around a password.
             let is_verbatim = options.attached.is_some() && options.last.get_long() == Some("password");
@@ -293,17 +294,6 @@ fn apaches(command: &Command) -> impl Iterator<Item = (&Arg, &str)> {
 fn is_option(command: &Command, word: &OsStr) -> bool {
     let text = word.to_str().unwrap_or_default();
     ["--", "-h", "--help"].contains(&text) || find(command, text).is_some()
-}
-
-/// Removes quotes that no shell has removed, unless there are more inside them.
-fn unquoted(value: &OsStr) -> OsString {
-    let inner = value
-        .to_str()
-        .and_then(|text| text.strip_prefix('"')?.strip_suffix('"'));
-    inner
-        .filter(|inner| !inner.contains('"'))
-        .map_or(value, OsStr::new)
-        .to_owned()
 }
 
 fn takes_value(option: &Arg) -> bool {
