@@ -41,6 +41,7 @@ pub(crate) use release::ReleaseRules;
 use crate::IndexError;
 use crate::OffsetGaps;
 use crate::archive::is_restore_gap;
+use crate::position::Position;
 use maintain::Floors;
 use page::{Content, Entries, PageBuilder};
 use page_log::{PageError, PageLog};
@@ -187,14 +188,14 @@ struct State {
     /// The slots of the queues that have an in-memory tail.
     listed: Vec<u32>,
     /// Pending deletions, which must be staged before any other page.
-    deletions: Vec<(Deletion, u64)>,
+    deletions: Vec<(Deletion, Position)>,
     /// Deletion positions by topic and queue id. Records below the position belong to a deleted queue. The map is
     /// usually almost empty.
-    queues_deleted_below: BTreeMap<(u32, u32), u64>,
+    queues_deleted_below: BTreeMap<(u32, u32), Position>,
     /// By slot: the latest gaps that the min offset has moved across, which must not count as expired messages.
     expired_gaps: HashMap<QueueSlot, OffsetGaps>,
     /// The start of the commitlog.
-    log_min: u64,
+    log_min: Position,
     /// The initial offset of new queues.
     first_offset: i64,
     /// The topics that may be ready for release (see `release`).
@@ -206,7 +207,7 @@ struct State {
     /// Incremented by each release. A handle holds the value at the creation of its queue.
     era: u32,
     /// Every deletion that was released is below this position.
-    released_below: u64,
+    released_below: Position,
     /// Stand in for a released topic and queue.
     no_topic: Topic,
     no_queue: Queue,
@@ -227,7 +228,7 @@ struct Topic {
     name: Arc<str>,
     queues: QueueIds,
     /// Records below this position belong to a deleted topic of the same name.
-    deleted_below: u64,
+    deleted_below: Position,
     /// The index of a lite topic in the list of its parent.
     lite_index: u32,
     /// The topic is in [`State::unused`].
@@ -244,7 +245,7 @@ impl Topic {
         Topic {
             name,
             queues: QueueIds::Few(Vec::new()),
-            deleted_below: 0,
+            deleted_below: Position::ZERO,
             lite_index: 0,
             is_listed: false,
             was_used: false,
@@ -505,7 +506,7 @@ impl ConsumeQueues {
         state.stage_deletions(&self.log);
         state.write_tail(slot, &self.log);
         state.queue_mut(slot).raise_max(next);
-        let mut floors = Floors::new(self.log.shard, position);
+        let mut floors = Floors::new(self.log.shard, Position::new(position));
         floors.add(&mut state, slot, &self.log);
         floors.finish(&mut state, &self.log);
         Ok(())
@@ -522,7 +523,7 @@ impl ConsumeQueues {
     pub fn skip_offsets(&self, log_end: u64, lost: impl Fn(QueueSlot) -> i64) -> usize {
         let mut state = self.state.borrow_mut();
         state.stage_deletions(&self.log);
-        let mut floors = Floors::new(self.log.shard, log_end);
+        let mut floors = Floors::new(self.log.shard, Position::new(log_end));
         let mut concerned = 0;
         for index in 0..crate::index_file::count_u32(state.queues.len()) {
             let slot = state.handle(index);
@@ -566,7 +567,7 @@ impl ConsumeQueues {
         let deleted_below = {
             let state = self.state.borrow();
             let index = state.by_name.get(topic);
-            index.map_or(0, |&index| state.deleted_below(index, queue_id))
+            index.map_or(Position::ZERO, |&index| state.deleted_below(index, queue_id))
         };
         if entry.position < deleted_below {
             return Ok(None);
@@ -729,11 +730,10 @@ impl ConsumeQueues {
         state.finish(&mut packer, &self.log);
         let queue = state.queue_mut(hole.slot);
         if hole.queue_offsets.start <= queue.min {
-            let (min, min_position) = entries
-                .first()
-                .map_or((wanted.end, hole.positions.end), |(queue_offset, entry)| {
-                    (*queue_offset, entry.position)
-                });
+            let (min, min_position) = entries.first().map_or(
+                (wanted.end, Position::new(hole.positions.end)),
+                |(queue_offset, entry)| (*queue_offset, entry.position),
+            );
             queue.raise_min(min, min_position);
         }
     }
@@ -753,6 +753,7 @@ impl ConsumeQueues {
             Some(queue_id) => state.deleted_below(topic, queue_id),
             None => state.topic(topic).deleted_below,
         };
+        let position = Position::new(position);
         if deleted_below < position {
             state.forget(topic, deletion.queue_id, position);
             state.deletions.push((deletion.clone(), position));
@@ -873,13 +874,13 @@ impl State {
             deletions: Vec::new(),
             queues_deleted_below: BTreeMap::new(),
             expired_gaps: hash_map(),
-            log_min: 0,
+            log_min: Position::ZERO,
             first_offset: 0,
             unused: VecDeque::new(),
             kept_unused: 0,
             needed_unused: 0,
             era: 0,
-            released_below: 0,
+            released_below: Position::ZERO,
             no_topic: Topic::new(Arc::default()),
             no_queue: Queue::released(),
             discarded: Queue::released(),
@@ -965,9 +966,9 @@ impl State {
         Ok(index)
     }
 
-    fn deleted_below(&self, topic: u32, queue_id: u32) -> u64 {
+    fn deleted_below(&self, topic: u32, queue_id: u32) -> Position {
         let of_queue = self.queues_deleted_below.get(&(topic, queue_id)).copied();
-        self.topic(topic).deleted_below.max(of_queue.unwrap_or(0))
+        self.topic(topic).deleted_below.max(of_queue.unwrap_or(Position::ZERO))
     }
 
     /// The slot of one queue of a topic, or of all its queues if `queue_id` is `None`.
@@ -986,7 +987,7 @@ impl State {
     }
 
     /// Marks the queues as deleted as of `position`.
-    fn forget(&mut self, topic: u32, queue_id: Option<u32>, position: u64) {
+    fn forget(&mut self, topic: u32, queue_id: Option<u32>, position: Position) {
         match queue_id {
             Some(queue_id) => drop(self.queues_deleted_below.insert((topic, queue_id), position)),
             None => self.topics[topic as usize].deleted_below = position,

@@ -22,6 +22,7 @@ use crate::IndexError;
 use crate::index_file::{count_u32, index, seal};
 use crate::open_files::OpenFiles;
 use crate::page_cache::PageCache;
+use crate::position::{Position, numbers, positions};
 use chains::Chains;
 use merge_pace::MergePace;
 use run::{KeyEntry, Run, RunEncoder, RunError};
@@ -129,13 +130,13 @@ struct State {
     full: VecDeque<(Arc<Table>, Chains)>,
     runs: Vec<Rc<Run>>,
     /// The value in the last manifest.
-    rebuilt_from: u64,
-    log_min: u64,
-    missing: Vec<Range<u64>>,
+    rebuilt_from: Position,
+    log_min: Position,
+    missing: Vec<Range<Position>>,
     /// Missing ranges that have been reindexed but may not be durable yet.
-    refed: Vec<Range<u64>>,
+    refed: Vec<Range<Position>>,
     /// The store time in seconds and the position of the last entry.
-    last: Option<(u32, u64)>,
+    last: Option<(u32, Position)>,
     /// The number of entries added since the index was opened.
     added: u64,
 }
@@ -144,14 +145,14 @@ struct State {
 struct Table {
     entries: Vec<KeyEntry>,
     /// The lowest log position of the entries, excluding entries reindexed for a missing range.
-    first_position: u64,
+    first_position: Position,
 }
 
 impl Default for Table {
     fn default() -> Table {
         Table {
             entries: Vec::new(),
-            first_position: u64::MAX,
+            first_position: Position::MAX,
         }
     }
 }
@@ -185,6 +186,7 @@ impl KeyIndex {
     /// Indexes the record at `position` under `key`, without I/O. Also used for replay, since duplicates are harmless.
     pub fn add(&self, topic: &str, key: &str, position: u64, store_time_ms: i64) {
         let entry = entry(topic, key, position, store_time_ms);
+        let position = entry.start();
         let mut state = self.state.borrow_mut();
         if position >= state.rebuilt_from {
             state.active.first_position = state.active.first_position.min(position);
@@ -251,7 +253,7 @@ impl KeyIndex {
             .into_iter()
             .filter(|run| {
                 let head = &run.head;
-                head.min_position < query.below
+                head.min_position < Position::new(query.below)
                     && head.first_second <= *seconds.end()
                     && head.last_second >= *seconds.start()
             })
@@ -259,7 +261,7 @@ impl KeyIndex {
         runs.sort_by_key(|run| std::cmp::Reverse(run.head.max_position));
         for run in runs {
             let enough = found.iter().rev().nth(query.max.saturating_sub(1));
-            if query.max == 0 || enough.is_some_and(|&least| least >= run.head.max_position) {
+            if query.max == 0 || enough.is_some_and(|&least| Position::new(least) >= run.head.max_position) {
                 break;
             }
             match run.find((hash, query.below, query.max), wanted, &self.cache).await {
@@ -295,20 +297,21 @@ impl KeyIndex {
     #[must_use]
     pub fn last(&self) -> Option<(i64, u64)> {
         let last = self.state.borrow().last;
-        last.map(|(second, position)| (i64::from(second) * 1000, position))
+        last.map(|(second, position)| (i64::from(second) * 1000, position.get()))
     }
 
     /// The log ranges whose entries were in corrupt runs. Reindex their records, then call [`KeyIndex::refed`].
     #[must_use]
     pub fn missing(&self) -> Vec<Range<u64>> {
-        self.state.borrow().missing.clone()
+        self.state.borrow().missing.iter().cloned().map(numbers).collect()
     }
 
     /// Reports that all retained records in a range of [`KeyIndex::missing`] have been reindexed.
     pub fn refed(&self, range: &Range<u64>) {
         let mut state = self.state.borrow_mut();
-        if let Some(at) = state.missing.iter().position(|missing| missing == range) {
-            let range = state.missing.remove(at);
+        let range = positions(range.clone());
+        if let Some(at) = state.missing.iter().position(|missing| *missing == range) {
+            state.missing.remove(at);
             state.refed.push(range);
         }
     }
@@ -450,7 +453,7 @@ impl KeyIndex {
     }
 
     /// Writes the current state to the manifest, and deletes the runs that it no longer lists.
-    async fn write_manifest(&self, rebuilt_from: u64) -> Result<(), IndexError> {
+    async fn write_manifest(&self, rebuilt_from: Position) -> Result<(), IndexError> {
         self.check_fence()?;
         let garbage = self.garbage.borrow().clone();
         let (rebuilt_from, bytes) = {
@@ -476,7 +479,7 @@ impl KeyIndex {
         Ok(())
     }
 
-    fn encode_manifest(&self, state: &State, rebuilt_from: u64) -> Vec<u8> {
+    fn encode_manifest(&self, state: &State, rebuilt_from: Position) -> Vec<u8> {
         let mut bytes = Vec::new();
         bytes.extend_from_slice(&VERSION.to_be_bytes());
         bytes.push(self.shard);
@@ -484,7 +487,11 @@ impl KeyIndex {
         bytes.extend_from_slice(&rebuilt_from.to_be_bytes());
         bytes.extend_from_slice(&count_u32(state.runs.len()).to_be_bytes());
         for run in &state.runs {
-            for number in [run.head.sequence, run.head.min_position, run.head.max_position] {
+            for number in [
+                run.head.sequence,
+                run.head.min_position.get(),
+                run.head.max_position.get(),
+            ] {
                 bytes.extend_from_slice(&number.to_be_bytes());
             }
         }
@@ -503,6 +510,7 @@ impl KeyIndex {
     /// # Errors
     /// On an I/O error, after which the old `rebuilt_from` stays valid. [`IndexError::Fenced`] after a failed sync.
     pub async fn checkpoint(&self, target: u64, indexed_to: u64) -> Result<u64, IndexError> {
+        let (target, indexed_to) = (Position::new(target), Position::new(indexed_to));
         let _lock = self.lock_files().await;
         let refed = {
             let mut state = self.state.borrow_mut();
@@ -518,7 +526,7 @@ impl KeyIndex {
             state.first_position().min(indexed_to)
         };
         self.write_manifest(rebuilt_from).await?;
-        Ok(self.state.borrow().rebuilt_from.min(indexed_to))
+        Ok(self.state.borrow().rebuilt_from.min(indexed_to).get())
     }
 
     /// Deletes the runs that are entirely below `log_min`, the new start of the commitlog. Returns their number.
@@ -526,6 +534,7 @@ impl KeyIndex {
     /// # Errors
     /// On an I/O error. The call can be retried.
     pub async fn drop_below(&self, log_min: u64) -> Result<usize, IndexError> {
+        let log_min = Position::new(log_min);
         let _lock = self.lock_files().await;
         let dropped = {
             let mut state = self.state.borrow_mut();
@@ -552,6 +561,7 @@ impl KeyIndex {
     /// # Errors
     /// On an I/O error.
     pub async fn truncate(&self, log_end: u64) -> Result<u64, IndexError> {
+        let log_end = Position::new(log_end);
         let _lock = self.lock_files().await;
         let rebuilt_from = {
             let mut state = self.state.borrow_mut();
@@ -559,7 +569,7 @@ impl KeyIndex {
             for (table, chains) in &mut state.full {
                 *chains = Chains::default();
                 let mut entries = table.entries.clone();
-                entries.retain(|entry| entry.position < log_end);
+                entries.retain(|entry| entry.start() < log_end);
                 *table = Arc::new(Table {
                     entries,
                     first_position: table.first_position,
@@ -571,11 +581,11 @@ impl KeyIndex {
             state.rebuilt_from
         };
         self.write_manifest(rebuilt_from).await?;
-        Ok(rebuilt_from)
+        Ok(rebuilt_from.get())
     }
 
     /// The current value of [`OpenedKeyIndex::end_position`].
-    pub(crate) fn end_position(&self) -> u64 {
+    pub(crate) fn end_position(&self) -> Position {
         self.state.borrow().end_position()
     }
 
@@ -616,7 +626,7 @@ impl KeyIndex {
     }
 
     /// Returns `None` if an input run is corrupt.
-    async fn merge_runs(&self, runs: &[Rc<Run>], sequence: u64, log_min: u64) -> Result<Option<Run>, IndexError> {
+    async fn merge_runs(&self, runs: &[Rc<Run>], sequence: u64, log_min: Position) -> Result<Option<Run>, IndexError> {
         let entries_max: u32 = runs.iter().map(|run| run.head.entries).sum();
         let mut encoder = RunEncoder::new(self.shard, sequence, entries_max);
         let file = self.create_run(sequence).await?;
@@ -733,7 +743,7 @@ impl<'a> Input<'a> {
 fn merge_some(
     inputs: &mut [Input<'_>],
     previous: &mut Option<KeyEntry>,
-    log_min: u64,
+    log_min: Position,
     encoder: &mut RunEncoder,
 ) -> bool {
     for _ in 0..MERGE_ENTRIES_PER_YIELD {
@@ -744,7 +754,7 @@ fn merge_some(
         let Some(entry) = least.entries.pop_front() else {
             return false;
         };
-        if entry.position >= log_min && *previous != Some(entry) {
+        if entry.start() >= log_min && *previous != Some(entry) {
             encoder.push(entry);
             *previous = Some(entry);
         }
@@ -777,7 +787,7 @@ impl State {
     }
 
     /// The last entry below `log_end`. The result is approximate if a run extends beyond it.
-    fn last_below(&self, log_end: u64) -> Option<(u32, u64)> {
+    fn last_below(&self, log_end: Position) -> Option<(u32, Position)> {
         let last = self.last?;
         if last.1 < log_end {
             return Some(last);
@@ -785,18 +795,18 @@ impl State {
         let entries = self.full.iter().flat_map(|(table, _)| &table.entries);
         let runs = self.runs.iter().filter(|run| run.head.min_position < log_end);
         let of_runs = runs.map(|run| (run.head.last_second, run.head.max_position.min(log_end - 1)));
-        let all = entries.map(|entry| (entry.second, entry.position)).chain(of_runs);
+        let all = entries.map(|entry| (entry.second, entry.start())).chain(of_runs);
         all.max_by_key(|(_, position)| *position)
     }
 
-    fn end_position(&self) -> u64 {
-        let after_last = self.last.map_or(0, |(_, position)| position + 1);
+    fn end_position(&self) -> Position {
+        let after_last = self.last.map_or(Position::ZERO, |(_, position)| position + 1);
         after_last.max(self.rebuilt_from)
     }
 
-    fn first_position(&self) -> u64 {
+    fn first_position(&self) -> Position {
         let full = self.full.iter().map(|(table, _)| table.first_position).min();
-        full.unwrap_or(u64::MAX).min(self.active.first_position)
+        full.unwrap_or(Position::MAX).min(self.active.first_position)
     }
 }
 

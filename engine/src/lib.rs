@@ -72,6 +72,7 @@ pub use message::{
 };
 pub use offset_gaps::OffsetGaps;
 pub use options::{FlushMode, Retention, StoreIdentity, StoreOptions, TransferLimit, WritePath};
+pub use position::Position;
 pub use queue_floors::InvalidFloors;
 pub use read::{
     Boundary, KeyRequest, KeyResult, KeySelector, QueueBounds, ReadRequest, ReadResult, ReadStatus, ReserveRead,

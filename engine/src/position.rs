@@ -1,36 +1,47 @@
 //! The type of byte positions in a log. Lengths are plain numbers: a position plus a length is a position, and the
 //! difference of two positions is a length.
 //!
-//! The crate's public API, which includes the two indexes and the searches that `mqstore` shares, has positions as
-//! `u64`. They are converted there, and where they are encoded or logged.
+//! The signatures of earlier releases have positions as `u64`, and must stay. Positions are converted there, and where
+//! they are encoded or logged.
 
+use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::ops::{Add, AddAssign, Div, Rem, Sub};
+use std::ops::{Add, AddAssign, Div, Range, Rem, Sub};
 
 /// A byte position in one shard's log. Unlike a [`protocol::model::PhysicalOffset`] it does not encode the shard, so it
 /// allows arithmetic.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
 #[repr(transparent)]
-pub(crate) struct Position(u64);
+pub struct Position(u64);
 
 impl Position {
-    pub(crate) const ZERO: Position = Position(0);
+    pub const ZERO: Position = Position(0);
     /// After the end of every log, for a range without a limit.
-    pub(crate) const MAX: Position = Position(u64::MAX);
+    pub const MAX: Position = Position(u64::MAX);
 
+    #[must_use]
     #[inline]
-    pub(crate) const fn new(position: u64) -> Position {
+    pub const fn new(position: u64) -> Position {
         Position(position)
     }
 
+    #[must_use]
     #[inline]
-    pub(crate) const fn get(self) -> u64 {
+    pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The distance from `earlier`, or 0 if that is later.
+    #[must_use]
     #[inline]
-    pub(crate) fn bytes_after(self, earlier: Position) -> u64 {
+    pub const fn to_be_bytes(self) -> [u8; 8] {
+        self.0.to_be_bytes()
+    }
+
+    /// The distance from `earlier`, or 0 if that is later.
+    #[must_use]
+    #[inline]
+    pub fn bytes_after(self, earlier: Position) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 
@@ -46,18 +57,21 @@ impl Position {
         self.0.wrapping_sub(earlier.0)
     }
 
+    #[must_use]
     #[inline]
-    pub(crate) fn saturating_add(self, bytes: u64) -> Position {
+    pub fn saturating_add(self, bytes: u64) -> Position {
         Position(self.0.saturating_add(bytes))
     }
 
+    #[must_use]
     #[inline]
-    pub(crate) fn saturating_sub(self, bytes: u64) -> Position {
+    pub fn saturating_sub(self, bytes: u64) -> Position {
         Position(self.0.saturating_sub(bytes))
     }
 
+    #[must_use]
     #[inline]
-    pub(crate) fn checked_sub(self, bytes: u64) -> Option<Position> {
+    pub fn checked_sub(self, bytes: u64) -> Option<Position> {
         self.0.checked_sub(bytes).map(Position)
     }
 
@@ -66,8 +80,9 @@ impl Position {
         Position(self.0 - self.0 % unit)
     }
 
+    #[must_use]
     #[inline]
-    pub(crate) fn align_up(self, unit: u64) -> Position {
+    pub fn align_up(self, unit: u64) -> Position {
         Position(self.0.next_multiple_of(unit))
     }
 
@@ -75,6 +90,16 @@ impl Position {
     pub(crate) fn is_aligned(self, unit: u64) -> bool {
         self.0.is_multiple_of(unit)
     }
+}
+
+/// Converts a range from a signature that has positions as `u64`.
+pub(crate) fn positions(range: Range<u64>) -> Range<Position> {
+    Position(range.start)..Position(range.end)
+}
+
+/// The inverse of [`positions`].
+pub(crate) fn numbers(range: Range<Position>) -> Range<u64> {
+    range.start.0..range.end.0
 }
 
 impl Add<u64> for Position {

@@ -604,7 +604,7 @@ impl OpenedIndexes {
                 file_pages: QUEUE_FILE_PAGES,
                 cache_bytes: options.queue_cache_bytes,
             },
-            min.get(),
+            min,
             releases.then_some(&has_no_floor as &dyn Fn(&str) -> bool),
         )
         .await?;
@@ -652,13 +652,13 @@ impl OpenedIndexes {
                 self.queues_end
             ));
             self.queues_from = Position::new(self.queues.truncate(end.get()).await?);
-            self.queues_end = Position::new(self.queues.end_position());
+            self.queues_end = self.queues.end_position();
         }
         if let Some(keys) = &self.keys
             && self.keys_end > end
         {
             self.keys_from = Position::new(keys.truncate(end.get()).await?);
-            self.keys_end = Position::new(keys.end_position());
+            self.keys_end = keys.end_position();
         }
         Ok(())
     }

@@ -387,7 +387,12 @@ impl Shard {
     /// The consume queue is unavailable.
     #[runtime::boxed(?Send)]
     pub async fn first_offset_from(&self, queue: QueueSlot, position: u64) -> Result<QueueOffset, ReadError> {
-        let (queue_offset, _position) = self.0.indexes.queues().first_from(queue, position).await?;
+        let (queue_offset, _position) = self
+            .0
+            .indexes
+            .queues()
+            .first_from(queue, Position::new(position))
+            .await?;
         Ok(QueueOffset(queue_offset))
     }
 

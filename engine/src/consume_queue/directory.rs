@@ -13,6 +13,7 @@
 
 use super::page::{self, Content, Run};
 use crate::index_file::{Reader, count_u32, seal, unseal};
+use crate::position::Position;
 use runtime::collections::{HashMap, hash_map};
 
 const MANIFEST_MAGIC: u32 = 0x524d_434d; // RMCM
@@ -31,7 +32,7 @@ pub(super) struct Manifest {
     pub(super) shard: u8,
     pub(super) file_pages: u32,
     pub(super) durable_end: u32,
-    pub(super) rebuilt_from: u64,
+    pub(super) rebuilt_from: Position,
     pub(super) files: Vec<u32>,
 }
 
@@ -63,7 +64,7 @@ impl Manifest {
             shard: reader.u8()?,
             file_pages: reader.u32()?,
             durable_end: reader.u32()?,
-            rebuilt_from: reader.u64()?,
+            rebuilt_from: reader.position()?,
             files: {
                 let count = reader.u32()?;
                 (0..count).map(|_| reader.u32()).collect::<Option<_>>()?
@@ -78,14 +79,14 @@ pub(super) enum Listed {
     Entries {
         at: u16,
         count: u16,
-        first_position: u64,
-        last_position: u64,
+        first_position: Position,
+        last_position: Position,
     },
     Floor {
-        position: u64,
+        position: Position,
     },
     Deleted {
-        position: u64,
+        position: Position,
         queue_alone: bool,
     },
 }
@@ -103,8 +104,8 @@ pub(super) struct ListedRun {
 /// All runs of one file, in the order in which they were written.
 #[derive(Debug, Default)]
 pub(super) struct Directory {
-    pub(super) rebuilt_from: u64,
-    pub(super) end_position: u64,
+    pub(super) rebuilt_from: Position,
+    pub(super) end_position: Position,
     pub(super) topics: Vec<String>,
     pub(super) runs: Vec<ListedRun>,
 }
@@ -144,10 +145,10 @@ impl DirectoryBuilder {
                 let listed = Listed::Entries {
                     at: entries.at,
                     count: u16::try_from(entries.len()).expect("a page is shorter than 2^16"),
-                    first_position: first.position,
-                    last_position: last.position,
+                    first_position: first.start(),
+                    last_position: last.start(),
                 };
-                (listed, last.position + 1)
+                (listed, last.start() + 1)
             }
             Content::Floor { position } => (Listed::Floor { position }, position),
             Content::Deleted { position, queue_alone } => (Listed::Deleted { position, queue_alone }, position + 1),
@@ -214,8 +215,8 @@ impl Directory {
             return Err("it belongs to another file");
         }
         Ok(Directory {
-            rebuilt_from: reader.u64().ok_or(MALFORMED)?,
-            end_position: reader.u64().ok_or(MALFORMED)?,
+            rebuilt_from: reader.position().ok_or(MALFORMED)?,
+            end_position: reader.position().ok_or(MALFORMED)?,
             ..Directory::default()
         })
     }
@@ -265,7 +266,7 @@ impl ListedRun {
         let page_in_file = reader.u32()?;
         let (at, count) = (reader.u16()?, reader.u16()?);
         let queue_offset = reader.i64()?;
-        let (first_position, last_position) = (reader.u64()?, reader.u64()?);
+        let (first_position, last_position) = (reader.position()?, reader.position()?);
         let listed = match kind {
             KIND_ENTRIES if count > 0 => Listed::Entries {
                 at,
@@ -304,7 +305,7 @@ mod tests {
             shard: 3,
             file_pages: 16,
             durable_end: 33,
-            rebuilt_from: 1 << 40,
+            rebuilt_from: Position::new(1 << 40),
             files: vec![0, 16, 32],
         };
         assert_eq!(Manifest::decode(&manifest.encode()), Ok(manifest));
@@ -321,23 +322,23 @@ mod tests {
             record_size: 5,
             tag_hash: 0,
         };
-        let at = page.push_entries("A", 1, 7, &[entry(50), entry(60)]);
-        assert!(page.push_floor("B", 2, 8, 20));
-        assert!(page.push_deleted("A", None, 90));
+        let at = page.push_entries("A", 1, 7, &[entry(Position::new(50)), entry(Position::new(60))]);
+        assert!(page.push_floor("B", 2, 8, Position::new(20)));
+        assert!(page.push_deleted("A", None, Position::new(90)));
         let mut builder = DirectoryBuilder::new();
         builder.add_page(4, &page.finish(20));
         let mut directory = builder.finish();
-        directory.rebuilt_from = 33;
-        assert_eq!((directory.end_position, directory.topics.len()), (91, 2));
+        directory.rebuilt_from = Position::new(33);
+        assert_eq!((directory.end_position.get(), directory.topics.len()), (91, 2));
         let bytes = directory.encode(3, 16);
         let read = Directory::decode(&bytes, 3, 16).unwrap();
         assert_eq!((&read.runs, &read.topics), (&directory.runs, &directory.topics));
-        assert_eq!((read.rebuilt_from, read.end_position), (33, 91));
+        assert_eq!((read.rebuilt_from.get(), read.end_position.get()), (33, 91));
         let expected = Listed::Entries {
             at,
             count: 2,
-            first_position: 50,
-            last_position: 60,
+            first_position: Position::new(50),
+            last_position: Position::new(60),
         };
         assert_eq!((read.runs[0].queue_offset, &read.runs[0].listed), (7, &expected));
         assert!(Directory::decode(&bytes, 3, 32).is_err());

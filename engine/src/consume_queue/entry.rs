@@ -13,11 +13,19 @@ pub struct Entry {
     pub tag_hash: i64,
 }
 
+impl Entry {
+    /// [`Entry::position`] with its type.
+    #[must_use]
+    pub fn start(self) -> Position {
+        Position::new(self.position)
+    }
+}
+
 /// An [`Entry`] with the checksum of its whole record, so that the record can be verified without the rest of its
 /// batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StoredEntry {
-    pub(super) position: u64,
+    pub(super) position: Position,
     pub(crate) record_size: u32,
     pub(super) checksum: u32,
     pub(crate) tag_hash: i64,
@@ -56,7 +64,7 @@ impl StoredEntry {
     }
 
     pub(crate) fn start(self) -> Position {
-        Position::new(self.position)
+        self.position
     }
 
     /// The position after the record.
@@ -68,7 +76,7 @@ impl StoredEntry {
 impl From<Entry> for StoredEntry {
     fn from(entry: Entry) -> StoredEntry {
         StoredEntry {
-            position: entry.position,
+            position: Position::new(entry.position),
             record_size: entry.record_size,
             checksum: StoredEntry::NO_CHECKSUM,
             tag_hash: entry.tag_hash,
@@ -79,7 +87,7 @@ impl From<Entry> for StoredEntry {
 impl From<StoredEntry> for Entry {
     fn from(stored: StoredEntry) -> Entry {
         Entry {
-            position: stored.position,
+            position: stored.position.get(),
             record_size: stored.record_size,
             tag_hash: stored.tag_hash,
         }

@@ -28,10 +28,10 @@ impl ConsumeQueues {
     }
 
     /// The position of the last deletion of a queue or its topic; 0 if there was none.
-    pub(crate) fn deleted_at(&self, topic: &str, queue_id: u32) -> u64 {
+    pub(crate) fn deleted_at(&self, topic: &str, queue_id: u32) -> Position {
         let state = self.state.borrow();
         let topic = state.by_name.get(topic);
-        topic.map_or(0, |&topic| state.deleted_below(topic, queue_id))
+        topic.map_or(Position::ZERO, |&topic| state.deleted_below(topic, queue_id))
     }
 
     /// Advances the next offset of each empty queue to its floor, unless the queue was deleted at or after `as_of`.
@@ -42,12 +42,11 @@ impl ConsumeQueues {
         as_of: Position,
         log_min: Position,
     ) -> Result<usize, IndexError> {
-        let (as_of, log_min) = (as_of.get(), log_min.get());
         self.log.check_page_numbers()?;
         let mut raised = Vec::new();
         for (floor, gaps) in Floor::with_gaps(floors) {
             let deleted_at = self.deleted_at(floor.topic, floor.queue_id);
-            if deleted_at > 0 && deleted_at >= as_of {
+            if deleted_at > Position::ZERO && deleted_at >= as_of {
                 continue;
             }
             let slot = self.queue(floor.topic, floor.queue_id)?;

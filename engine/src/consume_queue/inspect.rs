@@ -37,7 +37,7 @@ impl Manifest {
             shard: found.shard,
             file_pages: found.file_pages,
             durable_end: found.durable_end,
-            rebuilt_from: found.rebuilt_from,
+            rebuilt_from: found.rebuilt_from.get(),
             files: found.files,
         })
     }
@@ -73,8 +73,13 @@ impl<'a> Page<'a> {
             queue_offset: run.queue_offset,
             content: match run.content {
                 Content::Entries(entries) => RunContent::Entries(entries.iter().collect()),
-                Content::Floor { position } => RunContent::Floor { position },
-                Content::Deleted { position, queue_alone } => RunContent::Deleted { position, queue_alone },
+                Content::Floor { position } => RunContent::Floor {
+                    position: position.get(),
+                },
+                Content::Deleted { position, queue_alone } => RunContent::Deleted {
+                    position: position.get(),
+                    queue_alone,
+                },
             },
         })
     }

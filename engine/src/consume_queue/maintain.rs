@@ -7,6 +7,7 @@ use super::{ConsumeQueues, Packer, PageLog, QueueSlot, State};
 use crate::IndexError;
 use crate::archive::is_restore_gap;
 use crate::index_file::count_u32;
+use crate::position::Position;
 use runtime::{TimeSlice, file};
 use std::ops::Range;
 use std::sync::Arc;
@@ -44,19 +45,20 @@ impl ConsumeQueues {
     /// # Errors
     /// On an I/O error, after which the old `rebuilt_from` stays valid. [`IndexError::Fenced`] after a failed sync.
     pub async fn checkpoint(&self, target: u64, indexed_to: u64) -> Result<u64, IndexError> {
+        let (target, indexed_to) = (Position::new(target), Position::new(indexed_to));
         let _lock = self.lock_files().await;
         self.log.check_fence()?;
         self.log.check_page_numbers()?;
         let first_unwritten = self.stage_tails(target).await?;
         let rebuilt_from = first_unwritten.min(indexed_to);
         self.commit(rebuilt_from).await?;
-        Ok(rebuilt_from)
+        Ok(rebuilt_from.get())
     }
 
     /// Stages the tails that start below `target`, and frees them. Returns the first log position not yet covered
     /// by a page.
-    async fn stage_tails(&self, target: u64) -> Result<u64, IndexError> {
-        let mut first_unwritten = u64::MAX;
+    async fn stage_tails(&self, target: Position) -> Result<Position, IndexError> {
+        let mut first_unwritten = Position::MAX;
         // Iterate backwards: queues listed in the meantime are appended to the list and have no entries below `target`.
         let mut end = self.state.borrow().listed.len();
         while end > 0 {
@@ -77,7 +79,7 @@ impl ConsumeQueues {
     }
 
     /// Makes all staged pages durable, then replaces the manifest.
-    pub(super) async fn commit(&self, rebuilt_from: u64) -> Result<(), IndexError> {
+    pub(super) async fn commit(&self, rebuilt_from: Position) -> Result<(), IndexError> {
         let durable_end = self.log.next_page();
         self.log.write().await?;
         self.log.sync().await?;
@@ -104,7 +106,7 @@ impl ConsumeQueues {
     }
 
     async fn write_directories(&self, durable_end: u32) -> Result<(), IndexError> {
-        let full: Vec<(u32, u64)> = {
+        let full: Vec<(u32, Position)> = {
             let files = self.log.files.borrow();
             let full = |first_page: u32| first_page + self.log.file_pages <= durable_end;
             let without = files.iter().filter(|file| !file.has_directory && full(file.first_page));
@@ -171,6 +173,7 @@ impl ConsumeQueues {
     /// # Errors
     /// On an I/O error. The call can be retried.
     pub async fn drop_below(&self, log_min: u64) -> Result<usize, IndexError> {
+        let log_min = Position::new(log_min);
         let _lock = self.lock_files().await;
         self.log.check_fence()?;
         self.log.check_page_numbers()?;
@@ -208,7 +211,7 @@ impl ConsumeQueues {
     }
 
     /// Moves min offsets to the first entry at or above `log_min`, in memory.
-    pub(crate) async fn raise_bounds(&self, log_min: u64) -> Result<(), IndexError> {
+    pub(crate) async fn raise_bounds(&self, log_min: Position) -> Result<(), IndexError> {
         let _lock = self.lock_files().await;
         self.log.check_page_numbers()?;
         self.raise_mins(log_min).await
@@ -216,7 +219,7 @@ impl ConsumeQueues {
 
     /// Raises the min offsets. A floor is staged immediately for each queue that becomes empty, so that its next offset
     /// is stored twice.
-    pub(super) async fn raise_mins(&self, log_min: u64) -> Result<(), IndexError> {
+    pub(super) async fn raise_mins(&self, log_min: Position) -> Result<(), IndexError> {
         self.state.borrow_mut().log_min = log_min;
         let count = self.state.borrow().queues.len();
         let mut floors = self.floors();
@@ -237,8 +240,8 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// The queue offset and log position of the first entry at or above `position`, or else the end and `u64::MAX`.
-    pub(crate) async fn first_from(&self, slot: QueueSlot, position: u64) -> Result<(i64, u64), IndexError> {
+    /// The queue offset and log position of the first entry at or above `position`, or else the end and `Position::MAX`.
+    pub(crate) async fn first_from(&self, slot: QueueSlot, position: Position) -> Result<(i64, Position), IndexError> {
         let (in_pages, in_tail) = {
             let state = self.state.borrow();
             let queue = state.queue(slot);
@@ -248,7 +251,7 @@ impl ConsumeQueues {
         Ok(found.unwrap_or(in_tail))
     }
 
-    pub(super) async fn raise_min(&self, slot: QueueSlot, log_min: u64) -> Result<(), IndexError> {
+    pub(super) async fn raise_min(&self, slot: QueueSlot, log_min: Position) -> Result<(), IndexError> {
         let generation = self.state.borrow().queue(slot).generation;
         let found = self.first_from(slot, log_min).await?;
         let expired = self.bounds(slot).start..found.0;
@@ -259,7 +262,7 @@ impl ConsumeQueues {
         let mut state = self.state.borrow_mut();
         let queue = state.queue_mut(slot);
         if queue.generation == generation {
-            let appended_meanwhile = found.0 < queue.max() && found.1 == u64::MAX;
+            let appended_meanwhile = found.0 < queue.max() && found.1 == Position::MAX;
             queue.raise_min(found.0, if appended_meanwhile { log_min } else { found.1 });
             state.note_expired_gaps(slot, gaps.into_iter());
         }
@@ -269,7 +272,11 @@ impl ConsumeQueues {
     fn floors(&self) -> Floors {
         Floors::new(
             self.log.shard,
-            self.log.files.borrow().back().map_or(0, |file| file.end_position),
+            self.log
+                .files
+                .borrow()
+                .back()
+                .map_or(Position::ZERO, |file| file.end_position),
         )
     }
 
@@ -301,8 +308,8 @@ impl ConsumeQueues {
 }
 
 impl State {
-    fn stage_some_tails(&mut self, listed: Range<usize>, target: u64, log: &PageLog) -> u64 {
-        let mut first_unwritten = u64::MAX;
+    fn stage_some_tails(&mut self, listed: Range<usize>, target: Position, log: &PageLog) -> Position {
+        let mut first_unwritten = Position::MAX;
         let mut packer = Packer::new();
         for index in listed.clone() {
             let slot = self.handle(self.listed[index]);
@@ -335,11 +342,11 @@ pub(super) struct Floors {
     shard: u8,
     /// The log position at which the floors were written. They can be deleted once the log start has passed this
     /// position.
-    position: u64,
+    position: Position,
 }
 
 impl Floors {
-    pub(super) fn new(shard: u8, position: u64) -> Floors {
+    pub(super) fn new(shard: u8, position: Position) -> Floors {
         Floors {
             builder: PageBuilder::new(shard),
             slots: Vec::new(),
@@ -381,9 +388,9 @@ impl Floors {
     }
 }
 
-fn first_in_tail(queue: &Queue, log_min: u64) -> (i64, u64) {
+fn first_in_tail(queue: &Queue, log_min: Position) -> (i64, Position) {
     let index = queue.tail.partition_point(|entry| entry.position < log_min);
     let queue_offset = queue.tail_first + i64::try_from(index).unwrap_or(0);
-    let position = queue.tail.get(index).map_or(u64::MAX, |entry| entry.position);
+    let position = queue.tail.get(index).map_or(Position::MAX, |entry| entry.position);
     (queue_offset, position)
 }

@@ -17,6 +17,7 @@ use super::page_log::{PageFile, remove_if_exists};
 use super::span::Span;
 use super::{ConsumeQueueOptions, ConsumeQueues, IndexError, OpenedConsumeQueues, PageLog, QueueSlot, State};
 use crate::index_file::index;
+use crate::position::Position;
 use runtime::file;
 use runtime::sync::{Notify, Semaphore};
 use std::cell::RefCell;
@@ -40,14 +41,14 @@ impl ConsumeQueues {
     /// # Errors
     /// On an I/O error. Corruption is not an error: see [`OpenedConsumeQueues::reports`].
     pub async fn open(options: ConsumeQueueOptions, log_min: u64) -> Result<OpenedConsumeQueues, IndexError> {
-        ConsumeQueues::open_releasing(options, log_min, None).await
+        ConsumeQueues::open_releasing(options, Position::new(log_min), None).await
     }
 
     /// Like [`ConsumeQueues::open`], but releases the deleted topics that `may_release` accepts as it goes. The
     /// files can name many more of them than fit in memory.
     pub(crate) async fn open_releasing(
         options: ConsumeQueueOptions,
-        log_min: u64,
+        log_min: Position,
         may_release: MayRelease<'_>,
     ) -> Result<OpenedConsumeQueues, IndexError> {
         let directory = options.directory.clone();
@@ -118,18 +119,18 @@ async fn read_manifest(
 #[derive(Debug)]
 struct Opening {
     queues: ConsumeQueues,
-    log_min: u64,
+    log_min: Position,
     reports: Vec<String>,
     /// Per slot: queue offset and position of the first entry found.
-    firsts: Vec<Option<(i64, u64)>>,
+    firsts: Vec<Option<(i64, Position)>>,
     floors: NextOffsets,
-    rebuilt_from: u64,
+    rebuilt_from: Position,
     /// A file was discarded, so the manifest must be rewritten.
     changed: bool,
 }
 
 impl Opening {
-    fn new(options: &ConsumeQueueOptions, log_min: u64, reports: Vec<String>) -> Opening {
+    fn new(options: &ConsumeQueueOptions, log_min: Position, reports: Vec<String>) -> Opening {
         let queues = ConsumeQueues {
             log: PageLog::new(options),
             state: RefCell::new(State::new()),
@@ -142,7 +143,7 @@ impl Opening {
             reports,
             firsts: Vec::new(),
             floors: BTreeMap::new(),
-            rebuilt_from: 0,
+            rebuilt_from: Position::ZERO,
             changed: false,
         }
     }
@@ -155,7 +156,7 @@ impl Opening {
             Some(_) if !self.is_last_file_intact(manifest).await? => None,
             may_release => may_release,
         };
-        let mut directories_rebuilt_from = 0;
+        let mut directories_rebuilt_from = Position::ZERO;
         for (index, &first_page) in manifest.files.iter().enumerate() {
             let is_last = index + 1 == manifest.files.len();
             match self.load_file(first_page, manifest.durable_end).await? {
@@ -164,7 +165,7 @@ impl Opening {
                     self.replay_directory(first_page, may_release).await?;
                 }
                 Ok(None) => {
-                    directories_rebuilt_from = 0;
+                    directories_rebuilt_from = Position::ZERO;
                     self.replay_pages(first_page, manifest.durable_end, may_release).await?;
                 }
                 Err(reason) if is_last => {
@@ -206,7 +207,7 @@ impl Opening {
         &mut self,
         first_page: u32,
         durable_end: u32,
-    ) -> Result<Result<Option<u64>, String>, IndexError> {
+    ) -> Result<Result<Option<Position>, String>, IndexError> {
         let full = first_page.saturating_add(self.queues.log.file_pages) <= durable_end;
         let path = self.queues.log.directory_path(first_page);
         let mut from_directory = None;
@@ -222,10 +223,12 @@ impl Opening {
         }
         self.queues.log.files.borrow_mut().push_back(PageFile {
             first_page,
-            end_position: from_directory.as_ref().map_or(0, |directory| directory.end_position),
+            end_position: from_directory
+                .as_ref()
+                .map_or(Position::ZERO, |directory| directory.end_position),
             rebuilt_from: match &from_directory {
                 Some(directory) => directory.rebuilt_from,
-                None if full => 0,
+                None if full => Position::ZERO,
                 None => self.rebuilt_from,
             },
             has_directory: from_directory.is_some(),
@@ -351,8 +354,8 @@ impl Opening {
         log.files.borrow_mut().retain(|file| file.first_page != first_page);
         log.files.borrow_mut().push_back(PageFile {
             first_page,
-            end_position: u64::MAX,
-            rebuilt_from: 0,
+            end_position: Position::MAX,
+            rebuilt_from: Position::ZERO,
             has_directory: false,
             created: true,
             dirty: false,
@@ -388,7 +391,7 @@ impl Opening {
         self.queues.log.files.borrow_mut().clear();
         *self.queues.state.borrow_mut() = State::new();
         self.firsts.clear();
-        self.rebuilt_from = 0;
+        self.rebuilt_from = Position::ZERO;
         self.changed = true;
         for &first_page in files {
             self.discard_file(first_page, u32::MAX).await?;
@@ -414,8 +417,8 @@ impl Opening {
         }
         remove_if_exists(&queues.log.directory.join(format!("{MANIFEST_NAME}.new"))).await?;
         Ok(OpenedConsumeQueues {
-            end_position: queues.end_position(),
-            rebuilt_from: self.rebuilt_from,
+            end_position: queues.end_position().get(),
+            rebuilt_from: self.rebuilt_from.get(),
             reports: self.reports,
             queues,
         })
@@ -453,7 +456,7 @@ impl Opening {
 fn replay_run(
     state: &mut State,
     log: &PageLog,
-    (slot, first): (QueueSlot, &mut Option<(i64, u64)>),
+    (slot, first): (QueueSlot, &mut Option<(i64, Position)>),
     page: u32,
     run: &ListedRun,
 ) {

@@ -17,6 +17,7 @@
 
 use super::{Entry, StoredEntry};
 use crate::index_file::{Reader, count_u32};
+use crate::position::Position;
 use bytes::Bytes;
 use std::mem::offset_of;
 use zerocopy::byteorder::big_endian::{I64, U16, U32, U64};
@@ -105,7 +106,7 @@ pub(super) struct PageBuilder {
     runs: u16,
     shard: u8,
     /// One more than the highest log position in the page.
-    end_position: u64,
+    end_position: Position,
 }
 
 impl PageBuilder {
@@ -117,7 +118,7 @@ impl PageBuilder {
             checksums: [0; PAGE_SIZE - RUNS_END],
             runs: 0,
             shard,
-            end_position: 0,
+            end_position: Position::ZERO,
         }
     }
 
@@ -142,7 +143,7 @@ impl PageBuilder {
         let at = self.bytes.len();
         for entry in entries {
             let layout = EntryLayout {
-                place: U64::new((u64::from(self.shard) << POSITION_BITS) | entry.position),
+                place: U64::new((u64::from(self.shard) << POSITION_BITS) | entry.position.get()),
                 record_size: U32::new(entry.record_size),
                 tag_hash: I64::new(entry.tag_hash),
             };
@@ -157,13 +158,13 @@ impl PageBuilder {
 
     /// Returns false if the page is full.
     #[must_use]
-    pub(super) fn push_floor(&mut self, topic: &str, queue_id: u32, next: i64, position: u64) -> bool {
+    pub(super) fn push_floor(&mut self, topic: &str, queue_id: u32, next: i64, position: Position) -> bool {
         self.push_position((KIND_FLOOR, 0), topic, queue_id, next, position)
     }
 
     /// Returns false if the page is full.
     #[must_use]
-    pub(super) fn push_deleted(&mut self, topic: &str, queue_id: Option<u32>, position: u64) -> bool {
+    pub(super) fn push_deleted(&mut self, topic: &str, queue_id: Option<u32>, position: Position) -> bool {
         let of_queue = usize::from(queue_id.is_some());
         self.push_position((KIND_DELETED, of_queue), topic, queue_id.unwrap_or(0), 0, position)
     }
@@ -174,7 +175,7 @@ impl PageBuilder {
         topic: &str,
         queue_id: u32,
         first: i64,
-        position: u64,
+        position: Position,
     ) -> bool {
         let size = RUN_HEAD_SIZE + topic.len() + POSITION_SIZE;
         if self.bytes.len() + size > RUNS_END {
@@ -202,7 +203,7 @@ impl PageBuilder {
         self.bytes.extend_from_slice(topic.as_bytes());
     }
 
-    pub(super) fn end_position(&self) -> u64 {
+    pub(super) fn end_position(&self) -> Position {
         self.end_position
     }
 
@@ -233,9 +234,9 @@ pub(super) enum Content<'a> {
     /// Entries from `queue_offset` on.
     Entries(Entries<'a>),
     /// The queue's next offset is at least `queue_offset`.
-    Floor { position: u64 },
+    Floor { position: Position },
     /// The topic, or only this queue, was deleted.
-    Deleted { position: u64, queue_alone: bool },
+    Deleted { position: Position, queue_alone: bool },
 }
 
 /// One run of a page.
@@ -374,10 +375,10 @@ impl<'a> Iterator for Runs<'a> {
                 })
             }
             KIND_FLOOR => Content::Floor {
-                position: reader.u64()?,
+                position: reader.position()?,
             },
             KIND_DELETED => Content::Deleted {
-                position: reader.u64()?,
+                position: reader.position()?,
                 queue_alone: count == 1,
             },
             _ => return None,
@@ -432,10 +433,10 @@ mod tests {
     fn runs_read_back_as_they_were_pushed() {
         let mut builder = PageBuilder::new(3);
         let first = builder.push_entries("TopicA", 7, 40, &entries(5));
-        assert!(builder.push_floor("TopicB", 1, 99, 1234));
-        assert!(builder.push_deleted("TopicC", None, 4321));
+        assert!(builder.push_floor("TopicB", 1, 99, Position::new(1234)));
+        assert!(builder.push_deleted("TopicC", None, Position::new(4321)));
         let second = builder.push_entries("TopicA", 8, 0, &entries(1));
-        assert_eq!(builder.end_position(), 4322);
+        assert_eq!(builder.end_position(), Position::new(4322));
         let page = builder.finish(12);
         check(&page, 12, 3).unwrap();
         let read: Vec<Run<'_>> = runs(&page).collect();
@@ -459,14 +460,19 @@ mod tests {
         assert_eq!(run.part(first + 20, 5), None);
         assert_eq!(
             (read[1].queue_offset, read[1].content),
-            (99, Content::Floor { position: 1234 })
+            (
+                99,
+                Content::Floor {
+                    position: Position::new(1234)
+                }
+            )
         );
         assert_eq!(
             (read[2].topic, read[2].content),
             (
                 "TopicC",
                 Content::Deleted {
-                    position: 4321,
+                    position: Position::new(4321),
                     queue_alone: false
                 }
             )

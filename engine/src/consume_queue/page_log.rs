@@ -14,6 +14,7 @@ use crate::ResourceLimits;
 use crate::index_file::index;
 use crate::open_files::OpenFiles;
 use crate::page_cache::PageCache;
+use crate::position::Position;
 use bytes::Bytes;
 use runtime::file::{self, File, OpenOptions};
 use std::cell::{Cell, RefCell};
@@ -34,9 +35,9 @@ const PAGE_NUMBER_MAX: u32 = u32::MAX - (1 << 20);
 pub(super) struct PageFile {
     pub(super) first_page: u32,
     /// No entry in the file refers to this position or a later one.
-    pub(super) end_position: u64,
+    pub(super) end_position: Position,
     /// The position from which records must be replayed if all later files are discarded.
-    pub(super) rebuilt_from: u64,
+    pub(super) rebuilt_from: Position,
     /// The file's run directory has been written to disk.
     pub(super) has_directory: bool,
     /// The file exists on disk.
@@ -53,7 +54,7 @@ pub(super) struct PageLog {
     /// Oldest first. A discarded file leaves a gap in the page numbers.
     pub(super) files: RefCell<VecDeque<PageFile>>,
     /// The value in the manifest on disk.
-    pub(super) rebuilt_from: Cell<u64>,
+    pub(super) rebuilt_from: Cell<Position>,
     next_page: Cell<u32>,
     staged: RefCell<VecDeque<(u32, Bytes)>>,
     cache: Rc<RefCell<PageCache>>,
@@ -84,7 +85,7 @@ impl PageLog {
             shard: options.shard,
             file_pages: options.file_pages.clamp(1, 1 << 20),
             files: RefCell::default(),
-            rebuilt_from: Cell::new(0),
+            rebuilt_from: Cell::new(Position::ZERO),
             next_page: Cell::new(0),
             staged: RefCell::default(),
             groups: Groups::new(options, Rc::clone(&cache), Rc::clone(&open_files)),
@@ -166,14 +167,14 @@ impl PageLog {
     }
 
     /// An upper bound on the log positions in the file that contains `page`; 0 if that file was deleted.
-    pub(super) fn end_position_of(&self, page: u32) -> u64 {
+    pub(super) fn end_position_of(&self, page: u32) -> Position {
         let first_page = self.file_of(page);
         let files = self.files.borrow();
         let found = files.binary_search_by_key(&first_page, |file| file.first_page);
         found
             .ok()
             .and_then(|at| files.get(at))
-            .map_or(0, |file| file.end_position)
+            .map_or(Position::ZERO, |file| file.end_position)
     }
 
     pub(super) fn fence(&self, reason: &IndexError) {

@@ -6,6 +6,7 @@
 
 use super::span::{self, Place, Span};
 use super::{NO_TOPIC, StoredEntry};
+use crate::position::Position;
 
 #[derive(Debug)]
 pub(super) struct Queue {
@@ -13,8 +14,8 @@ pub(super) struct Queue {
     pub(super) queue_id: u32,
     pub(super) min: i64,
     /// A lower bound on the log positions of the entries at or after `min`. It is exact unless data was corrupt.
-    /// `u64::MAX` if there are no entries.
-    pub(super) min_position: u64,
+    /// `Position::MAX` if there are no entries.
+    pub(super) min_position: Position,
     /// The queue offset of the tail's first entry, or the queue's next offset if the tail is empty.
     pub(super) tail_first: i64,
     /// The entries that are in no page yet.
@@ -39,7 +40,7 @@ impl Queue {
             topic,
             queue_id,
             min: 0,
-            min_position: u64::MAX,
+            min_position: Position::MAX,
             tail_first: 0,
             tail: Vec::new(),
             spans: Vec::new(),
@@ -84,7 +85,7 @@ impl Queue {
         if self.tail.is_empty() && self.tail.capacity() == 0 {
             self.tail.reserve_exact(2);
         }
-        if self.min_position == u64::MAX {
+        if self.min_position == Position::MAX {
             self.min_position = entry.position;
         }
         self.tail.push(entry);
@@ -101,7 +102,7 @@ impl Queue {
     }
 
     /// Raises the min offset, and removes the spans that are entirely below it.
-    pub(super) fn raise_min(&mut self, min: i64, min_position: u64) {
+    pub(super) fn raise_min(&mut self, min: i64, min_position: Position) {
         if min < self.min {
             return;
         }
@@ -145,7 +146,7 @@ impl Queue {
     pub(super) fn fix_bounds_after_truncation(&mut self) {
         self.min = self.min.min(self.max());
         if self.min == self.max() {
-            self.min_position = u64::MAX;
+            self.min_position = Position::MAX;
             self.spans.clear();
         }
     }
@@ -172,7 +173,7 @@ mod tests {
         queue.tail_first = 30;
         queue.push(StoredEntry {
             checksum: 0,
-            position: 1,
+            position: Position::new(1),
             record_size: 1,
             tag_hash: 0,
         });

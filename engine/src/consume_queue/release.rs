@@ -12,6 +12,7 @@ use super::queue::Queue;
 use super::{ConsumeQueues, NO_TOPIC, PageLog, QueueSlot, State, Topic};
 use crate::IndexError;
 use crate::index_file::index;
+use crate::position::Position;
 use protocol::lite_topic;
 use protocol::model::names::{LMQ_PREFIX, is_system_topic};
 use runtime::Instant;
@@ -25,7 +26,7 @@ use std::time::Duration;
 pub(super) struct Unused {
     topic: u32,
     /// The time and the end of the log at the first inspection after its last use.
-    since: Option<(Instant, u64)>,
+    since: Option<(Instant, Position)>,
     /// The last inspection found that an archive needs its deletion.
     is_needed: bool,
 }
@@ -33,16 +34,16 @@ pub(super) struct Unused {
 /// The conditions of a release.
 pub(crate) struct ReleaseRules<'a> {
     /// The committed and the appended end of the log.
-    pub(crate) uncommitted: Range<u64>,
+    pub(crate) uncommitted: Range<Position>,
     /// Deletions from this position on stay in memory.
-    pub(crate) deletions_needed_from: u64,
+    pub(crate) deletions_needed_from: Position,
     /// How long an LMQ that was not deleted must be unused.
     pub(crate) lmq_idle_min: Duration,
     pub(crate) is_awaited: &'a dyn Fn(QueueSlot) -> bool,
 }
 
 /// Deletions, each with its position, topic and queue id.
-type Deletions = BTreeSet<(u64, String, Option<u32>)>;
+type Deletions = BTreeSet<(Position, String, Option<u32>)>;
 
 impl ConsumeQueues {
     pub(crate) fn unused_count(&self) -> usize {
@@ -91,7 +92,7 @@ impl ConsumeQueues {
     }
 
     /// Releases the deleted topics while the log is replayed, which has reached `position`.
-    pub(crate) fn release_replayed(&self, position: u64) {
+    pub(crate) fn release_replayed(&self, position: Position) {
         let mut state = self.state.borrow_mut();
         if state.release_recovered(position, &|_topic| true, &self.log) {
             state.stage_deletions(&self.log);
@@ -99,16 +100,16 @@ impl ConsumeQueues {
     }
 
     /// The known deletions within these ranges of the log. Released ones are read from the pages.
-    pub(crate) async fn deletions_within(&self, ranges: Vec<Range<u64>>) -> Result<Deletions, IndexError> {
-        let start = ranges.iter().map(|range| range.start).min().unwrap_or(u64::MAX);
-        let end = ranges.iter().map(|range| range.end).max().unwrap_or(0);
+    pub(crate) async fn deletions_within(&self, ranges: Vec<Range<Position>>) -> Result<Deletions, IndexError> {
+        let start = ranges.iter().map(|range| range.start).min().unwrap_or(Position::MAX);
+        let end = ranges.iter().map(|range| range.end).max().unwrap_or(Position::ZERO);
         let mut found = FoundDeletions {
             ranges,
             deletions: Deletions::new(),
         };
         {
             let state = self.state.borrow();
-            for topic in state.topics.iter().filter(|topic| topic.deleted_below > 0) {
+            for topic in state.topics.iter().filter(|topic| topic.deleted_below > Position::ZERO) {
                 found.add(topic.deleted_below, &topic.name, None);
             }
             for (&(topic, queue_id), &position) in &state.queues_deleted_below {
@@ -134,12 +135,12 @@ impl ConsumeQueues {
 }
 
 struct FoundDeletions {
-    ranges: Vec<Range<u64>>,
+    ranges: Vec<Range<Position>>,
     deletions: Deletions,
 }
 
 impl FoundDeletions {
-    fn add(&mut self, position: u64, topic: &str, queue_id: Option<u32>) {
+    fn add(&mut self, position: Position, topic: &str, queue_id: Option<u32>) {
         if self.ranges.iter().any(|range| range.contains(&position)) {
             self.deletions.insert((position, topic.to_owned(), queue_id));
         }
@@ -184,17 +185,17 @@ impl State {
     }
 
     /// The position after the last deletion of a topic or one of its queues; 0 if there was none.
-    fn deletions_end(&self, topic: u32) -> u64 {
+    fn deletions_end(&self, topic: u32) -> Position {
         let of_queues = self.queues_deleted_below.range((topic, 0)..=(topic, u32::MAX));
         let last = of_queues.fold(self.topic(topic).deleted_below, |last, (_queue, &at)| last.max(at));
-        last + u64::from(last > 0)
+        last + u64::from(last > Position::ZERO)
     }
 
     /// Releases the topics whose deletion is below `position` during recovery, if enough were listed since the last time.
     /// Returns whether it has.
     pub(super) fn release_recovered(
         &mut self,
-        position: u64,
+        position: Position,
         may_release: &dyn Fn(&str) -> bool,
         log: &PageLog,
     ) -> bool {

@@ -4,6 +4,7 @@ use super::page_log::PageError;
 use super::span::{self, Place, Span};
 use super::{ConsumeQueues, Entries, Entry, Hole, QueueSlot, entries_of};
 use crate::archive::{RESTORE_OFFSET_GAP, is_restore_gap};
+use crate::position::Position;
 use crate::{IndexError, OffsetGaps};
 use std::ops::Range;
 
@@ -144,8 +145,8 @@ impl ConsumeQueues {
         };
         let start = match before {
             Ok(Some(last)) => last.position.saturating_add(u64::from(last.record_size)),
-            _ if min_position == u64::MAX => 0,
-            _ => min_position,
+            _ if min_position == Position::MAX => 0,
+            _ => min_position.get(),
         };
         let after = self.next_entry(slot, queue_offsets.end).await.ok().flatten();
         Hole {
@@ -164,8 +165,8 @@ impl ConsumeQueues {
         &self,
         slot: QueueSlot,
         offsets: Range<i64>,
-        log_min: u64,
-    ) -> Result<Option<(i64, u64)>, IndexError> {
+        log_min: Position,
+    ) -> Result<Option<(i64, Position)>, IndexError> {
         let (mut low, mut high, mut found) = (offsets.start, offsets.end, None);
         while low < high {
             let probe = if high == offsets.end {
@@ -187,12 +188,17 @@ impl ConsumeQueues {
     }
 
     /// Like [`ConsumeQueues::first_at_or_above`], for one run or corrupt group.
-    async fn first_in_span(&self, slot: QueueSlot, span: Span, log_min: u64) -> Result<Option<(i64, u64)>, IndexError> {
+    async fn first_in_span(
+        &self,
+        slot: QueueSlot,
+        span: Span,
+        log_min: Position,
+    ) -> Result<Option<(i64, Position)>, IndexError> {
         if !span.is_group() && self.log.end_position_of(span.page) <= log_min {
             return Ok(None);
         }
         let read = self.inspect_run(slot, span, |entries| {
-            let mut positions = (span.first..).zip(entries.iter().map(|entry| entry.position));
+            let mut positions = (span.first..).zip(entries.iter().map(Entry::start));
             Some(positions.find(|(_, position)| *position >= log_min))
         });
         if let Some(first) = read.await? {
@@ -200,7 +206,7 @@ impl ConsumeQueues {
         }
         // Assume that a corrupt span reaches `log_min`, unless the next entry is below it. A read reports the hole.
         let next = self.next_entry(slot, span.end).await?;
-        let has_expired = next.is_some_and(|next| next.position < log_min);
+        let has_expired = next.is_some_and(|next| next.start() < log_min);
         Ok((!has_expired).then_some((span.first, log_min)))
     }
 

@@ -198,7 +198,7 @@ async fn start(directory: &Path, model: &Model) -> (ConsumeQueues, Vec<String>) 
     let may_release = model
         .releases
         .then_some(&(|_topic: &str| true) as &dyn Fn(&str) -> bool);
-    let opened = ConsumeQueues::open_releasing(options(directory), model.begin, may_release);
+    let opened = ConsumeQueues::open_releasing(options(directory), Position::new(model.begin), may_release);
     let opened = opened.await.unwrap();
     let mut rebuilt_from = opened.rebuilt_from;
     if opened.end_position > model.end {

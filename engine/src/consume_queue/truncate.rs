@@ -13,6 +13,7 @@ use super::{ConsumeQueues, Packer, QueueSlot, State, StoredEntry};
 use crate::IndexError;
 use crate::consume_queue::maintain::Floors;
 use crate::consume_queue::page_log::remove_if_exists;
+use crate::position::Position;
 use bytes::Bytes;
 use runtime::file;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The pages to empty, with their contents.
 #[derive(Debug, Default)]
 struct Emptied {
-    log_end: u64,
+    log_end: Position,
     pages: Vec<(u32, Bytes)>,
     /// The reason why the queues must be rebuilt rather than truncated: a page is unreadable, or contains a deletion
     /// whose log record was truncated.
@@ -70,6 +71,7 @@ impl ConsumeQueues {
     /// # Errors
     /// On an I/O error. The queues must not be used afterwards; recovery repeats the truncation.
     pub async fn truncate(&self, log_end: u64) -> Result<u64, IndexError> {
+        let log_end = Position::new(log_end);
         let _lock = self.lock_files().await;
         self.log.write().await?;
         let files: Vec<u32> = {
@@ -94,17 +96,17 @@ impl ConsumeQueues {
         if let Some(reason) = &emptied.unusable {
             tracing::warn!(
                 reason,
-                log_end,
+                log_end = log_end.get(),
                 "failed to truncate the consume queues; rebuilding them from the commitlog"
             );
-            return self.start_over(log_end).await;
+            return self.start_over(log_end).await.map(Position::get);
         }
         self.state.borrow_mut().truncate(log_end, &emptied.pages, &self.log);
         let rebuilt_from = self.log.rebuilt_from.get().min(log_end);
         for file in self.log.files.borrow_mut().iter_mut() {
             file.end_position = file.end_position.min(log_end);
             if files.first().is_some_and(|&first| file.first_page >= first) {
-                file.rebuilt_from = 0;
+                file.rebuilt_from = Position::ZERO;
             }
         }
         // No replay restores the entries below `rebuilt_from`, so their copies must be durable first.
@@ -123,13 +125,13 @@ impl ConsumeQueues {
             file.has_directory &= !files.contains(&file.first_page);
         }
         self.commit(rebuilt_from).await?;
-        Ok(rebuilt_from)
+        Ok(rebuilt_from.get())
     }
 
     /// The current value of [`super::OpenedConsumeQueues::end_position`].
-    pub(crate) fn end_position(&self) -> u64 {
+    pub(crate) fn end_position(&self) -> Position {
         let of_pages = self.log.files.borrow().iter().map(|file| file.end_position).max();
-        of_pages.unwrap_or(0).max(self.log.rebuilt_from.get())
+        of_pages.unwrap_or(Position::ZERO).max(self.log.rebuilt_from.get())
     }
 
     /// Brings the runs that a truncation of these pages can remove, or make the last of their queue, into memory.
@@ -149,31 +151,31 @@ impl ConsumeQueues {
 
     /// Discards all index data except the next offsets of queues without records. Replay restores the queues whose
     /// deletion record was truncated. Until the next checkpoint, only the log records those queues.
-    async fn start_over(&self, log_end: u64) -> Result<u64, IndexError> {
+    async fn start_over(&self, log_end: Position) -> Result<Position, IndexError> {
         let files: Vec<u32> = self.log.files.borrow().iter().map(|file| file.first_page).collect();
         self.log.set_next_page(self.log.next_file(self.log.next_page()));
         self.log.files.borrow_mut().clear();
-        self.log.rebuilt_from.set(0);
+        self.log.rebuilt_from.set(Position::ZERO);
         self.state.borrow_mut().start_over(log_end, &self.log);
-        self.commit(0).await?;
+        self.commit(Position::ZERO).await?;
         for first_page in files {
             self.log.remove(first_page).await?;
         }
-        Ok(0)
+        Ok(Position::ZERO)
     }
 }
 
-fn is_deletion_beyond(content: &Content<'_>, log_end: u64) -> bool {
+fn is_deletion_beyond(content: &Content<'_>, log_end: Position) -> bool {
     matches!(content, Content::Deleted { position, .. } if *position >= log_end)
 }
 
-fn reaches_beyond(page: &[u8], log_end: u64) -> bool {
+fn reaches_beyond(page: &[u8], log_end: Position) -> bool {
     page::runs(page).any(|run| is_beyond(&run.content, log_end))
 }
 
-fn is_beyond(content: &Content<'_>, log_end: u64) -> bool {
+fn is_beyond(content: &Content<'_>, log_end: Position) -> bool {
     match *content {
-        Content::Entries(entries) => entries.last().is_some_and(|last| last.position >= log_end),
+        Content::Entries(entries) => entries.last().is_some_and(|last| last.start() >= log_end),
         Content::Floor { position } => position > log_end,
         Content::Deleted { position, .. } => position >= log_end,
     }
@@ -181,7 +183,7 @@ fn is_beyond(content: &Content<'_>, log_end: u64) -> bool {
 
 impl State {
     /// Truncates tails and runs, and restages the entries below `log_end` from the emptied pages.
-    fn truncate(&mut self, log_end: u64, emptied: &[(u32, Bytes)], log: &super::PageLog) {
+    fn truncate(&mut self, log_end: Position, emptied: &[(u32, Bytes)], log: &super::PageLog) {
         let all = (0_u32..).zip(self.queues.iter());
         let filled: Vec<u32> = all
             .filter(|(_, queue)| queue.min < queue.max())
@@ -234,7 +236,7 @@ impl State {
     /// Ensures that each queue appears in a retained page, either through its last entries or, if the queue is now
     /// empty, through a floor. No floor is written for a queue that has entries, since it would mislead recovery if
     /// those entries were lost.
-    fn restage_floors(&mut self, emptied: &[(u32, Bytes)], filled: &[u32], log_end: u64, log: &super::PageLog) {
+    fn restage_floors(&mut self, emptied: &[(u32, Bytes)], filled: &[u32], log_end: Position, log: &super::PageLog) {
         let emptied: BTreeSet<u32> = emptied.iter().map(|(number, _)| *number).collect();
         let mut needs_floor: BTreeSet<u32> = filled.iter().copied().collect();
         for (slot, queue) in (0_u32..).zip(self.queues.iter_mut()) {
@@ -260,7 +262,7 @@ impl State {
         slot: QueueSlot,
         page: u32,
         entries: page::Entries<'_>,
-        log_end: u64,
+        log_end: Position,
     ) -> Vec<(i64, Vec<StoredEntry>, usize)> {
         let mut taken = Vec::new();
         self.queue_mut(slot).spans.retain(|run| {
@@ -275,11 +277,11 @@ impl State {
         taken
     }
 
-    fn start_over(&mut self, log_end: u64, log: &super::PageLog) {
+    fn start_over(&mut self, log_end: Position, log: &super::PageLog) {
         self.deletions.clear();
         let mut floors = Floors::new(log.shard, log_end);
         for topic in self.topics.iter_mut() {
-            topic.deleted_below = 0;
+            topic.deleted_below = Position::ZERO;
         }
         self.queues_deleted_below.clear();
         for slot in 0..crate::index_file::count_u32(self.queues.len()) {

@@ -45,14 +45,14 @@ impl Indexes {
             .log
             .damage()
             .iter()
-            .map(|range| range.from.get()..range.to.min(below).get())
+            .map(|range| range.from..range.to.min(below))
             .collect();
         for (position, topic, queue_id) in self.queues.deletions_within(gaps).await? {
             effects.push(encode(
                 DELETION,
                 &topic,
                 queue_id.unwrap_or(ALL_QUEUES),
-                position.cast_signed(),
+                position.get().cast_signed(),
             ));
         }
         for index in 0..self.queues.slot_count() {

@@ -7,6 +7,7 @@ use super::{KeyIndex, KeyIndexOptions, MANIFEST_MAGIC, MANIFEST_NAME, OpenedKeyI
 use crate::index_file::{Reader, unseal};
 use crate::open_files::OpenFiles;
 use crate::page_cache::PageCache;
+use crate::position::{Position, numbers, positions};
 use crate::{IndexError, ResourceLimits};
 use runtime::file;
 use runtime::sync::Semaphore;
@@ -19,10 +20,10 @@ use std::rc::Rc;
 struct Manifest {
     shard: u8,
     next_sequence: u64,
-    rebuilt_from: u64,
+    rebuilt_from: Position,
     /// The sequence number and log range of each run.
-    runs: Vec<(u64, Range<u64>)>,
-    missing: Vec<Range<u64>>,
+    runs: Vec<(u64, Range<Position>)>,
+    missing: Vec<Range<Position>>,
 }
 
 fn decode(reader: &mut Reader<'_>) -> Option<Manifest> {
@@ -32,16 +33,16 @@ fn decode(reader: &mut Reader<'_>) -> Option<Manifest> {
     Some(Manifest {
         shard: reader.u8()?,
         next_sequence: reader.u64()?,
-        rebuilt_from: reader.u64()?,
+        rebuilt_from: reader.position()?,
         runs: {
             let count = reader.u32()?;
-            let run = |_| Some((reader.u64()?, reader.u64()?..reader.u64()?.checked_add(1)?));
+            let run = |_| Some((reader.u64()?, positions(reader.u64()?..reader.u64()?.checked_add(1)?)));
             (0..count).map(run).collect::<Option<_>>()?
         },
         missing: {
             let count = reader.u32()?;
             (0..count)
-                .map(|_| Some(reader.u64()?..reader.u64()?))
+                .map(|_| Some(reader.position()?..reader.position()?))
                 .collect::<Option<_>>()?
         },
     })
@@ -53,8 +54,8 @@ pub(super) fn manifest_of(bytes: &[u8], shard: u8) -> Result<KeyManifest, &'stat
     match decode(&mut reader) {
         Some(found) if found.shard == shard => Ok(KeyManifest {
             runs: found.runs.into_iter().map(|(sequence, _)| sequence).collect(),
-            rebuilt_from: found.rebuilt_from,
-            missing: found.missing,
+            rebuilt_from: found.rebuilt_from.get(),
+            missing: found.missing.into_iter().map(numbers).collect(),
         }),
         Some(_) => Err("it belongs to another shard"),
         None => Err("malformed contents"),
@@ -114,9 +115,10 @@ impl KeyIndex {
             .iter()
             .map(|run| (run.head.last_second, run.head.max_position));
         state.last = last.max_by_key(|(_, position)| *position);
+        let rebuilt_from = state.rebuilt_from;
         let opened = OpenedKeyIndex {
-            rebuilt_from: state.rebuilt_from,
-            end_position: state.end_position(),
+            rebuilt_from: rebuilt_from.get(),
+            end_position: state.end_position().get(),
             reports,
             index: KeyIndex {
                 directory: options.directory,
@@ -134,7 +136,7 @@ impl KeyIndex {
             },
         };
         // Records the ranges of corrupt runs as missing, and deletes files that the manifest does not list.
-        opened.index.write_manifest(opened.rebuilt_from).await?;
+        opened.index.write_manifest(rebuilt_from).await?;
         Ok(opened)
     }
 }
@@ -150,7 +152,7 @@ async fn run_files(options: &KeyIndexOptions) -> Result<Vec<u64>, IndexError> {
 async fn open_runs(
     options: &KeyIndexOptions,
     files: &Rc<OpenFiles<file::File>>,
-    runs: Vec<(u64, Range<u64>)>,
+    runs: Vec<(u64, Range<Position>)>,
     state: &mut State,
     reports: &mut Vec<String>,
 ) -> Result<(), IndexError> {

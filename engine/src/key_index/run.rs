@@ -15,6 +15,7 @@ use crate::IndexError;
 use crate::index_file::{Reader, index};
 use crate::open_files::OpenFiles;
 use crate::page_cache::PageCache;
+use crate::position::Position;
 use bytes::{Bytes, BytesMut};
 use runtime::file::{File, OpenOptions};
 use std::cell::RefCell;
@@ -84,6 +85,12 @@ pub struct KeyEntry {
     pub second: u32,
 }
 
+impl KeyEntry {
+    pub(super) fn start(self) -> Position {
+        Position::new(self.position)
+    }
+}
+
 /// The decoded header of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
@@ -92,8 +99,8 @@ pub(super) struct Head {
     pub(super) entries: u32,
     blocks: u32,
     buckets: u32,
-    pub(super) min_position: u64,
-    pub(super) max_position: u64,
+    pub(super) min_position: Position,
+    pub(super) max_position: Position,
     pub(super) first_second: u32,
     pub(super) last_second: u32,
 }
@@ -110,8 +117,8 @@ impl Head {
             entries: 0,
             blocks: u32::try_from(blocks).expect("fewer blocks than entries"),
             buckets: entries_max.div_ceil(ENTRIES_PER_BUCKET).max(1),
-            min_position: u64::MAX,
-            max_position: 0,
+            min_position: Position::MAX,
+            max_position: Position::ZERO,
             first_second: u32::MAX,
             last_second: 0,
         }
@@ -143,8 +150,8 @@ impl Head {
             entries: U32::new(self.entries),
             filter_blocks: U32::new(self.blocks),
             buckets: U32::new(self.buckets),
-            min_position: U64::new(self.min_position),
-            max_position: U64::new(self.max_position),
+            min_position: U64::new(self.min_position.get()),
+            max_position: U64::new(self.max_position.get()),
             first_second: U32::new(self.first_second),
             last_second: U32::new(self.last_second),
         };
@@ -162,8 +169,8 @@ impl Head {
             entries: found.entries.get(),
             blocks: found.filter_blocks.get(),
             buckets: found.buckets.get(),
-            min_position: found.min_position.get(),
-            max_position: found.max_position.get(),
+            min_position: Position::new(found.min_position.get()),
+            max_position: Position::new(found.max_position.get()),
             first_second: found.first_second.get(),
             last_second: found.last_second.get(),
         };
@@ -301,8 +308,8 @@ impl RunEncoder {
         }
         let head = &mut self.head;
         head.entries += 1;
-        head.min_position = head.min_position.min(entry.position);
-        head.max_position = head.max_position.max(entry.position);
+        head.min_position = head.min_position.min(entry.start());
+        head.max_position = head.max_position.max(entry.start());
         head.first_second = head.first_second.min(entry.second);
         head.last_second = head.last_second.max(entry.second);
     }

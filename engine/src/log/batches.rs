@@ -17,12 +17,15 @@ pub struct LogPosition {
 }
 
 impl LogPosition {
-    pub(crate) fn new(batch_start: Position, chain: u32) -> LogPosition {
+    #[must_use]
+    pub fn new(batch_start: Position, chain: u32) -> LogPosition {
         let position = batch_start.get();
         LogPosition { position, chain }
     }
 
-    pub(crate) fn batch_start(self) -> Position {
+    /// [`LogPosition::position`] with its type.
+    #[must_use]
+    pub fn batch_start(self) -> Position {
         Position::new(self.position)
     }
 }

@@ -114,7 +114,7 @@ impl<'a> Replay<'a> {
                     self.batch(&batch, found).await?;
                     // The log can name many more deleted topics than fit in memory.
                     if self.indexes.releases && self.passed == 0 {
-                        self.indexes.queues.release_replayed(batch.next.get());
+                        self.indexes.queues.release_replayed(batch.next);
                     }
                     self.write_indexes().await;
                     position = batch.next;

@@ -28,7 +28,7 @@ impl LogRetention {
             return Ok(0);
         };
         // The floors are the min offsets, so they would be too low if they were written first.
-        self.indexes.queues().raise_bounds(min.get()).await?;
+        self.indexes.queues().raise_bounds(min).await?;
         // Once the segments are gone, a rebuilt index without floors would restart the emptied queues at offset 0.
         match self.checkpointer.write_floors(min).await {
             // A full disk must be able to free itself. The index holds the same offsets until the next checkpoint

@@ -73,7 +73,7 @@ impl Shard {
     /// of the log may be forgotten at a restart. See also [`Shard::release_unused_topics`].
     #[must_use]
     pub fn deleted_at(&self, topic: &str, queue_id: u32) -> u64 {
-        self.0.indexes.queues().deleted_at(topic, queue_id)
+        self.0.indexes.queues().deleted_at(topic, queue_id).get()
     }
 
     /// The age that retention assumes for data with this store time; see [`crate::checkpointer::ages`]. `None` if the

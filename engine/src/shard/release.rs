@@ -3,6 +3,7 @@
 use super::Shard;
 use crate::QueueSlot;
 use crate::consume_queue::ReleaseRules;
+use crate::position::Position;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,8 +43,9 @@ impl Shard {
     ) -> Vec<(QueueSlot, Arc<str>)> {
         let of_archive = self.archive().map(|archive| archive.deletions_needed_from());
         let rules = ReleaseRules {
-            uncommitted: self.committed_position()..self.0.writer.end().get(),
-            deletions_needed_from: of_archive.map_or(u64::MAX, |position| position.min(self.log_start())),
+            uncommitted: self.0.log.confirmed()..self.0.writer.end(),
+            deletions_needed_from: of_archive
+                .map_or(Position::MAX, |position| Position::new(position.min(self.log_start()))),
             lmq_idle_min,
             is_awaited,
         };

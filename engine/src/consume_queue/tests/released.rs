@@ -1,12 +1,13 @@
 //! The release of unused topics frees their memory, and changes nothing else.
 
 use super::*;
+use crate::position::{Position, positions};
 use std::time::Duration;
 
 fn release_all(queues: &ConsumeQueues, uncommitted: Range<u64>) -> usize {
     let rules = ReleaseRules {
-        uncommitted,
-        deletions_needed_from: u64::MAX,
+        uncommitted: positions(uncommitted),
+        deletions_needed_from: Position::MAX,
         lmq_idle_min: Duration::ZERO,
         is_awaited: &|_slot| false,
     };
@@ -75,11 +76,15 @@ fn short_lived_topics_use_no_memory_now_or_after_a_restart() {
             assert!(queues.lite_topics_of("parent", 0, 1).is_empty());
         }
         drop(queues);
-        let opened = ConsumeQueues::open_releasing(options(directory.path()), 0, Some(&|name| !name.ends_with("$7")));
+        let opened = ConsumeQueues::open_releasing(
+            options(directory.path()),
+            Position::ZERO,
+            Some(&|name| !name.ends_with("$7")),
+        );
         let queues = opened.await.unwrap().queues;
         assert!(queues.slot_count() < 400, "{}", queues.slot_count());
         assert_eq!(queues.stats().queues, 0);
-        assert_eq!(queues.deleted_at("%LMQ%$parent$7", 0), 1500);
+        assert_eq!(queues.deleted_at("%LMQ%$parent$7", 0), Position::new(1500));
     });
 }
 
@@ -91,7 +96,7 @@ fn a_released_deletion_in_a_corrupt_range_is_found_in_the_pages() {
         churn(&queues, 0..500);
         queues.checkpoint(100_000, 100_000).await.unwrap();
         churn(&queues, 500..600);
-        let ranges = vec![1000..1400, 119_000..119_200];
+        let ranges = vec![positions(1000..1400), positions(119_000..119_200)];
         let before = queues.deletions_within(ranges.clone()).await.unwrap();
         assert_eq!((before.len(), release_all(&queues, 0..0)), (3, 600));
         assert_eq!(queues.deletions_within(ranges).await.unwrap(), before);
