@@ -12,7 +12,7 @@
 //! yielding before the copies are appended, so an old value never follows a newer one.
 
 use bytes::Bytes;
-use engine::{Boundary, Entry, KeyRequest, QueueBounds, QueueSlot};
+use engine::{Boundary, Entry, KeyRequest, Position, QueueBounds, QueueSlot};
 use filter::KEPT_FROM;
 use metadata::error::Error;
 use metadata::meta::Meta;
@@ -40,7 +40,7 @@ pub(crate) struct Compaction {
     shard: Rc<CoreShard>,
     watermark: Watermark,
     /// The log position below which the latest value of every key has been relocated.
-    relocated_to: Cell<u64>,
+    relocated_to: Cell<Position>,
     /// Deletion counter. A compaction pass uses it to detect deletions that occur while it is reading.
     deletions: Cell<u64>,
     /// When to check for aging values. Each retention request interrupts the wait, and must not postpone the check.
@@ -54,7 +54,7 @@ impl Compaction {
         Rc::new(Compaction {
             shard: Rc::clone(shard),
             watermark: Watermark::new(HOLDER),
-            relocated_to: Cell::new(0),
+            relocated_to: Cell::default(),
             deletions: Cell::new(0),
             next_aging_check: Cell::new(Instant::now() + AGING_INTERVAL),
             first_aging_check: Cell::new(Some(Instant::now() + FIRST_AGING_DELAY)),
@@ -65,7 +65,7 @@ impl Compaction {
     ///
     /// # Errors
     /// When a consume queue cannot be read.
-    async fn oldest_live_position(&self) -> Result<Option<u64>, Error> {
+    async fn oldest_live_position(&self) -> Result<Option<Position>, Error> {
         let relocated_to = self.relocated_to.get();
         let (mut positions, mut slice) = (Vec::new(), TimeSlice::start());
         for queue in self.compacted_queues() {
@@ -79,7 +79,7 @@ impl Compaction {
     ///
     /// # Errors
     /// When a value cannot be read or appended.
-    async fn relocate_below(&self, below: u64) -> Result<(), Error> {
+    async fn relocate_below(&self, below: Position) -> Result<(), Error> {
         let below = below.min(self.shard.engine.committed_position());
         let queues = self.compacted_queues();
         if queues.is_empty() || below <= self.relocated_to.get() {
@@ -116,7 +116,7 @@ impl Compaction {
     /// Readers skip a relocated copy only while its original exists, so values are relocated well before retention
     /// requires it. Early relocation only avoids duplicates for caught-up consumers; it is not needed to prevent data
     /// loss.
-    async fn aging_values(&self) -> u64 {
+    async fn aging_values(&self) -> Position {
         loop {
             runtime::sleep_until(self.first_aging_check.get().unwrap_or(self.next_aging_check.get())).await;
             if self.first_aging_check.take().is_none() {
@@ -132,7 +132,7 @@ impl Compaction {
 
     /// The log position of the first value that has not reached three quarters of the retention period. `None` if no
     /// value has reached that age.
-    async fn first_young_position(&self) -> Result<Option<u64>, Error> {
+    async fn first_young_position(&self) -> Result<Option<Position>, Error> {
         let old_ms = runtime::wall_clock_ms().saturating_sub(self.shard.context.settings().retention_ms() / 4 * 3);
         let (mut position, mut any_old) = (self.shard.engine.committed_position(), false);
         let mut slice = TimeSlice::start();
@@ -173,7 +173,7 @@ impl Feature for Compaction {
 
     fn snapshot(&self, records: &mut Vec<Meta>) {
         let relocated_to = self.relocated_to.get();
-        records.extend((relocated_to > 0).then_some(Meta::CompactedTo(relocated_to)));
+        records.extend((relocated_to > Position::ZERO).then_some(Meta::CompactedTo(relocated_to)));
     }
 
     fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>> {
@@ -197,15 +197,15 @@ impl LiveRecords for Compaction {
         &self.watermark
     }
 
-    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<Position>, Error>> {
         Box::pin(self.oldest_live_position())
     }
 
-    fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+    fn relocate(&self, below: Position) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(self.relocate_below(below))
     }
 
-    fn early_request(&self) -> BoxFuture<'_, u64> {
+    fn early_request(&self) -> BoxFuture<'_, Position> {
         Box::pin(self.aging_values())
     }
 
@@ -219,7 +219,7 @@ struct Pass<'a> {
     compaction: &'a Compaction,
     shard: &'a CoreShard,
     queue: QueueSlot,
-    below: u64,
+    below: Position,
 }
 
 impl Pass<'_> {
@@ -229,7 +229,7 @@ impl Pass<'_> {
         loop {
             let removals = self.compaction.deletions.get();
             let (first, mut entries) = shard.entries_from(self.queue, next, SCAN_BATCH_SIZE).await?;
-            entries.retain(|entry| entry.position < self.below);
+            entries.retain(|entry| entry.start() < self.below);
             if entries.is_empty() {
                 return Ok(());
             }
@@ -257,7 +257,7 @@ impl Pass<'_> {
     /// scanned.
     async fn newest_of(&self, entries: &[Entry]) -> Result<(Vec<OwnedMessage>, usize), Error> {
         let shard = self.shard;
-        let mut inspected = entries.partition_point(|entry| entry.position < self.compaction.relocated_to.get());
+        let mut inspected = entries.partition_point(|entry| entry.start() < self.compaction.relocated_to.get());
         let (mut newest, mut room) = (Vec::new(), shard.batch_room());
         if inspected == entries.len() {
             return Ok((newest, inspected));
@@ -269,7 +269,7 @@ impl Pass<'_> {
         let mut slice = TimeSlice::start();
         while let Some(entry) = entries.get(inspected) {
             slice.step().await;
-            let record = shard.read_pending(entry.position).await?;
+            let record = shard.read_pending(entry.start()).await?;
             if let Some(message) = self.if_newest(record.as_ref()).await? {
                 if !room.take(message.size()) {
                     break;

@@ -18,7 +18,7 @@ use crate::read_limit::DELIVERED_BYTES;
 use crate::timers::Timers;
 use config::settings::Settings;
 use due::{DueTimes, millis};
-use engine::{Entry, QueueSlot};
+use engine::{Entry, Position, QueueSlot};
 use metadata::error::Error;
 use metadata::meta::{DelayProgress, Meta};
 use protocol::message::properties::names;
@@ -286,7 +286,7 @@ impl DelayedMessages {
     ///
     /// # Errors
     /// When a level's queue cannot be read.
-    async fn oldest_live_position(&self) -> Result<Option<u64>, Error> {
+    async fn oldest_live_position(&self) -> Result<Option<Position>, Error> {
         let mut positions = Vec::new();
         for level in self.local_levels() {
             if let Some(queue) = self
@@ -304,7 +304,7 @@ impl DelayedMessages {
     ///
     /// # Errors
     /// When a message cannot be read or appended.
-    async fn relocate_below(&self, below: u64) -> Result<(), Error> {
+    async fn relocate_below(&self, below: Position) -> Result<(), Error> {
         let levels: Vec<Rc<Level>> = self.levels.borrow().values().cloned().collect();
         for level in levels {
             while self.relocate_batch(&level, below).await? {}
@@ -313,14 +313,14 @@ impl DelayedMessages {
     }
 
     /// Relocates one batch of a level's pending messages. Returns whether the level's progress advanced.
-    async fn relocate_batch(&self, level: &Level, below: u64) -> Result<bool, Error> {
+    async fn relocate_batch(&self, level: &Level, below: Position) -> Result<bool, Error> {
         let _lock = level.lock.acquire().await;
         let before = self.next_offset(level.number);
         let (mut next, entries) = self.shard.entries_from(level.queue, before, RELOCATED_AT_ONCE).await?;
         let (mut pending, mut room) = (Vec::new(), self.shard.batch_room());
-        for entry in entries.iter().take_while(|entry| entry.position < below) {
-            let read = self.shard.read_pending_message(entry.position).await?;
-            if let Some(message) = with_real_topic(&self.shard, entry.position, read)
+        for entry in entries.iter().take_while(|entry| entry.start() < below) {
+            let read = self.shard.read_pending_message(entry.start()).await?;
+            if let Some(message) = with_real_topic(&self.shard, entry.start(), read)
                 && !self.is_stored_ahead(level, next, &message)
             {
                 if !room.take(message.size()) {
@@ -401,11 +401,11 @@ impl LiveRecords for DelayedMessages {
         &self.watermark
     }
 
-    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<Position>, Error>> {
         Box::pin(self.oldest_live_position())
     }
 
-    fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+    fn relocate(&self, below: Position) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.shard
                 .while_master(self.relocate_below(below))
@@ -445,7 +445,7 @@ fn queue_of(level: i32) -> QueueId {
 }
 
 /// Restores the real topic and queue of the delayed message at `position`. `None` if it can never be delivered.
-fn with_real_topic(shard: &CoreShard, position: u64, read: Option<OwnedMessage>) -> Option<OwnedMessage> {
+fn with_real_topic(shard: &CoreShard, position: Position, read: Option<OwnedMessage>) -> Option<OwnedMessage> {
     let mut message = read?;
     if !message.restore_real_topic() {
         let physical_offset = shard.engine.physical_offset(position);

@@ -24,7 +24,7 @@ mod retry_share;
 use crate::held_room::HeldRoom;
 use crate::lmq::LmqCount;
 use drained::{DrainedQueues, QueueVersions};
-use engine::BatchId;
+use engine::{BatchId, Position};
 use held_pops::{HeldPops, Interests};
 use lite_topics::LiteTopics;
 use metadata::copies::TableUpdate;
@@ -336,11 +336,11 @@ impl LiveRecords for PopShard {
         &self.watermark
     }
 
-    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<Position>, Error>> {
         Box::pin(relocation::oldest_live_position(self))
     }
 
-    fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+    fn relocate(&self, below: Position) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(relocation::relocate_below(self, below))
     }
 }

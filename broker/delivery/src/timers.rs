@@ -20,7 +20,7 @@ use crate::timers::lane::{Lane, Record};
 use crate::timers::pauses::{HELD_LANE, PAUSE_POLL_MS, Pause};
 use crate::timers::read_ahead::{DueRecord, ReadAhead};
 use crate::{added_properties, lmq};
-use engine::{Appended, BatchId, Entry, QueueBounds, QueueSlot};
+use engine::{Appended, BatchId, Entry, Position, QueueBounds, QueueSlot};
 use metadata::error::Error;
 use metadata::meta::{DelayProgress, Meta};
 use protocol::message::properties::names;
@@ -220,7 +220,7 @@ impl Timers {
 
     /// The log positions of the next `count` timers to become due.
     #[must_use]
-    pub fn next_positions(&self, count: usize) -> Vec<u64> {
+    pub fn next_positions(&self, count: usize) -> Vec<Position> {
         let mut next: Vec<(Turn, Record)> = Vec::new();
         for lane in &self.lanes {
             next.extend(lane.borrow().due(i64::MAX).take(count));
@@ -264,7 +264,7 @@ impl Timers {
     }
 
     /// Registers a timer that was just appended.
-    fn add(&self, lane: usize, key: i64, appended: &Appended, position: u64) {
+    fn add(&self, lane: usize, key: i64, appended: &Appended, position: Position) {
         let Some(lane) = self.lanes.get(lane) else { return };
         let turn = Turn {
             key,
@@ -398,7 +398,7 @@ impl Timers {
             due.extend(self.ahead.borrow().candidates(now_ms, &lane.borrow()));
         }
         let mut entries = self.ahead.borrow_mut().begin(now_ms, due);
-        entries.retain(|&(_due_ms, record)| record.position < committed);
+        entries.retain(|&(_due_ms, record)| { record.position } < committed);
         if entries.is_empty() {
             return self.ahead.borrow_mut().end_reading();
         }
@@ -414,7 +414,7 @@ impl Timers {
             }
             self.ahead_advanced.notify_waiters();
             runtime::yield_now().await;
-            let positions: Vec<u64> = together.iter().map(|entry| entry.1.position).collect();
+            let positions: Vec<Position> = together.iter().map(|entry| entry.1.position).collect();
             for (&entry, read) in together.iter().zip(self.shard.read_pending_messages(&positions).await) {
                 // Delivery reads the message again and reports the error.
                 let Ok(message) = read else { continue };
@@ -450,7 +450,10 @@ impl Timers {
         }
         // An uncommitted timer cannot be read, and later timers must not overtake it.
         let committed = self.shard.engine.committed_position();
-        if due.iter().any(|&(_number, _turn, record)| record.position >= committed) {
+        if due
+            .iter()
+            .any(|&(_number, _turn, record)| { record.position } >= committed)
+        {
             self.shard.await_commit(self.newest.get()).await?;
         }
         let (mut known, mut unread) = (Vec::with_capacity(due.len()), Vec::new());
@@ -619,7 +622,7 @@ impl Timers {
         let (first, entries) = self.shard.entries_from(queue, from, ENTRIES_AT_ONCE).await?;
         let mut keyed = Vec::with_capacity(entries.len());
         for entry in &entries {
-            let (position, size) = (entry.position, entry.record_size);
+            let (position, size) = (entry.start(), entry.record_size);
             keyed.push((self.key_of_entry(entry).await?, Record { position, size }));
         }
         Ok((first, keyed))
@@ -668,7 +671,7 @@ impl Timers {
         if is_key(entry.tag_hash) {
             return Ok(entry.tag_hash);
         }
-        match self.shard.read_pending(entry.position).await? {
+        match self.shard.read_pending(entry.start()).await? {
             Some(record) => Ok(key_of(&decode(&record)?)),
             None => Ok(0),
         }
@@ -744,11 +747,11 @@ impl LiveRecords for Timers {
         &self.watermark
     }
 
-    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<Position>, Error>> {
         Box::pin(self.oldest_live_position())
     }
 
-    fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+    fn relocate(&self, below: Position) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.shard
                 .while_master(self.relocate_below(below))

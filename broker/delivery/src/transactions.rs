@@ -18,7 +18,7 @@ use crate::incoming::Timing;
 use crate::lmq;
 use crate::timers::Timers;
 use bytes::Bytes;
-use engine::{Appended, BatchId, Entry, QueueBounds, QueueSlot};
+use engine::{Appended, BatchId, Entry, Position, QueueBounds, QueueSlot};
 use metadata::error::Error;
 use metadata::limits::{Limit, Usage};
 use metadata::meta::Meta;
@@ -148,7 +148,7 @@ impl Transactions {
     /// Returns the current log position and queue offset of an open half message. They differ from the arguments if the
     /// message was relocated.
     #[must_use]
-    pub fn find(&self, position: u64, queue_offset: i64) -> Option<(u64, i64)> {
+    pub fn find(&self, position: Position, queue_offset: i64) -> Option<(Position, i64)> {
         self.open.borrow().find((position, queue_offset))
     }
 
@@ -366,7 +366,7 @@ impl Transactions {
             let mut open = self.open.borrow_mut();
             if !ended.contains(queue_offset) && !open.halves.contains_key(&queue_offset) {
                 let half = Half {
-                    position: entry.position,
+                    position: entry.start(),
                     check_at: now + self.check_delay(entry.tag_hash),
                     checks: 0,
                     is_queued: false,
@@ -487,11 +487,11 @@ impl LiveRecords for Transactions {
         &self.watermark
     }
 
-    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<Position>, Error>> {
         Box::pin(self.oldest_live_position())
     }
 
-    fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+    fn relocate(&self, below: Position) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.shard
                 .while_master(self.relocate_below(below))
@@ -586,7 +586,7 @@ async fn ends(shard: &Rc<CoreShard>, queue_id: QueueId, from: i64, halves_from: 
         if entry.tag_hash >= NUMBER {
             ended.push(entry.tag_hash - NUMBER);
         } else {
-            unread.push(entry.position);
+            unread.push(entry.start());
         }
     })
     .await?;

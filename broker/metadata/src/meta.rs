@@ -54,6 +54,7 @@ pub use loss::{LossPoint, Redirects};
 use crate::drain::Drain;
 use auth::Account;
 use codec::{Reader, Writer};
+use engine::Position;
 use protocol::body::assignment::SetMessageRequestModeRequestBody;
 use protocol::body::group::{LockBatchRequestBody, SubscriptionGroupConfig, UnlockBatchRequestBody};
 use protocol::body::route::QueueMapping;
@@ -147,7 +148,7 @@ pub enum Meta {
     /// Messages of a queue were popped or acknowledged.
     Pop(pop::PopChange),
     /// Live values of compacted topics below this position in the shard's log have been relocated.
-    CompactedTo(u64),
+    CompactedTo(Position),
     /// A group's consumption mode for a topic was set to pull or pop.
     RequestMode(SetMessageRequestModeRequestBody),
     ColdReadLimit(ColdReadLimit),
@@ -423,7 +424,7 @@ impl Meta {
             }
             Meta::Pop(change) => change.view().write(&mut writer),
             Meta::CompactedTo(position) => {
-                writer.i64(i64::try_from(*position).unwrap_or(i64::MAX));
+                writer.i64(i64::try_from(position.get()).unwrap_or(i64::MAX));
                 kind::COMPACTED_TO
             }
             Meta::Account(account) => {
@@ -564,7 +565,9 @@ impl Meta {
             kind::QUOTA => Meta::Quota(read_json(&mut reader, "quota")?),
             kind::COMPACTED_TO => {
                 let position = reader.i64("position")?;
-                Meta::CompactedTo(u64::try_from(position).map_err(|_| reader.invalid("position", position))?)
+                Meta::CompactedTo(Position::new(
+                    u64::try_from(position).map_err(|_| reader.invalid("position", position))?,
+                ))
             }
             kind::POP | kind::POP_RELOCATED => Meta::Pop(pop::PopChange::read(&mut reader)?),
             kind::ACCOUNT => Meta::Account(Arc::new(read_json(&mut reader, "account")?)),

@@ -12,7 +12,7 @@ use crate::persisted_sync_state::PersistedSyncState;
 use crate::wire::{Handshake, HandshakeResponse, HandshakeStatus, Purpose};
 use crate::{connection, known_controllers};
 use config::settings::Settings;
-use engine::{LogPosition, Shard};
+use engine::{LogPosition, Position, Shard};
 use std::io;
 
 /// The parameters for comparing a slave's log with its master's.
@@ -25,7 +25,7 @@ pub struct Comparison<'a> {
     /// In controller mode: the replica group as the controllers last reported it.
     pub group: Option<&'a GroupState>,
     /// The slave's log below this position is known to be acknowledged.
-    pub acknowledged: u64,
+    pub acknowledged: Position,
 }
 
 /// The reason why a log that may differ from the master's was not truncated.
@@ -102,9 +102,9 @@ impl Comparison<'_> {
             .await
             .map_err(io::Error::other)?;
         let at = self.last_match(shard, &fine).await?.unwrap_or(near);
-        self.check_truncation(shard, at.position).await?;
+        self.check_truncation(shard, at.batch_start()).await?;
         assert!(
-            (self.acknowledged..=end.position).contains(&at.position),
+            (self.acknowledged..=end.batch_start()).contains(&at.batch_start()),
             "truncation point {} lies outside the unacknowledged tail {}..{}",
             at.position,
             self.acknowledged,
@@ -113,7 +113,7 @@ impl Comparison<'_> {
         Ok(Some(at))
     }
 
-    async fn check_truncation(&self, shard: &Shard, at: u64) -> Result<(), NotTruncated> {
+    async fn check_truncation(&self, shard: &Shard, at: Position) -> Result<(), NotTruncated> {
         // The master has lost acknowledged messages, for example through a restore. This log may be their only copy.
         if at < self.acknowledged {
             let cause = format!(
@@ -125,7 +125,7 @@ impl Comparison<'_> {
         if self.settings.assigned_identity.is_none() {
             // The acknowledged position is only a lower bound, so the seals are checked too. A power cut removes no
             // synced data; a master that lacks some runs on an older or damaged store.
-            let synced = shard.called_synced_from(at).await.map_err(io::Error::other)?;
+            let synced = Position::new(shard.called_synced_from(at.get()).await.map_err(io::Error::other)?);
             if synced > at {
                 let cause = format!(
                     "the master lacks this log from position {at} on, though it once had it on disk up to {synced}"

@@ -3,7 +3,7 @@
 //! After skipping such a range, the slave reconnects and requests the master's metadata, which includes the queue
 //! offsets and deletions that the range held. Earlier releases ignore those records.
 
-use engine::{MetaRecord, Shard};
+use engine::{MetaRecord, Position, Shard};
 use metadata::meta::{Deletion, Meta};
 use protocol::model::ShardId;
 use runtime::TimeSlice;
@@ -17,8 +17,11 @@ use std::io;
 pub(crate) const KIND: u16 = u16::MAX - 1;
 
 /// Returns the metadata records that carry the effects of corrupt log ranges, for a slave whose log ends at `position`.
-pub(crate) async fn records(engine: &Shard, position: u64) -> io::Result<impl Iterator<Item = MetaRecord> + use<>> {
-    let effects = engine.gap_effects(position).await.map_err(io::Error::other)?;
+pub(crate) async fn records(
+    engine: &Shard,
+    position: Position,
+) -> io::Result<impl Iterator<Item = MetaRecord> + use<>> {
+    let effects = engine.gap_effects(position.get()).await.map_err(io::Error::other)?;
     Ok(effects.into_iter().map(|payload| MetaRecord { kind: KIND, payload }))
 }
 

@@ -9,7 +9,7 @@ use crate::replica::Replica;
 use crate::replica_state::writes_concurrently;
 use crate::wire::{Closed, Greeting, HaConnection, Handshake, HandshakeResponse, HandshakeStatus, Purpose};
 use crate::{gaps, queue_floors};
-use engine::{LATER_META_KINDS, LogPosition, MetaRecord, Renumbering, StoreIdentity};
+use engine::{LATER_META_KINDS, LogPosition, MetaRecord, Position, Renumbering, StoreIdentity};
 use protocol::model::ShardId;
 use runtime::sync::{Either, race};
 use runtime::{Detached, TcpListener};
@@ -210,7 +210,7 @@ async fn serve_shard(
         Vec::new()
     } else {
         let mut snapshot = committed_snapshot(&shard).await?;
-        snapshot.extend(gaps::records(shard.engine.unchecked(), begin.position).await?);
+        snapshot.extend(gaps::records(shard.engine.unchecked(), begin.batch_start()).await?);
         snapshot
     };
     metadata.extend(queue_floors::records(shard.engine.unchecked()).await);
@@ -224,7 +224,7 @@ async fn serve_shard(
     let is_learner = handshake.learner || is_tail_recovery(handshake);
     let connection_id = shard
         .slaves
-        .add(SlaveConnection::new(handshake.broker_id, peer, begin.position).with_learner(is_learner));
+        .add(SlaveConnection::new(handshake.broker_id, peer, begin.batch_start()).with_learner(is_learner));
     notify_slaves_changed(replica, None);
     let terms = stream::Terms {
         connection_id,
@@ -234,7 +234,7 @@ async fn serve_shard(
         renumbering,
         slave: (!is_tail_recovery(handshake)).then_some(handshake.broker_id),
     };
-    let ended = stream::run(replica, &shard, &mut conn, terms, (metadata, begin.position)).await;
+    let ended = stream::run(replica, &shard, &mut conn, terms, (metadata, begin.batch_start())).await;
     shard.slaves.remove(connection_id);
     drop(lease);
     notify_slaves_changed(replica, Some(handshake.broker_id));
@@ -294,8 +294,9 @@ async fn check_elected(replica: &Replica, handshake: &Handshake) -> Result<(), (
 /// Waits while the slave is ahead only because this master is still writing. Whether it has diverged is unknown until
 /// that write has succeeded.
 async fn await_own_write(shard: &CoreShard, handshake: &Handshake) -> Result<(), (HandshakeStatus, String)> {
-    let (engine, end) = (&shard.engine, handshake.end.position);
-    if !is_tail_recovery(handshake) && (engine.committed_position() + 1..=engine.log_end().position).contains(&end) {
+    let (engine, end) = (&shard.engine, handshake.end.batch_start());
+    if !is_tail_recovery(handshake) && (engine.committed_position() + 1..=engine.log_end().batch_start()).contains(&end)
+    {
         runtime::mark!("slave connected ahead of its master");
         engine.grown_beyond(end - 1).await;
         if engine.committed_position() < end {
@@ -373,22 +374,22 @@ async fn start_position(shard: &CoreShard, handshake: &Handshake) -> Result<LogP
     let chain = |position| shard.engine.chain_at(position);
     let unreadable = |error: engine::ReadError| refused(format!("the master failed to read its log: {error}"));
     let is_new = end == LogPosition::default();
-    if (is_new || end.position == min) && handshake.purpose != Purpose::Compare {
-        let known = if min == 0 {
+    if (is_new || end.batch_start() == min) && handshake.purpose != Purpose::Compare {
+        let known = if min == Position::ZERO {
             Some(0)
         } else {
             chain(min).await.map_err(unreadable)?
         };
         match known {
             // A new slave starts at the beginning of the log.
-            Some(chain) if is_new => return Ok(LogPosition { position: min, chain }),
+            Some(chain) if is_new => return Ok(LogPosition::new(min, chain)),
             Some(_chain) => {}
             // The slave skips the corrupt first batch, and gets the checksum with the end of the gap.
-            None if shard.engine.behind_damage(min).await.is_some() => return Ok(LogPosition { position: min, ..end }),
+            None if shard.engine.behind_damage(min).await.is_some() => return Ok(LogPosition::new(min, end.chain)),
             None => return Err(refused(format!("the master's log is unreadable at its start, {min}"))),
         }
     }
-    if end.position < min {
+    if end.batch_start() < min {
         // Slaves of earlier releases recognize this case by the words after the colon.
         let remark = format!(
             "this slave's log ends at {}, but the master's now starts at {min}: the range between them was deleted; \
@@ -399,13 +400,13 @@ async fn start_position(shard: &CoreShard, handshake: &Handshake) -> Result<LogP
     }
     let diverged = |remark| (HandshakeStatus::Diverged, remark);
     // Otherwise the slave's bytes would count as replicas of the different ones that this master writes there next.
-    if end.position > confirmed {
+    if end.batch_start() > confirmed {
         return Err(diverged(format!(
             "this slave's log ends at {}, but the master's at {confirmed}: the slave has data that the master has lost",
             end.position
         )));
     }
-    match chain(end.position).await.map_err(unreadable)? {
+    match chain(end.batch_start()).await.map_err(unreadable)? {
         Some(chain) if chain == end.chain => Ok(end),
         _ => Err(diverged(format!(
             "this slave's log and the master's differ before position {}: they have diverged",
@@ -418,7 +419,7 @@ async fn start_position(shard: &CoreShard, handshake: &Handshake) -> Result<LogP
 /// the master failed now, this slave would keep state that the master and the other slaves lose.
 async fn committed_snapshot(shard: &Rc<CoreShard>) -> io::Result<Vec<MetaRecord>> {
     let snapshot = shard.snapshot_in_slices().await;
-    if let Some(last) = shard.engine.log_end().position.checked_sub(1) {
+    if let Some(last) = shard.engine.log_end().batch_start().checked_sub(1) {
         shard.engine.grown_beyond(last).await;
     }
     match shard.engine.is_stopping() {

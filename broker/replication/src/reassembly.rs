@@ -4,6 +4,7 @@
 //! segment.
 
 use bytes::{Bytes, BytesMut};
+use engine::Position;
 use engine::complete_batches;
 use engine::inspect::RECORD_SIZE_MAX;
 
@@ -16,11 +17,11 @@ pub(crate) struct Reassembly {
 /// Error: the received bytes are not a valid sequence of batches.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the master's log has no valid batch at position {0}")]
-pub(crate) struct NoBatch(pub(crate) u64);
+pub(crate) struct NoBatch(pub(crate) Position);
 
 impl Reassembly {
     /// Adds the bytes at `position`, and returns the completed batches. `log_end` is the end of the slave's log.
-    pub(crate) fn add(&mut self, log_end: u64, position: u64, bytes: Bytes) -> Result<Bytes, NoBatch> {
+    pub(crate) fn add(&mut self, log_end: Position, position: Position, bytes: Bytes) -> Result<Bytes, NoBatch> {
         let expected = log_end + self.pending.len() as u64;
         if self.pending.is_empty() && position + bytes.len() as u64 <= log_end {
             // Unused space at the end of a segment.
@@ -48,7 +49,7 @@ impl Reassembly {
     }
 
     /// Checks that no batch is incomplete. The master sends other frames only between batches.
-    pub(crate) fn finish(&self, log_end: u64) -> Result<(), NoBatch> {
+    pub(crate) fn finish(&self, log_end: Position) -> Result<(), NoBatch> {
         match self.pending.is_empty() {
             true => Ok(()),
             false => Err(NoBatch(log_end)),

@@ -263,7 +263,10 @@ pub(crate) async fn promote_shard(shard: &Rc<CoreShard>, epoch: u32) {
         tracing::error!(shard = shard.id.get(), %error, "failed to make the shard writable on the master; will retry");
         runtime::spawn(retry_promotion(Rc::clone(shard), epoch));
     }
-    shard.slave_state.inherited_end.set(shard.engine.log_end().position);
+    shard
+        .slave_state
+        .inherited_end
+        .set(shard.engine.log_end().batch_start());
 }
 
 /// Retries the promotion of a shard: the disk may recover before an in-sync slave can take over.

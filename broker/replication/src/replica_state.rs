@@ -14,8 +14,8 @@ use crate::replica::Replica;
 use crate::{Error, state_files};
 use config::settings::Settings;
 use config::{BrokerRole, FlushDiskType};
-use engine::Recovered;
 use engine::store_files::{MAY_LACK_MESSAGES, REPLICA_STATE, STORE_JSON};
+use engine::{Position, Recovered};
 use protocol::model::ShardId;
 use runtime::LastError;
 use runtime::file;
@@ -36,7 +36,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 #[serde(rename_all = "camelCase", default)]
 struct Stored {
     /// The acknowledged position of each shard.
-    acknowledged: BTreeMap<u8, u64>,
+    acknowledged: BTreeMap<u8, Position>,
     /// The file identity of `store.json` when the log was last known to be up to date. Copying the store changes this
     /// identity.
     store_file: Option<String>,
@@ -126,13 +126,13 @@ impl ReplicaState {
 
     /// The persisted position below which a shard's log is known to be acknowledged.
     #[must_use]
-    pub fn acknowledged(&self, shard: ShardId) -> u64 {
+    pub fn acknowledged(&self, shard: ShardId) -> Position {
         self.stored
             .borrow()
             .acknowledged
             .get(&shard.get())
             .copied()
-            .unwrap_or(0)
+            .unwrap_or(Position::ZERO)
     }
 
     #[must_use]

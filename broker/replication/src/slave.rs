@@ -8,7 +8,7 @@ use crate::replica_state::writes_concurrently;
 use crate::wire::{Closed, DataFrame, Handshake, HandshakeStatus, Purpose, Receiver, Sender, SlaveReport};
 use crate::{connection, queue_floors, resync, stale_logs};
 use bytes::Bytes;
-use engine::{AppendError, CopyError, LogPosition, MetaRecord, Renumbering, StoreIdentity};
+use engine::{AppendError, CopyError, LogPosition, MetaRecord, Position, Renumbering, StoreIdentity};
 use metadata::meta::{Meta, OffsetChanges};
 use metadata::walk::walk;
 use runtime::sync::{Either, Notify, race};
@@ -90,7 +90,7 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, address: &
     let handshake = Handshake {
         ha_port: settings.config.ha_listen_port,
         learner: settings.is_learner(),
-        accepts_unverified: shard.slave_state.rejected_at.get() != Some(end.position),
+        accepts_unverified: shard.slave_state.rejected_at.get() != Some(end.batch_start()),
         accepts_in_flight: writes_concurrently(&settings),
         ..Handshake::new(purpose, shard.id.get(), store_id, end, broker_id)
     };
@@ -263,7 +263,7 @@ async fn receive_frames(
         // This log can lag behind the master's position, or end in a batch in flight. Only the part below both counts:
         // with more, the slave would refuse to truncate a batch that was never acknowledged.
         let note_acknowledged = || {
-            let end = shard.engine.log_end().position;
+            let end = shard.engine.log_end().batch_start();
             copying
                 .acknowledged
                 .update(|known| known.max(positions.acknowledged.min(end)));
@@ -280,7 +280,7 @@ async fn receive_frames(
         match frame {
             DataFrame::Heartbeat => copying
                 .is_unreported
-                .set(positions.acknowledged == 0 && positions.committed > 0),
+                .set(positions.acknowledged == Position::ZERO && positions.committed > Position::ZERO),
             DataFrame::Gap(to) => {
                 // Saving the metadata clears the request for it, which the gap is about to set again.
                 preamble.saved.notified().await;
@@ -325,14 +325,17 @@ async fn receive_frames(
 /// Closes the connection because of invalid bytes. On the next connection, the master verifies the data before sending.
 fn reject(shard: &CoreShard, cause: impl std::error::Error + Send + Sync + 'static) -> io::Error {
     runtime::mark!("replicated bytes rejected");
-    shard.slave_state.rejected_at.set(Some(shard.engine.log_end().position));
+    shard
+        .slave_state
+        .rejected_at
+        .set(Some(shard.engine.log_end().batch_start()));
     io::Error::new(io::ErrorKind::InvalidData, cause)
 }
 
 /// Like [`append_batches`], but reconnects if the append stalls. Retention can free space on a full disk only after the
 /// log end is acknowledged, and a new connection reports the acknowledged position.
 async fn append_or_reconnect(shard: &CoreShard, master: StoreIdentity, batches: Bytes) -> io::Result<()> {
-    let (copying, end) = (&shard.slave_state, shard.engine.log_end().position);
+    let (copying, end) = (&shard.slave_state, shard.engine.log_end().batch_start());
     copying
         .throughput
         .borrow_mut()
@@ -383,7 +386,7 @@ async fn report_progress(shard: &CoreShard, sender: Sender<'_>, offsets: &InFlig
         if reported.is_none_or(|(reported, at)| reported != progress || at.elapsed() >= heartbeat_interval) {
             // A master could otherwise acknowledge a message on behalf of its successor.
             assert!(shard.context.is_slave(), "a master reports progress");
-            let before = reported.map_or(0, |(reported, _at)| reported.committed);
+            let before = reported.map_or(Position::ZERO, |(reported, _at)| reported.committed);
             assert!(
                 before <= progress.committed,
                 "the log shrank from {before} to {progress:?}"
@@ -424,7 +427,7 @@ struct InFlightOffsets {
     number: Cell<u64>,
     waiting: RefCell<VecDeque<(u64, OffsetChanges)>>,
     /// The last acknowledged report, and the end of the log when that acknowledgement arrived.
-    last_ack: Cell<(u64, u64)>,
+    last_ack: Cell<(u64, Position)>,
     acked: Notify,
 }
 
@@ -447,7 +450,7 @@ impl InFlightOffsets {
 
     /// Handles the master's acknowledgement of all reports up to `number`.
     fn acknowledge(&self, shard: &CoreShard, number: u64) {
-        self.last_ack.set((number, shard.engine.log_end().position));
+        self.last_ack.set((number, shard.engine.log_end().batch_start()));
         self.acked.notify_one();
     }
 

@@ -121,16 +121,16 @@ async fn recover_shard(replica: &Replica, shard: &CoreShard, source: &str) -> io
     if replica.phase() != Phase::Recovering {
         return Err(io::ErrorKind::Interrupted.into());
     }
-    let before = shard.engine.log_end().position;
+    let before = shard.engine.log_end().batch_start();
     shard.slave_state.add_writer();
     let fetched = race(replica.master_changed.notified(), fetch_tail(shard, source)).await;
     shard.slave_state.remove_writer();
-    let end = shard.engine.log_end().position;
+    let end = shard.engine.log_end().batch_start();
     if end > before {
         runtime::mark!("end of the log taken back from a slave");
         tracing::warn!(
             shard = shard.id.get(),
-            from = before,
+            from = before.get(),
             bytes = end - before,
             slave = source,
             "recovered the lost tail of the log from a slave"
@@ -182,14 +182,14 @@ async fn fetch_tail(shard: &CoreShard, source: &str) -> io::Result<()> {
             // Its positions are not those of the log's end.
             DataFrame::Metadata { .. } => continue,
         }
-        let end = shard.engine.log_end().position;
+        let end = shard.engine.log_end().batch_start();
         if end >= positions.committed {
             return Ok(());
         }
         // This is only a heartbeat: a slave does not wait for the master's progress.
         let progress = Progress {
-            committed: handshake.end.position,
-            synced: handshake.end.position,
+            committed: handshake.end.batch_start(),
+            synced: handshake.end.batch_start(),
         };
         sender.send_report(&SlaveReport::Progress(progress)).await?;
     }

@@ -14,7 +14,7 @@
 
 use auth::Credentials;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use engine::{LogPosition, LogSpan, StoreIdentity};
+use engine::{LogPosition, LogSpan, Position, StoreIdentity};
 use runtime::TcpStream;
 use runtime::splice::Splice;
 use serde::{Deserialize, Serialize};
@@ -248,7 +248,7 @@ pub(crate) enum DataFrame {
     Gap(LogPosition),
     /// Raw bytes of a segment file, which may start and end within a batch.
     Unverified {
-        position: u64,
+        position: Position,
         bytes: Bytes,
     },
 }
@@ -257,9 +257,9 @@ pub(crate) enum DataFrame {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MasterPositions {
     /// The committed position of the master's log.
-    pub(crate) committed: u64,
+    pub(crate) committed: Position,
     /// The position below which the log is known to be acknowledged; 0 if unknown.
-    pub(crate) acknowledged: u64,
+    pub(crate) acknowledged: Position,
 }
 
 /// A message from a slave to the master.
@@ -561,7 +561,7 @@ impl Receiver<'_> {
                 chain: body.get_u32(),
             }),
             5 if length >= 8 => DataFrame::Unverified {
-                position: body.get_u64(),
+                position: Position::new(body.get_u64()),
                 bytes: body.freeze(),
             },
             _ => return Err(protocol_error("frame header")),
@@ -569,8 +569,8 @@ impl Receiver<'_> {
         Ok((
             frame,
             MasterPositions {
-                committed,
-                acknowledged,
+                committed: Position::new(committed),
+                acknowledged: Position::new(acknowledged),
             },
         ))
     }
@@ -583,8 +583,8 @@ impl Receiver<'_> {
         let length = usize::try_from(head.content_size.get()).unwrap_or(usize::MAX);
         match kind {
             0 if length == 0 => Ok(SlaveReport::Progress(Progress {
-                committed: first,
-                synced: second,
+                committed: Position::new(first),
+                synced: Position::new(second),
             })),
             1 if length <= OFFSETS_MAX => {
                 let body = read_exact(self.stream, self.buffer, length).await?.freeze();
@@ -641,13 +641,14 @@ impl Sender<'_> {
     pub(crate) async fn send_span(
         &self,
         span: &LogSpan,
-        mut position: u64,
+        mut position: Position,
         positions: impl Fn() -> MasterPositions,
     ) -> io::Result<()> {
         let mut splice = Splice::new(self.stream);
-        while position < span.end {
-            let size = usize::try_from(span.end - position).unwrap_or(usize::MAX);
-            let count = match splice.load(&span.file, position - span.base, size).await? {
+        let (base, end) = (Position::new(span.base), Position::new(span.end));
+        while position < end {
+            let size = usize::try_from(end - position).unwrap_or(usize::MAX);
+            let count = match splice.load(&span.file, position - base, size).await? {
                 0 if span.ends_segment => break,
                 0 => return Err(io::Error::other(format!("{} ends early", span.file.path().display()))),
                 count => count,
@@ -680,7 +681,7 @@ impl Sender<'_> {
 
     pub(crate) async fn send_report(&self, report: &SlaveReport) -> io::Result<()> {
         let (kind, first, second, payload): (u8, u64, u64, &[u8]) = match report {
-            SlaveReport::Progress(progress) => (0, progress.committed, progress.synced, &[]),
+            SlaveReport::Progress(progress) => (0, progress.committed.get(), progress.synced.get(), &[]),
             SlaveReport::Offsets { number, payload } => (1, *number, 0, payload),
         };
         let mut content = BytesMut::new();
@@ -706,13 +707,13 @@ fn put_frame_header(out: &mut BytesMut, kind: u8, content_size: usize, positions
     let length = u32::try_from(content_size).map_err(|_too_long| protocol_error("frame of more than 4 GiB"))?;
     let unacknowledged = positions
         .committed
-        .saturating_sub(positions.acknowledged)
+        .bytes_after(positions.acknowledged)
         .saturating_add(1);
     let layout = FrameLayout {
         kind,
         zero: [0; 3],
         content_size: U32::new(length),
-        confirm_offset: U64::new(positions.committed),
+        confirm_offset: U64::new(positions.committed.get()),
         unacknowledged: U32::new(u32::try_from(unacknowledged).unwrap_or(0)),
     };
     put(out, &layout);
@@ -788,8 +789,8 @@ mod tests {
     };
 
     const POSITIONS: MasterPositions = MasterPositions {
-        committed: 99,
-        acknowledged: 40,
+        committed: Position::new(99),
+        acknowledged: Position::new(40),
     };
 
     fn run<T>(test: impl Future<Output = T>) -> T {
@@ -872,8 +873,8 @@ mod tests {
             runtime::sync::race(send, receive).await;
             let reports = [
                 SlaveReport::Progress(Progress {
-                    committed: u64::MAX,
-                    synced: 3,
+                    committed: Position::MAX,
+                    synced: Position::new(3),
                 }),
                 SlaveReport::Offsets {
                     number: 7,

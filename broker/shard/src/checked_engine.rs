@@ -4,6 +4,7 @@
 //! [`CheckedEngine::unchecked`].
 
 mod forwarded;
+mod positions;
 
 use crate::context::Context;
 use crate::memory::Budget;

@@ -3,8 +3,9 @@
 //! The life-cycle methods of [`Feature`] have no defaults, so a new feature does not compile until it handles each
 //! event.
 
+use crate::checked_engine::CheckedEngine;
 use crate::message::OwnedMessage;
-use engine::{Appended, Arrival, QueueSlot};
+use engine::{Appended, Arrival, Position, QueueSlot};
 use metadata::error::Error;
 use metadata::meta::{Meta, OffsetsRemoved};
 use runtime::sync::Notify;
@@ -94,14 +95,14 @@ pub trait LiveRecords {
     fn watermark(&self) -> &Watermark;
 
     /// Finds the position of the oldest live record. It uses only replicated state, so a master and its slaves agree.
-    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>>;
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<Position>, Error>>;
 
     /// Copies the live records below a position to the end of the log. Runs only on the master.
-    fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), Error>>;
+    fn relocate(&self, below: Position) -> BoxFuture<'_, Result<(), Error>>;
 
     /// Waits until the feature requests an early relocation, before retention requires one. Returns the position below
     /// which records should be relocated.
-    fn early_request(&self) -> BoxFuture<'_, u64> {
+    fn early_request(&self) -> BoxFuture<'_, Position> {
         Box::pin(std::future::pending())
     }
 
@@ -117,9 +118,9 @@ pub trait LiveRecords {
 pub struct Watermark {
     /// The holder's name, as used in the engine and in log messages.
     pub(crate) holder: &'static str,
-    pub(crate) published: Cell<u64>,
+    pub(crate) published: Cell<Position>,
     /// Upper bound on the watermark that the computation in progress may publish.
-    pub(crate) ceiling: Cell<u64>,
+    pub(crate) ceiling: Cell<Position>,
     pub(crate) invalidated: Notify,
 }
 
@@ -128,8 +129,8 @@ impl Watermark {
     pub fn new(holder: &'static str) -> Watermark {
         Watermark {
             holder,
-            published: Cell::new(0),
-            ceiling: Cell::new(0),
+            published: Cell::new(Position::ZERO),
+            ceiling: Cell::new(Position::ZERO),
             invalidated: Notify::new(),
         }
     }
@@ -140,7 +141,7 @@ impl Watermark {
     }
 
     /// Lowers the watermark to `position`, because an old record there has become live and must be retained.
-    pub fn lower(&self, engine: &engine::Shard, position: u64) {
+    pub fn lower(&self, engine: &CheckedEngine, position: Position) {
         self.ceiling.set(self.ceiling.get().min(position));
         if position < self.published.get() {
             self.publish(engine, position);
@@ -152,7 +153,7 @@ impl Watermark {
         self.invalidated.notify_one();
     }
 
-    pub(crate) fn publish(&self, engine: &engine::Shard, position: u64) {
+    pub(crate) fn publish(&self, engine: &CheckedEngine, position: Position) {
         self.published.set(position);
         engine.publish_low_watermark(self.holder, position);
     }

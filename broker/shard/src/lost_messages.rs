@@ -4,6 +4,7 @@
 //! messages had been deleted while it read. Operators see the loss in the log and in the `lostMessages` counter of the
 //! runtime info.
 
+use engine::Position;
 use runtime::collections::{HashSet, hash_set};
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -17,7 +18,7 @@ pub struct LostMessages {
     /// The queue and first queue offset of each reported range of lost messages.
     reported: RefCell<HashSet<(u64, i64)>>,
     /// Log positions of individually lost records.
-    records: RefCell<HashSet<u64>>,
+    records: RefCell<HashSet<Position>>,
     count: Cell<u64>,
     expired_pops: Cell<u64>,
 }
@@ -52,7 +53,7 @@ impl LostMessages {
     }
 
     /// Counts the record at a log position as lost. Returns true the first time.
-    pub(crate) fn note_record(&self, position: u64) -> bool {
+    pub(crate) fn note_record(&self, position: Position) -> bool {
         let mut records = self.records.borrow_mut();
         let is_new = records.len() < REPORTED_MAX && records.insert(position);
         self.count.set(self.count.get().saturating_add(u64::from(is_new)));

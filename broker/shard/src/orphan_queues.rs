@@ -6,6 +6,7 @@
 use crate::core_shard::CoreShard;
 use crate::deletion::{delete_queues, is_unused};
 use crate::queue_scan;
+use engine::Position;
 use metadata::error::Error;
 use runtime::TimeSlice;
 use std::collections::BTreeSet;
@@ -17,7 +18,7 @@ const INTERVAL: Duration = Duration::from_secs(30);
 /// Deletes a shard's orphaned queues. Runs as one task per shard, and scans the queues only after the log's start
 /// position has advanced.
 pub async fn run(shard: Rc<CoreShard>) {
-    let mut swept_at = 0;
+    let mut swept_at = Position::ZERO;
     loop {
         runtime::sleep(INTERVAL).await;
         let log_start = shard.engine.log_start();

@@ -6,6 +6,7 @@
 //! either. Without sends, reads start together and their responses share a write.
 
 use crate::checked_engine::CheckedEngine;
+use engine::Position;
 use runtime::Instant;
 use runtime::sync::Semaphore;
 use std::cell::Cell;
@@ -21,7 +22,7 @@ const BACKLOG_MIN: u64 = 32 << 20;
 pub struct ReadThrottle {
     readers: Semaphore,
     /// The log end position at the last read, and when that position was first observed.
-    log_end: Cell<Option<(u64, Instant)>>,
+    log_end: Cell<Option<(Position, Instant)>>,
     /// The deadline for starting reads in the current event loop iteration.
     open_until: Cell<Option<Instant>>,
 }
@@ -38,7 +39,7 @@ impl Default for ReadThrottle {
 
 impl ReadThrottle {
     /// Waits until a read may begin.
-    pub async fn wait(&self, log_end: u64) {
+    pub async fn wait(&self, log_end: Position) {
         if !self.has_grown_recently(log_end) {
             return;
         }
@@ -54,10 +55,10 @@ impl ReadThrottle {
     #[must_use]
     #[inline]
     pub fn delays(&self, result: &engine::ReadResult, engine: &CheckedEngine) -> bool {
-        result.behind > BACKLOG_MIN && self.has_grown_recently(engine.log_end().position)
+        result.behind > BACKLOG_MIN && self.has_grown_recently(engine.log_end().batch_start())
     }
 
-    fn has_grown_recently(&self, log_end: u64) -> bool {
+    fn has_grown_recently(&self, log_end: Position) -> bool {
         match self.log_end.get() {
             Some((end, since)) if end == log_end => since.elapsed() < ACTIVE_PERIOD,
             _ => {
@@ -84,15 +85,24 @@ mod tests {
         let simulation = Simulation::new(1, Options::default());
         let reads = async {
             let throttle = ReadThrottle::default();
-            let mut first = pin!(throttle.wait(100));
+            let mut first = pin!(throttle.wait(Position::new(100)));
             assert!(!is_ready(first.as_mut()), "sends go first");
             runtime::sleep(Duration::from_millis(10)).await;
             first.await;
-            assert!(is_ready(pin!(throttle.wait(200))), "a long iteration allows more reads");
+            assert!(
+                is_ready(pin!(throttle.wait(Position::new(200)))),
+                "a long iteration allows more reads"
+            );
             runtime::sleep(Duration::from_millis(8)).await;
-            assert!(!is_ready(pin!(throttle.wait(200))), "that time is used up");
+            assert!(
+                !is_ready(pin!(throttle.wait(Position::new(200)))),
+                "that time is used up"
+            );
             runtime::sleep(ACTIVE_PERIOD).await;
-            assert!(is_ready(pin!(throttle.wait(200))), "no sends, no throttling");
+            assert!(
+                is_ready(pin!(throttle.wait(Position::new(200)))),
+                "no sends, no throttling"
+            );
         };
         let node = simulation.node("broker", [10, 0, 0, 1].into());
         simulation.start(node, std::future::pending::<()>);

@@ -14,6 +14,7 @@ use crate::feature::LiveRecords;
 use crate::map::CONTROL_CORE;
 use crate::retry::Retry;
 use crate::store::MessageStore;
+use engine::Position;
 use metadata::error::Error;
 use protocol::model::ShardId;
 use runtime::sync::{Either, race};
@@ -70,7 +71,7 @@ async fn advance(
     store: &MessageStore,
     shard: &CoreShard,
     holder: &dyn LiveRecords,
-    request: Option<u64>,
+    request: Option<Position>,
 ) -> Result<(), Error> {
     if !shard.delivers.get() && awaits_metadata(store, shard).await {
         // The engine repeats its request.
@@ -79,9 +80,9 @@ async fn advance(
     let watermark = holder.watermark();
     // Records committed during the computation are at or after this position.
     watermark.ceiling.set(shard.engine.committed_position());
-    let mut needed = holder.low_watermark().await?.unwrap_or(u64::MAX);
+    let mut needed = holder.low_watermark().await?.unwrap_or(Position::MAX);
     if holder.depends_on_control_tables() && !shard.delivers.get() {
-        needed = needed.min(request.unwrap_or(0).max(watermark.published.get()));
+        needed = needed.min(request.unwrap_or(Position::ZERO).max(watermark.published.get()));
     }
     let position = || needed.min(watermark.ceiling.get());
     if position() > watermark.published.get() && !make_durable(shard).await? {
@@ -89,7 +90,7 @@ async fn advance(
         return Ok(());
     }
     if position() != watermark.published.get() {
-        watermark.publish(shard.engine.unchecked(), position());
+        watermark.publish(&shard.engine, position());
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! A slave's replication state for one shard.
 
 use crate::slaves::Throughput;
+use engine::Position;
 use runtime::sync::Notify;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -18,7 +19,7 @@ pub struct SlaveState {
     /// Whether the slave is connected to the master.
     pub connected: Cell<bool>,
     /// The last reported end of the master's log.
-    pub master_end: Cell<u64>,
+    pub master_end: Cell<Position>,
     /// When data last arrived from the master, in milliseconds since 1970.
     pub last_read_ms: Cell<i64>,
     /// The latest time at which this log is known to have had all of the master's. Only metrics exports advance it.
@@ -29,16 +30,16 @@ pub struct SlaveState {
     pub throughput: RefCell<Throughput>,
     /// The log below this position is known to be acknowledged: see
     /// [`crate::core_shard::CoreShard::acknowledged_position`].
-    pub acknowledged: Cell<u64>,
+    pub acknowledged: Cell<Position>,
     /// Set if the master runs an earlier release that does not report the acknowledged position.
     pub is_unreported: Cell<bool>,
     /// The position at which the master sent invalid data. On reconnecting at this position, the slave requests
     /// verified data, so that the master reports and skips the corruption.
-    pub rejected_at: Cell<Option<u64>>,
+    pub rejected_at: Cell<Option<Position>>,
     /// Whether the slave has caught up with the master's log end at least once since startup.
     pub caught_up: Cell<bool>,
     /// The end of the log when the shard was opened or last promoted.
-    pub inherited_end: Cell<u64>,
+    pub inherited_end: Cell<Position>,
     /// The store's files are a copy, and tiered storage has not recorded that in the log yet.
     pub is_unrecorded_copy: Cell<bool>,
     /// The local log contains acknowledged messages that the master lacks. An operator must choose which log to keep.
@@ -63,7 +64,7 @@ impl SlaveState {
     }
 
     /// Waits up to [`ACKNOWLEDGED_WAIT`] until the log up to `end` is acknowledged. Returns false on timeout.
-    pub async fn await_acknowledged(&self, end: u64) -> bool {
+    pub async fn await_acknowledged(&self, end: Position) -> bool {
         let acknowledged = async {
             while self.acknowledged.get() < end && !self.is_unreported.get() {
                 runtime::sleep(ACKNOWLEDGED_POLL).await;

@@ -7,6 +7,7 @@
 
 use crate::replies::WaitingBatch;
 use crate::slaves::RequiredReplicas;
+use engine::Position;
 use runtime::Instant;
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -15,7 +16,7 @@ use std::collections::VecDeque;
 #[derive(Debug)]
 pub(crate) struct SlaveWait {
     /// The log position that the slaves must have replicated.
-    pub end: u64,
+    pub end: Position,
     pub required_replicas: RequiredReplicas,
     pub deadline: Instant,
     pub batch: WaitingBatch,

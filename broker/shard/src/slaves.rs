@@ -3,6 +3,7 @@
 //! Reports are validated: within one connection, progress never moves backward and never exceeds the position sent.
 //! Only the newest connection of a slave counts, because an older one may be dead without having been detected yet.
 
+use engine::Position;
 use runtime::Instant;
 use runtime::sync::Notify;
 use std::cell::{Cell, RefCell};
@@ -38,9 +39,9 @@ impl Slaves {
         self.all.borrow_mut().remove(&connection_id);
     }
 
-    pub fn note_sent(&self, connection_id: u64, sent: u64) {
+    pub fn note_sent(&self, connection_id: u64, sent: Position) {
         if let Some(slave) = self.all.borrow_mut().get_mut(&connection_id) {
-            slave.throughput.add(sent.saturating_sub(slave.sent), Instant::now());
+            slave.throughput.add(sent.bytes_after(slave.sent), Instant::now());
             slave.sent = sent;
         }
     }
@@ -76,30 +77,30 @@ impl Slaves {
     /// The log position that at least `slaves` slaves have replicated. With `SYNC_FLUSH` the data must be synced;
     /// otherwise it only has to be written.
     #[must_use]
-    pub fn acknowledged(&self, slaves: usize) -> u64 {
-        let mut positions: Vec<u64> = self.list().iter().map(|slave| slave.progress.committed).collect();
+    pub fn acknowledged(&self, slaves: usize) -> Position {
+        let mut positions: Vec<Position> = self.list().iter().map(|slave| slave.progress.committed).collect();
         positions.sort_unstable_by(|one, other| other.cmp(one));
         match slaves.checked_sub(1) {
-            None => u64::MAX,
-            Some(last) => positions.get(last).copied().unwrap_or(0),
+            None => Position::MAX,
+            Some(last) => positions.get(last).copied().unwrap_or(Position::ZERO),
         }
     }
 
     /// The log position that all slaves in `ids` have replicated.
     #[must_use]
-    pub fn acknowledged_by(&self, ids: &[u32]) -> u64 {
+    pub fn acknowledged_by(&self, ids: &[u32]) -> Position {
         let all = self.all.borrow();
         let of = |id: &u32| match all.values().rfind(|slave| slave.broker_id == *id) {
             Some(newest) => newest.progress.committed,
-            None => 0,
+            None => Position::ZERO,
         };
-        ids.iter().map(of).min().unwrap_or(u64::MAX)
+        ids.iter().map(of).min().unwrap_or(Position::MAX)
     }
 
     /// The number of slaves that lag less than `gap` bytes behind `end`.
     #[must_use]
-    pub fn in_sync(&self, end: u64, gap: u64) -> usize {
-        let lag = |slave: &SlaveConnection| end.saturating_sub(slave.progress.committed);
+    pub fn in_sync(&self, end: Position, gap: u64) -> usize {
+        let lag = |slave: &SlaveConnection| end.bytes_after(slave.progress.committed);
         self.list().iter().filter(|slave| lag(slave) < gap).count()
     }
 
@@ -124,9 +125,9 @@ impl Slaves {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The log is written and indexed up to this position.
-    pub committed: u64,
+    pub committed: Position,
     /// The log is synced to disk up to this position.
-    pub synced: u64,
+    pub synced: Position,
 }
 
 impl fmt::Display for Progress {
@@ -141,7 +142,7 @@ pub enum ProgressError {
     #[error("the slave's progress moved backward from {previous} to {reported}")]
     MovedBackward { previous: Progress, reported: Progress },
     #[error("the slave reported position {reported}, but the log was sent only up to {sent}")]
-    BeyondSent { reported: Progress, sent: u64 },
+    BeyondSent { reported: Progress, sent: Position },
 }
 
 /// One replication connection of a slave.
@@ -150,7 +151,7 @@ pub struct SlaveConnection {
     pub broker_id: u32,
     pub peer: SocketAddr,
     /// The log position up to which data has been sent.
-    pub sent: u64,
+    pub sent: Position,
     /// The last reported progress.
     pub progress: Progress,
     /// A learner never joins the SyncStateSet.
@@ -161,7 +162,7 @@ pub struct SlaveConnection {
 impl SlaveConnection {
     /// Creates the connection state for a slave that starts replicating at position `begin`.
     #[must_use]
-    pub fn new(broker_id: u32, peer: SocketAddr, begin: u64) -> SlaveConnection {
+    pub fn new(broker_id: u32, peer: SocketAddr, begin: Position) -> SlaveConnection {
         SlaveConnection {
             broker_id,
             peer,
@@ -230,11 +231,14 @@ mod tests {
     use super::*;
 
     fn slave(broker_id: u32) -> SlaveConnection {
-        SlaveConnection::new(broker_id, "10.0.0.1:1".parse().unwrap(), 100)
+        SlaveConnection::new(broker_id, "10.0.0.1:1".parse().unwrap(), Position::new(100))
     }
 
     fn at(committed: u64, synced: u64) -> Progress {
-        Progress { committed, synced }
+        Progress {
+            committed: Position::new(committed),
+            synced: Position::new(synced),
+        }
     }
 
     #[test]
@@ -246,7 +250,7 @@ mod tests {
             slaves.note_progress(connection_id, at(101, 60)).is_err(),
             "more than was sent"
         );
-        slaves.note_sent(connection_id, 300);
+        slaves.note_sent(connection_id, Position::new(300));
         assert_eq!(slaves.note_progress(connection_id, at(200, 200)), Ok(()));
         assert!(
             slaves.note_progress(connection_id, at(199, 200)).is_err(),
@@ -260,29 +264,43 @@ mod tests {
             slaves.note_progress(connection_id, at(300, 301)).is_err(),
             "synced, and never sent"
         );
-        assert_eq!(slaves.acknowledged(1), 200, "rejected reports are ignored");
+        assert_eq!(
+            slaves.acknowledged(1),
+            Position::new(200),
+            "rejected reports are ignored"
+        );
     }
 
     #[test]
     fn each_slave_counts_once_toward_the_required_number() {
         let slaves = Slaves::default();
         let report = |connection_id, to| {
-            slaves.note_sent(connection_id, 1_000);
+            slaves.note_sent(connection_id, Position::new(1_000));
             slaves.note_progress(connection_id, at(to, 0)).unwrap();
         };
         let first = slaves.add(slave(1));
         report(first, 500);
-        assert_eq!((slaves.acknowledged(1), slaves.acknowledged(2)), (500, 0));
+        assert_eq!((slaves.acknowledged(1).get(), slaves.acknowledged(2).get()), (500, 0));
         let again = slaves.add(slave(1));
-        assert_eq!(slaves.acknowledged(1), 0, "the slave may have a different store now");
+        assert_eq!(
+            slaves.acknowledged(1),
+            Position::ZERO,
+            "the slave may have a different store now"
+        );
         report(again, 400);
-        assert_eq!((slaves.acknowledged(1), slaves.acknowledged(2)), (400, 0));
+        assert_eq!((slaves.acknowledged(1).get(), slaves.acknowledged(2).get()), (400, 0));
         report(slaves.add(slave(2)), 300);
-        assert_eq!((slaves.acknowledged(1), slaves.acknowledged(2)), (400, 300));
-        assert_eq!(slaves.acknowledged(0), u64::MAX, "no slave is required");
-        assert_eq!((slaves.in_sync(500, 200), slaves.in_sync(500, 201)), (1, 2));
+        assert_eq!((slaves.acknowledged(1).get(), slaves.acknowledged(2).get()), (400, 300));
+        assert_eq!(slaves.acknowledged(0), Position::MAX, "no slave is required");
+        assert_eq!(
+            (
+                slaves.in_sync(Position::new(500), 200),
+                slaves.in_sync(Position::new(500), 201)
+            ),
+            (1, 2)
+        );
         slaves.remove(again);
         slaves.remove(first);
-        assert_eq!(slaves.acknowledged(1), 300);
+        assert_eq!(slaves.acknowledged(1), Position::new(300));
     }
 }

@@ -7,6 +7,7 @@ mod readers;
 
 pub use readers::{ReaderId, Situation, Verdict};
 
+use engine::Position;
 use metadata::by_queue::ByQueue;
 use metadata::meta::{LossPoint, OffsetsRemoved, Redirects};
 use metadata::pair_map::{Pair, PairMap};
@@ -87,7 +88,7 @@ impl StalePositions {
     }
 
     /// Forgets a point whose window has ended and whose messages are deleted.
-    pub(crate) fn forget_point_below(&mut self, log_start: u64) {
+    pub(crate) fn forget_point_below(&mut self, log_start: Position) {
         self.point
             .take_if(|point| !point.in_window && point.position < log_start);
     }

@@ -54,9 +54,9 @@ impl HaStats {
     fn of(shard: &CoreShard) -> HaStats {
         let (end, replication) = (shard.engine.committed_position(), &shard.slave_state);
         let mut stats = HaStats {
-            end,
+            end: end.get(),
             slaves: BTreeMap::new(),
-            master_end: replication.master_end.get().max(end),
+            master_end: replication.master_end.get().max(end).get(),
             source_position: shard.engine.source_position(),
             connected: replication.connected.get(),
             conflicts: replication.conflicts.get(),
@@ -72,8 +72,8 @@ impl HaStats {
             let slave = Slave {
                 peer: connection.peer,
                 shards: 1,
-                acknowledged: connection.progress.committed,
-                sent: connection.sent,
+                acknowledged: connection.progress.committed.get(),
+                sent: connection.sent.get(),
                 bytes_per_second: connection.bytes_per_second(),
             };
             stats.add_slave(connection.broker_id, slave);

@@ -18,7 +18,7 @@ use config::settings::Settings;
 use delivery::lmq;
 use delivery::long_polling::HeldPull;
 use engine::archive::is_restore_gap;
-use engine::{QueueBounds, ReadError, ReadRequest, ReadResult, ReadStatus};
+use engine::{Position, QueueBounds, ReadError, ReadRequest, ReadResult, ReadStatus};
 use filter::Filter;
 use metadata::backlog::RefusalKind;
 use metadata::copies::{SubscriptionGroup, Topic};
@@ -174,7 +174,7 @@ impl Accepted {
             let unexpired = if (0..start).contains(&from) { start } else { from };
             let defers = core.is_slave()
                 && shard.slave_state.connected.get()
-                && shard.engine.log_start() > 0
+                && shard.engine.log_start() > Position::ZERO
                 && unexpired < result.min.0;
             if result.status == ReadStatus::OffsetTooSmall
                 && !defers
@@ -488,7 +488,7 @@ fn read(core: &Rc<Core>, mut accepted: Accepted, on_read: impl FnOnce(&ReadResul
         let started = Instant::now();
         core.delivery.cold_reads.throttle(&accepted.group.name).await;
         let shard = &accepted.shard;
-        shard.read_throttle.wait(shard.engine.log_end().position).await;
+        shard.read_throttle.wait(shard.engine.log_end().batch_start()).await;
         let outcome = loop {
             let memory = accepted.request.read_memory();
             let mut outcome = accepted.shard.engine.read(&accepted.read, memory).await;
@@ -522,7 +522,7 @@ fn respond_after_sends(core: &Rc<Core>, mut accepted: Accepted, result: ReadResu
     let core = Rc::clone(core);
     runtime::spawn(async move {
         let shard = &accepted.shard;
-        shard.read_throttle.wait(shard.engine.log_end().position).await;
+        shard.read_throttle.wait(shard.engine.log_end().batch_start()).await;
         respond(&core, accepted, result);
     });
 }

@@ -4,7 +4,7 @@ use crate::core::Core;
 use crate::metrics::Slices;
 use crate::metrics::lag::{self, Lag};
 use delivery::progress::Progress;
-use engine::{QueueBounds, QueueSlot};
+use engine::{Position, QueueBounds, QueueSlot};
 use protocol::lite_topic;
 use protocol::model::{QueueId, QueueOffset};
 use shard::context::PerCore;
@@ -56,7 +56,7 @@ struct Sum {
     behind: i64,
     /// The log position, queue and offset of the oldest unconsumed message. Comparing positions saves reading a record
     /// of every lite topic.
-    oldest: Option<(u64, QueueSlot, i64)>,
+    oldest: Option<(Position, QueueSlot, i64)>,
 }
 
 async fn of_shard(shard: &Progress, reads_times: bool) -> Vec<Lag> {

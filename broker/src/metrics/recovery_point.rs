@@ -10,7 +10,7 @@ use std::rc::Rc;
 /// The sum of the shards' committed positions. Replicas have the same positions, so their difference is a lag.
 pub(super) async fn log_end(core: &Core) -> u64 {
     let of_core = |core: Rc<Core>| async move {
-        let ends = core.own_shards().map(|shard| shard.engine.committed_position());
+        let ends = core.own_shards().map(|shard| shard.engine.committed_position().get());
         ends.sum::<u64>()
     };
     core.call_all(of_core).await.into_iter().sum()

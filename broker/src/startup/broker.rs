@@ -20,7 +20,7 @@ use crate::startup::{StartError, plain_acl};
 use config::memory::MemoryPlan;
 use config::plan;
 use config::settings::Settings;
-use engine::{Hooks, LogPosition, Recovered, Shard, StoreLayout};
+use engine::{Hooks, LogPosition, Position, Recovered, Shard, StoreLayout};
 use protocol::model::ShardId;
 use remoting::{Connections, Limits, NoRequests, RpcClient};
 use replication::divergence::{Comparison, NotTruncated};
@@ -458,7 +458,7 @@ impl Broker {
             let (engine, recovered) = self.open_shard(id, hooks).await?;
             let has_lost = replica_state.suspects_read_loss(&self.settings, &recovered);
             self.lost_reads.fetch_or(
-                has_lost || recovered.end < replica_state.acknowledged(id),
+                has_lost || Position::new(recovered.end) < replica_state.acknowledged(id),
                 Ordering::AcqRel,
             );
             self.lost_power
@@ -503,7 +503,7 @@ impl Broker {
             shard.slave_state.conflicts.set(compared == Compared::Conflict);
             let acknowledged = replica_state.acknowledged(id).min(shard.engine.committed_position());
             shard.slave_state.acknowledged.set(acknowledged);
-            shard.slave_state.inherited_end.set(recovered.end);
+            shard.slave_state.inherited_end.set(Position::new(recovered.end));
             shard
                 .slave_state
                 .is_unrecorded_copy
@@ -520,7 +520,7 @@ impl Broker {
                     if self.settings.assigned_identity.is_some() && !is_compared || writes_concurrently(&self.settings)
                     {
                         // The current master or another member may not have the tail of this log.
-                        shard.engine.hide_end(recovered.shown).await;
+                        shard.engine.hide_end(Position::new(recovered.shown)).await;
                     } else {
                         shard.engine.hide_from(None);
                     }
@@ -623,7 +623,9 @@ impl Broker {
             master: &master.ha,
             settings: &self.settings,
             group: master.group.as_ref(),
-            acknowledged: state.acknowledged(shard.id()).min(shard.committed_position()),
+            acknowledged: state
+                .acknowledged(shard.id())
+                .min(Position::new(shard.committed_position())),
         };
         // Only each request has a timeout. A slave that gave up on a slow master would restart and compare again.
         match comparison.truncation_point(shard).await {

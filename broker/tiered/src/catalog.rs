@@ -5,7 +5,7 @@
 use crate::pages::Table;
 use crate::queue::Queue;
 use crate::retention::Retention;
-use engine::StoreIdentity;
+use engine::{Position, StoreIdentity};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -21,7 +21,7 @@ pub struct Object {
     pub id: ObjectId,
     pub class: Class,
     /// The part of the log that it covers. A snapshot is exact once the changes in this range are applied to it.
-    pub positions: Range<u64>,
+    pub positions: Range<Position>,
     pub oldest_ms: i64,
     pub newest_ms: i64,
     pub size: u64,
@@ -29,7 +29,7 @@ pub struct Object {
     pub(crate) runs: Table,
     pub(crate) lookups: Table,
     /// For a snapshot: the start of the local log when it was taken.
-    pub log_start: u64,
+    pub log_start: Position,
 }
 
 /// The state of a shard's upload.
@@ -40,19 +40,19 @@ pub struct Head {
     pub store: Store,
     pub epoch: u32,
     /// The log is uploaded up to this position. `chain` is the checksum of the seal before it.
-    pub uploaded: u64,
+    pub uploaded: Position,
     pub chain: Option<u32>,
     /// The bucket has everything that this shard stored before this time.
     pub uploaded_ms: i64,
     /// The same for all shards. A restore ignores later progress, which may depend on a message that it lacks.
     pub settled_ms: i64,
     /// Metadata records below this position may be missing from the bucket, so an older snapshot must be replaced.
-    pub complete_from: u64,
+    pub complete_from: Position,
     pub restores: u32,
     /// The parts of the log whose objects may hold deleted queues, or queues of another class: one that awaits the next
     /// maintenance pass, and one that a pass has begun.
-    pub to_revise: Option<Range<u64>>,
-    pub in_revision: Option<Range<u64>>,
+    pub to_revise: Option<Range<Position>>,
+    pub in_revision: Option<Range<Position>>,
     /// `None` if 0.2.0 wrote the head, or nothing is uploaded yet.
     #[serde(skip)]
     pub retention: Option<Box<Retention>>,
@@ -92,7 +92,7 @@ impl Catalog {
             Change::Head(head) => self.head = Some(head),
             Change::Object(object) => {
                 let span = self.spans.entry(object.class).or_default();
-                *span = object.positions.end.saturating_sub(object.positions.start).max(*span);
+                *span = object.positions.end.bytes_after(object.positions.start).max(*span);
                 self.bytes = self.bytes.saturating_add(object.size);
                 let replaced = self.objects.insert(object.key(), object);
                 self.subtract(replaced);
@@ -148,11 +148,15 @@ impl Catalog {
 
     /// The objects of a class, in the order of the log.
     pub fn of_class(&self, class: Class) -> impl DoubleEndedIterator<Item = &Arc<Object>> {
-        self.overlapping(class, 0..u64::MAX)
+        self.overlapping(class, Position::ZERO..Position::MAX)
     }
 
     /// The objects of a class that cover any of these positions, in the order of the log.
-    pub fn overlapping(&self, class: Class, positions: Range<u64>) -> impl DoubleEndedIterator<Item = &Arc<Object>> {
+    pub fn overlapping(
+        &self,
+        class: Class,
+        positions: Range<Position>,
+    ) -> impl DoubleEndedIterator<Item = &Arc<Object>> {
         let span = self.spans.get(&class).copied().unwrap_or(0);
         let key = |position| (class, position, ObjectId::default());
         let from = positions.start.saturating_sub(span);
@@ -164,7 +168,7 @@ impl Catalog {
 
     /// Like [`Catalog::overlapping`], for all tiered classes.
     #[must_use]
-    pub fn tiered_objects(&self, positions: &Range<u64>) -> Vec<Arc<Object>> {
+    pub fn tiered_objects(&self, positions: &Range<Position>) -> Vec<Arc<Object>> {
         let classes = self.classes().filter(|class| matches!(class, Class::Tiered(_)));
         let objects = classes.flat_map(|class| self.overlapping(class, positions.clone()));
         let mut objects: Vec<Arc<Object>> = objects.cloned().collect();
@@ -200,7 +204,7 @@ impl Object {
     pub(crate) fn plain(
         id: ObjectId,
         class: Class,
-        positions: Range<u64>,
+        positions: Range<Position>,
         times_ms: (i64, i64),
         size: usize,
     ) -> Object {
@@ -213,7 +217,7 @@ impl Object {
             size: size as u64,
             runs: Table::default(),
             lookups: Table::default(),
-            log_start: 0,
+            log_start: Position::ZERO,
         }
     }
 
@@ -236,7 +240,7 @@ impl From<StoreIdentity> for Store {
 
 /// The smallest range that contains both.
 #[must_use]
-pub fn hull(one: Option<Range<u64>>, other: Option<Range<u64>>) -> Option<Range<u64>> {
+pub fn hull(one: Option<Range<Position>>, other: Option<Range<Position>>) -> Option<Range<Position>> {
     one.into_iter()
         .chain(other)
         .reduce(|one, other| one.start.min(other.start)..one.end.max(other.end))

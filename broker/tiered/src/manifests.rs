@@ -273,6 +273,7 @@ impl Chain {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use engine::Position;
     use runtime::objects::Bucket;
     use runtime::sim::{ObjectFaults, Options, Simulation};
     use std::time::Duration;
@@ -293,7 +294,7 @@ mod tests {
     async fn commit(prefix: &Prefix, chain: &mut Chain, uploaded: u64) -> Result<(), Error> {
         let head = Head {
             manifest: chain.newest + 1,
-            uploaded,
+            uploaded: Position::new(uploaded),
             ..Head::default()
         };
         chain.commit(prefix, &head, Vec::new(), false).await
@@ -308,7 +309,7 @@ mod tests {
             for _commit in 0..3 * CHAIN_MAX {
                 commit(&prefix, &mut new, 2).await.unwrap();
                 assert!(matches!(commit(&prefix, &mut old, 3).await, Err(Error::Fenced { .. })));
-                assert_eq!(load(&prefix).await.unwrap().0.head().unwrap().uploaded, 2);
+                assert_eq!(load(&prefix).await.unwrap().0.head().unwrap().uploaded.get(), 2);
             }
             assert!(list_in(&prefix, MANIFESTS).await.unwrap().len() <= 3);
         });
@@ -331,7 +332,7 @@ mod tests {
                         let Ok((catalog, mut chain)) = load(&prefix).await else {
                             continue;
                         };
-                        let next = catalog.head().map_or(0, |head| head.uploaded) + 1;
+                        let next = catalog.head().map_or(0, |head| head.uploaded.get()) + 1;
                         committed.extend(commit(&prefix, &mut chain, next).await.ok().map(|()| next));
                     }
                     committed

@@ -20,6 +20,7 @@ use crate::queue::{Mark, Point};
 use crate::record::encode;
 use crate::{Error, checksum};
 use bytes::{Bytes, BytesMut};
+use engine::Position;
 use protocol::message::record::{PHYSICAL_OFFSET_AT, RecordView, Records};
 use protocol::model::PhysicalOffset;
 use serde::{Deserialize, Serialize};
@@ -44,7 +45,7 @@ pub struct Message {
 pub struct Run {
     pub queue: QueueName,
     /// See [`crate::queue::Queue::since`]; 0 in [`Class::Local`].
-    pub since: u64,
+    pub since: Position,
     pub children: Vec<Mark>,
     /// Never empty.
     pub messages: Vec<Message>,
@@ -54,7 +55,7 @@ pub struct Run {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunEntry {
     pub queue: QueueName,
-    pub since: u64,
+    pub since: Position,
     pub children: Vec<Mark>,
     pub first: Point,
     pub last: Point,
@@ -101,7 +102,7 @@ impl Lookup {
     }
 
     #[must_use]
-    pub fn position(position: u64) -> Lookup {
+    pub fn position(position: Position) -> Lookup {
         Lookup(xxh3_64(&position.to_be_bytes()))
     }
 
@@ -200,7 +201,7 @@ fn write_block(name: &str, object: &mut Vec<u8>, messages: &[Message]) -> (Block
     {
         let start = object.len();
         object.extend_from_slice(&message.record);
-        set_physical_offset(&mut object[start..], message.point.position.cast_signed());
+        set_physical_offset(&mut object[start..], message.point.position.get().cast_signed());
         count += 1;
     }
     checksum::append(name, object, at);
@@ -244,7 +245,7 @@ impl Block {
             let view = view.map_err(|error| format!("a record in the block at {} is invalid: {error}", extent.at))?;
             let point = Point {
                 queue_offset: view.queue_offset.0,
-                position: view.physical_offset.to_wire().cast_unsigned(),
+                position: Position::new(view.physical_offset.to_wire().cast_unsigned()),
                 time_ms: view.store_timestamp,
             };
             points.push((point, start));
@@ -293,7 +294,7 @@ impl Block {
 pub async fn read_blocks(
     prefix: &Prefix,
     (id, extents): (ObjectId, &[Extent]),
-    physical: impl Fn(u64) -> PhysicalOffset,
+    physical: impl Fn(Position) -> PhysicalOffset,
 ) -> Result<Vec<Block>, Error> {
     let (name, first) = (Prefix::object_name(id), extents[0]);
     let decode = async |mut bytes: Bytes| {

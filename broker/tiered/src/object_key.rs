@@ -1,10 +1,11 @@
 //! What identifies an object. The catalog contains the retention, and both refer to objects.
 
+use engine::Position;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// Orders objects by class and then by position.
-pub type ObjectKey = (Class, u64, ObjectId);
+pub type ObjectKey = (Class, Position, ObjectId);
 
 /// The name of an object. No name is used twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -7,6 +7,7 @@
 //! Every child is older than its parent, so expiry never removes a path to a remaining run. A [`Mark`] refers to a run by
 //! its position in the log, so objects can be merged and rewritten without updating other objects.
 
+use engine::Position;
 use engine::archive::is_restore_gap;
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +22,7 @@ pub struct Mark {
     pub first: i64,
     pub first_ms: i64,
     /// The log position of a message in the tree's root, which is its newest run.
-    pub position: u64,
+    pub position: Position,
     height: u8,
 }
 
@@ -29,7 +30,7 @@ pub struct Mark {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Point {
     pub queue_offset: i64,
-    pub position: u64,
+    pub position: Position,
     pub time_ms: i64,
 }
 
@@ -37,7 +38,7 @@ pub struct Point {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queue {
     /// The log position of the first uploaded message. It tells this queue from a deleted one with the same name.
-    pub since: u64,
+    pub since: Position,
     /// The `reserve.time` by which its objects are grouped.
     pub reserve_hours: u32,
     /// A lower bound of the first message that has not expired.
@@ -70,13 +71,13 @@ impl Queue {
 
     /// The part of the log that its objects cover.
     #[must_use]
-    pub fn positions(&self) -> std::ops::Range<u64> {
+    pub fn positions(&self) -> std::ops::Range<Position> {
         self.min.position..self.last.position + 1
     }
 
     /// Whether a run belongs to this queue and not to a deleted one, and has not expired.
     #[must_use]
-    pub fn has_run(&self, since: u64, last: Point) -> bool {
+    pub fn has_run(&self, since: Position, last: Point) -> bool {
         self.since == since && last.position >= self.min.position
     }
 
@@ -147,7 +148,7 @@ mod tests {
     fn point(number: i64) -> Point {
         Point {
             queue_offset: number,
-            position: number.unsigned_abs(),
+            position: Position::new(number.unsigned_abs()),
             time_ms: number * 10,
         }
     }
@@ -158,7 +159,7 @@ mod tests {
         let children: Vec<Vec<Mark>> = (0..100_000).map(|run| queue.push(point(run), point(run))).collect();
         assert_eq!(queue.roots.len(), 100_000_u32.count_ones() as usize);
         for wanted in 0..100_000 {
-            let parent_of = |marks: &[Mark]| marks.iter().rfind(|mark| mark.first <= wanted).unwrap().position;
+            let parent_of = |marks: &[Mark]| marks.iter().rfind(|mark| mark.first <= wanted).unwrap().position.get();
             let (mut run, mut steps) = (parent_of(&queue.roots), 1);
             while run != wanted.unsigned_abs() {
                 (run, steps) = (parent_of(&children[usize::try_from(run).unwrap()]), steps + 1);

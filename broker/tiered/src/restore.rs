@@ -203,7 +203,7 @@ async fn take_over(plans: &mut [ShardPlan]) -> Result<(), Error> {
 }
 
 fn taken_over(head: &Head, store: Store, settled_ms: i64) -> Head {
-    let start = (head.uploaded + POSITION_GAP).next_multiple_of(store.segment_size.max(1));
+    let start = (head.uploaded + POSITION_GAP).align_up(store.segment_size.max(1));
     Head {
         manifest: head.manifest + 1,
         store,

@@ -3,6 +3,7 @@
 //! They are stored after the end of a manifest or log record, where 0.2.0 ignores them.
 
 use crate::object_key::ObjectKey;
+use engine::Position;
 use engine::clock_gaps::ClockGaps;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -23,7 +24,7 @@ pub struct Retention {
     pub clock: Clock,
     /// By `reserve.time`: an operator has shortened the retention of the messages below this position, so they
     /// expire even while the local log has them.
-    pub shortened_below: BTreeMap<u32, u64>,
+    pub shortened_below: BTreeMap<u32, Position>,
     /// Expired objects that were deleted before a manifest removed them, because the bucket was full.
     pub freed: Vec<ObjectKey>,
 }
@@ -52,7 +53,7 @@ pub struct Clock {
 impl Retention {
     /// Makes `master` the last one, and advances the clock to its reading. If it was the last one already, a value that
     /// differs from its previous start is an edit of the master's file. `position` is the end of its log.
-    pub fn continue_as(&mut self, master: &Master, (now_ms, gaps): (i64, &ClockGaps), position: u64) {
+    pub fn continue_as(&mut self, master: &Master, (now_ms, gaps): (i64, &ClockGaps), position: Position) {
         let previous = self.master.replace(master.clone());
         if let Some(previous) = previous.filter(|previous| previous.identity == master.identity) {
             let hours = master.hours.filter(|_| previous.hours != master.hours);
@@ -72,7 +73,7 @@ impl Retention {
     }
 
     /// Applies an operator's change. Nothing else shortens the retention.
-    pub fn set(&mut self, hours: Option<u64>, deletes: Option<bool>, position: u64) {
+    pub fn set(&mut self, hours: Option<u64>, deletes: Option<bool>, position: Position) {
         let (hours, deletes) = (hours.unwrap_or(self.hours), deletes.unwrap_or(self.deletes));
         if hours < self.hours {
             self.shortened_below.insert(0, position);

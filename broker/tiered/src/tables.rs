@@ -12,6 +12,7 @@ use crate::record::encode;
 use crate::{Error, checksum};
 use aws_lc_rs::{aead, hmac, pbkdf2};
 use bytes::Bytes;
+use engine::Position;
 use metadata::meta::Restorability;
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
@@ -24,7 +25,7 @@ const KEY_ROUNDS: NonZeroU32 = NonZeroU32::new(4096).expect("it is not zero");
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// The position in the log, and the time at which its batch was sealed. Both are 0 in a snapshot.
-    pub position: u64,
+    pub position: Position,
     pub time_ms: i64,
     pub content: Content,
 }
@@ -40,7 +41,11 @@ pub enum Content {
     /// The queues of a topic were deleted, or one of them.
     Deleted(Arc<str>, Option<u32>),
     /// In a snapshot: a queue's next offset, and the position of its last deletion.
-    Queue { name: QueueName, end: i64, deleted_at: u64 },
+    Queue {
+        name: QueueName,
+        end: i64,
+        deleted_at: Position,
+    },
 }
 
 /// The key from `tieredStoreEncryptionKey`.
@@ -110,7 +115,7 @@ impl Content {
 pub fn encode_object(
     id: ObjectId,
     class: Class,
-    positions: Range<u64>,
+    positions: Range<Position>,
     time_ms: i64,
     entries: &[Entry],
 ) -> (Object, Bytes) {

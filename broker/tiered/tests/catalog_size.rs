@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 #![expect(clippy::print_stdout, reason = "the tests report their measurements")]
 
+use engine::Position;
 use runtime::objects::Bucket;
 use runtime::sim::{Options, Simulation};
 use std::sync::Arc;
@@ -44,7 +45,7 @@ fn object(number: u32) -> Change {
 fn busy_queue() -> Arc<Queue> {
     let point = Point {
         queue_offset: 100_000_000,
-        position: 1 << 40,
+        position: Position::new(1 << 40),
         time_ms: NOW_MS,
     };
     let mut queue = Queue::new(point, 0);

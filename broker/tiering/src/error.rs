@@ -1,5 +1,7 @@
 //! Why a master cannot upload.
 
+use engine::Position;
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -42,7 +44,7 @@ pub enum Refusal {
          that position the master, or restore with mqstore tiered restore --take-over; first consume what this broker has \
          accepted, which both discard; a copy or a restored backup can instead upload to an empty tieredStoreUrl"
     )]
-    Diverged { name: String, uploaded: u64 },
+    Diverged { name: String, uploaded: Position },
     #[error(
         "the bucket has a newer reserve.time for topic {topic} than this store; fix: run mqadmin topic edit --name {} \
          --attributes +reserve.time={hours}, and then mqadmin broker take-over-bucket",

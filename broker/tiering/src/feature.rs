@@ -10,6 +10,7 @@ use crate::state::{State, UploadPoint};
 use crate::{ownership, retention, slave_check, task};
 use auth::Permit;
 use config::settings::Settings;
+use engine::Position;
 use engine::archive::Archive;
 use metadata::meta::Meta;
 use objects::Priority;
@@ -122,7 +123,7 @@ impl TieredShard {
     /// The change was not logged, or not replicated in time.
     #[runtime::boxed(?Send)]
     pub async fn set_retention(&self, hours: Option<u64>, deletes: Option<bool>) -> Result<(), Error> {
-        let (state, end) = (&self.state, || self.state.shard.engine.log_end().position);
+        let (state, end) = (&self.state, || self.state.shard.engine.log_end().batch_start());
         if state.shard.context.is_slave() || !state.shared.has_bucket() {
             return Ok(());
         }
@@ -194,7 +195,7 @@ impl TieredShard {
         // A slave cannot tell whether the rest of its log needs an upload.
         let is_master = !shard.context.is_slave();
         let backlog_bytes = if is_master {
-            end.saturating_sub(scanned.position.max(log_start))
+            end.bytes_after(scanned.position.max(log_start))
         } else {
             0
         };
@@ -205,7 +206,7 @@ impl TieredShard {
             backlog_ms: behind_since_ms.map_or(0, |since_ms| (runtime::wall_clock_ms() - since_ms).max(0)),
             uploaded_ms: Some(scanned.time_ms).filter(|time_ms| *time_ms > 0),
             dropped_bytes: if is_master {
-                log_start.saturating_sub(scanned.position)
+                log_start.bytes_after(scanned.position)
             } else {
                 0
             },
@@ -253,7 +254,11 @@ impl TieredShard {
             queues.extend((min < end).then_some((slot, min.0, end.0)));
         })
         .await;
-        let uploaded = state.catalog.borrow().head().map_or(0, |head| head.uploaded);
+        let uploaded = state
+            .catalog
+            .borrow()
+            .head()
+            .map_or(Position::ZERO, |head| head.uploaded);
         for (slot, min, end) in queues {
             slice.step().await;
             let name = state.shard.engine.queue_name(slot);
@@ -342,7 +347,7 @@ impl Feature for TieredShard {
     fn on_master(self: Rc<Self>) {
         let state = &self.state;
         if let Some(position) = state.needed_from() {
-            state.watermark.lower(state.shard.engine.unchecked(), position);
+            state.watermark.lower(&state.shard.engine, position);
         }
         if state.shared.has_bucket() {
             state.shard.spawn_as_master(retention::run(Rc::clone(state)));
@@ -373,7 +378,7 @@ impl LiveRecords for TieredShard {
         &self.state.watermark
     }
 
-    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, metadata::error::Error>> {
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<Position>, metadata::error::Error>> {
         let shard = &self.state.shard;
         let may_drop = shard.context.settings().config.tiered_store_drop_when_disk_full;
         shard.engine.set_watermark_expendable(HOLDER, may_drop);
@@ -384,7 +389,7 @@ impl LiveRecords for TieredShard {
     }
 
     /// Uploads the log now, instead of waiting until an object is full.
-    fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), metadata::error::Error>> {
+    fn relocate(&self, below: Position) -> BoxFuture<'_, Result<(), metadata::error::Error>> {
         Box::pin(async move {
             if self.state.needed_from().is_some_and(|position| position < below) {
                 let committed = self.state.committed.notified();

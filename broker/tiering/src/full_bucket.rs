@@ -6,6 +6,7 @@
 use crate::state::State;
 use crate::upload::Uploader;
 use crate::{Error, retention, writer};
+use engine::Position;
 use objects::Priority;
 use runtime::TimeSlice;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ pub(crate) async fn make_room(state: &State) -> Result<(), Error> {
     retention::update(state, |retention| retention.freed.clone_from(&freed)).await?;
     // The next master must know of these deletions, or its catalog would list objects that are gone. A deposed master
     // gets no acknowledgement, and so deletes nothing.
-    if !writer::await_safe(state, state.shard.engine.log_end().position).await {
+    if !writer::await_safe(state, state.shard.engine.log_end().batch_start()).await {
         return Err(Error::Waiting("the slaves"));
     }
     for (_class, _position, id) in freed {
@@ -98,7 +99,8 @@ async fn has_pending_revision(state: &State) -> bool {
     let mut slice = TimeSlice::start();
     for entry in state.entries() {
         if let Change::Queue(name, queue) = entry
-            && (state.is_deleted(&name, &queue, u64::MAX) || state.reserve_hours(&name, &queue) != queue.reserve_hours)
+            && (state.is_deleted(&name, &queue, Position::MAX)
+                || state.reserve_hours(&name, &queue) != queue.reserve_hours)
         {
             return true;
         }

@@ -38,7 +38,7 @@ fn logged(state: &State) -> Head {
 }
 
 fn is_ahead(state: &State, head: &Head) -> bool {
-    head.uploaded >= state.shard.engine.log_end().position
+    head.uploaded >= state.shard.engine.log_end().batch_start()
 }
 
 async fn load(state: &State) -> Result<(), tiered::Error> {

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::error::Refusal;
 use crate::state::State;
-use engine::LogPosition;
+use engine::{LogPosition, Position};
 use protocol::message::record::RecordView;
 use runtime::TimeSlice;
 use std::sync::Arc;
@@ -140,14 +140,14 @@ impl<'a> Lineage<'a> {
             && !any(self.loaded.objects().values(), is_of_unknown_master).await)
     }
 
-    fn inherited_end(&self) -> u64 {
+    fn inherited_end(&self) -> Position {
         self.state
             .provenance()
-            .map_or(u64::MAX, |provenance| provenance.inherited_end)
+            .map_or(Position::MAX, |provenance| provenance.inherited_end)
     }
 
     /// A position of both logs, with its chain, after which the bucket has no message.
-    async fn common_end(&self) -> Result<Option<(u64, Option<u32>)>, Error> {
+    async fn common_end(&self) -> Result<Option<(Position, Option<u32>)>, Error> {
         let (engine, logged) = (&self.state.shard.engine, &self.logged);
         let known = (logged.uploaded <= self.inherited_end()).then_some((logged.uploaded, logged.chain));
         let objects = self.loaded.objects().values();
@@ -171,21 +171,21 @@ impl<'a> Lineage<'a> {
             return Ok(known);
         }
         let end = self.end_of_batch(position).await?;
-        Ok(end.map(|end| (end.position, Some(end.chain))))
+        Ok(end.map(|end| (end.batch_start(), Some(end.chain))))
     }
 
     /// The end of the batch that contains a position after the logged upload.
-    async fn end_of_batch(&self, position: u64) -> Result<Option<LogPosition>, Error> {
+    async fn end_of_batch(&self, position: Position) -> Result<Option<LogPosition>, Error> {
         let engine = &self.state.shard.engine;
         let from = self.logged.uploaded.max(engine.log_start());
         let mut begins = engine.batch_begins(from, position + 1).await?.into_iter();
-        let Some(begin) = begins.rfind(|begin| begin.position <= position) else {
+        let Some(begin) = begins.rfind(|begin| begin.batch_start() <= position) else {
             return Ok(None);
         };
         let read = engine.unchecked().batches_from(begin.position, 1).await?;
-        let next = read.last().map_or(position, |(_bytes, next)| *next);
-        let begins = engine.batch_begins(begin.position, next + 1).await?;
-        Ok(begins.into_iter().find(|begin| begin.position > position))
+        let next = read.last().map_or(position, |(_bytes, next)| Position::new(*next));
+        let begins = engine.batch_begins(begin.batch_start(), next + 1).await?;
+        Ok(begins.into_iter().find(|begin| begin.batch_start() > position))
     }
 
     /// An outdated `reserve.time` in this store would look like an operator's change.

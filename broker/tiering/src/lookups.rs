@@ -2,6 +2,7 @@
 
 use crate::fetcher::Fetcher;
 use bytes::Bytes;
+use engine::Position;
 use protocol::message::record::RecordView;
 use runtime::sync::join_all;
 use std::rc::Rc;
@@ -23,7 +24,7 @@ pub struct Found {
     pub is_partial: bool,
 }
 
-pub(crate) async fn by_position(fetcher: &Rc<Fetcher>, position: u64) -> Result<Option<Bytes>, Error> {
+pub(crate) async fn by_position(fetcher: &Rc<Fetcher>, position: Position) -> Result<Option<Bytes>, Error> {
     let objects = fetcher.state.catalog.borrow().tiered_objects(&(position..position + 1));
     let mut failure = None;
     for object in objects {

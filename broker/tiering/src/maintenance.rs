@@ -8,6 +8,7 @@ use crate::state::State;
 use crate::upload::Uploader;
 use crate::writer::{self, Writer};
 use crate::{Error, retention};
+use engine::Position;
 use runtime::TimeSlice;
 use runtime::invariant::{self, Broken, require};
 use runtime::sync::join_all;
@@ -35,7 +36,7 @@ struct Pass<'a> {
     longest: Duration,
     /// For the class that is expiring. Messages stay while the local log has them, because they would not be uploaded
     /// again for a longer retention.
-    expirable_below: u64,
+    expirable_below: Position,
     /// Set once the pass has met a shortened retention or an unreadable object.
     may_expire_early: bool,
     /// The number and the size of the objects that were removed, and of those that replace them.
@@ -49,7 +50,7 @@ pub(crate) async fn run(uploader: &mut Uploader) -> Result<(), Error> {
     let mut pass = Pass {
         uploader,
         longest: state.retention(0),
-        expirable_below: 0,
+        expirable_below: Position::ZERO,
         may_expire_early: false,
         state,
         removed: (0, 0),
@@ -133,7 +134,12 @@ impl Pass<'_> {
             .shortened_below
             .get(&hours)
             .map_or(log_start, |end| log_start.max(*end));
-        for object in self.state.catalog.borrow().overlapping(class, 0..self.expirable_below) {
+        for object in self
+            .state
+            .catalog
+            .borrow()
+            .overlapping(class, Position::ZERO..self.expirable_below)
+        {
             undated.push(Arc::clone(object));
             match recorded.clock.age_of(object.newest_ms) {
                 Some(age) if age < retention => break,
@@ -209,7 +215,7 @@ impl Pass<'_> {
     }
 
     /// The class in which a run belongs; `None` if it is expired or deleted.
-    fn class_of(&self, draft: &Draft, name: &QueueName, since: u64, last: Point) -> Option<Class> {
+    fn class_of(&self, draft: &Draft, name: &QueueName, since: Position, last: Point) -> Option<Class> {
         let queue = owner(draft, name, since, last)?;
         Some(Class::Tiered(self.state.reserve_hours(name, &queue)))
     }
@@ -288,7 +294,7 @@ impl Pass<'_> {
             let fits = |group: &&mut Vec<Arc<Object>>| {
                 size + object.size <= size_max
                     && group.len() < MERGED_MAX
-                    && object.positions.end.saturating_sub(group[0].positions.start) <= MERGED_SPAN_MAX
+                    && object.positions.end.bytes_after(group[0].positions.start) <= MERGED_SPAN_MAX
                     && Duration::from_millis(object.newest_ms.abs_diff(group[0].oldest_ms)) <= period
             };
             if object.size > size_max / 2 || status.damaged.contains_key(&object.key()) {
@@ -312,7 +318,7 @@ impl Pass<'_> {
         let covered = catalog
             .of_class(Class::Snapshot)
             .next_back()
-            .map_or(0, |snapshot| snapshot.log_start);
+            .map_or(Position::ZERO, |snapshot| snapshot.log_start);
         let mut local = catalog.overlapping(Class::Local, covered..log_start);
         if local.any(|object| object.positions.end <= log_start) {
             self.uploader.request_snapshot();
@@ -388,6 +394,6 @@ pub(crate) async fn delete_unlisted(writer: &Writer) -> Result<(), Error> {
 }
 
 /// The queue of a run, unless the run has expired or belongs to a deleted queue.
-fn owner(draft: &Draft, name: &QueueName, since: u64, last: Point) -> Option<Arc<Queue>> {
+fn owner(draft: &Draft, name: &QueueName, since: Position, last: Point) -> Option<Arc<Queue>> {
     draft.queue(name).filter(|queue| queue.has_run(since, last))
 }

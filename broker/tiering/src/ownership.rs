@@ -9,6 +9,7 @@ use crate::provenance::Provenance;
 use crate::state::State;
 use crate::writer::{self, Writer};
 use crate::{Error, read_only};
+use engine::Position;
 use objects::Priority;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -34,7 +35,7 @@ pub(crate) async fn record_provenance(state: &State) {
     provenance.is_copy |= is_new_copy;
     writer::append_meta(state, provenance.to_meta()).await;
     state.provenance.set(Some(provenance));
-    let end = engine.log_end().position;
+    let end = engine.log_end().batch_start();
     while is_new_copy && engine.synced_position() < end {
         runtime::sleep(POLL).await;
     }
@@ -122,7 +123,7 @@ async fn begin_new_history(state: &State, prefix: &Prefix) -> Result<(), Error> 
     let bytes: u64 = {
         let catalog = state.catalog.borrow();
         let classes = catalog.classes().filter(|class| matches!(class, Class::Tiered(_)));
-        let objects = classes.flat_map(|class| catalog.overlapping(class, 0..head.uploaded));
+        let objects = classes.flat_map(|class| catalog.overlapping(class, Position::ZERO..head.uploaded));
         objects.map(|object| object.size).sum()
     };
     writer::append(state, Record::Reset(Some(head))).await;
@@ -174,7 +175,7 @@ pub(crate) async fn take_over(state: &State) -> Result<(), Error> {
     if std::mem::take(&mut state.status.borrow_mut().is_granted) {
         return Err(Error::Waiting("the bucket or the slaves"));
     }
-    match writer::await_safe(state, state.shard.engine.log_end().position).await {
+    match writer::await_safe(state, state.shard.engine.log_end().batch_start()).await {
         true => Ok(()),
         false => Err(Error::Waiting("the slaves")),
     }

@@ -4,6 +4,7 @@
 //! records. The payload is an empty [`Record::Entries`] followed by the fields, which 0.2.0 ignores.
 
 use bytes::{Buf as _, BufMut as _};
+use engine::Position;
 use metadata::meta::Meta;
 use tiered::record::Record;
 
@@ -12,7 +13,7 @@ pub(crate) struct Provenance {
     /// The last manifest in the log.
     pub(crate) manifest: u64,
     /// After this position, the log was written by masters that have never uploaded it.
-    pub(crate) inherited_end: u64,
+    pub(crate) inherited_end: Position,
     /// One of them ran on a copy of a store's files.
     pub(crate) is_copy: bool,
 }
@@ -21,7 +22,7 @@ impl Provenance {
     pub(crate) fn to_meta(self) -> Meta {
         let mut payload = empty_record();
         payload.put_u64(self.manifest);
-        payload.put_u64(self.inherited_end);
+        payload.put_u64(self.inherited_end.get());
         payload.put_u8(self.is_copy.into());
         Meta::Tiered(payload)
     }
@@ -31,7 +32,7 @@ impl Provenance {
         let mut fields = payload.strip_prefix(&empty_record()[..])?;
         Some(Provenance {
             manifest: fields.try_get_u64().ok()?,
-            inherited_end: fields.try_get_u64().ok()?,
+            inherited_end: Position::new(fields.try_get_u64().ok()?),
             is_copy: fields.try_get_u8().ok()? != 0,
         })
     }

@@ -7,6 +7,7 @@
 
 use crate::fetcher::{Access, Fetcher, Need};
 use crate::search::{Located, Search};
+use engine::Position;
 use runtime::Instant;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,7 +25,7 @@ const BLOCKS_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct ReadAhead {
     /// By [`Queue::since`]: the queues that were read recently.
-    streams: RefCell<BTreeMap<u64, Stream>>,
+    streams: RefCell<BTreeMap<Position, Stream>>,
 }
 
 #[derive(Debug)]

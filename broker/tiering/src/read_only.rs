@@ -5,6 +5,7 @@
 use crate::lineage::{Lineage, is_same_queue};
 use crate::state::State;
 use crate::writer;
+use engine::Position;
 use runtime::TimeSlice;
 use std::sync::Arc;
 use tiered::catalog::{Catalog, Change, Class, QueueName};
@@ -15,7 +16,7 @@ pub(crate) async fn follow(state: &State, lineage: &Lineage<'_>, loaded: &Catalo
     if !lineage.is_descendant().await {
         return;
     }
-    let (mut queues, mut removed, mut end, mut slice) = (Vec::new(), Vec::new(), 0, TimeSlice::start());
+    let (mut queues, mut removed, mut end, mut slice) = (Vec::new(), Vec::new(), Position::ZERO, TimeSlice::start());
     for entry in state.entries() {
         match entry {
             Change::Object(object)
@@ -40,7 +41,7 @@ pub(crate) async fn follow(state: &State, lineage: &Lineage<'_>, loaded: &Catalo
         );
     }
     let added = loaded
-        .tiered_objects(&(0..end))
+        .tiered_objects(&(Position::ZERO..end))
         .into_iter()
         .filter(|object| !state.has(object));
     // Without a head, these are like the first records of the next manifest. A replica that has it ignores them.

@@ -12,7 +12,7 @@ use crate::state::State;
 use bytes::Bytes;
 use config::TieredLevel;
 use engine::archive::{Archive, ArchivePreference, ArchiveRead, Archived};
-use engine::{QueueSlot, ReadError};
+use engine::{Position, QueueSlot, ReadError};
 use runtime::Instant;
 use std::ops::Range;
 use std::rc::Rc;
@@ -221,7 +221,7 @@ impl Archive for Reader {
 
     fn deletions_needed_from(&self) -> u64 {
         // The catalog has the deletions below this position.
-        self.state.catalog.borrow().head().map_or(0, |head| head.uploaded)
+        self.state.catalog.borrow().head().map_or(0, |head| head.uploaded.get())
     }
 
     fn preference(&self) -> ArchivePreference {
@@ -257,7 +257,7 @@ impl Archive for Reader {
     fn record_at(&self, position: u64) -> ArchiveRead<'_, Option<Bytes>> {
         Box::pin(async move {
             let found = self
-                .retried(async || lookups::by_position(&self.fetcher, position).await)
+                .retried(async || lookups::by_position(&self.fetcher, Position::new(position)).await)
                 .await;
             found.map_err(|error| unavailable(&error))
         })

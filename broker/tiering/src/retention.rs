@@ -4,6 +4,7 @@
 
 use crate::state::State;
 use crate::writer;
+use engine::Position;
 use engine::clock_gaps::TOLERANCE_MS;
 use engine::store_files::STORE_JSON;
 use metadata::error::Error;
@@ -35,7 +36,7 @@ pub(crate) async fn update(state: &State, change: impl FnOnce(&mut Retention)) -
     };
     let (engine, settings, mut next) = (&state.shard.engine, state.shard.context.settings(), recorded.clone());
     let (now_ms, gaps) = engine.retention_clock();
-    next.continue_as(&master, (now_ms, &gaps), engine.log_end().position);
+    next.continue_as(&master, (now_ms, &gaps), engine.log_end().batch_start());
     change(&mut next);
     // A value that no operator has changed can only lengthen the retention. A failover to a replica with a shorter or
     // default value would otherwise delete the group's history.
@@ -112,7 +113,7 @@ pub(crate) async fn find_undeclared_topics(state: &State) {
         if let Change::Queue(name, queue) = entry
             && queue.reserve_hours > 0
             && matches!(state.class_of(&name.0), None | Some(Class::Tiered(0)))
-            && !state.is_deleted(&name, &queue, u64::MAX)
+            && !state.is_deleted(&name, &queue, Position::MAX)
             && state.undeclared.borrow_mut().insert(name.0.clone())
         {
             tracing::warn!(

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use engine::inspect::{Metadata, RecordKind, Seal, deletion_of, records_in};
-use engine::{LogPosition, ReadError, ReadFailure, Shard};
+use engine::{LogPosition, Position, ReadError, ReadFailure};
 use protocol::message::record::RecordView;
+use shard::checked_engine::CheckedEngine;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use tiered::tables::{Content, Entry, SecretKey};
 const READ_SIZE: usize = 128 << 10;
 
 /// Verified batches, each group with its position.
-pub(crate) type Batches = Vec<(u64, Bytes)>;
+pub(crate) type Batches = Vec<(Position, Bytes)>;
 
 pub(crate) enum Read {
     Batches(Batches),
@@ -36,15 +37,20 @@ pub(crate) struct Scanned {
 }
 
 /// Reads about `bytes_max` bytes from the start of `range`. The last batch may end after it.
-pub(crate) async fn read(engine: &Shard, range: Range<u64>, bytes_max: u64) -> Result<Read, ReadError> {
+pub(crate) async fn read(engine: &CheckedEngine, range: Range<Position>, bytes_max: u64) -> Result<Read, ReadError> {
     let (mut batches, mut position, mut bytes) = (Vec::new(), range.start, 0);
     while position < range.end && bytes < bytes_max {
         let size = usize::try_from(bytes_max - bytes).unwrap_or(READ_SIZE).min(READ_SIZE);
-        match engine.batches_from(position, size).await.map_err(ReadError::classify) {
+        match engine
+            .unchecked()
+            .batches_from(position.get(), size)
+            .await
+            .map_err(ReadError::classify)
+        {
             Ok(parts) => {
                 for (part, next) in parts {
                     bytes += part.len() as u64;
-                    batches.push((std::mem::replace(&mut position, next), part));
+                    batches.push((std::mem::replace(&mut position, Position::new(next)), part));
                 }
             }
             // The next read starts at the problem.
@@ -53,7 +59,7 @@ pub(crate) async fn read(engine: &Shard, range: Range<u64>, bytes_max: u64) -> R
                 let end = engine
                     .behind_damage(position)
                     .await
-                    .filter(|end| end.position <= range.end);
+                    .filter(|end| end.batch_start() <= range.end);
                 return end.map(Read::CorruptUntil).ok_or(ReadFailure::Corrupt(corrupt).into());
             }
             Err(unavailable) => return Err(unavailable.into()),
@@ -65,12 +71,12 @@ pub(crate) async fn read(engine: &Shard, range: Range<u64>, bytes_max: u64) -> R
 
 impl Scanned {
     /// Regroups the batches that end at or before `limit`.
-    pub(crate) fn of(batches: &Batches, limit: u64, segment_size: u64, key: Option<&SecretKey>) -> Scanned {
+    pub(crate) fn of(batches: &Batches, limit: Position, segment_size: u64, key: Option<&SecretKey>) -> Scanned {
         let (mut scanned, mut records) = (Scanned::default(), Vec::new());
         for (start, bytes) in batches {
             // The batches are verified, so only the blank record at the end of a segment is skipped.
             for (kind, at, record) in records_in(bytes) {
-                let (position, record) = (start + at as u64, bytes.slice_ref(record));
+                let (position, record) = (*start + at as u64, bytes.slice_ref(record));
                 if kind != RecordKind::Seal {
                     records.push((kind, position, record));
                     continue;
@@ -89,23 +95,17 @@ impl Scanned {
                     }
                 }
                 let position = if seal.ends_segment {
-                    end.next_multiple_of(segment_size)
+                    end.align_up(segment_size)
                 } else {
                     end
                 };
-                scanned.end = Some((
-                    LogPosition {
-                        position,
-                        chain: seal.crc,
-                    },
-                    seal.wall_clock_ms,
-                ));
+                scanned.end = Some((LogPosition::new(position, seal.crc), seal.wall_clock_ms));
             }
         }
         scanned
     }
 
-    fn add_message(&mut self, position: u64, record: Bytes) {
+    fn add_message(&mut self, position: Position, record: Bytes) {
         // Like recovery, this skips what no consumer can read.
         let Some(view) = RecordView::decode(&record).ok().filter(engine::in_consume_queue) else {
             return;
@@ -131,7 +131,7 @@ impl Scanned {
         }
     }
 
-    fn add_metadata(&mut self, (position, time_ms): (u64, i64), record: &[u8], key: Option<&SecretKey>) {
+    fn add_metadata(&mut self, (position, time_ms): (Position, i64), record: &[u8], key: Option<&SecretKey>) {
         let Some(metadata) = Metadata::decode(record) else {
             return;
         };

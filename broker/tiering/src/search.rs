@@ -1,6 +1,7 @@
 //! Finds the runs of a queue in the forest that [`tiered::queue`] describes.
 
 use crate::fetcher::{Fetcher, Need};
+use engine::Position;
 use runtime::sync::join_all;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -39,7 +40,7 @@ pub(crate) struct Landing {
 }
 
 /// Where the last scan has found a run: the queue's [`Queue::since`], and the run's first message.
-pub(crate) type ScanHint = Cell<Option<(u64, Point)>>;
+pub(crate) type ScanHint = Cell<Option<(Position, Point)>>;
 
 impl Search<'_> {
     /// Finds the last run whose first message qualifies. `qualifies` gets an offset and a store time, and must be true
@@ -136,14 +137,15 @@ impl Search<'_> {
     /// Without the index of a tree's root, its children are found by reading the indexes of all objects in order.
     async fn scan(
         &self,
-        mut positions: Range<u64>,
+        mut positions: Range<Position>,
         qualifies: &impl Fn(i64, i64) -> bool,
         mut landing: Landing,
         hint: &ScanHint,
     ) -> Result<Landing, Error> {
         runtime::mark!("tiered index scanned");
-        let is_usable =
-            |(since, first): &(u64, Point)| *since == self.queue.since && qualifies(first.queue_offset, first.time_ms);
+        let is_usable = |(since, first): &(Position, Point)| {
+            *since == self.queue.since && qualifies(first.queue_offset, first.time_ms)
+        };
         if let Some((_since, first)) = hint.get().filter(is_usable) {
             positions.start = first.position.clamp(positions.start, positions.end - 1);
         }
@@ -175,7 +177,10 @@ impl Search<'_> {
             }
         }
         // A missing object takes precedence, because it forbids skipping.
-        let after = landing.located.as_ref().map_or(0, |best| best.run.last.position);
+        let after = landing
+            .located
+            .as_ref()
+            .map_or(Position::ZERO, |best| best.run.last.position);
         damaged.retain(|(object, _error)| object.positions.end > after && object.positions.start < positions.end);
         landing.damage = damaged
             .into_iter()

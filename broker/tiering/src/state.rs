@@ -5,6 +5,7 @@ use crate::provenance::Provenance;
 use crate::report::{Counters, TopicCounters};
 use crate::shared::Shared;
 use config::settings::Settings;
+use engine::Position;
 use protocol::model::names::LMQ_PREFIX;
 use runtime::Instant;
 use runtime::sync::Notify;
@@ -63,7 +64,7 @@ pub(crate) struct State {
 /// A place in the log before which nothing is left to upload.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UploadPoint {
-    pub(crate) position: u64,
+    pub(crate) position: Position,
     /// The checksum of the seal before it, if that is known.
     pub(crate) chain: Option<u32>,
     pub(crate) time_ms: i64,
@@ -109,7 +110,7 @@ impl State {
         }
         record.apply_to(&mut self.catalog.borrow_mut());
         if let Some(position) = self.needed_from() {
-            self.watermark.lower(self.shard.engine.unchecked(), position);
+            self.watermark.lower(&self.shard.engine, position);
         }
     }
 
@@ -134,17 +135,17 @@ impl State {
     }
 
     /// The position from which retention must keep the log.
-    pub(crate) fn needed_from(&self) -> Option<u64> {
+    pub(crate) fn needed_from(&self) -> Option<Position> {
         let is_beginning = self.shared.is_on() && !self.shard.context.is_slave();
         let uploaded = self.catalog.borrow().head().map(|head| head.uploaded);
         let uploaded = uploaded
-            .or(is_beginning.then_some(0))
+            .or(is_beginning.then_some(Position::ZERO))
             .filter(|_| !self.shared.is_given_up())?;
         Some(uploaded.max(self.log_start()))
     }
 
     /// The position of the oldest byte in the local log.
-    pub(crate) fn log_start(&self) -> u64 {
+    pub(crate) fn log_start(&self) -> Position {
         self.shard.engine.log_start()
     }
 
@@ -153,7 +154,7 @@ impl State {
     pub(crate) fn lacks_catalog(&self) -> bool {
         self.shard.engine.lacks_metadata()
             && self.shared.has_bucket()
-            && self.log_start() > 0
+            && self.log_start() > Position::ZERO
             && self.status.borrow().scanned.is_none()
     }
 
@@ -179,11 +180,11 @@ impl State {
     /// The tiered part of a queue, unless the queue has been deleted since.
     pub(crate) fn live_queue(&self, name: &QueueName) -> Option<Arc<Queue>> {
         let queue = self.catalog.borrow().queues().get(name).cloned();
-        queue.filter(|queue| !self.is_deleted(name, queue, u64::MAX))
+        queue.filter(|queue| !self.is_deleted(name, queue, Position::MAX))
     }
 
     /// Whether a queue was deleted after its last upload and before position `below`.
-    pub(crate) fn is_deleted(&self, name: &QueueName, queue: &Queue, below: u64) -> bool {
+    pub(crate) fn is_deleted(&self, name: &QueueName, queue: &Queue, below: Position) -> bool {
         queue.is_deleted || (queue.last.position + 1..below).contains(&self.shard.engine.deleted_at(&name.0, name.1))
     }
 
@@ -210,7 +211,7 @@ impl State {
             {
                 queue.reserve_hours
             }
-            Some(Class::Tiered(hours)) if !self.is_deleted(name, queue, u64::MAX) => {
+            Some(Class::Tiered(hours)) if !self.is_deleted(name, queue, Position::MAX) => {
                 if hours > 0 {
                     self.undeclared.borrow_mut().remove(&name.0);
                 }

@@ -9,7 +9,7 @@ use crate::scan::{self, Read, Scanned};
 use crate::state::{State, UploadPoint};
 use crate::writer::{self, Writer};
 use crate::{Error, retention};
-use engine::LogPosition;
+use engine::Position;
 use runtime::sync::join_all;
 use runtime::{Instant, JoinHandle, TimeSlice};
 use std::collections::BTreeMap;
@@ -133,7 +133,7 @@ impl Uploader {
                 .config
                 .tiered_store_group_commit_timeout_ms,
         );
-        if self.scanned.position >= state.shard.engine.log_end().position {
+        if self.scanned.position >= state.shard.engine.log_end().batch_start() {
             self.advance_time(runtime::wall_clock_ms());
         }
         let safe = writer::safe_position(&state);
@@ -144,7 +144,7 @@ impl Uploader {
         } else {
             safe
         };
-        let backlog = limit.saturating_sub(self.scanned.position);
+        let backlog = limit.bytes_after(self.scanned.position);
         let is_forced = state.is_flush_wanted.take() || self.has_failed;
         let is_due = backlog >= state.object_bytes() || backlog > 0 && waited >= Some(timeout);
         if !is_due && !is_forced {
@@ -167,9 +167,9 @@ impl Uploader {
         Ok(self.scanned.position > before)
     }
 
-    async fn upload(&mut self, limit: u64, is_forced: bool) -> Result<(), Error> {
+    async fn upload(&mut self, limit: Position, is_forced: bool) -> Result<(), Error> {
         let (mut draft, from) = (self.draft(), self.scanned.position);
-        let dropped = self.state.log_start().saturating_sub(from);
+        let dropped = self.state.log_start().bytes_after(from);
         if dropped > 0 {
             self.skip(&mut draft, from + dropped, None).await;
         }
@@ -198,7 +198,7 @@ impl Uploader {
             let shard = self.state.shard.id.get();
             tracing::error!(
                 shard,
-                from,
+                from = from.get(),
                 bytes = dropped,
                 "a part of the log was deleted before it was uploaded"
             );
@@ -210,7 +210,7 @@ impl Uploader {
     async fn read_ranges(
         &mut self,
         draft: &mut Draft,
-        limit: u64,
+        limit: Position,
         stores: &mut Stores,
         counts: &mut Vec<(Arc<str>, u64)>,
     ) -> Result<(), Error> {
@@ -224,16 +224,16 @@ impl Uploader {
                 _ => None,
             };
             let Some(slot) = slot else { break };
-            let batches = match scan::read(engine.unchecked(), from..limit, size).await? {
+            let batches = match scan::read(engine, from..limit, size).await? {
                 Read::Batches(batches) => batches,
-                Read::CorruptUntil(LogPosition { position, chain }) => {
+                Read::CorruptUntil(end) => {
                     tracing::error!(
                         shard = engine.id().get(),
-                        from,
-                        to = position,
+                        from = from.get(),
+                        to = end.position,
                         "skipping a corrupt range of the log in the upload"
                     );
-                    self.skip(draft, position, Some(chain)).await;
+                    self.skip(draft, end.batch_start(), Some(end.chain)).await;
                     continue;
                 }
             };
@@ -242,7 +242,7 @@ impl Uploader {
             let scanned = runtime::low_priority::run(regroup).await;
             let Some((end, sealed_ms)) = scanned.end else { break };
             (draft.head.uploaded, draft.head.chain, draft.head.uploaded_ms) =
-                (end.position, Some(end.chain), sealed_ms);
+                (end.batch_start(), Some(end.chain), sealed_ms);
             let (prefix, encoders) = (
                 self.writer.prefix.clone(),
                 self.plan(draft, from, scanned, counts).await,
@@ -260,7 +260,7 @@ impl Uploader {
     async fn plan(
         &mut self,
         draft: &mut Draft,
-        from: u64,
+        from: Position,
         scanned: Scanned,
         counts: &mut Vec<(Arc<str>, u64)>,
     ) -> Vec<Encoder> {
@@ -334,7 +334,7 @@ impl Uploader {
     }
 
     /// Continues after a range that cannot be read, in which any queue may have been deleted.
-    async fn skip(&self, draft: &mut Draft, position: u64, chain: Option<u32>) {
+    async fn skip(&self, draft: &mut Draft, position: Position, chain: Option<u32>) {
         runtime::mark!("upload skipped a range");
         (draft.head.uploaded, draft.head.chain, draft.head.complete_from) = (position, chain, position);
         let mut slice = TimeSlice::start();
@@ -358,7 +358,7 @@ fn add_run(draft: &mut Draft, name: QueueName, class: Class, messages: Vec<Messa
     let (first, last) = (messages[0].point, messages[messages.len() - 1].point);
     let mut run = Run {
         queue: name.clone(),
-        since: 0,
+        since: Position::ZERO,
         children: Vec::new(),
         messages,
     };
@@ -377,7 +377,7 @@ fn add_run(draft: &mut Draft, name: QueueName, class: Class, messages: Vec<Messa
 
 /// Lowers `safe` to what the slaves that keep up have replicated. Without controllers an operator may promote any slave,
 /// which cannot continue a bucket that is ahead of its log.
-fn replicated(state: &State, safe: u64) -> u64 {
+fn replicated(state: &State, safe: Position) -> Position {
     let slaves = state
         .shard
         .slaves
@@ -386,6 +386,6 @@ fn replicated(state: &State, safe: u64) -> u64 {
         .map(|slave| slave.progress.committed);
     let is_elected = state.shard.context.in_sync().is_some();
     slaves
-        .filter(|position| !is_elected && position + SLAVE_LAG_MAX > safe)
-        .fold(safe, u64::min)
+        .filter(|position| !is_elected && *position + SLAVE_LAG_MAX > safe)
+        .fold(safe, Position::min)
 }

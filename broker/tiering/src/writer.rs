@@ -8,6 +8,7 @@ use crate::Error;
 use crate::draft::Draft;
 use crate::state::State;
 use bytes::Bytes;
+use engine::Position;
 use metadata::meta::Meta;
 use runtime::TimeSlice;
 use runtime::sync::join_all;
@@ -33,7 +34,7 @@ pub(crate) struct Writer {
     /// The last id that was used.
     last_id: ObjectId,
     /// The position after the record of its first manifest.
-    opened_at: u64,
+    opened_at: Position,
 }
 
 impl Writer {
@@ -48,7 +49,7 @@ impl Writer {
         let mut head = loaded.head().cloned().expect("a loaded catalog has a head");
         // A master that was deposed without knowing it gets no acknowledgement, and so does not fence its successor.
         append(state, Record::Entries(Vec::new())).await;
-        if !await_safe(state, engine.log_end().position).await {
+        if !await_safe(state, engine.log_end().batch_start()).await {
             return Err(Error::Waiting("the slaves"));
         }
         (head.manifest, head.epoch) = (chain.newest + 1, engine.epoch());
@@ -79,7 +80,7 @@ impl Writer {
             state: Rc::clone(state),
             prefix,
             chain: Some(chain),
-            opened_at: engine.log_end().position,
+            opened_at: engine.log_end().batch_start(),
             last_id: ObjectId {
                 term: head.manifest,
                 number: 0,
@@ -140,7 +141,10 @@ impl Writer {
         // manifest that lists missing ones.
         if !draft.removed.is_empty() {
             // A slave that does not know of the removal fails to read, and its consumer retries.
-            state.shard.await_slaves(state.shard.engine.log_end().position).await;
+            state
+                .shard
+                .await_slaves(state.shard.engine.log_end().batch_start())
+                .await;
             let ids: Vec<ObjectId> = draft.removed.iter().map(|object| object.id).collect();
             let _maintenance_retries = self.delete(&ids).await;
         }
@@ -205,7 +209,7 @@ pub(crate) async fn load(state: &State, prefix: &Prefix) -> Result<(Catalog, Cha
 
 /// The position up to which no crash or failover can change the log.
 /// An upload beyond it could store messages at offsets that the next master assigns again.
-pub(crate) fn safe_position(state: &State) -> u64 {
+pub(crate) fn safe_position(state: &State) -> Position {
     state
         .shard
         .acknowledged_position()
@@ -213,7 +217,7 @@ pub(crate) fn safe_position(state: &State) -> u64 {
 }
 
 /// Returns whether the log became safe up to `position` in time.
-pub(crate) async fn await_safe(state: &State, position: u64) -> bool {
+pub(crate) async fn await_safe(state: &State, position: Position) -> bool {
     let began = runtime::Instant::now();
     while safe_position(state) < position && began.elapsed() < REPLICA_WAIT {
         runtime::sleep(REPLICA_POLL).await;

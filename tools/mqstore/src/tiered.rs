@@ -8,6 +8,7 @@ use crate::migrate::progress::Reporter;
 use broker_file::BrokerFile;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
+use engine::Position;
 use indicatif::HumanBytes;
 use mqadmin::output::{self, FAILED, Format, counted, json_line};
 use restore_report::RestoreReport;
@@ -171,7 +172,7 @@ impl Command<'_> {
     async fn status(&mut self, prefix: &Prefix) -> Result<(), Error> {
         for (shard, (head, catalog, _chain)) in restore::load_all(prefix).await?.iter().enumerate() {
             let oldest_ms = catalog
-                .tiered_objects(&(0..u64::MAX))
+                .tiered_objects(&(Position::ZERO..Position::MAX))
                 .iter()
                 .map(|object| object.oldest_ms)
                 .min();

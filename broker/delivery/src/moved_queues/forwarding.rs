@@ -4,7 +4,7 @@
 //! retention needs their segment first, the messages are copied to the end of the same queue, which no consumer reads.
 
 use crate::moved_queues::{MovedQueues, REQUEST_TIMEOUT};
-use engine::{QueueSlot, ReadRequest};
+use engine::{Position, QueueSlot, ReadRequest};
 use metadata::error::Error;
 use metadata::meta::Meta;
 use metadata::static_topics::StaticTopic;
@@ -79,7 +79,7 @@ impl MovedShard {
         moved
     }
 
-    async fn oldest_live_position(&self) -> Result<Option<u64>, Error> {
+    async fn oldest_live_position(&self) -> Result<Option<Position>, Error> {
         let mut oldest = None;
         for queue in self.queues() {
             oldest = oldest.into_iter().chain(queue.first_position().await?).min();
@@ -87,7 +87,7 @@ impl MovedShard {
         Ok(oldest)
     }
 
-    async fn relocate_below(&self, below: u64) -> Result<(), Error> {
+    async fn relocate_below(&self, below: Position) -> Result<(), Error> {
         for queue in self.queues() {
             queue.relocate(below).await?;
         }
@@ -117,11 +117,11 @@ impl LiveRecords for MovedShard {
         &self.watermark
     }
 
-    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<Position>, Error>> {
         Box::pin(self.oldest_live_position())
     }
 
-    fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+    fn relocate(&self, below: Position) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(self.relocate_below(below))
     }
 
@@ -163,7 +163,7 @@ impl Moved<'_> {
             .commit_consumer_offset(GROUP, self.topic(), self.queue_id, next);
     }
 
-    async fn first_position(&self) -> Result<Option<u64>, Error> {
+    async fn first_position(&self) -> Result<Option<Position>, Error> {
         match self.slot() {
             Some(queue) => self.shard.first_position(queue, self.next()).await,
             None => Ok(None),
@@ -189,7 +189,7 @@ impl Moved<'_> {
                 break;
             }
             for (queue_offset, entry) in confirmed.zip(&entries) {
-                if let Some(message) = self.shard.read_pending_message(entry.position).await? {
+                if let Some(message) = self.shard.read_pending_message(entry.start()).await? {
                     self.send(moves, message).await?;
                 }
                 self.set_next(queue_offset + 1);
@@ -200,7 +200,7 @@ impl Moved<'_> {
 
     /// If an unforwarded message is stored below this log position, relocates it and all later messages, which
     /// preserves their order.
-    async fn relocate(&self, below: u64) -> Result<(), Error> {
+    async fn relocate(&self, below: Position) -> Result<(), Error> {
         let Some(queue) = self.slot() else { return Ok(()) };
         let _lock = self.lock.acquire().await;
         if self.first_position().await?.is_none_or(|position| position >= below) {
@@ -214,7 +214,7 @@ impl Moved<'_> {
             let (first, entries) = self.shard.entries_from(queue, self.next(), MESSAGES_AT_ONCE).await?;
             let (mut messages, mut next, mut room) = (Vec::new(), first, self.shard.batch_room());
             for (queue_offset, entry) in (first..end).zip(&entries) {
-                let message = self.shard.read_pending_message(entry.position).await?;
+                let message = self.shard.read_pending_message(entry.start()).await?;
                 if !room.take(message.as_ref().map_or(0, OwnedMessage::size)) {
                     break;
                 }

@@ -16,7 +16,7 @@ use crate::pop::retry_share::Preference;
 use crate::pop::{PopShard, Pops, requests};
 use auth::Permit;
 use bytes::Bytes;
-use engine::{QueueBounds, QueueSlot, ReadRequest, ReadStatus};
+use engine::{Position, QueueBounds, QueueSlot, ReadRequest, ReadStatus};
 use filter::Filter;
 use metadata::error::Error;
 use metadata::meta::pop::PopEvent;
@@ -761,7 +761,7 @@ impl QueuePoll<'_> {
         if let Some(position) = taken.first_new_position {
             // A message from tiered storage is below the start of the log.
             let position = position.max(self.shard.engine.log_start());
-            self.shard.watermark.lower(self.shard.engine.unchecked(), position);
+            self.shard.watermark.lower(&self.shard.engine, position);
         }
         Ok(())
     }
@@ -813,7 +813,7 @@ struct Taken {
     /// The offsets of first deliveries.
     new: Offsets,
     new_records: Vec<Bytes>,
-    first_new_position: Option<u64>,
+    first_new_position: Option<Position>,
     /// The first offset that was not scanned.
     next: i64,
     size: usize,

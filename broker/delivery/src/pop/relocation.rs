@@ -8,6 +8,7 @@
 use crate::pop::PopShard;
 use crate::pop::changes::apply_appended;
 use bytes::Bytes;
+use engine::Position;
 use metadata::error::Error;
 use metadata::meta::Meta;
 use metadata::meta::pop::{PopChange, PopEvent};
@@ -32,7 +33,7 @@ fn ledger_queues(shard: &PopShard) -> impl Iterator<Item = (Pair, QueueId)> {
 ///
 /// # Errors
 /// When a consume queue cannot be read.
-pub(super) async fn oldest_live_position(shard: &PopShard) -> Result<Option<u64>, Error> {
+pub(super) async fn oldest_live_position(shard: &PopShard) -> Result<Option<Position>, Error> {
     let (mut lowest, mut oldest_copy, mut slice) = (None, None, TimeSlice::start());
     for ((topic, group), queue_id) in ledger_queues(shard) {
         let slot = shard.engine.find_queue(&topic, queue_id.get());
@@ -68,7 +69,7 @@ pub(super) async fn oldest_live_position(shard: &PopShard) -> Result<Option<u64>
 ///
 /// # Errors
 /// When a message cannot be read or appended.
-pub(super) async fn relocate_below(shard: &PopShard, below: u64) -> Result<(), Error> {
+pub(super) async fn relocate_below(shard: &PopShard, below: Position) -> Result<(), Error> {
     for ((topic, group), queue_id) in ledger_queues(shard) {
         let queue = GroupQueue {
             shard,
@@ -120,7 +121,7 @@ impl GroupQueue<'_> {
         Ok(original_of(&decode(record)?).filter(is_wanted))
     }
 
-    async fn position_of(&self, queue_offset: i64, copy: Option<i64>) -> Result<Option<u64>, Error> {
+    async fn position_of(&self, queue_offset: i64, copy: Option<i64>) -> Result<Option<Position>, Error> {
         let (topic, queue_id, offset) = match copy {
             Some(copy) => (TOPIC, copy_queue(self.shard), copy),
             None => (self.topic, self.queue_id, queue_offset),
@@ -133,10 +134,10 @@ impl GroupQueue<'_> {
             self.shard.await_commit(self.shard.delivery_batch.get()).await?;
         }
         let (first, entries) = self.shard.entries_from(queue, offset, 1).await?;
-        Ok(entries.first().filter(|_| first == offset).map(|entry| entry.position))
+        Ok(entries.first().filter(|_| first == offset).map(|entry| entry.start()))
     }
 
-    async fn relocate(&self, below: u64) -> Result<(), Error> {
+    async fn relocate(&self, below: Position) -> Result<(), Error> {
         let ledger = &self.shard.pop_ledger;
         let removals = ledger.borrow().removals();
         let in_flight = ledger

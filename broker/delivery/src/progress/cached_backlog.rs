@@ -7,7 +7,7 @@
 //! rate, not the number of queues, and a queue with a negligible part of the log rarely makes the cache grow.
 
 use crate::progress::Progress;
-use engine::{Arrival, QueueSlot};
+use engine::{Arrival, Position, QueueSlot};
 use protocol::model::{QueueId, QueueOffset};
 use runtime::sync::Notify;
 use runtime::{Instant, TimeSlice};
@@ -29,14 +29,14 @@ const DISTANCE_MAX: u64 = 128 << 10;
 pub(super) struct CachedBacklog {
     /// Oldest first.
     samples: RefCell<VecDeque<Sample>>,
-    next_sample: Cell<u64>,
-    next_check: Cell<u64>,
+    next_sample: Cell<Position>,
+    next_check: Cell<Position>,
     has_grown: Notify,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Sample {
-    position: u64,
+    position: Position,
     queue: QueueSlot,
     queue_offset: i64,
 }
@@ -44,29 +44,30 @@ struct Sample {
 impl CachedBacklog {
     /// Samples new messages.
     pub(super) fn note(&self, engine: &engine::Shard, mut arrivals: &[Arrival]) {
-        if engine.committed_position() < self.next_sample.get() {
+        if Position::new(engine.committed_position()) < self.next_sample.get() {
             return;
         }
         let Some(cache_bytes) = engine.cache_bytes_without_backlog() else {
-            return self.next_sample.set(u64::MAX);
+            return self.next_sample.set(Position::MAX);
         };
         let mut samples = self.samples.borrow_mut();
-        let is_skipped = |arrival: &Arrival| engine.position(arrival.physical_offset) < self.next_sample.get();
+        let position_of = |arrival: &Arrival| Position::new(engine.position(arrival.physical_offset));
+        let is_skipped = |arrival: &Arrival| position_of(arrival) < self.next_sample.get();
         while let [arrival, rest @ ..] = &arrivals[arrivals.partition_point(is_skipped)..] {
-            let position = engine.position(arrival.physical_offset);
+            let position = position_of(arrival);
             samples.push_back(Sample {
                 position,
                 queue: arrival.queue,
                 queue_offset: arrival.queue_offset.0,
             });
-            self.next_sample.set(position + distance_after(position));
+            self.next_sample.set(position + distance_after(position.get()));
             arrivals = rest;
         }
         if self.next_check.get() <= self.next_sample.get() {
             self.next_check.set(self.next_sample.get() + cache_bytes as u64 / 8);
             // This bounds the samples while a check waits for the disk.
             while samples
-                .pop_front_if(|oldest| oldest.position < engine.cached_from())
+                .pop_front_if(|oldest| oldest.position.get() < engine.cached_from())
                 .is_some()
             {}
             self.has_grown.notify_one();
@@ -100,7 +101,7 @@ pub(super) async fn run(shard: Rc<Progress>) {
 
 impl Progress {
     /// Drops the samples that no group will read from the cache, and returns the position of the first other one.
-    async fn first_awaited_below(&self, end: u64) -> Option<u64> {
+    async fn first_awaited_below(&self, end: Position) -> Option<Position> {
         let (samples, mut slice) = (&self.cached_backlog.samples, TimeSlice::start());
         loop {
             let oldest = samples
@@ -125,7 +126,7 @@ impl Progress {
         };
         // After an error the group merely reads from the page cache, and that read reports it.
         let entries = self.engine.entries(sample.queue, QueueOffset(next), 1).await;
-        entries.is_ok_and(|entries| entries.iter().any(|entry| entry.position >= self.engine.cached_from()))
+        entries.is_ok_and(|entries| entries.iter().any(|entry| entry.start() >= self.engine.cached_from()))
     }
 
     /// The highest next offset among the active groups that have not read the sample.

@@ -3,6 +3,7 @@
 //! A pull or pop counts its own group's loss before the offset moves past it, so this scan may be late.
 
 use crate::pop::{PopShard, Pops};
+use engine::Position;
 use runtime::TimeSlice;
 use shard::queue_reads::SAMPLE_INTERVAL;
 use std::rc::Rc;
@@ -18,7 +19,7 @@ pub(super) async fn run(pops: Rc<Pops>) {
     loop {
         let mut offsets = 0;
         for shard in pops.pop_shards() {
-            if shard.engine.log_start() > 0 || shard.engine.start_offsets_bytes() > 0 {
+            if shard.engine.log_start() > Position::ZERO || shard.engine.start_offsets_bytes() > 0 {
                 offsets += scan(shard).await;
             }
         }

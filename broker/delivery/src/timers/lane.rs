@@ -5,6 +5,7 @@
 //! earliest timers are held in memory. The others are found in the consume queue, whose entries hold the due time
 //! instead of the tag hash.
 
+use engine::Position;
 use protocol::message::waiting::{Done, Turn, key};
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -18,7 +19,7 @@ const NEAR_BYTES: usize = 50;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(Rust, packed(4))]
 pub(super) struct Record {
-    pub(super) position: u64,
+    pub(super) position: Position,
     pub(super) size: u32,
 }
 

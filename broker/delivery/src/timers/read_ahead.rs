@@ -171,9 +171,13 @@ impl Pass {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use engine::Position;
 
     fn at(position: u64) -> Record {
-        Record { position, size: 1 }
+        Record {
+            position: Position::new(position),
+            size: 1,
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! The copies and the lane's new base are one group commit, so a crash leaves each timer pending exactly once.
 
 use crate::timers::{DELIVERED_AT_ONCE, ENTRIES_AT_ONCE, LANES, Timers, progress_of};
-use engine::{Entry, QueueSlot};
+use engine::{Entry, Position, QueueSlot};
 use metadata::error::Error;
 use metadata::meta::Meta;
 use protocol::message::waiting::{Done, Turn};
@@ -15,7 +15,7 @@ impl Timers {
     ///
     /// # Errors
     /// When a lane cannot be read.
-    pub(super) async fn oldest_live_position(&self) -> Result<Option<u64>, Error> {
+    pub(super) async fn oldest_live_position(&self) -> Result<Option<Position>, Error> {
         let mut positions = Vec::new();
         for (number, lane) in self.lanes.iter().enumerate() {
             if let Some(queue) = self.queue_of(number) {
@@ -26,7 +26,7 @@ impl Timers {
         Ok(positions.into_iter().min())
     }
 
-    async fn first_pending(&self, queue: QueueSlot, done: Done) -> Result<Option<u64>, Error> {
+    async fn first_pending(&self, queue: QueueSlot, done: Done) -> Result<Option<Position>, Error> {
         let mut next = done.base;
         loop {
             let (first, entries) = self.shard.entries_from(queue, next, ENTRIES_AT_ONCE).await?;
@@ -36,7 +36,7 @@ impl Timers {
             for (queue_offset, entry) in (first..).zip(&entries) {
                 let key = self.key_of_entry(entry).await?;
                 if done.leaves(Turn { key, queue_offset }) {
-                    return Ok(Some(entry.position));
+                    return Ok(Some(entry.start()));
                 }
                 next = queue_offset + 1;
             }
@@ -48,13 +48,13 @@ impl Timers {
     ///
     /// # Errors
     /// When a timer cannot be read or appended.
-    pub(super) async fn relocate_below(&self, below: u64) -> Result<(), Error> {
+    pub(super) async fn relocate_below(&self, below: Position) -> Result<(), Error> {
         for number in 0..LANES {
             loop {
                 // Released after each batch, so that due timers are not held up.
                 let _lock = self.lock.acquire().await;
                 if !self
-                    .relocate_batch(number, |_queue_offset, entry| entry.position < below)
+                    .relocate_batch(number, |_queue_offset, entry| entry.start() < below)
                     .await?
                 {
                     break;
@@ -130,7 +130,7 @@ impl Timers {
                 queue_offset: done.base,
             };
             if done.leaves(turn) {
-                let message = self.shard.read_pending_message(entry.position).await?;
+                let message = self.shard.read_pending_message(entry.start()).await?;
                 if !room.take(message.as_ref().map_or(0, OwnedMessage::size)) {
                     break;
                 }

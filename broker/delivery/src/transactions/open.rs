@@ -1,5 +1,6 @@
 //! The table of a shard's open transactions.
 
+use engine::Position;
 use metadata::table_memory::bytes;
 use runtime::Instant;
 use runtime::memory::{Reservation, Share};
@@ -10,7 +11,7 @@ use std::sync::Arc;
 /// A half message whose transaction is open.
 #[derive(Clone, Debug)]
 pub(super) struct Half {
-    pub(super) position: u64,
+    pub(super) position: Position,
     /// When the next transaction check is due.
     pub(super) check_at: Instant,
     /// The number of delivered checks, including one that is being sent.
@@ -20,7 +21,7 @@ pub(super) struct Half {
     /// Lower bound on the op queue offset of the record that ends this transaction.
     pub(super) ends_from: i64,
     /// Log position and queue offset of the original, if this is known to be a relocated copy.
-    pub(super) origin: Option<(u64, i64)>,
+    pub(super) origin: Option<(Position, i64)>,
     /// The producer group. After a restart, it is unknown until the first check.
     pub(super) group: Option<Rc<str>>,
 }
@@ -31,7 +32,7 @@ pub(super) struct Open {
     pub(super) halves: BTreeMap<i64, Half>,
     pub(super) by_time: BTreeSet<(Instant, i64)>,
     /// Queue offsets of relocated copies, by [`Half::origin`].
-    by_origin: BTreeMap<(u64, i64), i64>,
+    by_origin: BTreeMap<(Position, i64), i64>,
     /// The number of transactions of each producer group.
     pub(super) by_group: BTreeMap<Rc<str>, usize>,
     memory: Reservation,
@@ -96,7 +97,7 @@ impl Open {
 
     /// Looks up an open half message by its current or original log position and queue offset, and returns the current
     /// ones.
-    pub(super) fn find(&self, (position, queue_offset): (u64, i64)) -> Option<(u64, i64)> {
+    pub(super) fn find(&self, (position, queue_offset): (Position, i64)) -> Option<(Position, i64)> {
         if let Some(&copy) = self.by_origin.get(&(position, queue_offset)) {
             return Some((self.halves.get(&copy)?.position, copy));
         }

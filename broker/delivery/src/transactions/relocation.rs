@@ -5,6 +5,7 @@
 //! counts from there.
 
 use crate::transactions::{GROUP, Half, ORIGIN, Transactions};
+use engine::Position;
 use metadata::error::Error;
 use protocol::message::record::RecordView;
 use protocol::message::waiting::number_of_transaction;
@@ -15,7 +16,7 @@ use shard::message::{OwnedMessage, decode};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Origin {
     /// Log position and queue offset.
-    pub(super) location: (u64, i64),
+    pub(super) location: (Position, i64),
     pub(super) stored_ms: i64,
 }
 
@@ -24,7 +25,10 @@ impl Origin {
     pub(super) fn of(half: &RecordView<'_>) -> Option<Origin> {
         let mut fields = half.property(ORIGIN)?.split(' ');
         Some(Origin {
-            location: (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?),
+            location: (
+                Position::new(fields.next()?.parse().ok()?),
+                fields.next()?.parse().ok()?,
+            ),
             stored_ms: fields.next()?.parse().ok()?,
         })
     }
@@ -35,7 +39,7 @@ impl Transactions {
     ///
     /// # Errors
     /// The queue cannot be read.
-    pub(super) async fn oldest_live_position(&self) -> Result<Option<u64>, Error> {
+    pub(super) async fn oldest_live_position(&self) -> Result<Option<Position>, Error> {
         let queue_id = self.half_queue();
         let Some(queue) = self.shard.engine.find_queue(topics::TRANS_HALF_TOPIC, queue_id.get()) else {
             return Ok(None);
@@ -49,9 +53,9 @@ impl Transactions {
     ///
     /// # Errors
     /// When a half message cannot be read or appended.
-    pub(super) async fn relocate_below(&self, below: u64) -> Result<(), Error> {
+    pub(super) async fn relocate_below(&self, below: Position) -> Result<(), Error> {
         self.loaded().await;
-        let old: Vec<(i64, u64)> = {
+        let old: Vec<(i64, Position)> = {
             let open = self.open.borrow();
             let locations = open.halves.iter().map(|(&offset, half)| (offset, half.position));
             locations.take_while(|&(_offset, position)| position < below).collect()
@@ -68,7 +72,7 @@ impl Transactions {
         relocated
     }
 
-    async fn relocate_one(&self, queue_offset: i64, position: u64) -> Result<(), Error> {
+    async fn relocate_one(&self, queue_offset: i64, position: Position) -> Result<(), Error> {
         let record = self.shard.read_pending(position).await?;
         let still_open = self.open.borrow().halves.get(&queue_offset).cloned();
         let Some(half) = still_open.filter(|_half| !self.ending.borrow().contains(&queue_offset)) else {

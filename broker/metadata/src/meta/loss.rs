@@ -1,13 +1,14 @@
 //! The records of a possible loss of the log's end, after which queue offsets are assigned again.
 
 use super::codec::{MetaError, Reader, Writer};
+use engine::Position;
 use protocol::model::QueueId;
 
 /// Where a shard's log continued after it may have lost messages that consumers had read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LossPoint {
     /// A position in the shard's log. The messages from there on may have the queue offsets of lost ones.
-    pub position: u64,
+    pub position: Position,
     /// No lost message had this queue offset or a higher one. It is `i64::MAX` unless an offset base was retired.
     pub suspect_below: i64,
     /// Whether the positions of all readers are still being checked.
@@ -25,7 +26,7 @@ pub struct Redirects {
 
 impl LossPoint {
     pub(super) fn write(self, writer: &mut Writer<'_>) {
-        writer.i64(i64::try_from(self.position).unwrap_or(i64::MAX));
+        writer.i64(i64::try_from(self.position.get()).unwrap_or(i64::MAX));
         writer.i64(self.suspect_below);
         writer.u8(self.in_window.into());
     }
@@ -33,7 +34,7 @@ impl LossPoint {
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<LossPoint, MetaError> {
         let position = reader.i64("position")?;
         Ok(LossPoint {
-            position: u64::try_from(position).map_err(|_| reader.invalid("position", position))?,
+            position: Position::new(u64::try_from(position).map_err(|_| reader.invalid("position", position))?),
             suspect_below: reader.i64("queue offset")?,
             in_window: match reader.u8("window")? {
                 state @ 2.. => return Err(reader.invalid("window", state)),

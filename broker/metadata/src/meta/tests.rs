@@ -1,6 +1,7 @@
 //! Tests of the metadata records: round trips, malformed input and the exact encoding.
 
 use super::*;
+use engine::Position;
 use proptest::prelude::*;
 use protocol::body::route::LogicQueueItem;
 use protocol::message::waiting::Progress;
@@ -159,7 +160,7 @@ fn meta() -> impl Strategy<Value = Meta> {
         any::<i64>().prop_map(Meta::OffsetBaseRetired),
         (0..u64::MAX / 2, any::<(i64, bool)>()).prop_map(|(position, (suspect_below, in_window))| {
             Meta::LossPoint(LossPoint {
-                position,
+                position: Position::new(position),
                 suspect_below,
                 in_window,
             })

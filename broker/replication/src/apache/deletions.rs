@@ -9,7 +9,7 @@ use crate::apache::{Error, config_path, empty_queues, request};
 use crate::master_lookup::Peer;
 use crate::replica::Replica;
 use crate::state_files;
-use engine::QueueBounds;
+use engine::{Position, QueueBounds};
 use metadata::meta::Meta;
 use protocol::body::topic::TopicConfig;
 use protocol::header_writer::HeaderWriter;
@@ -32,11 +32,11 @@ pub(super) struct Deletions {
     topics: BTreeSet<String>,
     groups: BTreeSet<String>,
     /// The committed position of each shard, at a time when the master did not have the topics.
-    positions: BTreeMap<u8, u64>,
+    positions: BTreeMap<u8, Position>,
 }
 
 /// Returns the committed position of each shard.
-pub(super) async fn positions(replica: &Replica) -> BTreeMap<u8, u64> {
+pub(super) async fn positions(replica: &Replica) -> BTreeMap<u8, Position> {
     let of_cores = replica.call_all(|replica| async move {
         let shards = replica.own_shards();
         let positions = shards.map(|shard| (shard.id.get(), shard.engine.committed_position()));
@@ -122,7 +122,7 @@ impl Deletions {
     pub(super) async fn save(
         &mut self,
         replica: &Replica,
-        positions: BTreeMap<u8, u64>,
+        positions: BTreeMap<u8, Position>,
         saved: &mut Option<Deletions>,
     ) -> Result<(), Error> {
         if !self.topics.is_empty() {
@@ -180,13 +180,13 @@ pub(super) async fn apply(replica: &Replica, control: &Control) -> Result<(), Er
     file::remove(&path).await.map_err(failed)
 }
 
-async fn has_later_messages(replica: &Replica, topic: &str, positions: &BTreeMap<u8, u64>) -> Result<bool, Error> {
+async fn has_later_messages(replica: &Replica, topic: &str, positions: &BTreeMap<u8, Position>) -> Result<bool, Error> {
     let (topic, positions) = (topic.to_owned(), positions.clone());
     let of_cores = replica.call_all(move |replica| {
         let (topic, positions) = (topic.clone(), positions.clone());
         async move {
             for shard in replica.own_shards() {
-                let before = positions.get(&shard.id.get()).copied().unwrap_or(0);
+                let before = positions.get(&shard.id.get()).copied().unwrap_or(Position::ZERO);
                 for queue in shard.engine.slots_of(&topic) {
                     let last = shard.engine.committed_queue_bounds(queue).max.0 - 1;
                     if shard
@@ -211,7 +211,7 @@ pub(super) async fn delete_old_queues(
     replica: &Replica,
     topic: &str,
     ids: Option<BTreeSet<u32>>,
-    positions: &BTreeMap<u8, u64>,
+    positions: &BTreeMap<u8, Position>,
 ) -> Result<bool, Error> {
     let (topic, positions) = (topic.to_owned(), positions.clone());
     let of_cores = replica.call_all(move |replica| {
@@ -234,10 +234,10 @@ async fn delete_old_queues_in(
     shard: &CoreShard,
     topic: &str,
     ids: Option<&BTreeSet<u32>>,
-    before: u64,
+    before: Position,
 ) -> Result<bool, Error> {
     let engine = &shard.engine;
-    let log_end = engine.log_end().position;
+    let log_end = engine.log_end().batch_start();
     while engine.committed_position() < log_end {
         if engine.is_stopping() {
             return Err(Error::StoreClosed);
@@ -255,7 +255,7 @@ async fn delete_old_queues_in(
             }
         }
     }
-    if engine.log_end().position != log_end {
+    if engine.log_end().batch_start() != log_end {
         return Ok(old.is_empty());
     }
     let mut last_batch = None;

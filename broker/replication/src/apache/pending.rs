@@ -14,6 +14,7 @@ mod transactions;
 
 use crate::replica::Replica;
 use crate::table_files::folder;
+use engine::Position;
 use metadata::error::Error;
 use migration::{DeliveredTimers, TIMER_CHECKPOINT_FILE};
 use protocol::model::QueueId;
@@ -49,7 +50,7 @@ pub async fn carry_over(replica: &Rc<Replica>, source: Source) -> Result<(), Err
     let flushed = replica.call_all(|replica| async move {
         for shard in replica.own_shards() {
             shard.save_consumer_offsets().await?;
-            let end = shard.engine.log_end().position;
+            let end = shard.engine.log_end().batch_start();
             while shard.engine.committed_position() < end && !shard.engine.is_stopping() {
                 shard.engine.grown_beyond(shard.engine.committed_position()).await;
             }
@@ -96,7 +97,10 @@ async fn config_file(replica: &Replica, name: &str) -> Result<Vec<u8>, Error> {
 async fn complete_since_ms(replica: &Replica) -> Result<i64, Error> {
     let of_cores = replica.call_all(|replica| async move {
         let mut since_ms = 0;
-        for shard in replica.own_shards().filter(|shard| shard.engine.log_start() > 0) {
+        for shard in replica
+            .own_shards()
+            .filter(|shard| shard.engine.log_start() > Position::ZERO)
+        {
             let earliest = shard.engine.earliest_store_time().await;
             let earliest = earliest.map_err(|error| Error::store("reading the oldest message", &error))?;
             since_ms = since_ms.max(earliest.unwrap_or(0));

@@ -121,7 +121,7 @@ pub(super) fn health(replica: &Replica) -> Health {
     for shard in replica.own_shards() {
         let end = shard.engine.log_end().position;
         health.end += end;
-        health.acknowledged += shard.acknowledged_position();
+        health.acknowledged += shard.acknowledged_position().get();
         health.conflicts |= shard.slave_state.conflicts.get();
         health.lacks_backlog |= shard.slave_state.lacks_backlog.get();
         if end > 0 {

@@ -6,6 +6,7 @@ use crate::controller_session::ControllerSession;
 use crate::controller_session::state::membership::Change;
 use crate::replica::Replica;
 use bytes::Bytes;
+use engine::Position;
 use protocol::body::controller::SyncStateSet;
 use protocol::body::to_java_json;
 use protocol::header::Header;
@@ -32,9 +33,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug)]
 struct ShardProgress {
     shard: u8,
-    committed: u64,
+    committed: Position,
     /// The committed position of each slave, by broker id.
-    slaves: BTreeMap<i64, u64>,
+    slaves: BTreeMap<i64, Position>,
 }
 
 fn shard_progress(replica: &Replica) -> Vec<ShardProgress> {
@@ -56,7 +57,7 @@ fn shard_progress(replica: &Replica) -> Vec<ShardProgress> {
 #[derive(Debug, Default)]
 struct LagTracker {
     /// The committed position at the previous sample, by shard.
-    before: BTreeMap<u8, u64>,
+    before: BTreeMap<u8, Position>,
     /// When each slave last caught up with the positions in `before`.
     last_caught_up: BTreeMap<i64, Instant>,
 }
@@ -258,8 +259,8 @@ mod tests {
     fn samples(committed: u64, slaves: &[(i64, u64)]) -> Vec<ShardProgress> {
         vec![ShardProgress {
             shard: 0,
-            committed,
-            slaves: slaves.iter().copied().collect(),
+            committed: Position::new(committed),
+            slaves: slaves.iter().map(|&(id, end)| (id, Position::new(end))).collect(),
         }]
     }
 

@@ -7,7 +7,7 @@ use crate::replica::Replica;
 use crate::wire::{DataFrame, HaConnection, MasterPositions, Receiver, Sender, SlaveReport};
 use crate::{flow_control, slave_offsets};
 use bytes::Bytes;
-use engine::{MetaRecord, ReadError, Renumbering};
+use engine::{MetaRecord, Position, ReadError, Renumbering};
 use runtime::sync::{Either, Notify, race};
 use shard::core_shard::CoreShard;
 use shard::slaves::Progress;
@@ -40,9 +40,9 @@ struct Stream<'a> {
     sender: Sender<'a>,
     terms: Terms,
     /// The position of the next batch.
-    sent: Cell<u64>,
+    sent: Cell<Position>,
     /// The acknowledged position that the slave has been sent.
-    announced: Cell<u64>,
+    announced: Cell<Position>,
     offsets: OffsetAcks,
 }
 
@@ -72,7 +72,7 @@ pub(super) async fn run(
     shard: &CoreShard,
     conn: &mut HaConnection,
     terms: Terms,
-    (metadata, position): (Vec<MetaRecord>, u64),
+    (metadata, position): (Vec<MetaRecord>, Position),
 ) -> io::Result<()> {
     let (receiver, sender) = conn.split();
     let stream = Stream {
@@ -81,7 +81,7 @@ pub(super) async fn run(
         sender,
         terms,
         sent: Cell::new(position),
-        announced: Cell::new(0),
+        announced: Cell::new(Position::ZERO),
         offsets: OffsetAcks::default(),
     };
     match race(stream.send(metadata), stream.receive(receiver)).await {
@@ -108,10 +108,10 @@ impl Stream<'_> {
     }
 
     /// Call this before sending: the slave may report the data before this task resumes.
-    fn advance(&self, to: u64) {
+    fn advance(&self, to: Position) {
         let (from, engine) = (self.sent.replace(to), &self.shard.engine);
         let end = match self.terms.sends_in_flight {
-            true => engine.log_end().position,
+            true => engine.log_end().batch_start(),
             false => engine.committed_position(),
         };
         assert!(
@@ -145,7 +145,7 @@ impl Stream<'_> {
         self.send_frame(&DataFrame::Heartbeat).await?;
         let positions = MasterPositions {
             committed: self.sent.get(),
-            acknowledged: 0,
+            acknowledged: Position::ZERO,
         };
         for MetaRecord { kind, payload } in metadata {
             let payload = Bytes::from(payload);
@@ -165,18 +165,18 @@ impl Stream<'_> {
         if self.terms.accepts_unverified
             && self.sender.can_splice()
             && limit.is_none()
-            && let Some(span) = engine.unchecked().span_from(position).await
+            && let Some(span) = engine.unchecked().span_from(position.get()).await
         {
             runtime::mark!("log sent unverified");
-            self.advance(span.end);
+            self.advance(Position::new(span.end));
             return self.sender.send_span(&span, position, || self.positions()).await;
         }
-        let mut batches = match engine.unchecked().batches_from(position, FRAME_BYTES).await {
+        let mut batches = match engine.unchecked().batches_from(position.get(), FRAME_BYTES).await {
             Err(error @ ReadError::Damaged { .. }) => return self.send_gap(&error).await,
             read => read.map_err(io::Error::other)?,
         };
         if batches.is_empty() && self.gets_in_flight() {
-            batches = engine.unchecked().batches_in_flight_from(position);
+            batches = engine.unchecked().batches_in_flight_from(position.get());
         }
         if batches.is_empty() {
             return Ok(());
@@ -190,7 +190,7 @@ impl Stream<'_> {
         }
         let mut parts = Vec::with_capacity(batches.len());
         for (part, next) in batches {
-            self.advance(next);
+            self.advance(Position::new(next));
             parts.push(match &self.terms.renumbering {
                 Some(renumbering) => renumbering.apply(&part),
                 None => part,
@@ -209,11 +209,11 @@ impl Stream<'_> {
         let gap_end = gap_end.ok_or_else(|| io::Error::other(cause.to_string()))?;
         tracing::error!(
             shard = self.shard.id.get(),
-            from = self.sent.get(),
+            from = self.sent.get().get(),
             to = gap_end.position,
             "skipping a corrupt range of the log; the slave will not receive it"
         );
-        self.advance(gap_end.position);
+        self.advance(gap_end.batch_start());
         self.send_frame(&DataFrame::Gap(gap_end)).await
     }
 
@@ -270,7 +270,7 @@ impl Stream<'_> {
             // A report beyond the data sent stays as it is, and is rejected.
             let limit = match reported.committed.max(reported.synced) <= self.sent.get() {
                 true => engine.committed_position(),
-                false => u64::MAX,
+                false => Position::MAX,
             };
             let counted = Progress {
                 committed: reported.committed.min(limit),

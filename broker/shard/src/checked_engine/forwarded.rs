@@ -1,14 +1,15 @@
 //! The engine's methods that need no permit, because they neither return nor append a message.
 //!
-//! They are listed one by one, so that a new method of the engine is not available to handlers by default.
+//! They are listed one by one, so that a new method of the engine is not available to handlers by default. Those that
+//! take or return a log position are in `positions`.
 
 use crate::checked_engine::CheckedEngine;
 use engine::archive::{Archive, Backlog};
 use engine::clock_gaps::ClockGaps;
 use engine::{
     AppendError, Arrival, BatchId, Boundary, CopyError, Damage, DiskPressure, DiskShare, Entry, EpochStart, Error,
-    ImportError, InvalidFloors, LogPosition, MetaRecord, OffsetBases, OffsetGaps, QueueBounds, QueueSlot, ReadError,
-    Retention, ShardStats, StoreIdentity, TransferLimit,
+    ImportError, InvalidFloors, LogPosition, OffsetBases, OffsetGaps, QueueBounds, QueueSlot, ReadError, Retention,
+    ShardStats, StoreIdentity, TransferLimit,
 };
 use protocol::model::{PhysicalOffset, QueueOffset, ShardId};
 use std::collections::BTreeMap;
@@ -46,15 +47,10 @@ impl CheckedEngine {
         fn check_writable() -> Result<(), AppendError>;
         fn check_metadata_writable() -> Result<(), AppendError>;
         fn committed(batch: BatchId) -> impl Future<Output = Result<(), AppendError>>;
-        fn cached_from() -> u64;
         fn cache_bytes_without_backlog() -> Option<usize>;
-        fn cache_backlog_from(position: Option<u64>);
         fn shrink_caches(bytes: usize);
         fn queue_bounds(queue: QueueSlot) -> QueueBounds;
         fn next_queue_offset(queue: QueueSlot) -> QueueOffset;
-        fn first_offset_from(queue: QueueSlot, position: u64) -> impl Future<Output = Result<QueueOffset, ReadError>>;
-        fn physical_offset(position: u64) -> PhysicalOffset;
-        fn position(physical_offset: PhysicalOffset) -> u64;
         fn offset_by_time(queue: QueueSlot, timestamp: i64, boundary: Boundary)
             -> impl Future<Output = Result<QueueOffset, ReadError>>;
         fn store_time_of(queue: QueueSlot, queue_offset: QueueOffset)
@@ -73,7 +69,6 @@ impl CheckedEngine {
         fn since_disk_saturated() -> Option<Duration>;
         fn damage() -> Vec<Damage>;
         fn earliest_store_time() -> impl Future<Output = Result<Option<i64>, ReadError>>;
-        fn log_start() -> u64;
         fn is_disk_full() -> bool;
         fn disk_pressure() -> DiskPressure;
         fn measure_disk_pressure() -> impl Future<Output = Result<DiskPressure, Error>>;
@@ -88,13 +83,10 @@ impl CheckedEngine {
             -> impl Future<Output = Result<Option<i64>, ReadError>>;
         fn local_offset_by_time(queue: QueueSlot, timestamp: i64, boundary: Boundary)
             -> impl Future<Output = Result<QueueOffset, ReadError>>;
-        fn deleted_at(topic: &str, queue_id: u32) -> u64;
         fn age_of(stored_ms: i64) -> Option<Duration>;
         fn retention_clock() -> (i64, ClockGaps);
         fn source_position() -> Option<u64>;
         fn begin_queue(topic: &str, queue_id: u32, next: QueueOffset) -> Result<Option<BatchId>, ImportError>;
-        fn scan_metadata(positions: Range<u64>)
-            -> impl Future<Output = Result<(Vec<(i64, MetaRecord)>, u64), ReadError>>;
         fn offset_bases() -> &OffsetBases;
         fn backlog(queue: QueueSlot, offsets: Range<i64>) -> impl Future<Output = Backlog>;
         fn estimate_backlog(offsets: Range<i64>) -> i64;
@@ -107,15 +99,8 @@ impl CheckedEngine {
         fn release_unused_topics(count: usize, lmq_idle_min: Duration, is_awaited: &dyn Fn(QueueSlot)
             -> bool) -> Vec<(QueueSlot, Arc<str>)>;
         fn log_end() -> LogPosition;
-        fn committed_position() -> u64;
-        fn synced_position() -> u64;
-        fn sealed_beyond(position: u64) -> impl Future<Output = ()>;
-        fn behind_damage(position: u64) -> impl Future<Output = Option<LogPosition>>;
-        fn chain_at(position: u64) -> impl Future<Output = Result<Option<u32>, ReadError>>;
         fn last_sealed_ms() -> impl Future<Output = Option<i64>>;
-        fn grown_beyond(position: u64) -> impl Future<Output = ()>;
         fn is_stopping() -> bool;
-        fn batch_begins(from: u64, to: u64) -> impl Future<Output = Result<Vec<LogPosition>, ReadError>>;
         fn metadata_wanted() -> impl Future<Output = bool>;
         fn lacks_metadata() -> bool;
         fn has_outdated_metadata() -> bool;
@@ -138,15 +123,10 @@ impl CheckedEngine {
         fn start_offset(queue: QueueSlot) -> QueueOffset;
         fn start_offsets_after(last: Option<&str>) -> Option<(Arc<str>, BTreeMap<u32, QueueOffset>)>;
         fn start_offsets_bytes() -> usize;
-        fn hide_from(position: Option<u64>) -> Vec<QueueSlot>;
         fn hide(arrival: &Arrival);
         fn show(arrival: &Arrival);
-        fn hide_end(from: u64) -> impl Future<Output = ()>;
-        fn hide_inherited(from: u64) -> impl Future<Output = ()>;
-        fn hidden_from() -> Option<u64>;
         fn is_hidden(place: PhysicalOffset) -> bool;
         fn committed_queue_bounds(queue: QueueSlot) -> QueueBounds;
-        fn relocation_request(holder: &str) -> impl Future<Output = u64>;
         fn set_watermark_expendable(holder: &str, is_expendable: bool);
     }
 }

@@ -53,8 +53,8 @@ impl CoreShard {
         let uncommitted = self
             .engine
             .log_end()
-            .position
-            .saturating_sub(self.engine.committed_position());
+            .batch_start()
+            .bytes_after(self.engine.committed_position());
         if uncommitted > 2 * BATCH_BYTES as u64 {
             self.await_commit(self.delivery_batch.get()).await?;
         }

@@ -9,7 +9,7 @@ use crate::slave_waits::{SlaveWait, SlaveWaits};
 use crate::slaves::RequiredReplicas;
 use bytes::BytesMut;
 use config::settings::SlaveRule;
-use engine::{Appended, Arrival, BatchId, Commit};
+use engine::{Appended, Arrival, BatchId, Commit, Position};
 use metadata::error::Error;
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
@@ -29,7 +29,7 @@ pub struct PendingResponses {
     /// Sends that are committed locally and wait for slaves.
     for_slaves: SlaveWaits,
     /// Messages after the confirm offset, each with the end position of its group commit.
-    hidden: RefCell<VecDeque<(u64, Arrival)>>,
+    hidden: RefCell<VecDeque<(Position, Arrival)>>,
     /// Whether the task that times out `for_commit` is running.
     commits_watched: Cell<bool>,
     /// Whether the task that times out `for_slaves` is running.
@@ -92,6 +92,7 @@ impl CoreShard {
 
     /// Handles a completed group commit: responds to its sends and makes its messages readable.
     pub fn on_commit(self: &Rc<Self>, commit: &Commit<'_>) {
+        let end = Position::new(commit.end);
         let slaves = match commit.result {
             Ok(()) => self.slaves_to_wait_for(),
             Err(_) => None,
@@ -108,17 +109,17 @@ impl CoreShard {
                 .take_until(commit.batch.0);
             let Some(mut batch) = ended else { break };
             if let Some(slaves) = slaves {
-                self.wait_for_slaves(batch, commit.end, slaves);
+                self.wait_for_slaves(batch, end, slaves);
             } else {
                 send_responses(&self.context, &mut batch, outcome.as_ref().copied());
                 self.pending_responses.for_commit.borrow_mut().recycle(batch);
             }
         }
-        if self.engine.hidden_from().is_some_and(|from| from < commit.end) {
+        if self.engine.hidden_from().is_some_and(|from| from < end) {
             let mut hidden = self.pending_responses.hidden.borrow_mut();
             for arrival in commit.arrivals {
                 self.engine.hide(arrival);
-                hidden.push_back((commit.end, *arrival));
+                hidden.push_back((end, *arrival));
             }
             return;
         }
@@ -158,11 +159,11 @@ impl CoreShard {
     }
 
     /// Makes the log readable up to `from`, or entirely for `None`, and wakes the held requests.
-    fn set_confirm_offset(&self, from: Option<u64>) {
+    fn set_confirm_offset(&self, from: Option<Position>) {
         for queue in self.engine.hide_from(from) {
             self.on_visible(Visible::Queue(queue));
         }
-        let is_shown = |(end, _arrival): &mut (u64, Arrival)| from.is_none_or(|from| *end <= from);
+        let is_shown = |(end, _arrival): &mut (Position, Arrival)| from.is_none_or(|from| *end <= from);
         let mut arrivals = Vec::new();
         while let Some((_end, arrival)) = self.pending_responses.hidden.borrow_mut().pop_front_if(is_shown) {
             self.engine.show(&arrival);
@@ -193,7 +194,7 @@ impl CoreShard {
 
     /// Returns the position up to which enough slaves have replicated the log. The minimum replica count is checked
     /// here, because the SyncStateSet or the configuration may have changed while a send was waiting.
-    fn acknowledged(&self, required_replicas: RequiredReplicas) -> u64 {
+    fn acknowledged(&self, required_replicas: RequiredReplicas) -> Position {
         let slaves_min = self
             .context
             .settings()
@@ -203,7 +204,7 @@ impl CoreShard {
             RequiredReplicas::Slaves(count) => self.slaves.acknowledged(count.max(slaves_min)),
             RequiredReplicas::InSync => match self.context.in_sync() {
                 Some(others) if others.len() >= slaves_min => self.slaves.acknowledged_by(&others),
-                _ => 0,
+                _ => Position::ZERO,
             },
         }
     }
@@ -212,15 +213,16 @@ impl CoreShard {
     /// has replicated the log up to this position. Otherwise, the master has synced the log up to it, or the slaves of
     /// a `SYNC_MASTER` have replicated that far. A slave receives the position from its master.
     #[must_use]
-    pub fn acknowledged_position(&self) -> u64 {
+    pub fn acknowledged_position(&self) -> Position {
         let committed = self.engine.committed_position();
         if !self.engine.follows() {
             let now = match self.context.in_sync() {
                 Some(others) => self.slaves.acknowledged_by(&others),
                 None => {
                     let required_replicas = self.slaves_to_wait_for();
-                    let replicated =
-                        required_replicas.map_or(0, |(_rule, required_replicas)| self.acknowledged(required_replicas));
+                    let replicated = required_replicas.map_or(Position::ZERO, |(_rule, required_replicas)| {
+                        self.acknowledged(required_replicas)
+                    });
                     replicated.max(self.engine.synced_position())
                 }
             };
@@ -249,7 +251,7 @@ impl CoreShard {
     fn wait_for_slaves(
         self: &Rc<Self>,
         mut batch: WaitingBatch,
-        end: u64,
+        end: Position,
         (rule, required_replicas): (SlaveRule, RequiredReplicas),
     ) {
         if let Some(mut unwaiting) = batch.take_unwaiting() {
@@ -278,7 +280,7 @@ impl CoreShard {
     ///
     /// # Errors
     /// Replication timed out and a failover could undo the request, or `minInSyncReplicas` is not met.
-    pub async fn await_replicated(&self, end: u64) -> Result<(), Error> {
+    pub async fn await_replicated(&self, end: Position) -> Result<(), Error> {
         if !self.await_slaves(end).await && self.requires_replication() {
             return Err(Error::System(
                 "in-sync replicas not enough: the request was not replicated in time; fix: send it again".to_owned(),
@@ -296,7 +298,7 @@ impl CoreShard {
 
     /// Waits until enough slaves have replicated the log up to `end`, and returns whether they did so in time. A
     /// `SYNC_MASTER` continues without its slaves unless `minInSyncReplicas` forbids that.
-    pub async fn await_slaves(&self, end: u64) -> bool {
+    pub async fn await_slaves(&self, end: Position) -> bool {
         let Some((rule, required_replicas)) = self.slaves_to_wait_for() else {
             return true;
         };

@@ -4,6 +4,7 @@
 //! [offset base](super::offset_base) instead.
 
 use crate::core_shard::CoreShard;
+use engine::Position;
 use metadata::error::Error;
 use metadata::meta::{LossPoint, Meta, OffsetChanges};
 use protocol::model::QueueId;
@@ -52,20 +53,20 @@ impl CoreShard {
         }
     }
 
-    fn report_loss_point(&self, position: u64, may_lack_messages: bool) {
+    fn report_loss_point(&self, position: Position, may_lack_messages: bool) {
         let (shard, window_ms) = (self.id.get(), self.context.settings().config.loss_window_ms);
         if may_lack_messages {
             runtime::mark!("loss point set");
             tracing::warn!(
                 shard,
-                position,
+                position = position.get(),
                 window_ms,
                 "the log may lack messages that consumers have read; checking the positions of returning consumers"
             );
         } else {
             tracing::info!(
                 shard,
-                position,
+                position = position.get(),
                 window_ms,
                 "retired the offset base; queues that have not jumped to it keep consecutive offsets"
             );

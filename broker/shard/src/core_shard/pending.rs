@@ -6,7 +6,7 @@
 use crate::core_shard::CoreShard;
 use crate::message::{OwnedMessage, decode};
 use bytes::Bytes;
-use engine::{Entry, QueueSlot, ReadError, ReadFailure};
+use engine::{Entry, Position, QueueSlot, ReadError, ReadFailure};
 use metadata::error::Error;
 use protocol::model::{QueueId, QueueOffset};
 use runtime::TimeSlice;
@@ -22,7 +22,7 @@ impl CoreShard {
     ///
     /// # Errors
     /// When the record is unavailable or not committed yet.
-    pub async fn read_pending(&self, position: u64) -> Result<Option<Bytes>, Error> {
+    pub async fn read_pending(&self, position: Position) -> Result<Option<Bytes>, Error> {
         if position >= self.engine.committed_position() {
             return Err(Error::Busy("the message is not committed yet".to_owned()));
         }
@@ -50,7 +50,7 @@ impl CoreShard {
     ///
     /// # Errors
     /// Same as [`CoreShard::read_pending`].
-    pub async fn read_pending_message(&self, position: u64) -> Result<Option<OwnedMessage>, Error> {
+    pub async fn read_pending_message(&self, position: Position) -> Result<Option<OwnedMessage>, Error> {
         let Some(record) = self.read_pending(position).await? else {
             return Ok(None);
         };
@@ -58,11 +58,14 @@ impl CoreShard {
     }
 
     /// Like [`CoreShard::read_pending_message`] for each position. Reads from the disk run concurrently.
-    pub async fn read_pending_messages(self: &Rc<Self>, positions: &[u64]) -> Vec<Result<Option<OwnedMessage>, Error>> {
+    pub async fn read_pending_messages(
+        self: &Rc<Self>,
+        positions: &[Position],
+    ) -> Vec<Result<Option<OwnedMessage>, Error>> {
         let (mut messages, mut slice) = (Vec::with_capacity(positions.len()), TimeSlice::start());
         for together in positions.chunks(READS_AT_ONCE) {
             let cached_from = self.engine.cached_from();
-            let start_read = |&position: &u64| {
+            let start_read = |&position: &Position| {
                 let shard = (position < cached_from).then(|| Rc::clone(self))?;
                 Some(runtime::spawn(
                     async move { shard.read_pending_message(position).await },
@@ -140,9 +143,9 @@ impl CoreShard {
     ///
     /// # Errors
     /// As [`CoreShard::entries_from`].
-    pub async fn first_position(&self, queue: QueueSlot, from: i64) -> Result<Option<u64>, Error> {
+    pub async fn first_position(&self, queue: QueueSlot, from: i64) -> Result<Option<Position>, Error> {
         let (_first, entries) = self.entries_from(queue, from, 1).await?;
-        Ok(entries.first().map(|entry| entry.position))
+        Ok(entries.first().map(|entry| entry.start()))
     }
 
     /// Whether a queue still has its first message, and that is recent enough to count as in memory.
@@ -159,8 +162,8 @@ impl CoreShard {
             return Ok(false);
         }
         let position = self.first_position(queue, min.0).await?;
-        let end = self.engine.log_end().position;
-        Ok(position.is_none_or(|position| end.saturating_sub(position) <= self.in_memory_distance))
+        let end = self.engine.log_end().batch_start();
+        Ok(position.is_none_or(|position| end.bytes_after(position) <= self.in_memory_distance))
     }
 
     /// After a failed read at `from`, returns the offset at which the reader can continue if the messages are

@@ -4,7 +4,7 @@ use crate::core::Core;
 use crate::handlers::query;
 use auth::Permit;
 use bytes::Bytes;
-use engine::{KeyRequest, QueueBounds};
+use engine::{KeyRequest, Position, QueueBounds};
 use metadata::error::Error;
 use metadata::story::{Event, EventKind, State, Subject};
 use protocol::access::Action;
@@ -300,7 +300,7 @@ async fn state_in_queue(core: &Core, stored: Stored) -> Result<State, Error> {
             let entries = entries.map_err(|error| Error::store("reading the consume queue", &error))?;
             let position = engine.position(stored.id.physical_offset);
             // The position of a relocated message is that of its copy, which is later.
-            is_indexed = entries.first().is_none_or(|entry| entry.position <= position);
+            is_indexed = entries.first().is_none_or(|entry| entry.start() <= position);
         }
         Ok(if is_indexed { State::Queued } else { State::Deleted })
     });
@@ -403,7 +403,7 @@ async fn may_miss(shard: &CoreShard, topic: &str, since_ms: i64) -> bool {
         return true;
     }
     let mut queues = shard.engine.slots_of(topic).into_iter();
-    shard.engine.log_start() > 0
+    shard.engine.log_start() > Position::ZERO
         && queues.any(|queue| shard.engine.committed_queue_bounds(queue).min.0 > 0)
         && !matches!(shard.engine.earliest_store_time().await, Ok(Some(earliest_ms)) if earliest_ms <= since_ms)
 }

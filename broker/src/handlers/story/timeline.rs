@@ -6,6 +6,7 @@
 use super::Group;
 use super::lookup::Stored;
 use crate::core::Core;
+use engine::Position;
 use metadata::error::Error;
 use metadata::meta::pop::PopEvent;
 use metadata::meta::{Meta, OffsetState, Restorability};
@@ -28,7 +29,7 @@ const EVENTS_MAX: usize = 1024;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Cursor {
-    position: u64,
+    position: Position,
     /// The groups whose timelines have not ended, with the delivery count and the deadline of their latest pop.
     open: BTreeMap<String, Option<(u32, i64)>>,
 }
@@ -68,7 +69,7 @@ pub(super) async fn scan(
     let mut scan = Scan {
         stored: stored.clone(),
         cursor: Cursor {
-            position: cursor.as_ref().map_or(0, |cursor| cursor.position),
+            position: cursor.as_ref().map_or(Position::ZERO, |cursor| cursor.position),
             open: open.collect(),
         },
         events: Vec::new(),
@@ -145,7 +146,7 @@ impl Scan {
             {
                 return Ok(false);
             }
-            shard.read_throttle.wait(engine.log_end().position).await;
+            shard.read_throttle.wait(engine.log_end().batch_start()).await;
             let scanned = engine
                 .scan_metadata(from..from + CHUNK_SIZE.min(bytes_max - self.bytes))
                 .await;
@@ -160,7 +161,7 @@ impl Scan {
                 }
                 slice.step().await;
             }
-            (self.cursor.position, self.bytes) = (next, self.bytes + next - from);
+            (self.cursor.position, self.bytes) = (next, self.bytes + (next - from));
         }
         Ok(true)
     }

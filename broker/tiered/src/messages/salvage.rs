@@ -5,6 +5,7 @@ use crate::catalog::Object;
 use crate::prefix::Prefix;
 use crate::{Error, checksum};
 use bytes::Bytes;
+use engine::Position;
 use protocol::message::record::{RecordView, Records};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,7 +72,7 @@ fn run_in(name: &str, bytes: &Bytes, extent: Extent) -> Option<Run> {
     let first = RecordView::decode(&block.records).ok()?;
     Some(Run {
         queue: (first.topic.into(), first.queue_id.get()),
-        since: 0,
+        since: Position::ZERO,
         children: Vec::new(),
         messages: block.messages().collect(),
     })

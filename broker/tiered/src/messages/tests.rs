@@ -1,6 +1,7 @@
 //! Tests of the objects that hold messages.
 
 use super::*;
+use engine::Position;
 use proptest::prelude::*;
 use protocol::message::record::RecordFields;
 use protocol::model::{QueueId, QueueOffset};
@@ -30,7 +31,7 @@ fn runs(queues: &[Vec<usize>]) -> Vec<Run> {
         fields.encode(&mut record).unwrap();
         let point = Point {
             queue_offset,
-            position: position.cast_unsigned(),
+            position: Position::new(position.cast_unsigned()),
             time_ms: position,
         };
         Message {
@@ -40,7 +41,7 @@ fn runs(queues: &[Vec<usize>]) -> Vec<Run> {
     };
     let run = |(queue_id, sizes): (u32, &Vec<usize>)| Run {
         queue: ("T".into(), queue_id),
-        since: 0,
+        since: Position::ZERO,
         children: Vec::new(),
         messages: (5..)
             .zip(sizes)

@@ -8,6 +8,7 @@ use crate::manifests::{self, Chain};
 use crate::prefix::Prefix;
 use crate::retention::{Retention, UNLIMITED_HOURS};
 use crate::{messages, verify};
+use engine::Position;
 use protocol::model::names::{LMQ_PREFIX, is_internal_topic};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -182,7 +183,7 @@ impl ShardPlan {
             });
             self.compacted.extend(compacted.map(|run| run.queue));
         }
-        for object in self.catalog.tiered_objects(&(0..u64::MAX)) {
+        for object in self.catalog.tiered_objects(&(Position::ZERO..Position::MAX)) {
             report.tiered_bytes += object.size;
             let error = verify::check_size(prefix, &object, sizes.get(&object.id).copied()).err();
             damage.extend(error.map(|error| Damage::new(prefix.shard(), &object, error)));

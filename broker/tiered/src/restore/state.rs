@@ -5,7 +5,7 @@ use super::{Damage, Error, Users};
 use crate::catalog::{Catalog, Class, Object, QueueName};
 use crate::prefix::Prefix;
 use crate::tables::{self, Content, Entry};
-use engine::MetaRecord;
+use engine::{MetaRecord, Position};
 use metadata::meta::{OFFSETS_KIND, Restorability};
 use protocol::model::{QueueId, ShardCount, ShardId, home_shard};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,12 +20,12 @@ pub(super) struct State {
     /// The queues in the snapshot. Any other queue was deleted before it, or has no earlier messages.
     existing: BTreeSet<QueueName>,
     /// The position of the last deletion of each topic or queue.
-    deletions: BTreeMap<(Arc<str>, Option<u32>), u64>,
+    deletions: BTreeMap<(Arc<str>, Option<u32>), Position>,
     /// The start of the snapshot.
-    from: u64,
+    from: Position,
     /// Messages below this position had left the local log before the snapshot, which may not know of their deletion.
     /// The bucket still has those that share an object with later ones.
-    log_start: u64,
+    log_start: Position,
     pub(super) lacks_users: bool,
     pub(super) downloaded_bytes: u64,
     /// The objects whose records are lost.
@@ -43,7 +43,7 @@ impl State {
         // Progress in this shard may depend on a message in another one, such as a retry. Without that progress, the
         // original message is delivered again instead of being lost.
         let mut is_settled = true;
-        for object in catalog.overlapping(Class::Changes, state.from..u64::MAX) {
+        for object in catalog.overlapping(Class::Changes, state.from..Position::MAX) {
             let entries = state.download(prefix, object).await?;
             is_complete &= entries.is_some();
             if entries.is_none() && prefix.shard() == 0 {
@@ -137,20 +137,20 @@ impl State {
         Ok(())
     }
 
-    fn note_deletion(&mut self, queues: (Arc<str>, Option<u32>), position: u64) {
-        if position > 0 {
+    fn note_deletion(&mut self, queues: (Arc<str>, Option<u32>), position: Position) {
+        if position > Position::ZERO {
             let last = self.deletions.entry(queues).or_default();
             *last = position.max(*last);
         }
     }
 
     /// Whether a message at this position was still in the local log, in a queue that still exists.
-    pub(super) fn is_live(&self, name: &QueueName, position: u64) -> bool {
+    pub(super) fn is_live(&self, name: &QueueName, position: Position) -> bool {
         let deleted_at = |queue_id| {
             self.deletions
                 .get(&(Arc::clone(&name.0), queue_id))
                 .copied()
-                .unwrap_or(0)
+                .unwrap_or(Position::ZERO)
         };
         let is_known = position >= self.from || self.existing.contains(name);
         is_known && position >= self.log_start.max(deleted_at(None)).max(deleted_at(Some(name.1)))

@@ -7,6 +7,7 @@ use super::Uploader;
 use crate::Error;
 use crate::draft::Draft;
 use crate::writer;
+use engine::Position;
 use shard::queue_scan;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ const CHANGES_BYTES_MIN: u64 = 1 << 20;
 
 impl Uploader {
     /// `from` is where the upload was before this draft. Returns whether a snapshot was added.
-    pub(super) async fn add_snapshot_if_due(&mut self, draft: &mut Draft, from: u64) -> Result<bool, Error> {
+    pub(super) async fn add_snapshot_if_due(&mut self, draft: &mut Draft, from: Position) -> Result<bool, Error> {
         if !self.is_snapshot_due(draft) {
             return Ok(false);
         }
@@ -38,7 +39,7 @@ impl Uploader {
         });
         let queues = writer::collect(queues).await;
         // Like recovery, a restore replays from an earlier position, because a task may apply a record after its commit.
-        let positions = from.max(draft.head.complete_from)..shard.engine.log_end().position;
+        let positions = from.max(draft.head.complete_from)..shard.engine.log_end().batch_start();
         let time_ms = runtime::wall_clock_ms();
         // The snapshot shows every change up to the end of the log. A restore must not bring back one that a failover
         // undoes.
@@ -51,7 +52,7 @@ impl Uploader {
                 .iter()
                 .filter_map(|record| Content::of_record(record.kind, &record.payload, shared.key.as_ref()));
             let entry = |content| Entry {
-                position: 0,
+                position: Position::ZERO,
                 time_ms: 0,
                 content,
             };
@@ -122,7 +123,7 @@ impl Uploader {
             return self.intact_snapshots(&catalog).next().is_none();
         };
         // The changes within its own range would be needed by the next snapshot too.
-        let changes = || catalog.overlapping(Class::Changes, current.positions.end..u64::MAX);
+        let changes = || catalog.overlapping(Class::Changes, current.positions.end..Position::MAX);
         self.wants_snapshot
             || current.positions.start < draft.head.complete_from
             || changes().count() >= CHANGES_MAX
@@ -151,7 +152,7 @@ impl Uploader {
         };
         let before = |class, position| {
             catalog
-                .overlapping(class, 0..position)
+                .overlapping(class, Position::ZERO..position)
                 .filter(move |object| object.positions.end <= position)
         };
         let older = catalog

@@ -7,6 +7,7 @@ use super::machines::{BROKER_NAME, level_setting};
 use super::site::{HOUR, Repair, Site, Stop};
 use crate::cluster::CLUSTER;
 use crate::plan::Rng;
+use engine::Position;
 use protocol::message::delay_levels::DelayLevels;
 use protocol::message::record::RecordView;
 use runtime::objects::Bucket;
@@ -225,7 +226,7 @@ impl Site {
                 if !verified.damaged.is_empty() || !verified.unlisted.is_empty() {
                     return Err(format!("damaged or leaked objects: {verified:?}"));
                 }
-                for object in catalog.tiered_objects(&(0..u64::MAX)) {
+                for object in catalog.tiered_objects(&(Position::ZERO..Position::MAX)) {
                     let runs = tiered::messages::read_object(&prefix, &object).await.map_err(failed)?;
                     let views = runs
                         .iter()
