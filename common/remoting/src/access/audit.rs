@@ -77,6 +77,17 @@ impl AuditedChange {
     }
 }
 
+/// Whether the request's body is the text of a properties file, instead of JSON.
+fn sets_properties(code: RequestCode) -> bool {
+    matches!(
+        code,
+        RequestCode::UPDATE_BROKER_CONFIG
+            | RequestCode::UPDATE_NAMESRV_CONFIG
+            | RequestCode::UPDATE_CONTROLLER_CONFIG
+            | RequestCode::UPDATE_COLD_DATA_FLOW_CTR_CONFIG
+    )
+}
+
 fn subjects(request: &Frame) -> Vec<String> {
     let body: &[u8] = if request.body().len() <= BODY_BYTES_MAX {
         request.body()
@@ -84,11 +95,8 @@ fn subjects(request: &Frame) -> Vec<String> {
         &[]
     };
     match request.request_code() {
-        RequestCode::UPDATE_BROKER_CONFIG
-        | RequestCode::UPDATE_NAMESRV_CONFIG
-        | RequestCode::UPDATE_CONTROLLER_CONFIG
-        | RequestCode::UPDATE_COLD_DATA_FLOW_CTR_CONFIG
-        | RequestCode::REMOVE_COLD_DATA_FLOW_CTR_CONFIG => {
+        // The body of a removal is a group's name, which parses as a key without a value.
+        code if sets_properties(code) || code == RequestCode::REMOVE_COLD_DATA_FLOW_CTR_CONFIG => {
             let text = String::from_utf8_lossy(body);
             properties_text::parse(&text)
                 .into_iter()

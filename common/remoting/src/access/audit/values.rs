@@ -1,10 +1,9 @@
 //! The new values that a request sets, without its secrets.
 
-use super::BODY_BYTES_MAX;
+use super::{BODY_BYTES_MAX, sets_properties};
 use crate::secrets::{self, MASK};
 use protocol::body::{lenient, properties_text};
 use protocol::frame::Frame;
-use protocol::request_code::RequestCode;
 use serde_json::{Map, Value};
 
 const LENGTH_MAX: usize = 2048;
@@ -28,10 +27,7 @@ pub(super) fn of(request: &Frame) -> String {
     fields.retain(|name, _value| !["AccessKey", "Signature", "value"].contains(&name.as_str()));
     let body = match request.request_code() {
         _ if request.body().len() > BODY_BYTES_MAX => Some(format!("{} bytes", request.body().len()).into()),
-        RequestCode::UPDATE_BROKER_CONFIG
-        | RequestCode::UPDATE_NAMESRV_CONFIG
-        | RequestCode::UPDATE_CONTROLLER_CONFIG
-        | RequestCode::UPDATE_COLD_DATA_FLOW_CTR_CONFIG => {
+        code if sets_properties(code) => {
             let entries = properties_text::parse(&String::from_utf8_lossy(request.body()));
             Some(
                 entries
