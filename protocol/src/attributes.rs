@@ -14,6 +14,8 @@ pub type Attributes = BTreeMap<String, String>;
 pub struct Attribute {
     pub key: &'static str,
     values: Values,
+    /// The unit of a number, as it follows the number in a sentence.
+    unit: &'static str,
     change: Change,
     /// The permission for setting or lowering the value, in addition to that for the update.
     lowering_needs: Option<Action>,
@@ -70,11 +72,11 @@ attributes! {
     /// If `COMPACTION`, the latest message of each key is retained.
     CLEANUP_POLICY = "cleanup.policy", Values::Words(&["DELETE", "COMPACTION"]), change: Change::FixedForTopic;
     /// Minutes from a lite topic's last message until the lite topic is deleted. -1 means never.
-    LITE_EXPIRATION = "lite.topic.expiration", Values::Numbers(-1, 30 * 24 * 60);
+    LITE_EXPIRATION = "lite.topic.expiration", Values::Numbers(-1, 30 * 24 * 60), unit: " minutes";
     /// Hours for which tiered storage keeps a topic's messages. 0 and -1 mean `tieredStoreFileReservedTime`.
-    RESERVE_TIME = "reserve.time", Values::Numbers(-1, i64::MAX);
+    RESERVE_TIME = "reserve.time", Values::Numbers(-1, i64::MAX), unit: " hours";
     /// Seconds from a message's arrival in its queue until it is hidden from consumers for good.
-    MESSAGE_TTL = "message.ttl", Values::Numbers(1, i32::MAX as i64),
+    MESSAGE_TTL = "message.ttl", Values::Numbers(1, i32::MAX as i64), unit: " seconds",
         lowering_needs: Some(Action::Delete), is_own: true;
 }
 
@@ -121,6 +123,7 @@ impl Attribute {
         Attribute {
             key,
             values,
+            unit: "",
             change: Change::Allowed,
             lowering_needs: None,
             is_own: false,
@@ -137,7 +140,10 @@ impl Attribute {
             }),
             Values::Numbers(min, max) => match value.parse::<i64>() {
                 Ok(number) if (min..=max).contains(&number) => None,
-                _ => Some(format!("has the value {value:?}; it must be from {min} to {max}")),
+                _ => Some(format!(
+                    "has the value {value:?}; it must be from {min} to {max}{}",
+                    self.unit
+                )),
             },
             Values::Topic => check_new_topic(value)
                 .err()
@@ -183,6 +189,13 @@ mod tests {
         for (edit, value) in [("+message.ttl", "60"), ("-message.ttl", ""), ("+reserve.time", "1")] {
             assert!(needs(Some(&current), one(edit, value)).is_empty(), "{edit}");
         }
+    }
+
+    #[test]
+    fn the_error_for_a_duration_names_its_unit() {
+        let ttl = TOPIC_ATTRIBUTES.iter().find(|attribute| attribute.key == MESSAGE_TTL);
+        let problem = ttl.unwrap().value_problem("5m").unwrap();
+        assert!(problem.ends_with("from 1 to 2147483647 seconds"), "{problem}");
     }
 
     /// The handlers of groups do not call `needed_action`, so they would ignore such a rule.
