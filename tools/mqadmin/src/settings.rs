@@ -28,7 +28,7 @@ pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<Show<TopicConfig>>(
         ("", "topic settings"),
         "Show a topic's settings on each broker",
-        &["--name Orders", "--name Orders -o json"],
+        &["--name Orders", "-t Orders -o json"],
     ),
     Entry::new::<Change<TopicConfig, true>>(
         ("", "topic add"),
@@ -42,14 +42,14 @@ pub(super) const COMMANDS: &[Entry] = &[
         ("", "topic edit"),
         "Change some settings of a topic, and keep the others on each broker",
         &[
-            r#"--name Orders --set '{"perm":4}'"#,
+            r#"-t Orders --set '{"perm":4}'"#,
             r#"--name Orders --brokerName broker-a --set '{"readQueueNums":16,"writeQueueNums":16}'"#,
         ],
     ),
     Entry::new::<Show<SubscriptionGroupConfig>>(
         ("", "group settings"),
         "Show a consumer group's settings on each broker, and the brokers that do not respond",
-        &["--name Billing", "--name Billing -o json"],
+        &["--name Billing", "-g Billing -o json"],
     ),
     Entry::new::<Change<SubscriptionGroupConfig, true>>(
         ("", "group add"),
@@ -63,7 +63,7 @@ pub(super) const COMMANDS: &[Entry] = &[
         ("", "group edit"),
         "Change some settings of a consumer group, and keep the others on each broker",
         &[
-            r#"--name Billing --set '{"retryMaxTimes":3}'"#,
+            r#"-g Billing --set '{"retryMaxTimes":3}'"#,
             r#"--name Billing --brokerName broker-a --set '{"consumeEnable":false}'"#,
         ],
     ),
@@ -73,6 +73,8 @@ pub(super) const COMMANDS: &[Entry] = &[
 pub(super) trait Settings: Serialize + DeserializeOwned + 'static {
     const NOUN: &'static str;
     const NAME_FIELD: &'static str;
+    /// The short and the long option with which the other commands take this name.
+    const NAME_OPTION: (char, &'static str);
 
     /// The settings of a new topic or group.
     fn initial(name: &str) -> Self;
@@ -91,6 +93,7 @@ pub(super) trait Settings: Serialize + DeserializeOwned + 'static {
 impl Settings for TopicConfig {
     const NOUN: &'static str = "topic";
     const NAME_FIELD: &'static str = "topicName";
+    const NAME_OPTION: (char, &'static str) = ('t', "topic");
 
     fn initial(name: &str) -> Self {
         TopicConfig {
@@ -125,6 +128,7 @@ impl Settings for TopicConfig {
 impl Settings for SubscriptionGroupConfig {
     const NOUN: &'static str = "consumer group";
     const NAME_FIELD: &'static str = "groupName";
+    const NAME_OPTION: (char, &'static str) = ('g', "group");
 
     fn initial(name: &str) -> Self {
         SubscriptionGroupConfig {
@@ -172,7 +176,7 @@ fn not_found<S: Settings>(name: &str) -> Error {
 #[derive(Debug, Args)]
 pub(super) struct Show<S: Settings> {
     /// Name of the topic or group
-    #[arg(long)]
+    #[arg(short = S::NAME_OPTION.0, long, visible_alias = S::NAME_OPTION.1)]
     name: String,
     #[arg(skip)]
     kind: std::marker::PhantomData<S>,
@@ -216,7 +220,7 @@ impl<S: Settings> Run for Show<S> {
 #[derive(Debug, Args)]
 pub(super) struct Change<S: Settings, const IS_NEW: bool> {
     /// Name of the topic or group
-    #[arg(long)]
+    #[arg(short = S::NAME_OPTION.0, long, visible_alias = S::NAME_OPTION.1)]
     name: String,
     /// Only the brokers of this cluster
     #[arg(short, long = "clusterName", value_name = "NAME")]
