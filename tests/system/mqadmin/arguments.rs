@@ -126,6 +126,20 @@ fn commands_for_controllers_print_json() {
         document("getControllerConfig")[&address]["enableElectUncleanMaster"],
         "false"
     );
+    let unknown = [
+        "cleanBrokerMetadata",
+        "--brokerName",
+        "broker-a",
+        "-b",
+        "99",
+        "-a",
+        &address,
+    ];
+    let output = Command::new(binary("mqadmin"))
+        .args(unknown)
+        .output()
+        .expect("mqadmin runs");
+    assert!(output.stdout.starts_with(b"broker-a has no broker 99"), "{output:?}");
     let removed = document("cleanBrokerMetadata --brokerName broker-a -l");
     assert_eq!(removed["brokerName"], "broker-a");
 }

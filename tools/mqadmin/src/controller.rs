@@ -262,8 +262,15 @@ impl Run for Clean {
         let retired = self.addresses(context).await;
         context.admin.clean_broker_metadata(controller, &header).await?;
         let which = self.broker_ids.as_deref().unwrap_or("all");
-        if !context.wants_document() {
-            writeln!(out, "removed broker metadata: {which} of {name}")?;
+        // As in Apache RocketMQ, the controllers accept IDs that they do not know.
+        let is_unknown = self.broker_ids.is_some() && retired.as_ref().is_ok_and(Vec::is_empty);
+        match (context.wants_document(), is_unknown) {
+            (true, _) => {}
+            (false, true) => writeln!(
+                out,
+                "{name} has no broker {which}; `mqadmin getSyncStateSet` lists the IDs"
+            )?,
+            (false, false) => writeln!(out, "removed broker metadata: {which} of {name}")?,
         }
         let forgetting = async {
             for address in retired? {
