@@ -407,8 +407,8 @@ fn broker_groups(snapshot: &Snapshot, limits: &ServerLimits) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (name, members) in members::registered(snapshot) {
         let Some(master) = members.iter().find(|broker| broker.id == 0) else {
-            let fix = "start its master; with controllers, the log line `cannot elect a master` of its brokers \
-                       has the cause and the commands";
+            let fix = "start its master, unless a second site takes over; with controllers, the log line \
+                       `cannot elect a master` of its brokers has the cause and the commands";
             findings.push(error(
                 "master_missing",
                 format!("replica group {name}"),
