@@ -56,7 +56,7 @@ fn every_difference_from_apache_is_explained() {
 fn the_manual_lists_the_accepted_differences() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut command = java("ringmq.conformance.Manual", dir.path());
-    command.arg(workspace().join("docs/concepts/differences.md"));
+    command.arg(workspace().join("docs/reference/differences.md"));
     command.args(env::var_os("RINGMQ_CONFORMANCE_UPDATE_MANUAL").map(|_set| "--update"));
     let (status, lines) = Process::start("the check of the manual", &mut command).finish(START_LIMIT);
     assert!(status.success(), "{}", lines.join("\n"));

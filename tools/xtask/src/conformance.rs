@@ -22,7 +22,7 @@ pub(crate) struct Options {
     /// Compare the two mqadmin programs instead: all subcommands, or those that match a regular expression.
     #[arg(long, value_name = "REGEX", num_args = 0..=1, default_missing_value = ".*", conflicts_with_all = ["operations", "episode"])]
     mqadmin: Option<String>,
-    /// Compare nothing; write the accepted differences into docs/concepts/differences.md.
+    /// Compare nothing; write the accepted differences into docs/reference/differences.md.
     #[arg(long, conflicts_with_all = ["seed", "operations", "episode", "mqadmin"])]
     update_manual: bool,
 }

@@ -257,7 +257,7 @@ fn every_code_is_translated_and_documented() {
         .filter_map(|rest| rest.trim_start().strip_prefix('"')?.split('"').next())
         .collect();
     let translations = include_str!("../../../../broker/console/page/findings.js");
-    let manual = include_str!("../../../../docs/operating/monitoring.md");
+    let manual = include_str!("../../../../docs/reference/mqadmin.md");
     for code in &codes {
         assert!(
             translations.contains(&format!("\n  {code}: [")) && manual.contains(&format!("`{code}`")),

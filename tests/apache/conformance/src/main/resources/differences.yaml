@@ -1,6 +1,6 @@
 # Every difference that the conformance tests accept. Any other difference fails the run.
 #
-# An entry is one row of docs/concepts/differences.md, with the rules for the differences that it explains. A rule has
+# An entry is one row of docs/reference/differences.md, with the rules for the differences that it explains. A rule has
 # four regular expressions, and each must match the whole value:
 #
 #   operation  the kind of operation and its case, as a failure prints it
