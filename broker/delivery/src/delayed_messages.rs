@@ -37,7 +37,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub(crate) const HOLDER: &str = "delayed messages";
-/// Maximum messages of a level that share one wait for the slaves.
+/// Maximum messages of a level that share one wait for the slaves. A crash or a failover can deliver that many twice.
 const DELIVERED_AT_ONCE: usize = 4096;
 const RELOCATED_AT_ONCE: usize = 64;
 

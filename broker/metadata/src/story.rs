@@ -87,6 +87,7 @@ pub enum Note {
     MayHaveExpired,
     /// The group has passed the message by its filter, its start position or a reset.
     Skipped,
+    /// A retry or dead letter may have been missed, for example because a broker of the topic is unavailable.
     RetriesUnchecked,
     #[serde(other)]
     Other,

@@ -595,6 +595,7 @@ async fn subscribed_topics(core: &Core, group: String, mut topics: Vec<String>) 
 
 /// QUERY_CORRECTION_OFFSET: returns each queue's lowest consumer offset across all groups not in `filterGroups`.
 /// Returns `i64::MAX` for a queue in which `compareGroup`'s offset is even lower and so needs no correction.
+/// Apache RocketMQ also deletes the offsets of `filterGroups`, but a query must not lose a group's progress.
 pub(crate) async fn correction(core: Rc<Core>, call: Call<QueryCorrectionOffsetRequest>) -> Outcome {
     let header = Arc::new(call.parameters);
     let found = core
