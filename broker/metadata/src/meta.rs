@@ -424,7 +424,7 @@ impl Meta {
             }
             Meta::Pop(change) => change.view().write(&mut writer),
             Meta::CompactedTo(position) => {
-                writer.i64(i64::try_from(position.get()).unwrap_or(i64::MAX));
+                writer.position(*position);
                 kind::COMPACTED_TO
             }
             Meta::Account(account) => {
@@ -563,12 +563,7 @@ impl Meta {
                 })
             }
             kind::QUOTA => Meta::Quota(read_json(&mut reader, "quota")?),
-            kind::COMPACTED_TO => {
-                let position = reader.i64("position")?;
-                Meta::CompactedTo(Position::new(
-                    u64::try_from(position).map_err(|_| reader.invalid("position", position))?,
-                ))
-            }
+            kind::COMPACTED_TO => Meta::CompactedTo(reader.position()?),
             kind::POP | kind::POP_RELOCATED => Meta::Pop(pop::PopChange::read(&mut reader)?),
             kind::ACCOUNT => Meta::Account(Arc::new(read_json(&mut reader, "account")?)),
             kind::ACCOUNT_DELETED => Meta::AccountDeleted(reader.text("username")?),

@@ -1,5 +1,6 @@
 //! Encoding of metadata payloads: big-endian integers and length-prefixed strings.
 
+use engine::Position;
 use protocol::model::QueueId;
 use thiserror::Error;
 
@@ -49,6 +50,10 @@ impl Writer<'_> {
 
     pub(super) fn i64(&mut self, value: i64) {
         self.0.extend_from_slice(&value.to_be_bytes());
+    }
+
+    pub(super) fn position(&mut self, position: Position) {
+        self.i64(i64::try_from(position.get()).unwrap_or(i64::MAX));
     }
 
     /// # Panics
@@ -135,6 +140,12 @@ impl<'a> Reader<'a> {
     pub(super) fn queue_id(&mut self) -> Result<QueueId, MetaError> {
         let queue_id = self.i32("queue id")?;
         QueueId::from_wire(queue_id).ok_or_else(|| self.invalid("queue id", queue_id))
+    }
+
+    pub(super) fn position(&mut self) -> Result<Position, MetaError> {
+        let position = self.i64("position")?;
+        let unsigned = u64::try_from(position).map_err(|_| self.invalid("position", position))?;
+        Ok(Position::new(unsigned))
     }
 
     pub(super) fn rest(&mut self) -> &'a [u8] {

@@ -26,15 +26,14 @@ pub struct Redirects {
 
 impl LossPoint {
     pub(super) fn write(self, writer: &mut Writer<'_>) {
-        writer.i64(i64::try_from(self.position.get()).unwrap_or(i64::MAX));
+        writer.position(self.position);
         writer.i64(self.suspect_below);
         writer.u8(self.in_window.into());
     }
 
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<LossPoint, MetaError> {
-        let position = reader.i64("position")?;
         Ok(LossPoint {
-            position: Position::new(u64::try_from(position).map_err(|_| reader.invalid("position", position))?),
+            position: reader.position()?,
             suspect_below: reader.i64("queue offset")?,
             in_window: match reader.u8("window")? {
                 state @ 2.. => return Err(reader.invalid("window", state)),
