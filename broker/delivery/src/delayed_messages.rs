@@ -25,6 +25,7 @@ use protocol::message::properties::names;
 use protocol::model::{QueueId, names as topics};
 use runtime::Instant;
 use runtime::sync::{Notify, Semaphore};
+use shard::checked_engine::CheckedEngine;
 use shard::core_shard::CoreShard;
 use shard::feature::{BoxFuture, Deleted, Feature, LiveRecords, Source, Visible, Watermark};
 use shard::message::OwnedMessage;
@@ -384,7 +385,7 @@ impl Feature for DelayedMessages {
     /// [`shard::orphan_queues`].
     fn on_deleted(&self, _deleted: Deleted<'_>) {}
 
-    fn on_visible(&self, _shard: &engine::Shard, visible: Visible<'_>) {
+    fn on_visible(&self, _shard: &CheckedEngine, visible: Visible<'_>) {
         let levels = self.levels.borrow();
         // The queues of the levels are opened together, so comparing with their range rules out most others.
         let ends = levels.first_key_value().zip(levels.last_key_value());

@@ -14,6 +14,7 @@ use metadata::meta::Meta;
 use protocol::message::record::RecordView;
 use runtime::sync::Notify;
 use runtime::{Instant, TimeSlice};
+use shard::checked_engine::CheckedEngine;
 use shard::context::Context;
 use shard::feature::{Deleted, Feature, LiveRecords, Source, Visible};
 use shard::map::QueueKey;
@@ -143,7 +144,7 @@ impl LongPolling {
     }
 
     /// Resumes all pulls of a queue.
-    pub(crate) fn resume_queue(&self, shard: &engine::Shard, queue: QueueSlot) {
+    pub(crate) fn resume_queue(&self, shard: &CheckedEngine, queue: QueueSlot) {
         let queue = QueueKey {
             shard: shard.id(),
             slot: queue.index(),
@@ -173,7 +174,7 @@ impl LongPolling {
         }
     }
 
-    fn wake(&self, shard: &engine::Shard, arrival: &Arrival) {
+    fn wake(&self, shard: &CheckedEngine, arrival: &Arrival) {
         let queue = QueueKey {
             shard: shard.id(),
             slot: arrival.queue.index(),
@@ -181,7 +182,7 @@ impl LongPolling {
         if !self.held.borrow().waits_for(queue) {
             return;
         }
-        let record = LazyCell::new(|| shard.record_of(arrival));
+        let record = LazyCell::new(|| shard.unchecked().record_of(arrival));
         let view = LazyCell::new(|| record.as_ref().and_then(|record| RecordView::decode(record).ok()));
         let woken = self
             .held
@@ -214,7 +215,7 @@ impl Feature for LongPolling {
 
     fn on_deleted(&self, _deleted: Deleted<'_>) {}
 
-    fn on_visible(&self, shard: &engine::Shard, visible: Visible<'_>) {
+    fn on_visible(&self, shard: &CheckedEngine, visible: Visible<'_>) {
         match visible {
             Visible::Messages(_) if self.held.borrow().is_empty() => {}
             Visible::Messages(arrivals) => arrivals.iter().for_each(|arrival| self.wake(shard, arrival)),

@@ -166,7 +166,7 @@ pub async fn end_moved(moves: &Rc<MovedQueues>, control: &Rc<Control>, topic: &s
         moves.run_on(other, move |moves| {
             for shard in moves.own_shards() {
                 for queue in shard.engine.slots_of(&topic) {
-                    moves.long_polling.resume_queue(shard.engine.unchecked(), queue);
+                    moves.long_polling.resume_queue(&shard.engine, queue);
                 }
             }
             // A message that arrived before the end offset was recorded has only now become live.

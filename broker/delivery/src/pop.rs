@@ -39,6 +39,7 @@ use requests::Pop;
 use retry_share::RetryingGroups;
 use runtime::collections::{HashMap, hash_map};
 use runtime::sync::Notify;
+use shard::checked_engine::CheckedEngine;
 use shard::context::{Context, PerCore};
 use shard::core_shard::CoreShard;
 use shard::feature::{BoxFuture, Deleted, Feature, LiveRecords, Source, Visible, Watermark};
@@ -309,7 +310,7 @@ impl Feature for PopShard {
         }
     }
 
-    fn on_visible(&self, shard: &engine::Shard, visible: Visible<'_>) {
+    fn on_visible(&self, shard: &CheckedEngine, visible: Visible<'_>) {
         let Some(pops) = self.pops.upgrade() else { return };
         for queue in visible.queues() {
             requests::wake_held_pops(

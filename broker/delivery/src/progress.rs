@@ -11,6 +11,7 @@ mod repair;
 use crate::pop::{PopShard, Pops};
 use cached_backlog::CachedBacklog;
 use metadata::meta::Meta;
+use shard::checked_engine::CheckedEngine;
 use shard::feature::{Deleted, Feature, LiveRecords, Source, Visible};
 use std::ops::Deref;
 use std::rc::Rc;
@@ -65,7 +66,7 @@ impl Feature for Progress {
 
     fn on_deleted(&self, _deleted: Deleted<'_>) {}
 
-    fn on_visible(&self, shard: &engine::Shard, visible: Visible<'_>) {
+    fn on_visible(&self, shard: &CheckedEngine, visible: Visible<'_>) {
         if let Visible::Messages(arrivals) = visible {
             self.cached_backlog.note(shard, arrivals);
         }

@@ -295,8 +295,7 @@ async fn check_elected(replica: &Replica, handshake: &Handshake) -> Result<(), (
 /// that write has succeeded.
 async fn await_own_write(shard: &CoreShard, handshake: &Handshake) -> Result<(), (HandshakeStatus, String)> {
     let (engine, end) = (&shard.engine, handshake.end.batch_start());
-    if !is_tail_recovery(handshake) && (engine.committed_position() + 1..=engine.log_end().batch_start()).contains(&end)
-    {
+    if !is_tail_recovery(handshake) && (engine.committed_position() + 1..=engine.end_position()).contains(&end) {
         runtime::mark!("slave connected ahead of its master");
         engine.grown_beyond(end - 1).await;
         if engine.committed_position() < end {
@@ -419,7 +418,7 @@ async fn start_position(shard: &CoreShard, handshake: &Handshake) -> Result<LogP
 /// the master failed now, this slave would keep state that the master and the other slaves lose.
 async fn committed_snapshot(shard: &Rc<CoreShard>) -> io::Result<Vec<MetaRecord>> {
     let snapshot = shard.snapshot_in_slices().await;
-    if let Some(last) = shard.engine.log_end().batch_start().checked_sub(1) {
+    if let Some(last) = shard.engine.end_position().checked_sub(1) {
         shard.engine.grown_beyond(last).await;
     }
     match shard.engine.is_stopping() {

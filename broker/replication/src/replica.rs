@@ -263,10 +263,7 @@ pub(crate) async fn promote_shard(shard: &Rc<CoreShard>, epoch: u32) {
         tracing::error!(shard = shard.id.get(), %error, "failed to make the shard writable on the master; will retry");
         runtime::spawn(retry_promotion(Rc::clone(shard), epoch));
     }
-    shard
-        .slave_state
-        .inherited_end
-        .set(shard.engine.log_end().batch_start());
+    shard.slave_state.inherited_end.set(shard.engine.end_position());
 }
 
 /// Retries the promotion of a shard: the disk may recover before an in-sync slave can take over.

@@ -263,7 +263,7 @@ async fn receive_frames(
         // This log can lag behind the master's position, or end in a batch in flight. Only the part below both counts:
         // with more, the slave would refuse to truncate a batch that was never acknowledged.
         let note_acknowledged = || {
-            let end = shard.engine.log_end().batch_start();
+            let end = shard.engine.end_position();
             copying
                 .acknowledged
                 .update(|known| known.max(positions.acknowledged.min(end)));
@@ -325,17 +325,14 @@ async fn receive_frames(
 /// Closes the connection because of invalid bytes. On the next connection, the master verifies the data before sending.
 fn reject(shard: &CoreShard, cause: impl std::error::Error + Send + Sync + 'static) -> io::Error {
     runtime::mark!("replicated bytes rejected");
-    shard
-        .slave_state
-        .rejected_at
-        .set(Some(shard.engine.log_end().batch_start()));
+    shard.slave_state.rejected_at.set(Some(shard.engine.end_position()));
     io::Error::new(io::ErrorKind::InvalidData, cause)
 }
 
 /// Like [`append_batches`], but reconnects if the append stalls. Retention can free space on a full disk only after the
 /// log end is acknowledged, and a new connection reports the acknowledged position.
 async fn append_or_reconnect(shard: &CoreShard, master: StoreIdentity, batches: Bytes) -> io::Result<()> {
-    let (copying, end) = (&shard.slave_state, shard.engine.log_end().batch_start());
+    let (copying, end) = (&shard.slave_state, shard.engine.end_position());
     copying
         .throughput
         .borrow_mut()
@@ -450,7 +447,7 @@ impl InFlightOffsets {
 
     /// Handles the master's acknowledgement of all reports up to `number`.
     fn acknowledge(&self, shard: &CoreShard, number: u64) {
-        self.last_ack.set((number, shard.engine.log_end().batch_start()));
+        self.last_ack.set((number, shard.engine.end_position()));
         self.acked.notify_one();
     }
 

@@ -121,11 +121,11 @@ async fn recover_shard(replica: &Replica, shard: &CoreShard, source: &str) -> io
     if replica.phase() != Phase::Recovering {
         return Err(io::ErrorKind::Interrupted.into());
     }
-    let before = shard.engine.log_end().batch_start();
+    let before = shard.engine.end_position();
     shard.slave_state.add_writer();
     let fetched = race(replica.master_changed.notified(), fetch_tail(shard, source)).await;
     shard.slave_state.remove_writer();
-    let end = shard.engine.log_end().batch_start();
+    let end = shard.engine.end_position();
     if end > before {
         runtime::mark!("end of the log taken back from a slave");
         tracing::warn!(
@@ -182,7 +182,7 @@ async fn fetch_tail(shard: &CoreShard, source: &str) -> io::Result<()> {
             // Its positions are not those of the log's end.
             DataFrame::Metadata { .. } => continue,
         }
-        let end = shard.engine.log_end().batch_start();
+        let end = shard.engine.end_position();
         if end >= positions.committed {
             return Ok(());
         }

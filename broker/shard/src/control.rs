@@ -457,7 +457,7 @@ impl Control {
             return Ok(());
         };
         let shard = self.store.shard(ShardId::ZERO).ok_or_else(Error::stopping)?;
-        let end = shard.engine.log_end().batch_start();
+        let end = shard.engine.end_position();
         shard.engine.committed(batch).await.map_err(not_durable)?;
         // The same guarantee as for messages.
         if !shard.await_slaves(end).await {

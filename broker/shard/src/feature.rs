@@ -47,7 +47,7 @@ pub trait Feature {
     fn on_append(&self, _message: &OwnedMessage, _appended: &Appended) {}
 
     /// Called when more of the shard's messages become visible to consumers.
-    fn on_visible(&self, _shard: &engine::Shard, _visible: Visible<'_>) {}
+    fn on_visible(&self, _engine: &CheckedEngine, _visible: Visible<'_>) {}
 }
 
 /// Where a metadata record comes from.

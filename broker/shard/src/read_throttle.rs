@@ -55,7 +55,7 @@ impl ReadThrottle {
     #[must_use]
     #[inline]
     pub fn delays(&self, result: &engine::ReadResult, engine: &CheckedEngine) -> bool {
-        result.behind > BACKLOG_MIN && self.has_grown_recently(engine.log_end().batch_start())
+        result.behind > BACKLOG_MIN && self.has_grown_recently(engine.end_position())
     }
 
     fn has_grown_recently(&self, log_end: Position) -> bool {

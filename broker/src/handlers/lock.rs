@@ -94,7 +94,7 @@ async fn replicate(core: &Core, control: &Control, mut changes: impl Iterator<It
     }
     recorded?;
     let shard = core.shard(ShardId::ZERO).ok_or_else(Error::stopping)?;
-    if shard.await_slaves(shard.engine.log_end().batch_start()).await {
+    if shard.await_slaves(shard.engine.end_position()).await {
         return Ok(());
     }
     Err(Error::NotAvailable(

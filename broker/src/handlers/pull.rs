@@ -488,7 +488,7 @@ fn read(core: &Rc<Core>, mut accepted: Accepted, on_read: impl FnOnce(&ReadResul
         let started = Instant::now();
         core.delivery.cold_reads.throttle(&accepted.group.name).await;
         let shard = &accepted.shard;
-        shard.read_throttle.wait(shard.engine.log_end().batch_start()).await;
+        shard.read_throttle.wait(shard.engine.end_position()).await;
         let outcome = loop {
             let memory = accepted.request.read_memory();
             let mut outcome = accepted.shard.engine.read(&accepted.read, memory).await;
@@ -522,7 +522,7 @@ fn respond_after_sends(core: &Rc<Core>, mut accepted: Accepted, result: ReadResu
     let core = Rc::clone(core);
     runtime::spawn(async move {
         let shard = &accepted.shard;
-        shard.read_throttle.wait(shard.engine.log_end().batch_start()).await;
+        shard.read_throttle.wait(shard.engine.end_position()).await;
         respond(&core, accepted, result);
     });
 }

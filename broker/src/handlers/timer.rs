@@ -141,7 +141,7 @@ async fn recall_on_shard(
         return Ok(false);
     };
     let batch = shard.append_together(&recalls, &[])?;
-    let end = shard.engine.log_end().batch_start();
+    let end = shard.engine.end_position();
     let committed = shard.engine.committed(batch).await;
     committed.map_err(|error| append_error(&error))?;
     shard.await_replicated(end).await?;

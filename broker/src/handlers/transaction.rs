@@ -87,7 +87,7 @@ pub(crate) async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Ou
     }
     if !call.request.frame.is_oneway() {
         // A repeated request waits too: the first one may have failed for lack of replicas.
-        let end = shard.engine.log_end().batch_start();
+        let end = shard.engine.end_position();
         if let Some(batch) = batch {
             let committed = shard.engine.committed(batch).await;
             committed.map_err(|error| append_error(&error))?;

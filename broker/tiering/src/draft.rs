@@ -113,10 +113,7 @@ impl Draft {
 
     /// What every manifest must keep, since its commit lets retention delete segments and objects.
     pub(crate) fn invariants(&self, before: &Head) -> Result<(), Broken> {
-        let (catalog, log_end) = (
-            self.state.catalog.borrow(),
-            self.state.shard.engine.log_end().batch_start(),
-        );
+        let (catalog, log_end) = (self.state.catalog.borrow(), self.state.shard.engine.end_position());
         let is_listed = |object: &Arc<Object>| catalog.objects().contains_key(&object.key());
         let snapshots =
             |objects: &[Arc<Object>]| objects.iter().filter(|object| object.class == Class::Snapshot).count();

@@ -123,7 +123,7 @@ impl TieredShard {
     /// The change was not logged, or not replicated in time.
     #[runtime::boxed(?Send)]
     pub async fn set_retention(&self, hours: Option<u64>, deletes: Option<bool>) -> Result<(), Error> {
-        let (state, end) = (&self.state, || self.state.shard.engine.log_end().batch_start());
+        let (state, end) = (&self.state, || self.state.shard.engine.end_position());
         if state.shard.context.is_slave() || !state.shared.has_bucket() {
             return Ok(());
         }

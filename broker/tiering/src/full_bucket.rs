@@ -34,7 +34,7 @@ pub(crate) async fn make_room(state: &State) -> Result<(), Error> {
     retention::update(state, |retention| retention.freed.clone_from(&freed)).await?;
     // The next master must know of these deletions, or its catalog would list objects that are gone. A deposed master
     // gets no acknowledgement, and so deletes nothing.
-    if !writer::await_safe(state, state.shard.engine.log_end().batch_start()).await {
+    if !writer::await_safe(state, state.shard.engine.end_position()).await {
         return Err(Error::Waiting("the slaves"));
     }
     for (_class, _position, id) in freed {

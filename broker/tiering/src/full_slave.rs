@@ -38,7 +38,7 @@ fn logged(state: &State) -> Head {
 }
 
 fn is_ahead(state: &State, head: &Head) -> bool {
-    head.uploaded >= state.shard.engine.log_end().batch_start()
+    head.uploaded >= state.shard.engine.end_position()
 }
 
 async fn load(state: &State) -> Result<(), tiered::Error> {

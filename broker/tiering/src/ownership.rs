@@ -35,7 +35,7 @@ pub(crate) async fn record_provenance(state: &State) {
     provenance.is_copy |= is_new_copy;
     writer::append_meta(state, provenance.to_meta()).await;
     state.provenance.set(Some(provenance));
-    let end = engine.log_end().batch_start();
+    let end = engine.end_position();
     while is_new_copy && engine.synced_position() < end {
         runtime::sleep(POLL).await;
     }
@@ -175,7 +175,7 @@ pub(crate) async fn take_over(state: &State) -> Result<(), Error> {
     if std::mem::take(&mut state.status.borrow_mut().is_granted) {
         return Err(Error::Waiting("the bucket or the slaves"));
     }
-    match writer::await_safe(state, state.shard.engine.log_end().batch_start()).await {
+    match writer::await_safe(state, state.shard.engine.end_position()).await {
         true => Ok(()),
         false => Err(Error::Waiting("the slaves")),
     }

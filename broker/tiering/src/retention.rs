@@ -36,7 +36,7 @@ pub(crate) async fn update(state: &State, change: impl FnOnce(&mut Retention)) -
     };
     let (engine, settings, mut next) = (&state.shard.engine, state.shard.context.settings(), recorded.clone());
     let (now_ms, gaps) = engine.retention_clock();
-    next.continue_as(&master, (now_ms, &gaps), engine.log_end().batch_start());
+    next.continue_as(&master, (now_ms, &gaps), engine.end_position());
     change(&mut next);
     // A value that no operator has changed can only lengthen the retention. A failover to a replica with a shorter or
     // default value would otherwise delete the group's history.

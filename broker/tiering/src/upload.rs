@@ -133,7 +133,7 @@ impl Uploader {
                 .config
                 .tiered_store_group_commit_timeout_ms,
         );
-        if self.scanned.position >= state.shard.engine.log_end().batch_start() {
+        if self.scanned.position >= state.shard.engine.end_position() {
             self.advance_time(runtime::wall_clock_ms());
         }
         let safe = writer::safe_position(&state);

@@ -49,7 +49,7 @@ impl Writer {
         let mut head = loaded.head().cloned().expect("a loaded catalog has a head");
         // A master that was deposed without knowing it gets no acknowledgement, and so does not fence its successor.
         append(state, Record::Entries(Vec::new())).await;
-        if !await_safe(state, engine.log_end().batch_start()).await {
+        if !await_safe(state, engine.end_position()).await {
             return Err(Error::Waiting("the slaves"));
         }
         (head.manifest, head.epoch) = (chain.newest + 1, engine.epoch());
@@ -80,7 +80,7 @@ impl Writer {
             state: Rc::clone(state),
             prefix,
             chain: Some(chain),
-            opened_at: engine.log_end().batch_start(),
+            opened_at: engine.end_position(),
             last_id: ObjectId {
                 term: head.manifest,
                 number: 0,
@@ -141,10 +141,7 @@ impl Writer {
         // manifest that lists missing ones.
         if !draft.removed.is_empty() {
             // A slave that does not know of the removal fails to read, and its consumer retries.
-            state
-                .shard
-                .await_slaves(state.shard.engine.log_end().batch_start())
-                .await;
+            state.shard.await_slaves(state.shard.engine.end_position()).await;
             let ids: Vec<ObjectId> = draft.removed.iter().map(|object| object.id).collect();
             let _maintenance_retries = self.delete(&ids).await;
         }

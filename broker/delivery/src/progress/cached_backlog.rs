@@ -11,6 +11,7 @@ use engine::{Arrival, Position, QueueSlot};
 use protocol::model::{QueueId, QueueOffset};
 use runtime::sync::Notify;
 use runtime::{Instant, TimeSlice};
+use shard::checked_engine::CheckedEngine;
 use shard::queue_reads::QueueReads;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -43,15 +44,15 @@ struct Sample {
 
 impl CachedBacklog {
     /// Samples new messages.
-    pub(super) fn note(&self, engine: &engine::Shard, mut arrivals: &[Arrival]) {
-        if Position::new(engine.committed_position()) < self.next_sample.get() {
+    pub(super) fn note(&self, engine: &CheckedEngine, mut arrivals: &[Arrival]) {
+        if engine.committed_position() < self.next_sample.get() {
             return;
         }
         let Some(cache_bytes) = engine.cache_bytes_without_backlog() else {
             return self.next_sample.set(Position::MAX);
         };
         let mut samples = self.samples.borrow_mut();
-        let position_of = |arrival: &Arrival| Position::new(engine.position(arrival.physical_offset));
+        let position_of = |arrival: &Arrival| engine.position(arrival.physical_offset);
         let is_skipped = |arrival: &Arrival| position_of(arrival) < self.next_sample.get();
         while let [arrival, rest @ ..] = &arrivals[arrivals.partition_point(is_skipped)..] {
             let position = position_of(arrival);
@@ -67,7 +68,7 @@ impl CachedBacklog {
             self.next_check.set(self.next_sample.get() + cache_bytes as u64 / 8);
             // This bounds the samples while a check waits for the disk.
             while samples
-                .pop_front_if(|oldest| oldest.position.get() < engine.cached_from())
+                .pop_front_if(|oldest| oldest.position < engine.cached_from())
                 .is_some()
             {}
             self.has_grown.notify_one();

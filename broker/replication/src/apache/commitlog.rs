@@ -229,7 +229,7 @@ pub(super) async fn positions(replica: &Replica) -> Result<Vec<(ShardId, Option<
     let per_core = replica.call_all(|replica| async move {
         let mut found = Vec::new();
         for shard in replica.own_shards() {
-            let end = shard.engine.log_end().batch_start();
+            let end = shard.engine.end_position();
             while shard.engine.committed_position() < end {
                 if shard.engine.is_stopping() {
                     return None;

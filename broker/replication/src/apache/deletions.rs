@@ -237,7 +237,7 @@ async fn delete_old_queues_in(
     before: Position,
 ) -> Result<bool, Error> {
     let engine = &shard.engine;
-    let log_end = engine.log_end().batch_start();
+    let log_end = engine.end_position();
     while engine.committed_position() < log_end {
         if engine.is_stopping() {
             return Err(Error::StoreClosed);
@@ -255,7 +255,7 @@ async fn delete_old_queues_in(
             }
         }
     }
-    if engine.log_end().batch_start() != log_end {
+    if engine.end_position() != log_end {
         return Ok(old.is_empty());
     }
     let mut last_batch = None;

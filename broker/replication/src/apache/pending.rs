@@ -50,7 +50,7 @@ pub async fn carry_over(replica: &Rc<Replica>, source: Source) -> Result<(), Err
     let flushed = replica.call_all(|replica| async move {
         for shard in replica.own_shards() {
             shard.save_consumer_offsets().await?;
-            let end = shard.engine.log_end().batch_start();
+            let end = shard.engine.end_position();
             while shard.engine.committed_position() < end && !shard.engine.is_stopping() {
                 shard.engine.grown_beyond(shard.engine.committed_position()).await;
             }

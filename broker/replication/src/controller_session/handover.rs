@@ -309,7 +309,7 @@ async fn stop_writing(replica: Rc<Replica>) {
 fn is_replicated(replica: &Replica) -> bool {
     let others = replica.in_sync().unwrap_or_default();
     replica.own_shards().all(|shard| {
-        let end = shard.engine.log_end().batch_start();
+        let end = shard.engine.end_position();
         let replicated = shard.slaves.acknowledged_by(&others);
         shard.engine.follows() && replicated.min(shard.engine.committed_position()) >= end
     })

@@ -111,7 +111,7 @@ impl Stream<'_> {
     fn advance(&self, to: Position) {
         let (from, engine) = (self.sent.replace(to), &self.shard.engine);
         let end = match self.terms.sends_in_flight {
-            true => engine.log_end().batch_start(),
+            true => engine.end_position(),
             false => engine.committed_position(),
         };
         assert!(

@@ -16,6 +16,13 @@ impl CheckedEngine {
         Position::new(self.0.log_start())
     }
 
+    /// The position of [`engine::Shard::log_end`].
+    #[must_use]
+    #[inline]
+    pub fn end_position(&self) -> Position {
+        self.0.log_end().batch_start()
+    }
+
     /// See [`engine::Shard::committed_position`].
     #[must_use]
     #[inline]

@@ -50,11 +50,7 @@ impl CoreShard {
     /// The previous delivery failed to commit.
     pub async fn pace_delivery(&self) -> Result<(), Error> {
         runtime::yield_now().await;
-        let uncommitted = self
-            .engine
-            .log_end()
-            .batch_start()
-            .bytes_after(self.engine.committed_position());
+        let uncommitted = self.engine.end_position().bytes_after(self.engine.committed_position());
         if uncommitted > 2 * BATCH_BYTES as u64 {
             self.await_commit(self.delivery_batch.get()).await?;
         }

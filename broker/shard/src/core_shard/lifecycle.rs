@@ -149,7 +149,7 @@ impl CoreShard {
 
     pub(super) fn on_visible(&self, visible: Visible<'_>) {
         if !matches!(visible, Visible::Messages([])) {
-            self.each_feature(|feature| feature.on_visible(self.engine.unchecked(), visible));
+            self.each_feature(|feature| feature.on_visible(&self.engine, visible));
         }
     }
 }

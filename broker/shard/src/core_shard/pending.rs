@@ -162,7 +162,7 @@ impl CoreShard {
             return Ok(false);
         }
         let position = self.first_position(queue, min.0).await?;
-        let end = self.engine.log_end().batch_start();
+        let end = self.engine.end_position();
         Ok(position.is_none_or(|position| end.bytes_after(position) <= self.in_memory_distance))
     }
 

@@ -146,7 +146,7 @@ impl Scan {
             {
                 return Ok(false);
             }
-            shard.read_throttle.wait(engine.log_end().batch_start()).await;
+            shard.read_throttle.wait(engine.end_position()).await;
             let scanned = engine
                 .scan_metadata(from..from + CHUNK_SIZE.min(bytes_max - self.bytes))
                 .await;

@@ -39,7 +39,7 @@ impl Uploader {
         });
         let queues = writer::collect(queues).await;
         // Like recovery, a restore replays from an earlier position, because a task may apply a record after its commit.
-        let positions = from.max(draft.head.complete_from)..shard.engine.log_end().batch_start();
+        let positions = from.max(draft.head.complete_from)..shard.engine.end_position();
         let time_ms = runtime::wall_clock_ms();
         // The snapshot shows every change up to the end of the log. A restore must not bring back one that a failover
         // undoes.

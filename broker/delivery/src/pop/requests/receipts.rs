@@ -328,7 +328,7 @@ impl<'a> ReceiptQueue<'a> {
     /// Waits until all pop records appended so far are committed and replicated, with the same guarantees as a message.
     /// This includes the record of an earlier request for the same message.
     async fn await_durable(&self) -> Result<(), Error> {
-        let end = self.shard.engine.log_end().batch_start();
+        let end = self.shard.engine.end_position();
         let committed = self.shard.engine.committed(self.shard.pop_batch.get()).await;
         committed.map_err(|error| append_error(&error))?;
         self.shard.await_replicated(end).await
