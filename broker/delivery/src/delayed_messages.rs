@@ -385,7 +385,7 @@ impl Feature for DelayedMessages {
     /// [`shard::orphan_queues`].
     fn on_deleted(&self, _deleted: Deleted<'_>) {}
 
-    fn on_visible(&self, _shard: &CheckedEngine, visible: Visible<'_>) {
+    fn on_visible(&self, _engine: &CheckedEngine, visible: Visible<'_>) {
         let levels = self.levels.borrow();
         // The queues of the levels are opened together, so comparing with their range rules out most others.
         let ends = levels.first_key_value().zip(levels.last_key_value());

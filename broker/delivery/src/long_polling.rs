@@ -144,9 +144,9 @@ impl LongPolling {
     }
 
     /// Resumes all pulls of a queue.
-    pub(crate) fn resume_queue(&self, shard: &CheckedEngine, queue: QueueSlot) {
+    pub(crate) fn resume_queue(&self, engine: &CheckedEngine, queue: QueueSlot) {
         let queue = QueueKey {
-            shard: shard.id(),
+            shard: engine.id(),
             slot: queue.index(),
         };
         let woken = self.held.borrow_mut().take(queue, |_pull| true);
@@ -174,15 +174,15 @@ impl LongPolling {
         }
     }
 
-    fn wake(&self, shard: &CheckedEngine, arrival: &Arrival) {
+    fn wake(&self, engine: &CheckedEngine, arrival: &Arrival) {
         let queue = QueueKey {
-            shard: shard.id(),
+            shard: engine.id(),
             slot: arrival.queue.index(),
         };
         if !self.held.borrow().waits_for(queue) {
             return;
         }
-        let record = LazyCell::new(|| shard.unchecked().record_of(arrival));
+        let record = LazyCell::new(|| engine.unchecked().record_of(arrival));
         let view = LazyCell::new(|| record.as_ref().and_then(|record| RecordView::decode(record).ok()));
         let woken = self
             .held
@@ -215,11 +215,11 @@ impl Feature for LongPolling {
 
     fn on_deleted(&self, _deleted: Deleted<'_>) {}
 
-    fn on_visible(&self, shard: &CheckedEngine, visible: Visible<'_>) {
+    fn on_visible(&self, engine: &CheckedEngine, visible: Visible<'_>) {
         match visible {
             Visible::Messages(_) if self.held.borrow().is_empty() => {}
-            Visible::Messages(arrivals) => arrivals.iter().for_each(|arrival| self.wake(shard, arrival)),
-            Visible::Queue(queue) => self.resume_queue(shard, queue),
+            Visible::Messages(arrivals) => arrivals.iter().for_each(|arrival| self.wake(engine, arrival)),
+            Visible::Queue(queue) => self.resume_queue(engine, queue),
         }
     }
 }

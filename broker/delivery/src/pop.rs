@@ -310,7 +310,7 @@ impl Feature for PopShard {
         }
     }
 
-    fn on_visible(&self, shard: &CheckedEngine, visible: Visible<'_>) {
+    fn on_visible(&self, engine: &CheckedEngine, visible: Visible<'_>) {
         let Some(pops) = self.pops.upgrade() else { return };
         for queue in visible.queues() {
             requests::wake_held_pops(
@@ -324,9 +324,9 @@ impl Feature for PopShard {
         if let Visible::Messages(arrivals) = visible {
             for first in arrivals
                 .iter()
-                .filter(|arrival| shard.offset_bases().is_start(arrival.queue_offset.0))
+                .filter(|arrival| engine.offset_bases().is_start(arrival.queue_offset.0))
             {
-                requests::lite::on_first_message(&pops, &shard.queue_name(first.queue).0);
+                requests::lite::on_first_message(&pops, &engine.queue_name(first.queue).0);
             }
         }
     }

@@ -66,9 +66,9 @@ impl Feature for Progress {
 
     fn on_deleted(&self, _deleted: Deleted<'_>) {}
 
-    fn on_visible(&self, shard: &CheckedEngine, visible: Visible<'_>) {
+    fn on_visible(&self, engine: &CheckedEngine, visible: Visible<'_>) {
         if let Visible::Messages(arrivals) = visible {
-            self.cached_backlog.note(shard, arrivals);
+            self.cached_backlog.note(engine, arrivals);
         }
     }
 }

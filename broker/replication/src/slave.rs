@@ -197,7 +197,7 @@ async fn restart_to_truncate(replica: &Replica, shard: &CoreShard, master: &str,
 async fn skip_gap(shard: &Rc<CoreShard>, to: LogPosition) -> io::Result<()> {
     tracing::error!(
         shard = shard.id.get(),
-        from = shard.engine.log_end().position,
+        from = shard.engine.end_position().get(),
         to = to.position,
         "skipping a range of the log that is corrupt at the master"
     );

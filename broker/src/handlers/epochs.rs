@@ -20,7 +20,7 @@ pub(crate) async fn list(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let collect_epochs = |core: Rc<Core>| async move {
         let shards = core.own_shards();
         shards
-            .map(|shard| (shard.engine.epochs(), shard.engine.log_end().position))
+            .map(|shard| (shard.engine.epochs(), shard.engine.end_position().get()))
             .collect::<Vec<ShardEpochs>>()
     };
     let shards: Vec<ShardEpochs> = core.call_all(collect_epochs).await.into_iter().flatten().collect();

@@ -339,8 +339,10 @@ impl Broker {
             return Ok(None);
         }
         let recovery = fixed_roles::recover(&core.replica, state).await;
-        let has_log =
-            |core: Rc<Core>| async move { core.own_shards().any(|shard| shard.engine.log_end().position > 0) };
+        let has_log = |core: Rc<Core>| async move {
+            core.own_shards()
+                .any(|shard| shard.engine.end_position() > Position::ZERO)
+        };
         self.has_history
             .fetch_or(core.call_all(has_log).await.contains(&true), Ordering::AcqRel);
         recovery.map_err(StartError::TailRecovery)

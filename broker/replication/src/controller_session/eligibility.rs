@@ -4,7 +4,7 @@ use crate::log_trust::CatchUp;
 use crate::replica::Replica;
 use crate::replica_state::is_current;
 use crate::stop::Shutdown;
-use engine::DiskPressure;
+use engine::{DiskPressure, Position};
 use runtime::Instant;
 use std::time::Duration;
 
@@ -119,12 +119,12 @@ pub(super) fn health(replica: &Replica) -> Health {
         ..Health::default()
     };
     for shard in replica.own_shards() {
-        let end = shard.engine.log_end().position;
-        health.end += end;
+        let end = shard.engine.end_position();
+        health.end += end.get();
         health.acknowledged += shard.acknowledged_position().get();
         health.conflicts |= shard.slave_state.conflicts.get();
         health.lacks_backlog |= shard.slave_state.lacks_backlog.get();
-        if end > 0 {
+        if end > Position::ZERO {
             health.epoch = health
                 .epoch
                 .max(i32::try_from(shard.engine.epoch()).unwrap_or(i32::MAX));
