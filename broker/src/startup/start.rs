@@ -299,6 +299,8 @@ impl Prepared {
             if !prepared.run_once(&task)? || runtime::signal::stop_requested() {
                 return Ok(());
             }
+            // Otherwise the new cores take the freed caches for sparsely used pages, which then stay resident as a whole.
+            runtime::allocator::release_memory();
             prepared = prepare(config.latest())?;
         }
     }
