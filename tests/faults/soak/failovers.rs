@@ -20,6 +20,9 @@ use tests::load::run_on_loop;
 
 const MEMORY_BYTES: u64 = 512 * MIB;
 const SAMPLES: u32 = 30;
+/// The log's caches and their spare blocks take about two minutes to fill, and a reopened store starts again. In a
+/// shorter run, the early samples would precede the steady state.
+const LONG_MINUTES_MIN: u64 = 8;
 /// The samples up to the middle of the run are compared with the last ones.
 const COMPARED_SAMPLES: usize = 4;
 const SAMPLES_PER_FAILOVER: u32 = 4;
@@ -53,7 +56,7 @@ fn servers_level_off_through_failovers_and_expiry() {
     if let Some(missing) = disks::missing(&[Requirement::FakeTime]) {
         skip::because(&missing);
     }
-    let length = Duration::from_secs(60 * minutes().unwrap_or(0));
+    let length = Duration::from_secs(60 * minutes().map_or(0, |minutes| minutes.max(LONG_MINUTES_MIN)));
     let (dir, cgroups) = (tempfile::tempdir().unwrap(), [MEMORY_BYTES; 2].map(MemoryCgroup::new));
     let samples = run_on_loop(Soak::start(dir.path(), &cgroups).run(length));
     let (first_half, second_half) = samples.split_at(samples.len() / 2);
@@ -144,9 +147,9 @@ impl Soak {
             samples.push(usage::sample(&mut self.nodes, begin, self.sessions).await);
             if sample % SAMPLES_PER_FAILOVER == 1 {
                 // A pause takes long. It can also make a broker reopen its store, so none is near the compared samples. In a
-                // long run, each broker has one before the early samples, and only what a further one adds counts as growth.
+                // long run, one broker first does so after the early samples, which must not increase its memory.
                 let failover = sample / SAMPLES_PER_FAILOVER;
-                self.fail_over(failover == 1 || (!length.is_zero() && [0, 4].contains(&failover)))
+                self.fail_over(failover == 1 || (!length.is_zero() && failover == 4))
                     .await;
             }
         }
