@@ -13,16 +13,35 @@ use std::ops::Range;
 impl Ledger {
     /// Records the min offset that the broker at `address` reports for a queue.
     pub(super) fn note_start(&mut self, address: &str, index: usize, (queue, min_offset): Place) {
-        let (stream, now) = (&self.streams[index], Instant::now());
-        let gone = stream.places.range((queue, 0)..(queue, min_offset.max(0)));
-        let mut gone = gone.filter(|_entry| stream.live).peekable();
-        if gone.peek().is_some() && self.is_tiered(stream) {
+        let stream = &self.streams[index];
+        if stream.live && self.is_tiered(stream) && stream.below((queue, min_offset)).next().is_some() {
             runtime::mark::hit("history expired in the bucket");
         }
-        let violation = gone.find_map(|(place, id)| self.wrong_deletion(address, stream, (*place, *id), now));
-        self.violations
-            .extend(violation.filter(|_violation| self.violations.is_empty()));
+        if stream.live && self.violations.is_empty() {
+            self.violations
+                .extend(self.wrong_start(address, stream, (queue, min_offset)));
+        }
         self.streams[index].raise_start(queue, min_offset);
+    }
+
+    /// Like [`Ledger::note_start`], unless only a deleted topic of the same name explains the min offset: one shard of
+    /// a slave may still lag behind the deletion. [`Site::check_kept`] detects a min offset that stays wrong.
+    pub(super) fn note_slave_start(&mut self, address: &str, index: usize, start: Place) {
+        let stream = &self.streams[index];
+        let explains = |stream| self.wrong_start(address, stream, start).is_none();
+        let mut deleted = self.streams[..index]
+            .iter()
+            .filter(|earlier| earlier.topic.name == stream.topic.name);
+        if explains(stream) || !deleted.any(explains) {
+            self.note_start(address, index, start);
+        }
+    }
+
+    /// Describes the first message below a min offset that must be kept.
+    fn wrong_start(&self, address: &str, stream: &Stream, start: Place) -> Option<String> {
+        stream
+            .below(start)
+            .find_map(|message| self.wrong_deletion(address, stream, message, Instant::now()))
     }
 
     /// Records that a group was moved past expired offsets of a static topic. Its parts expire independently, so an
@@ -90,6 +109,15 @@ impl Ledger {
 }
 
 impl Site {
+    /// The function that records the min offsets of a broker.
+    pub(super) fn start_recorder(&self, index: usize) -> fn(&mut Ledger, &str, usize, Place) {
+        if index == self.master {
+            Ledger::note_start
+        } else {
+            Ledger::note_slave_start
+        }
+    }
+
     /// Checks a complete read of a stream, because a min offset does not show messages that are missing after it.
     /// Compaction has its own check.
     pub(super) fn check_kept(&self, index: usize, stream: usize, read: &BTreeMap<Place, Id>) -> Result<(), String> {

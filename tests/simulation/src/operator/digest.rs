@@ -73,11 +73,12 @@ impl Site {
     pub(super) fn read_stream(&self, index: usize, stream: usize) -> Option<BTreeMap<Place, Id>> {
         let (link, address) = (self.link.clone(), self.machines[index].address.clone());
         let (topic, is_slave) = (self.ledger.borrow().streams[stream].topic, index != self.master);
+        let note_start = self.start_recorder(index);
         self.call(async move {
             let mut messages = BTreeMap::new();
             for queue in 0..topic.queues_max() {
                 let mut offset = link.min_offset(&address, topic.name, queue).await?;
-                link.ledger.borrow_mut().note_start(&address, stream, (queue, offset));
+                note_start(&mut link.ledger.borrow_mut(), &address, stream, (queue, offset));
                 loop {
                     let names = (Group::Audit.name(), topic.name);
                     let (pulled, found) = link.pull(&address, names, (queue, offset), Duration::ZERO).await?;

@@ -278,8 +278,9 @@ impl Ledger {
             if !sent.acknowledged || rolled_back || subscription.consumed.contains_key(&id) {
                 continue;
             }
-            let expirable = self.retention.may_remove(sent.began, now) || self.may_hide(stream, sent.began, now);
-            let removed_below = |queue| reset(queue).max(if expirable { stream.start(queue) } else { 0 });
+            let removable = self.retention.may_remove(sent.began, now);
+            let hidable = self.may_hide(stream, sent.began, now);
+            let removed_below = |queue| reset(queue).max(if removable || hidable { stream.start(queue) } else { 0 });
             let mut places = stream.places.iter().filter(|(_place, there)| **there == id).peekable();
             let unanswered = subscription.first_unanswered_pop.map(|popped| popped.max(sent.began));
             let first_pop = subscription.first_pops.get(&id).map(|(popped, _exposed)| *popped);
@@ -288,6 +289,9 @@ impl Ledger {
                 false
             } else if first_pop.is_some_and(|popped| self.retention.is_too_old(popped, now)) {
                 // An abandoned pop expires when retention reaches it, even if the segment then stays.
+                true
+            } else if first_pop.is_some() && removable && hidable {
+                // A relocated in-flight message expires by its own age, even if the start of its queue stays.
                 true
             } else if places.peek().is_some() {
                 places.all(|(&(queue, offset), _id)| offset < removed_below(queue))
@@ -400,6 +404,12 @@ impl Stream {
 
     pub(super) fn raise_start(&mut self, queue: i32, min_offset: i64) {
         self.starts.insert(queue, self.start(queue).max(min_offset));
+    }
+
+    /// The known messages of a queue below an offset.
+    pub(super) fn below(&self, (queue, offset): Place) -> impl Iterator<Item = (Place, Id)> {
+        let places = self.places.range((queue, 0)..(queue, offset.max(0)));
+        places.map(|(place, id)| (*place, *id))
     }
 
     /// The offset after the last one that clients know to be taken.
@@ -517,6 +527,36 @@ mod tests {
         subscription.in_flight.insert(0, (0, now));
         assert_eq!(ledger.owed(0, Group::Pop, now), [0]);
         assert_eq!(ledger.owed(0, Group::Pop, now + HOUR), NOTHING);
+    }
+
+    #[test]
+    fn an_expiry_excuses_a_message_above_the_start_only_if_it_may_have_been_relocated() {
+        let now = Instant::now();
+        let mut ledger = ledger_with(&[Kind::Plain; 2], now);
+        ledger.note_pop((0, 0), Group::Pop, now);
+        ledger.streams[0].hiding.begin(Duration::ZERO);
+        assert_eq!(ledger.owed(0, Group::Pop, now), [0, 1]);
+        ledger.retention.pressure_until = Some(now);
+        assert_eq!(ledger.owed(0, Group::Pop, now), [1]);
+    }
+
+    #[test]
+    fn only_a_slave_may_report_the_start_of_a_deleted_topic() {
+        let now = Instant::now();
+        let mut ledger = ledger_with(&[Kind::Plain], now);
+        ledger.locate(0, 0, (0, 0));
+        ledger.streams[0].live = false;
+        ledger.add_stream(BULK, 1, [Group::Pop].into_iter(), now);
+        let id = ledger.begin(1, 0, Kind::Plain, now);
+        ledger.acknowledge(1, id);
+        ledger.locate(1, id, (0, 0));
+        ledger.note_slave_start("slave", 1, (0, 1));
+        assert!(ledger.violations.pop().is_some());
+        ledger.streams[0].hiding.begin(Duration::ZERO);
+        ledger.note_slave_start("slave", 1, (0, 1));
+        assert!(ledger.violations.is_empty());
+        ledger.note_start("master", 1, (0, 1));
+        assert_eq!(ledger.violations.len(), 1);
     }
 
     #[test]

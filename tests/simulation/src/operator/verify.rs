@@ -91,6 +91,7 @@ impl Site {
         }
         for index in self.members().into_iter().filter(|index| self.is_ready(*index)) {
             let (link, address) = (self.link.clone(), self.machines[index].address.clone());
+            let note_start = self.start_recorder(index);
             self.call(async move {
                 let end = link.admin().end_of_queue(&address, TRANS_CHECK_MAX_TIME_TOPIC, 0).await;
                 let given_up = link
@@ -104,9 +105,7 @@ impl Site {
                     let topic = link.ledger.borrow().streams[stream].topic;
                     for queue in 0..topic.queues_max() {
                         let min_offset = link.min_offset(&address, topic.name, queue).await?;
-                        link.ledger
-                            .borrow_mut()
-                            .note_start(&address, stream, (queue, min_offset));
+                        note_start(&mut link.ledger.borrow_mut(), &address, stream, (queue, min_offset));
                     }
                 }
                 Some(())

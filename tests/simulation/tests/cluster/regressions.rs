@@ -276,6 +276,14 @@ seeds! {
     #[ignore = "ci: a regression seed"]
     operator_tiered_4009: TestBug;
 
+    /// One shard of a slave lagged behind the deletion of an LMQ, and its min offset was taken for that of the new one.
+    #[ignore = "ci: a regression seed"]
+    operator_tiered_3025526502: TestBug;
+
+    /// A relocated in-flight message reached its `message.ttl`, which was removed before the queue's start rose.
+    #[ignore = "ci: a regression seed"]
+    operator_tiered_features_3025526554: TestBug;
+
     /// A sole replica was cloned while an earlier fault still delayed its heartbeat.
     #[ignore = "ci: a regression seed"]
     operator_810294: TestBug;
