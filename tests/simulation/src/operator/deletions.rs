@@ -47,12 +47,20 @@ impl Ledger {
     /// Records that a group was moved past expired offsets of a static topic. Its parts expire independently, so an
     /// older one can hold the min offset back.
     pub(super) fn note_skip(&mut self, address: &str, (index, group): (usize, Group), skipped: Range<Place>) {
-        let gone = Vec::from_iter(
-            self.streams[index]
-                .places
-                .range(skipped)
-                .map(|(place, id)| (*place, *id)),
-        );
+        let (stream, (queue, from)) = (&self.streams[index], skipped.start);
+        let known = stream.places.range(skipped.clone());
+        let mut gone = Vec::from_iter(known.map(|(place, id)| (*place, *id)));
+        // During a move, a send is acknowledged without an offset.
+        let unplaced = stream.messages.iter().filter(|&(&id, sent)| {
+            let may_be_gone = || {
+                self.wrong_deletion(address, stream, (skipped.start, id), Instant::now())
+                    .is_none()
+            };
+            sent.acknowledged && sent.queue == queue && stream.place_of(id).is_none() && may_be_gone()
+        });
+        let unknown = (from..skipped.end.1).map(|offset| (queue, offset));
+        let unknown = unknown.filter(|place| !stream.places.contains_key(place));
+        gone.extend(unplaced.zip(unknown).map(|((id, _sent), place)| (place, *id)));
         for (place, id) in gone {
             let stream = &self.streams[index];
             match self.wrong_deletion(address, stream, (place, id), Instant::now()) {

@@ -81,7 +81,7 @@ impl Site {
     fn set_expiry(&mut self, stream: usize, seconds: u64) -> Result<(), Stop> {
         let ttl = Duration::from_secs(seconds);
         self.ledger.borrow_mut().streams[stream].hiding.begin(ttl);
-        self.write_attribute(stream, "+message.ttl", seconds.to_string())
+        self.write_attributes(stream, &[("+message.ttl", &seconds.to_string())])
     }
 
     /// Removes every expiry, which would excuse any loss in the later checks.
@@ -94,9 +94,12 @@ impl Site {
             if self.draw(3) == 0 && self.ledger.borrow().retention.clock_error.is_zero() {
                 self.verify_expiry(stream)?;
             }
-            // A failover may have undone the attribute, and only one that exists can be removed.
-            self.set_expiry(stream, 3600)?;
-            self.write_attribute(stream, "-message.ttl", String::new())?;
+            // Only an attribute that exists can be removed. A failover may have undone it, or a removal whose response
+            // was lost.
+            self.ledger.borrow_mut().streams[stream]
+                .hiding
+                .begin(Duration::from_secs(3600));
+            self.write_attributes(stream, &[("+message.ttl", "3600"), ("-message.ttl", "")])?;
             self.settle()?;
             self.ledger.borrow_mut().streams[stream].hiding.end(0, self.now());
         }

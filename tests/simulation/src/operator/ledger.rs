@@ -57,6 +57,8 @@ pub(super) struct Stream {
     /// False from the moment its deletion begins.
     pub(super) live: bool,
     pub(super) queues: i32,
+    /// The fewest queues that the topic has had. A deferred message whose queue is gone enters one of the others.
+    pub(super) queues_min: i32,
     /// `reserve.time`, where 0 selects the default of the bucket.
     pub(super) reserve_time: Timeline,
     pub(super) hiding: Hiding,
@@ -157,6 +159,7 @@ impl Ledger {
             reserve_time: Timeline::new(0, now),
             hiding: Hiding::default(),
             queues,
+            queues_min: queues,
             messages: BTreeMap::new(),
             places: BTreeMap::new(),
             starts: BTreeMap::new(),
@@ -265,7 +268,19 @@ impl Ledger {
             return Vec::new();
         };
         let reset = |queue| subscription.resets.get(&queue).copied().unwrap_or(0);
+        let removed_below = |sent: &Sent, queue| {
+            let expirable = self.retention.may_remove(sent.began, now) || self.may_hide(stream, sent.began, now);
+            reset(queue).max(if expirable { stream.start(queue) } else { 0 })
+        };
         let mut anonymous: BTreeMap<i32, i64> = BTreeMap::new();
+        let mut claim_offset = |sent: &Sent, queue| {
+            let below = removed_below(sent, queue);
+            let known = stream.below((queue, below)).count();
+            let used = anonymous.entry(queue).or_default();
+            let fits = *used + i64::try_from(known).unwrap_or(i64::MAX) < below;
+            *used += i64::from(fits);
+            fits
+        };
         let mut owed = Vec::new();
         let mut given_up = self.given_up;
         let may_be_given_up =
@@ -278,9 +293,7 @@ impl Ledger {
             if !sent.acknowledged || rolled_back || subscription.consumed.contains_key(&id) {
                 continue;
             }
-            let removable = self.retention.may_remove(sent.began, now);
-            let hidable = self.may_hide(stream, sent.began, now);
-            let removed_below = |queue| reset(queue).max(if removable || hidable { stream.start(queue) } else { 0 });
+            let may_be_relocated = self.retention.may_remove(sent.began, now);
             let mut places = stream.places.iter().filter(|(_place, there)| **there == id).peekable();
             let unanswered = subscription.first_unanswered_pop.map(|popped| popped.max(sent.began));
             let first_pop = subscription.first_pops.get(&id).map(|(popped, _exposed)| *popped);
@@ -290,18 +303,13 @@ impl Ledger {
             } else if first_pop.is_some_and(|popped| self.retention.is_too_old(popped, now)) {
                 // An abandoned pop expires when retention reaches it, even if the segment then stays.
                 true
-            } else if first_pop.is_some() && removable && hidable {
+            } else if first_pop.is_some() && may_be_relocated && self.may_hide(stream, sent.began, now) {
                 // A relocated in-flight message expires by its own age, even if the start of its queue stays.
                 true
             } else if places.peek().is_some() {
-                places.all(|(&(queue, offset), _id)| offset < removed_below(queue))
+                places.all(|(&(queue, offset), _id)| offset < removed_below(sent, queue))
             } else {
-                let (queue, below) = (sent.queue, removed_below(sent.queue));
-                let known = stream.places.range((queue, 0)..(queue, below)).count();
-                let used = anonymous.entry(queue).or_default();
-                let fits = *used + i64::try_from(known).unwrap_or(i64::MAX) < below;
-                *used += i64::from(fits);
-                fits
+                claim_offset(sent, sent.queue)
             };
             if !excused && may_be_given_up(sent) && given_up > 0 {
                 given_up -= 1;
@@ -309,6 +317,11 @@ impl Ledger {
                 owed.push(id);
             }
         }
+        owed.retain(|id| {
+            let sent = &stream.messages[id];
+            let may_have_moved = sent.queue >= stream.queues_min && stream.place_of(*id).is_none();
+            !(may_have_moved && (0..sent.queue).any(|queue| claim_offset(sent, queue)))
+        });
         owed
     }
 
@@ -418,14 +431,15 @@ impl Stream {
         last.map_or(0, |((_queue, offset), _id)| offset + 1)
     }
 
+    pub(super) fn place_of(&self, id: Id) -> Option<Place> {
+        let found = self.places.iter().find(|(_place, there)| **there == id);
+        found.map(|(place, _id)| *place)
+    }
+
     fn is_stored_before(&self, one: Id, other: Id) -> bool {
-        let place = |id| {
-            self.places
-                .iter()
-                .find(|(_place, there)| **there == id)
-                .map(|(place, _id)| *place)
-        };
-        place(one).zip(place(other)).is_some_and(|(one, other)| one < other)
+        self.place_of(one)
+            .zip(self.place_of(other))
+            .is_some_and(|(one, other)| one < other)
     }
 
     pub(super) fn consume(&mut self, group: Group, id: Id) {
@@ -513,6 +527,20 @@ mod tests {
         ledger.locate(0, 0, (0, 0));
         ledger.streams[0].raise_start(0, 2);
         assert_eq!(ledger.owed(0, Group::Pop, now + HOUR), [2]);
+    }
+
+    #[test]
+    fn a_missing_timer_can_have_expired_in_another_queue_only_if_its_own_was_removed() {
+        let now = Instant::now();
+        let mut ledger = ledger_with(&[Kind::Timer(HOUR)], now);
+        let ids = [(); 2].map(|()| ledger.begin(0, 1, Kind::Timer(HOUR), now));
+        for id in ids {
+            ledger.acknowledge(0, id);
+        }
+        ledger.streams[0].raise_start(0, 2);
+        assert_eq!(ledger.owed(0, Group::Pop, now + HOUR), [2]);
+        ledger.streams[0].queues_min = 2;
+        assert_eq!(ledger.owed(0, Group::Pop, now + HOUR), ids);
     }
 
     #[test]

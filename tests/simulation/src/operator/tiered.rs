@@ -179,7 +179,7 @@ impl Site {
         self.ledger.borrow_mut().streams[stream]
             .reserve_time
             .request(hours, self.now());
-        self.write_attribute(stream, "+reserve.time", hours.to_string())?;
+        self.write_attributes(stream, &[("+reserve.time", &hours.to_string())])?;
         if is_certain {
             self.ledger.borrow_mut().streams[stream]
                 .reserve_time

@@ -252,21 +252,24 @@ impl Site {
         Ok(())
     }
 
-    /// Sets an attribute (`+name`) or removes it (`-name`).
-    pub(super) fn write_attribute(&mut self, stream: usize, name: &str, value: String) -> Result<(), Stop> {
+    /// Sets attributes (`+name`) or removes them (`-name`), one per request. After a failure, all are repeated.
+    pub(super) fn write_attributes(&mut self, stream: usize, changes: &[(&str, &str)]) -> Result<(), Stop> {
         let (topic, queues) = {
             let stream = &self.ledger.borrow().streams[stream];
             (stream.topic, stream.queues)
         };
-        let config = TopicConfig {
+        let configs = Vec::from_iter(changes.iter().map(|&(name, value)| TopicConfig {
             topic_name: topic.name.to_owned(),
             read_queue_nums: queues,
             write_queue_nums: queues,
-            attributes: [(name.to_owned(), value)].into(),
+            attributes: [(name.to_owned(), value.to_owned())].into(),
             ..TopicConfig::default()
-        };
-        self.insist(&format!("apply {name}"), async move |link, master| {
-            link.admin().create_topic(&master, &config).await
+        }));
+        self.insist(&format!("apply {changes:?}"), async move |link, master| {
+            for config in &configs {
+                link.admin().create_topic(&master, config).await?;
+            }
+            Ok(())
         })
     }
 
@@ -329,7 +332,8 @@ impl Site {
         let queues = self.draw_queues(topic);
         self.note(format!("{} to {queues} queues", topic.name));
         self.write_topic(topic, queues)?;
-        self.ledger.borrow_mut().streams[stream].queues = queues;
+        let stream = &mut self.ledger.borrow_mut().streams[stream];
+        (stream.queues, stream.queues_min) = (queues, queues.min(stream.queues_min));
         Ok(())
     }
 

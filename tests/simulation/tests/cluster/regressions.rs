@@ -284,6 +284,18 @@ seeds! {
     #[ignore = "ci: a regression seed"]
     operator_tiered_features_3025526554: TestBug;
 
+    /// The operator repeated the removal of an attribute after its response was lost.
+    #[ignore = "ci: a regression seed"]
+    operator_tiered_features_3025527406: TestBug;
+
+    /// Timers of a removed queue entered another queue, and expired there unread.
+    #[ignore = "ci: a regression seed"]
+    operator_3025527214: TestBug;
+
+    /// A send during the move of a static queue got no offset, and expired in a part that the consumer skipped.
+    #[ignore = "ci: a regression seed"]
+    operator_3025527679: TestBug;
+
     /// A sole replica was cloned while an earlier fault still delayed its heartbeat.
     #[ignore = "ci: a regression seed"]
     operator_810294: TestBug;
