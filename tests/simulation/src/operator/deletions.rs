@@ -61,6 +61,8 @@ impl Ledger {
         let unknown = (from..skipped.end.1).map(|offset| (queue, offset));
         let unknown = unknown.filter(|place| !stream.places.contains_key(place));
         gone.extend(unplaced.zip(unknown).map(|((id, _sent), place)| (place, *id)));
+        // They count as consumed, in the order of their sends.
+        gone.sort_by_key(|(_place, id)| *id);
         for (place, id) in gone {
             let stream = &self.streams[index];
             match self.wrong_deletion(address, stream, (place, id), Instant::now()) {

@@ -296,6 +296,10 @@ seeds! {
     #[ignore = "ci: a regression seed"]
     operator_3025527679: TestBug;
 
+    /// As the previous seed, but the message was purged, and counted as consumed after later ones.
+    #[ignore = "ci: a regression seed"]
+    operator_tiered_features_3025527808: TestBug;
+
     /// A sole replica was cloned while an earlier fault still delayed its heartbeat.
     #[ignore = "ci: a regression seed"]
     operator_810294: TestBug;
