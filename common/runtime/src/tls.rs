@@ -84,7 +84,9 @@ pub enum Failure {
          tls.server.mode=permissive for clients that lack TLS"
     )]
     Plain,
-    #[error("the peer closed the connection during the TLS handshake: check that it trusts tls.server.certPath")]
+    #[error(
+        "the peer closed the connection during the TLS handshake: unless it timed out, check that it trusts tls.server.certPath"
+    )]
     Abandoned,
     #[error("TLS: {0}: {fix}", fix = fix(.0))]
     Protocol(rustls::Error),
