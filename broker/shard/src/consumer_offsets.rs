@@ -60,14 +60,26 @@ impl ConsumerOffsets {
 
     /// Commits an offset. The caller must check that the topic, group and queue exist.
     pub fn commit(&mut self, topic: &str, consumer_group: &str, queue_id: QueueId, queue_offset: i64) -> Committed {
+        self.commit_with_activity(topic, consumer_group, queue_id, queue_offset)
+            .0
+    }
+
+    /// Like [`ConsumerOffsets::commit`], but also returns [`ConsumerOffsets::active_ms`], which saves a pull a lookup.
+    pub(crate) fn commit_with_activity(
+        &mut self,
+        topic: &str,
+        consumer_group: &str,
+        queue_id: QueueId,
+        queue_offset: i64,
+    ) -> (Committed, i64) {
         if !is_storable(topic, consumer_group) {
-            return Committed::Rejected;
+            return (Committed::Rejected, INACTIVE);
         }
         let progress = self.pairs.get_or_default(topic, consumer_group);
-        let before = progress.queue(queue_id).copied();
+        let (before, active_ms) = (progress.queue(queue_id).copied(), progress.active_ms());
         if before.is_some_and(|queue| queue.reset_pending) {
             self.counters.ignored += 1;
-            return Committed::Ignored;
+            return (Committed::Ignored, active_ms);
         }
         self.counters.commits += 1;
         if before.is_none_or(|queue| queue.queue_offset != queue_offset) {
@@ -76,7 +88,7 @@ impl ConsumerOffsets {
                 self.changed.insert((topic.to_owned(), consumer_group.to_owned()));
             }
         }
-        match before {
+        let committed = match before {
             Some(queue) if queue_offset < queue.queue_offset => {
                 self.counters.backward += 1;
                 self.note_rewind();
@@ -85,7 +97,8 @@ impl ConsumerOffsets {
                 }
             }
             _ => Committed::Accepted,
-        }
+        };
+        (committed, active_ms)
     }
 
     pub(crate) fn offset_count(&self) -> usize {
@@ -152,8 +165,7 @@ impl ConsumerOffsets {
     /// The time of [`GroupActivity`]; `None` if the group has no offsets in the topic.
     #[inline]
     pub(crate) fn active_ms(&self, topic: &str, consumer_group: &str) -> Option<i64> {
-        self.get(topic, consumer_group)
-            .map(|progress| i64::from(progress.active_minute) * MINUTE_MS)
+        self.get(topic, consumer_group).map(Progress::active_ms)
     }
 
     /// The record can precede the group's first offsets in the log, because those are batched.
@@ -595,6 +607,10 @@ fn is_storable(topic: &str, consumer_group: &str) -> bool {
 }
 
 impl Progress {
+    fn active_ms(&self) -> i64 {
+        i64::from(self.active_minute) * MINUTE_MS
+    }
+
     fn queue(&self, queue_id: QueueId) -> Option<&QueueProgress> {
         let index = self
             .queues

@@ -21,7 +21,15 @@ impl MessageStore {
     #[inline]
     pub fn note_activity(&self, shard: &CoreShard, topic: &str, group: &str) {
         let recorded_ms = shard.consumer_offsets.borrow().active_ms(topic, group);
-        if recorded_ms.is_some_and(|time| runtime::wall_clock_ms().abs_diff(time) >= RENEWAL_MS) {
+        if let Some(recorded_ms) = recorded_ms {
+            self.note_activity_since(shard, topic, group, recorded_ms);
+        }
+    }
+
+    /// Like [`MessageStore::note_activity`], for a caller that has the recorded time.
+    #[inline]
+    pub fn note_activity_since(&self, shard: &CoreShard, topic: &str, group: &str, recorded_ms: i64) {
+        if runtime::wall_clock_ms().abs_diff(recorded_ms) >= RENEWAL_MS {
             self.renew_activity(shard, topic, group);
         }
     }

@@ -369,13 +369,15 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
         });
     // A pull that fails here still commits.
     let queue = shard.queue_to_read(&header.topic, queue_id);
-    let is_committed = commit.filter(|_commit| check.is_none()).is_some_and(|commit| {
-        shard.check_offset_room(group_name, topic_name, queue_id).is_ok()
-            && shard.commit_in_queue(queue.as_ref().ok().copied(), key, commit)
+    let active_ms = commit.filter(|_commit| check.is_none()).and_then(|commit| {
+        shard.check_offset_room(group_name, topic_name, queue_id).ok()?;
+        shard.commit_in_queue(queue.as_ref().ok().copied(), key, commit)
     });
-    if is_committed {
-        core.store.note_activity(&shard, topic_name, group_name);
+    if let Some(active_ms) = active_ms {
+        core.store
+            .note_activity_since(&shard, topic_name, group_name, active_ms);
     }
+    let is_committed = active_ms.is_some();
     let may_hold = first_time && header.sys_flag & pull_flag::SUSPEND != 0;
     let hold = may_hold.then(|| {
         if settings.config.long_polling_enable {

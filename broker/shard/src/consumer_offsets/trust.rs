@@ -18,11 +18,17 @@ impl ConsumerOffsets {
         Some(queue.valid_offset.min(queue.queue_offset)).filter(|&offset| offset >= 0)
     }
 
-    /// Like [`ConsumerOffsets::commit`], but keeps the [`ConsumerOffsets::valid_offset`].
+    /// Like [`ConsumerOffsets::commit_with_activity`], but keeps the [`ConsumerOffsets::valid_offset`].
     #[cold]
-    pub(crate) fn commit_beyond_end(&mut self, topic: &str, group: &str, queue_id: QueueId, offset: i64) -> Committed {
+    pub(crate) fn commit_beyond_end(
+        &mut self,
+        topic: &str,
+        group: &str,
+        queue_id: QueueId,
+        offset: i64,
+    ) -> (Committed, i64) {
         let valid = self.valid_offset(topic, group, queue_id);
-        let committed = self.commit(topic, group, queue_id, offset);
+        let committed = self.commit_with_activity(topic, group, queue_id, offset);
         if let Some(queue) = (self.pairs.get_mut(topic, group)).and_then(|progress| progress.queue_mut(queue_id)) {
             queue.valid_offset = valid.unwrap_or(-1);
         }

@@ -31,26 +31,28 @@ impl CoreShard {
     pub fn commit_consumer_offset(&self, group: &str, topic: &str, queue_id: QueueId, queue_offset: i64) -> bool {
         let queue = self.engine.find_queue(topic, queue_id.get());
         self.commit_in_queue(queue, (topic, group, queue_id), queue_offset)
+            .is_some()
     }
 
-    /// Like [`CoreShard::commit_consumer_offset`], for a caller that has looked up the queue.
+    /// Like [`CoreShard::commit_consumer_offset`], for a caller that has looked up the queue. If the commit took
+    /// effect, returns the time to pass to [`crate::store::MessageStore::note_activity_since`].
     pub fn commit_in_queue(
         &self,
         queue: Option<QueueSlot>,
         (topic, group, queue_id): GroupQueue<'_>,
         queue_offset: i64,
-    ) -> bool {
+    ) -> Option<i64> {
         let is_beyond = queue_offset > queue.map_or(0, |queue| self.appended_offsets_of(queue).end);
         // A restarted broker may have lost these messages, and its promotion would then rewind the group to the start
         // of the queue. The consumer commits again.
         if is_beyond && self.may_become_master_with_lost_tail() {
-            return false;
+            return None;
         }
         let mut offsets = self.consumer_offsets.borrow_mut();
         let count = offsets.offset_count();
-        let committed = match is_beyond {
+        let (committed, active_ms) = match is_beyond {
             true => offsets.commit_beyond_end(topic, group, queue_id, queue_offset),
-            false => offsets.commit(topic, group, queue_id, queue_offset),
+            false => offsets.commit_with_activity(topic, group, queue_id, queue_offset),
         };
         let is_first = offsets.offset_count() > count;
         drop(offsets);
@@ -73,7 +75,7 @@ impl CoreShard {
             self.count_offsets();
         }
         self.offsets_changed.notify_one();
-        matches!(committed, Committed::Accepted | Committed::Backward { .. })
+        matches!(committed, Committed::Accepted | Committed::Backward { .. }).then_some(active_ms)
     }
 
     /// Call this before a client's request stores an offset. Existing offsets can always change.
