@@ -1,8 +1,10 @@
-//! Checks whether the configuration permits a consumer's filter.
+//! Applies a consumer's filter to new messages, and checks whether the configuration permits it.
 
 use config::BrokerConfig;
+use engine::Arrival;
 use filter::Filter;
 use metadata::error::Error;
+use protocol::message::record::RecordView;
 use std::sync::Arc;
 
 /// Returns the filter if the configuration permits it.
@@ -21,4 +23,15 @@ pub fn allowed(config: &BrokerConfig, filter: Result<Arc<Filter>, filter::Error>
         ));
     }
     filter.map_err(|error| Error::SubscriptionParse(error.to_string()))
+}
+
+/// Whether a new message matches. `record` reads the message; one that is no longer in memory is assumed to match.
+#[inline]
+pub(crate) fn wants_arrival<'a>(
+    filter: &Filter,
+    arrival: &Arrival,
+    record: impl FnOnce() -> Option<&'a RecordView<'a>>,
+) -> bool {
+    filter.wants_tag(arrival.tag_hash)
+        && (!filter.reads_properties() || record().is_none_or(|record| filter.wants(record)))
 }

@@ -3,6 +3,7 @@
 mod held_pulls;
 mod paged_slab;
 
+use crate::filters::wants_arrival;
 use crate::held_room::HeldRoom;
 use engine::{Arrival, QueueSlot};
 use filter::Filter;
@@ -187,7 +188,7 @@ impl LongPolling {
         let woken = self
             .held
             .borrow_mut()
-            .take(queue, |pull| pull.wants(arrival, || view.as_ref()));
+            .take(queue, |pull| wants_arrival(&pull.filter, arrival, || view.as_ref()));
         woken.into_iter().for_each(&self.resume);
     }
 }
@@ -242,13 +243,6 @@ pub struct HeldPull {
 }
 
 impl HeldPull {
-    /// Whether a new message matches the filter. `record` reads the message; one that is no longer in memory is assumed
-    /// to match.
-    fn wants<'a>(&self, arrival: &Arrival, record: impl FnOnce() -> Option<&'a RecordView<'a>>) -> bool {
-        self.filter.wants_tag(arrival.tag_hash)
-            && (!self.filter.reads_properties() || record().is_none_or(|record| self.filter.wants(record)))
-    }
-
     /// Whether the pull uses its group's registered filter, and the group has since registered a different one.
     fn is_outdated(&self, registered: &Subscriptions) -> bool {
         let subscription = self

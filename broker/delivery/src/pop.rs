@@ -6,10 +6,11 @@
 pub(crate) mod changes;
 #[cfg(test)]
 mod counted_map;
-mod drained;
 pub mod held_pops;
+mod idle_queues;
 mod imported;
 pub mod in_flight;
+mod interests;
 mod lite_expiration;
 pub mod lite_topics;
 mod members;
@@ -20,12 +21,16 @@ mod readers;
 mod relocation;
 pub mod requests;
 mod retry_share;
+mod wakeups;
+
+pub use wakeups::wake_group;
 
 use crate::held_room::HeldRoom;
 use crate::lmq::LmqCount;
-use drained::{DrainedQueues, QueueVersions};
 use engine::{BatchId, Position};
-use held_pops::{HeldPops, Interests};
+use held_pops::HeldPops;
+use idle_queues::Watches;
+use interests::Interests;
 use lite_topics::LiteTopics;
 use metadata::copies::TableUpdate;
 use metadata::error::Error;
@@ -66,11 +71,11 @@ pub struct Pops {
     held_room: HeldRoom,
     /// The cores to notify when one of this core's queues gets a message.
     interests: RefCell<Interests>,
-    /// The queues on other cores that the pops of this core need not visit.
-    drained: RefCell<DrainedQueues>,
+    /// The queues that the pops of this core need not visit.
+    watches: RefCell<Watches>,
     retrying: RefCell<RetryingGroups>,
     /// The (queue, group) pairs with a read in progress. The value is true if another pop of the group skipped the
-    /// queue during the read.
+    /// queue during the read, or the group's progress changed.
     reading: RefCell<HashMap<(QueueKey, Arc<str>), bool>>,
     /// Lite topic subscriptions for the parent topics that have this core as their home core.
     pub lite_topics: RefCell<LiteTopics>,
@@ -89,7 +94,7 @@ impl Pops {
             held_pops_changed: Notify::new(),
             held_room: HeldRoom::default(),
             interests: RefCell::default(),
-            drained: RefCell::default(),
+            watches: RefCell::default(),
             retrying: RefCell::default(),
             reading: RefCell::new(hash_map()),
             lite_topics: RefCell::new(LiteTopics::new(store.memory.tables.clients.reservation())),
@@ -110,7 +115,6 @@ impl Pops {
                 pop_ledger: RefCell::new(ledger),
                 pop_batch: Cell::default(),
                 payload: RefCell::default(),
-                versions: Arc::new(QueueVersions::new(shard.consumer_offsets.borrow().rewinds())),
                 watermark: Watermark::new(HOLDER),
             })
         };
@@ -143,7 +147,7 @@ impl Pops {
                 .pop_shard(home)
                 .and_then(|shard| shard.engine.find_queue(&topic, 0))
             {
-                requests::wake_held_pops(
+                wakeups::wake_all(
                     pops,
                     QueueKey {
                         shard: home,
@@ -155,21 +159,19 @@ impl Pops {
     }
 
     /// Drops all that refers to the slot of a released queue.
-    pub(crate) fn forget_queue(self: &Rc<Self>, shard: &PopShard, queue: QueueKey, topic: Arc<str>) {
-        // A report that this queue is drained would not notice messages in its next slot.
-        shard.versions.raise(queue.slot);
+    pub(crate) fn forget_queue(self: &Rc<Self>, queue: QueueKey, topic: Arc<str>) {
         let mut waiting = self.interests.borrow_mut().remove_queue(queue);
         // The first message of a lite topic wakes its subscribers by name. Other pops must register for the next slot.
         waiting.retain(|(_core, key)| key.lite_client.is_none());
-        requests::wake_after_deletion(self, waiting);
+        wakeups::wake_later(self, waiting);
         if let Some((parent, _lite_topic)) = lite_topic::of_light_queue(&topic) {
             let home = requests::lite::home_of(self, parent);
             self.run_on(home, move |pops| pops.lite_topics.borrow_mut().on_released(&topic));
         }
     }
 
-    pub(crate) fn forget_drained_queues(&self) {
-        self.drained.take();
+    pub(crate) fn forget_watches(&self) {
+        self.watches.take();
     }
 
     fn pop_shard(&self, shard: ShardId) -> Option<&Rc<PopShard>> {
@@ -205,7 +207,6 @@ pub struct PopShard {
     pop_batch: Cell<BatchId>,
     /// The buffer in which the ledger's records are encoded.
     payload: RefCell<Vec<u8>>,
-    versions: Arc<QueueVersions>,
     watermark: Watermark,
 }
 
@@ -279,18 +280,18 @@ impl Feature for PopShard {
     }
 
     fn on_slave(&self) {
-        self.versions.raise_all();
+        self.context.rewinds.note();
     }
 
     fn on_master(self: Rc<Self>) {
-        self.versions.raise_all();
+        self.context.rewinds.note();
         // The previous master may have delivered messages until now without replicating that.
         self.pop_ledger.borrow_mut().set_known_since(runtime::wall_clock_ms());
         self.announce_retired_queues();
     }
 
     fn on_deleted(&self, deleted: Deleted<'_>) {
-        self.versions.raise_all();
+        self.context.rewinds.note();
         let Some(pops) = self.pops.upgrade() else { return };
         match deleted {
             Deleted::Progress(removed) => {
@@ -300,34 +301,31 @@ impl Feature for PopShard {
             Deleted::Topic(topic) => {
                 pops.lite_topics.borrow_mut().remove_parent(topic);
                 let removed = pops.interests.borrow_mut().remove_topic(topic);
-                requests::wake_after_deletion(&pops, removed);
+                wakeups::wake_later(&pops, removed);
             }
             Deleted::Group(group) => {
                 pops.lite_topics.borrow_mut().remove_group(group);
                 let removed = pops.interests.borrow_mut().remove_group(group);
-                requests::wake_after_deletion(&pops, removed);
+                wakeups::wake_later(&pops, removed);
             }
         }
     }
 
     fn on_visible(&self, engine: &CheckedEngine, visible: Visible<'_>) {
         let Some(pops) = self.pops.upgrade() else { return };
-        for queue in visible.queues() {
-            requests::wake_held_pops(
-                &pops,
-                QueueKey {
-                    shard: self.id,
-                    slot: queue.index(),
-                },
-            );
-        }
-        if let Visible::Messages(arrivals) = visible {
-            for first in arrivals
-                .iter()
-                .filter(|arrival| engine.offset_bases().is_start(arrival.queue_offset.0))
-            {
-                requests::lite::on_first_message(&pops, &engine.queue_name(first.queue).0);
+        let arrivals = match visible {
+            Visible::Messages(arrivals) => arrivals,
+            Visible::Queue(queue) => {
+                let (shard, slot) = (self.id, queue.index());
+                return wakeups::wake_all(&pops, QueueKey { shard, slot });
             }
+        };
+        wakeups::on_messages(&pops, engine, arrivals);
+        for first in arrivals
+            .iter()
+            .filter(|arrival| engine.offset_bases().is_start(arrival.queue_offset.0))
+        {
+            requests::lite::on_first_message(&pops, &engine.queue_name(first.queue).0);
         }
     }
 }

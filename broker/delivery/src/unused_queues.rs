@@ -81,5 +81,5 @@ fn key_of(shard: &PopShard, slot: QueueSlot) -> QueueKey {
 
 fn forget(pops: &Rc<Pops>, shard: &PopShard, queue: QueueKey, topic: Arc<str>) {
     shard.pull_offsets.borrow_mut().forget_queue(queue.slot);
-    pops.forget_queue(shard, queue, topic);
+    pops.forget_queue(queue, topic);
 }

@@ -44,18 +44,31 @@ pub struct ConsumerOffsets {
     /// The distinct (topic, group) pairs that have unlogged changes.
     changed: BTreeSet<(String, String)>,
     counters: OffsetCounters,
-    rewinds: Arc<AtomicU64>,
+    rewinds: Rewinds,
+}
+
+/// Counts the changes that may make a master deliver messages again, on all cores of a broker.
+#[derive(Clone, Debug, Default)]
+pub struct Rewinds(Arc<AtomicU64>);
+
+impl Rewinds {
+    pub fn note(&self) {
+        self.0.fetch_add(1, Ordering::Release);
+    }
+
+    #[must_use]
+    #[inline]
+    pub fn count(&self) -> u64 {
+        self.0.load(Ordering::Acquire)
+    }
 }
 
 impl ConsumerOffsets {
-    /// A counter of the changes that may make a master deliver messages again. Other cores can read it.
-    #[must_use]
-    pub fn rewinds(&self) -> Arc<AtomicU64> {
-        Arc::clone(&self.rewinds)
-    }
-
-    fn note_rewind(&self) {
-        self.rewinds.fetch_add(1, Ordering::Release);
+    pub(crate) fn new(rewinds: Rewinds) -> ConsumerOffsets {
+        ConsumerOffsets {
+            rewinds,
+            ..ConsumerOffsets::default()
+        }
     }
 
     /// Commits an offset. The caller must check that the topic, group and queue exist.
@@ -91,7 +104,7 @@ impl ConsumerOffsets {
         let committed = match before {
             Some(queue) if queue_offset < queue.queue_offset => {
                 self.counters.backward += 1;
-                self.note_rewind();
+                self.rewinds.note();
                 Committed::Backward {
                     from: queue.queue_offset,
                 }
@@ -133,7 +146,7 @@ impl ConsumerOffsets {
             return false;
         }
         self.counters.changes += 1;
-        self.note_rewind();
+        self.rewinds.note();
         let progress = self.pairs.get_or_default(topic, consumer_group);
         if progress.set(&mut self.queue_count, queue_id, target, true) {
             self.changed.insert((topic.to_owned(), consumer_group.to_owned()));
@@ -212,7 +225,7 @@ impl ConsumerOffsets {
             self.changed.remove(&key);
         }
         self.counters.changes += u64::from(any);
-        self.note_rewind();
+        self.rewinds.note();
     }
 
     /// Copies one group's offsets in a topic to another group. Offsets that only the target group has are kept.
@@ -221,7 +234,7 @@ impl ConsumerOffsets {
             return false;
         };
         let queues = from.queues.clone();
-        self.note_rewind();
+        self.rewinds.note();
         self.counters.changes += 1;
         let to = self.pairs.get_or_default(topic, to_group);
         let mut first_change = false;
@@ -353,7 +366,7 @@ impl ConsumerOffsets {
 
     /// Replays a logged record at startup.
     pub fn apply(&mut self, changes: &OffsetChanges) {
-        self.note_rewind();
+        self.rewinds.note();
         for group in &changes.groups {
             let progress = self.pairs.get_or_default(&group.topic, &group.consumer_group);
             for change in &group.offsets {

@@ -9,6 +9,7 @@ pub mod work;
 pub use mailbox::{CoreMessage, PerCore};
 pub(crate) use responses::HEADER_SIZE;
 
+use crate::consumer_offsets::Rewinds;
 use crate::group_refusals::GroupRefusals;
 use crate::map::ShardMap;
 use crate::memory::Budget;
@@ -52,6 +53,7 @@ pub struct Context {
     pub map: ShardMap,
     pub connections: Connections,
     pub memory: Arc<Budget>,
+    pub rewinds: Rewinds,
     /// This core's copy of the control tables.
     pub tables: RefCell<TableCopies>,
     pub quotas: Quotas,
@@ -87,6 +89,7 @@ impl Context {
         mailbox: Mailbox<CoreMessage>,
         connections: Connections,
         memory: Arc<Budget>,
+        rewinds: Rewinds,
     ) -> Rc<Context> {
         let maker = u32::try_from(mailbox.core()).unwrap_or(u32::MAX);
         let mut tables = TableCopies::default();
@@ -103,6 +106,7 @@ impl Context {
             request_subscriptions: RefCell::new(RequestSubscriptions::new(&memory.tables)),
             work: CoreWork::new(memory.handlers.reservation()),
             memory,
+            rewinds,
             unreserved: vec![Cell::new(0); map.cores()],
             tables: RefCell::new(tables),
             quotas: Quotas::default(),

@@ -109,7 +109,7 @@ impl CoreShard {
             offsetless_readers: RefCell::new(offsetless_readers::OffsetlessReaders::new(&context.memory.statistics)),
             unused_queues_memory: RefCell::new(context.memory.tables.clients.reservation()),
             pending_responses: PendingResponses::default(),
-            consumer_offsets: RefCell::default(),
+            consumer_offsets: RefCell::new(ConsumerOffsets::new(context.rewinds.clone())),
             delivery_batch: Cell::default(),
             stalls: Stalls::default(),
             key_watch: KeyWatch::default(),

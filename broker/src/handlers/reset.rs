@@ -9,7 +9,7 @@
 
 use crate::core::Core;
 use bytes::Bytes;
-use delivery::pop::requests::wake_held_pops;
+use delivery::pop::wake_group;
 use engine::Boundary;
 use metadata::clients::{Channel, Client};
 use metadata::error::Error;
@@ -247,7 +247,7 @@ pub(super) async fn store(
             shard: core.map.home(topic, queue_id),
             slot: queue.index(),
         };
-        wake_held_pops(&core.delivery.pops, key);
+        wake_group(&core.delivery.pops, key, group);
     }
     Ok(())
 }

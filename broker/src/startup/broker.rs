@@ -33,6 +33,7 @@ use replication::tail_recovery::fixed_roles;
 use replication::{apache, controller_session, in_flight, master, registration, slave, slave_offsets};
 use runtime::mailbox::Mailboxes;
 use runtime::sync::{Notify, join_all};
+use shard::consumer_offsets::Rewinds;
 use shard::context::{Context, CoreMessage, PerCore};
 use shard::control::Control;
 use shard::core_shard::CoreShard;
@@ -63,6 +64,7 @@ pub struct Broker {
     map: ShardMap,
     mailboxes: Mailboxes<CoreMessage>,
     memory: Arc<Budget>,
+    rewinds: Rewinds,
     tiering: Arc<tiering::Shared>,
     /// Barriers: all cores have opened their shards, are ready to listen, and have stopped.
     opened: Barrier,
@@ -153,6 +155,7 @@ impl Broker {
         Arc::new(Broker {
             tiering: tiering::Shared::new(&settings, layout.shards().get()),
             memory: Budget::new(memory, cores, !settings.guard.is_open()),
+            rewinds: Rewinds::default(),
             settings: Arc::new(settings),
             layout,
             map,
@@ -211,7 +214,8 @@ impl Broker {
     pub async fn run_core(self: Arc<Self>, index: usize) -> Result<(), StartError> {
         let connections = Connections::new(self.limits()).signing(self.settings.credentials.clone());
         let post = self.mailboxes.post(index);
-        let context = Context::new(self.map, &self.settings, post, connections, Arc::clone(&self.memory));
+        let (memory, rewinds) = (Arc::clone(&self.memory), self.rewinds.clone());
+        let context = Context::new(self.map, &self.settings, post, connections, memory, rewinds);
         let core = Core::new(
             Rc::clone(&context),
             &self.stop,

@@ -70,6 +70,7 @@ async fn broker(unregisters: bool) {
         Mailboxes::new(1, 16).post(0),
         Connections::new(Limits::default()),
         shard::memory::Budget::new(memory, 1, false),
+        shard::consumer_offsets::Rewinds::default(),
     );
     let tiering = tiering::Shared::new(&settings, 1);
     let core = Core::new(Rc::clone(&context), &Arc::default(), 0, &tiering, |_, _| {}, |_, _| {});

@@ -6,6 +6,7 @@ mod many_cores;
 mod orderly;
 mod redelivery;
 mod retry_share;
+mod visits;
 
 use crate::world::{Response, World};
 use protocol::message::receipt::{PopTexts, ReceiptHandle};

@@ -49,9 +49,6 @@ pub(super) fn apply_appended(shard: &PopShard, change: PopChangeView<'_>, batch:
         .events
         .iter()
         .all(|event| matches!(event, PopEvent::Acked { .. }));
-    if !only_acknowledges && let Some(slot) = shard.engine.find_queue(topic, queue_id.get()) {
-        shard.versions.raise(slot.index());
-    }
     let mut ledger = shard.pop_ledger.borrow_mut();
     if !only_acknowledges {
         // Deadlines set from here on follow the current clock, and must not be moved for an earlier step.

@@ -1,7 +1,7 @@
-//! Held pops, and the cores to notify when a message arrives for them.
+//! The held pops of one core.
 //!
 //! A pop may take messages from any queue of its topic, and those queues are on all cores. The pops of a group in a
-//! topic are therefore held on one core, and each core that they have polled records that core in `Interests`. A new
+//! topic are therefore held on one core, which has an [interest](crate::pop::interests) in each of those queues. A new
 //! message, an expired invisible time or a changed one calls `HeldPops::wake`, which removes one pop so that it polls
 //! again. A pop that finds messages wakes the next.
 //!
@@ -10,14 +10,9 @@
 
 #[cfg(test)]
 use crate::pop::counted_map::SplitMap;
-use metadata::name_index::NameIndex;
 #[cfg(not(test))]
 use metadata::split_map::SplitMap;
-use protocol::lite_topic;
-use protocol::model::ShardId;
 use runtime::Instant;
-use runtime::collections::{HashMap, hash_map};
-use shard::map::QueueKey;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -334,92 +329,9 @@ impl<P> HeldPops<P> {
     }
 }
 
-/// Wakeup registrations. Maps each queue of this core to the cores and held pops to notify when a message may be
-/// available.
-#[derive(Debug, Default)]
-pub(super) struct Interests {
-    /// A key determines the core that holds its pops.
-    queues: SplitMap<QueueKey, HashMap<PopKey, usize>>,
-    /// The shard and slot of each registration, by topic or parent topic.
-    by_topic: NameIndex<(ShardId, usize)>,
-    by_group: NameIndex<(ShardId, usize)>,
-}
-
-impl Interests {
-    /// Registers a core's interest in a queue.
-    pub(super) fn note(&mut self, queue: QueueKey, core: usize, key: &PopKey) {
-        let interested = self.queues.get_or_insert_with(&queue, || (queue, hash_map()));
-        if !interested.contains_key(key) {
-            interested.insert(key.clone(), core);
-            self.by_topic.add(owning_topic(key), (queue.shard, queue.slot));
-            self.by_group.add(&key.consumer_group, (queue.shard, queue.slot));
-        }
-    }
-
-    /// Removes a registration that no longer has a held pop.
-    pub(super) fn forget(&mut self, queue: QueueKey, key: &PopKey) {
-        let Some(interested) = self.queues.get_mut(&queue) else {
-            return;
-        };
-        if interested.remove(key).is_some() {
-            self.by_topic.remove(owning_topic(key), (queue.shard, queue.slot));
-            self.by_group.remove(&key.consumer_group, (queue.shard, queue.slot));
-        }
-        metadata::split_map::trim(interested);
-        if interested.is_empty() {
-            self.queues.remove(&queue);
-        }
-    }
-
-    /// Removes and returns the registrations for a deleted topic and its lite topics.
-    pub(super) fn remove_topic(&mut self, topic: &str) -> Vec<(usize, PopKey)> {
-        let queues = self.by_topic.take(topic).collect();
-        self.take_if(queues, |key| owning_topic(key) == topic)
-    }
-
-    /// Removes and returns the registrations of a deleted group.
-    pub(super) fn remove_group(&mut self, group: &str) -> Vec<(usize, PopKey)> {
-        let queues = self.by_group.take(group).collect();
-        self.take_if(queues, |key| *key.consumer_group == *group)
-    }
-
-    /// Removes and returns the registrations for a released queue.
-    pub(super) fn remove_queue(&mut self, queue: QueueKey) -> Vec<(usize, PopKey)> {
-        self.take_if(vec![(queue.shard, queue.slot)], |_key| true)
-    }
-
-    fn take_if(&mut self, queues: Vec<(ShardId, usize)>, is_deleted: impl Fn(&PopKey) -> bool) -> Vec<(usize, PopKey)> {
-        let mut taken = Vec::new();
-        for (shard, slot) in queues {
-            let queue = QueueKey { shard, slot };
-            for (core, key) in self.of(queue).into_iter().filter(|(_core, key)| is_deleted(key)) {
-                self.forget(queue, &key);
-                taken.push((core, key));
-            }
-        }
-        taken
-    }
-
-    /// The wakeup registrations for a queue, with their cores. This is the only lookup made for every new message.
-    #[must_use]
-    pub(super) fn of(&self, queue: QueueKey) -> Vec<(usize, PopKey)> {
-        if self.queues.is_empty() {
-            return Vec::new();
-        }
-        let interested = self.queues.get(&queue).into_iter().flatten();
-        interested.map(|(key, &core)| (core, key.clone())).collect()
-    }
-}
-
-/// The topic whose deletion ends a registration.
-fn owning_topic(key: &PopKey) -> &str {
-    lite_topic::of_light_queue(&key.topic).map_or(&key.topic, |(parent, _lite_topic)| parent)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pop::counted_map::visits;
     use std::time::Duration;
 
     const LIMITS: Limits = Limits { all: 3, same: 2 };
@@ -491,63 +403,5 @@ mod tests {
         hold(&mut held, 2, 4, at(9)).unwrap();
         assert_eq!(hold(&mut held, 3, 5, at(9)), Err((NotHeld::Full, 5)));
         assert_eq!(held.waiting.len(), 2, "rejected pops leave no entry");
-    }
-
-    #[test]
-    fn a_deletion_removes_only_the_interests_of_its_topic_or_group() {
-        let queue = |slot| QueueKey {
-            shard: ShardId::ZERO,
-            slot,
-        };
-        let key = |topic: &str, group: &str| PopKey {
-            topic: topic.into(),
-            consumer_group: group.into(),
-            queue_id: -1,
-            is_notification: false,
-            lite_client: None,
-        };
-        let mut interests = Interests::default();
-        for (slot, topic, group) in [
-            (0, "T", "g"),
-            (0, "T", "g"),
-            (0, "T", "h"),
-            (1, "%LMQ%$T$a", "h"),
-            (2, "U", "h"),
-        ] {
-            interests.note(queue(slot), 3, &key(topic, group));
-        }
-        interests.remove_group("g");
-        assert_eq!(interests.of(queue(0)), [(3, key("T", "h"))]);
-        interests.remove_topic("T");
-        assert!(interests.queues.len() == 1 && interests.of(queue(2)).len() == 1);
-        interests.forget(queue(2), &key("U", "h"));
-        assert!(interests.queues.is_empty() && interests.by_topic.is_empty() && interests.by_group.is_empty());
-    }
-
-    #[test]
-    fn a_wakeup_or_deletion_visits_no_interests_of_other_topics() {
-        let queue = |slot| QueueKey {
-            shard: ShardId::ZERO,
-            slot,
-        };
-        let [few, many] = [100, 1_000].map(|count| {
-            let mut interests = Interests::default();
-            for slot in 0..count {
-                let key = PopKey {
-                    topic: format!("T{slot}").into(),
-                    consumer_group: format!("g{slot}").into(),
-                    ..key(-1)
-                };
-                interests.note(queue(slot), 0, &key);
-            }
-            let visited = visits(|| {
-                assert_eq!(interests.of(queue(0)).len(), 1);
-                interests.remove_topic("T1");
-                interests.remove_group("g2");
-            });
-            assert_eq!(interests.queues.len(), count - 2);
-            visited
-        });
-        assert_eq!(few, many);
     }
 }

@@ -7,13 +7,14 @@
 //! Rare waits are boxed, because every pop would otherwise carry and copy their state.
 
 mod redelivery;
+mod waiting;
 
 use crate::pop::changes::log_and_apply;
-use crate::pop::drained::{Drained, PopQueue, PopQueues};
 use crate::pop::held_pops::PopKey;
+use crate::pop::idle_queues::{PopQueues, Watch};
 use crate::pop::pop_ledger::{QueueLedger, bytes_of, logged_attempt};
 use crate::pop::retry_share::Preference;
-use crate::pop::{PopShard, Pops, requests};
+use crate::pop::{PopShard, Pops, wake_group};
 use auth::Permit;
 use bytes::Bytes;
 use engine::{Position, QueueBounds, QueueSlot, ReadRequest, ReadStatus};
@@ -70,8 +71,8 @@ pub(super) struct PollRequest {
     pub in_flight_max: usize,
     /// The core and held pops to notify when more messages are available.
     pub waits: Option<(usize, PopKey)>,
-    /// Whether to fill in [`PollResult::drained`].
-    pub reports_drained: bool,
+    /// Receives the state of each visited queue.
+    pub watch: Option<Arc<Watch>>,
     /// The client that receives the messages; `None` to peek.
     pub reader: Option<shard::queue_reads::Reader>,
     /// If set, the queues that have only the other kind of message are [deferred](PollResult::deferred).
@@ -98,7 +99,6 @@ pub(super) struct PollResult {
     pub first_deadline_ms: Option<i64>,
     /// Whether the poll initialized the group's consumer offset in a queue that the group had never consumed.
     pub is_first_visit: bool,
-    pub drained: Vec<(PopQueue, Drained)>,
     /// The queues that have messages, but none of the preferred kind.
     pub deferred: PopQueues,
     /// Their part of `rest`.
@@ -243,7 +243,7 @@ pub(super) async fn poll_local(pops: &Rc<Pops>, poll: &PollRequest, memory: &Rea
             is_retired,
             removals: shard.pop_ledger.borrow().removals(),
         };
-        if found.is_full(poll, memory) && queue_poll.count_only(&mut found) {
+        if found.is_full(poll, memory) && queue_poll.count_only(kind, &mut found) {
             continue;
         }
         let was_lacking = memory.is_lacking();
@@ -264,47 +264,31 @@ impl QueuePoll<'_> {
     /// Takes messages unless another pop of the group is reading the queue, and registers for wakeups if needed.
     async fn visit(&self, kind: PopTopic, found: &mut PollResult) -> Result<(), Error> {
         let (pops, poll, key) = (self.pops, self.poll, self.key());
-        let register = || {
-            if let Some((waiting_core, pop_key)) = &poll.waits {
-                pops.interests.borrow_mut().note(key, *waiting_core, pop_key);
-            }
-        };
+        runtime::mark!("pop visits a queue");
         // A lite topic is polled only after a wakeup, so it always needs one.
-        if poll
-            .waits
-            .as_ref()
-            .is_some_and(|(_core, key)| key.lite_client.is_some())
-        {
-            register();
+        let is_lite = (poll.waits.as_ref()).is_some_and(|(_core, key)| key.lite_client.is_some());
+        if is_lite {
+            self.register(kind, false);
         }
         let reader = (key, Arc::clone(&poll.consumer_group));
         if *pops
             .reading
             .borrow_mut()
             .entry(reader.clone())
-            .and_modify(|skipped| *skipped = true)
+            .and_modify(|is_outdated| *is_outdated = true)
             .or_default()
         {
-            register();
+            self.leave(kind, false, poll.waits.is_some());
             return Ok(());
         }
-        let version = self.shard.versions.of(key.slot);
+        let end = || self.shard.engine.queue_bounds(self.slot).max;
+        let end_before = end();
         let outcome = self.take(kind, found).await;
-        let was_skipped = pops.reading.borrow_mut().remove(&reader) == Some(true);
-        let may_report = poll.reports_drained && outcome.is_ok() && !self.is_stale();
-        let drained = may_report
-            .then(|| Drained::of(self.shard, poll, (self.topic, self.queue_id, self.slot)))
-            .flatten();
-        // A pop with messages is not held, and the next send would only remove its registration again.
+        let is_outdated = pops.reading.borrow_mut().remove(&reader) == Some(true) || self.is_stale();
         let may_be_held = found.count == 0 && poll.waits.is_some();
-        if may_be_held || drained.is_some() {
-            register();
-        }
-        found
-            .drained
-            .extend(drained.map(|drained| ((kind, self.queue_id), drained)));
-        if was_skipped || self.is_stale() || (may_be_held && self.shard.versions.of(key.slot) != version) {
-            requests::wake_held_pops(pops, key);
+        self.leave(kind, outcome.is_ok() && !is_outdated, may_be_held && !is_lite);
+        if is_outdated || (may_be_held && end() != end_before) {
+            wake_group(pops, key, &poll.consumer_group);
         }
         outcome
     }
@@ -325,15 +309,15 @@ impl QueuePoll<'_> {
     }
 
     /// For a full response: adds the available messages to its count. Returns false if the queue needs a visit, in
-    /// which the group gets its first offset, a reset is applied, or the queue is reported as drained.
-    fn count_only(&self, found: &mut PollResult) -> bool {
+    /// which the group gets its first offset, a reset is applied, or the queue becomes idle.
+    fn count_only(&self, kind: PopTopic, found: &mut PollResult) -> bool {
         let (plan, QueueBounds { min, max, .. }) = (self.plan(0), self.shard.engine.queue_bounds(self.slot));
         let is_reset =
             self.shard
                 .consumer_offsets
                 .borrow()
                 .is_reset_pending(self.topic, &self.poll.consumer_group, self.queue_id);
-        if plan.is_unknown || is_reset || (self.poll.reports_drained && plan.next >= max.0) {
+        if plan.is_unknown || is_reset || (plan.next >= max.0 && self.watch(kind).is_some()) {
             return false;
         }
         if plan.blocked_until_ms.is_none() {
@@ -743,6 +727,14 @@ impl QueuePoll<'_> {
         {
             let ledger = self.shard.pop_ledger.borrow();
             let known = ledger.queue(self.topic, &self.poll.consumer_group, self.queue_id);
+            if known.is_none() && taken.new.is_empty() && taken.next > next_now && !self.shard.engine.follows() {
+                // Without messages in flight, the consumer offset is the only state, and offsets are logged in batches.
+                let group = &self.poll.consumer_group;
+                self.shard
+                    .commit_consumer_offset(group, self.topic, self.queue_id, taken.next);
+                taken.redelivered.clear();
+                return Ok(());
+            }
             let fresh = QueueLedger::at(next_now);
             let queue = known.unwrap_or(&fresh);
             self.retain_deliverable(queue, taken);

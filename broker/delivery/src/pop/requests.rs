@@ -14,8 +14,8 @@ pub use receipts::{acknowledge, acknowledge_batch, acknowledge_list, change_invi
 use crate::filters::allowed;
 use crate::lmq;
 use crate::pop::Pops;
-use crate::pop::drained::PopQueues;
 use crate::pop::held_pops::{Due, Limits, NotHeld, PopKey, Times, WakeResult};
+use crate::pop::idle_queues::{PopQueues, Watch, Watcher};
 use crate::pop::popping::{self, PollRequest, PollResult};
 use auth::Permit;
 use filter::Filter;
@@ -38,11 +38,10 @@ use protocol::lite_topic;
 use protocol::message::receipt::{ORDER_REVIVE_QUEUE, PopTexts};
 use protocol::model::QueueId;
 use protocol::response_code::ResponseCode;
-use queue_order::{by_core, priority_order, retry_percent};
+use queue_order::{QueueOrder, priority_order, retry_percent};
 use runtime::{Instant, TimeSlice};
 use shard::admission;
 use shard::context::PerCore;
-use shard::map::QueueKey;
 use shard::read_memory::ReadMemory;
 use shard::requests::{Call, Nothing, Origin, Request};
 use shard::response::{Outcome, Response};
@@ -253,7 +252,7 @@ fn default_poll(pops: &Pops, topic: Permit<Arc<str>>, consumer_group: Arc<str>) 
             usize::MAX
         },
         waits: None,
-        reports_drained: false,
+        watch: None,
         reader: None,
         preference: None,
         may_await: false,
@@ -386,9 +385,9 @@ async fn run(pops: Rc<Pops>, mut pop: Pop) {
             return pops.refuse(&pop.request.reply_to(), &error);
         }
         let wakeups = pops.held_pops.borrow_mut().begin_poll(&pop.key);
-        let waits = pop.deadline > Instant::now();
-        pop.poll.waits = waits.then(|| (pops.index, pop.key.clone()));
-        let found = poll_queues(&pops, &mut pop).await;
+        let must_visit_all = prepare_poll(&pops, &mut pop);
+        let found = poll_queues(&pops, &mut pop, must_visit_all).await;
+        pop.poll.watch = None;
         if let Some((reader, found)) = reader.zip(found.as_ref().ok()) {
             reader.charge(found.count, found.size);
         }
@@ -520,9 +519,33 @@ fn instant_of(time_ms: i64) -> Instant {
     Instant::now() + Duration::from_millis(wait_ms)
 }
 
-/// Polls the home cores of the queues in turn until the response is full. Skips those that are known to be drained.
-async fn poll_queues(pops: &Rc<Pops>, pop: &mut Pop) -> Result<PollResult, Error> {
+/// Sets the time and the watch of a poll. Returns whether the poll must visit all queues, because the group may lack an
+/// offset in any of them.
+fn prepare_poll(pops: &Pops, pop: &mut Pop) -> bool {
+    let now = Instant::now();
     pop.poll.now_ms = runtime::wall_clock_ms();
+    pop.poll.waits = (pop.deadline > now).then(|| (pops.index, pop.key.clone()));
+    // A single queue is on this core, so its state matters only for wakeups. A client can poll any number of LMQs.
+    let has_one_queue = pop.key.queue_id >= 0 || pop.topic.read_queues == 1;
+    if pop.key.lite_client.is_some() || (has_one_queue && pop.poll.waits.is_none()) {
+        return false;
+    }
+    let (watch, is_first) = pops.watches.borrow_mut().for_poll(&Watcher {
+        core: pops.index,
+        key: &pop.key,
+        filter: &pop.poll.filter,
+        read_queues: pop.topic.read_queues,
+        rewinds: pops.rewinds.count(),
+        deadline: pop.deadline,
+        now,
+        now_ms: pop.poll.now_ms,
+    });
+    pop.poll.watch = Some(watch);
+    is_first && !pop.key.is_notification
+}
+
+/// Polls the home cores of the queues that are not idle, until the response is full.
+async fn poll_queues(pops: &Rc<Pops>, pop: &mut Pop, must_visit_all: bool) -> Result<PollResult, Error> {
     if pop.key.lite_client.is_some() {
         return Box::pin(lite::poll_ready(pops, pop)).await;
     }
@@ -531,22 +554,14 @@ async fn poll_queues(pops: &Rc<Pops>, pop: &mut Pop) -> Result<PollResult, Error
     let percent = retry_percent(pops, by_priority.is_some());
     let is_unordered_pop = pop.poll.attempt.is_none() && pop.poll.invisible_ms.is_some();
     let preference = is_unordered_pop.then(|| pops.retrying.borrow().choose(&pop.key, percent, by_priority.is_some()));
-    let mut first_visits = by_core(pops, pop, by_priority)
-        .into_iter()
-        .map(|visit| (visit, preference, 0));
-    let mut second_visits = VecDeque::new();
-    while let Some(((home, queues), preference, counted_rest)) =
-        first_visits.next().or_else(|| second_visits.pop_front())
+    let (mut order, mut second_visits) = (QueueOrder::new(pops, pop, by_priority), VecDeque::new());
+    while let Some(((home, queues), preference, counted_rest)) = (order.next_visit(pops, &pop.poll))
+        .map(|visit| (visit, preference, 0))
+        .or_else(|| second_visits.pop_front())
     {
         found.rest -= counted_rest;
-        let may_skip = home != pops.index && pop.poll.invisible_ms.is_some();
-        if may_skip && let Some(until_ms) = pops.drained.borrow().until_ms(&pop.key, &pop.poll, &queues) {
-            found.note_deadline((until_ms < i64::MAX).then_some(until_ms));
-            continue;
-        }
         let poll = PollRequest {
             queues,
-            reports_drained: may_skip,
             preference,
             by_priority: pop.topic.by_priority,
             messages_max: found.room(&pop.poll),
@@ -555,9 +570,6 @@ async fn poll_queues(pops: &Rc<Pops>, pop: &mut Pop) -> Result<PollResult, Error
         };
         match poll_core(pops, home, poll, pop.request.read_memory()).await {
             Ok(mut more) => {
-                pops.drained
-                    .borrow_mut()
-                    .note(&pop.key, std::mem::take(&mut more.drained));
                 if !more.deferred.is_empty() {
                     second_visits.push_back(((home, std::mem::take(&mut more.deferred)), None, more.deferred_rest));
                 }
@@ -569,10 +581,12 @@ async fn poll_queues(pops: &Rc<Pops>, pop: &mut Pop) -> Result<PollResult, Error
         }
         // A new group gets its offset in every queue at once, or it would skip what is sent before its next visit
         // there.
-        if found.is_full(&pop.poll, pop.request.read_memory()) && !found.is_first_visit && pop.poll.messages_max > 0 {
+        let must_continue = must_visit_all || found.is_first_visit || pop.poll.messages_max == 0;
+        if found.is_full(&pop.poll, pop.request.read_memory()) && !must_continue {
             break;
         }
     }
+    found.note_deadline(order.first_deadline_ms());
     if let Some(preference) = preference {
         pops.retrying.borrow_mut().note(&pop.key, preference, found.saw_retries);
     }
@@ -708,10 +722,11 @@ pub async fn peek(pops: Rc<Pops>, call: Call<PeekMessageRequest>) -> Outcome {
     let messages_max = usize::try_from(header.max_msg_nums.clamp(1, MESSAGES_MAX)).unwrap_or(1);
     let poll = PollRequest {
         messages_max,
+        now_ms: runtime::wall_clock_ms(),
         ..default_poll(&pops, permit, consumer_group)
     };
     let mut pop = new_pop(call.request, topic, poll, (header.queue_id, 0), false);
-    let found = poll_queues(&pops, &mut pop).await?;
+    let found = poll_queues(&pops, &mut pop, false).await?;
     if found.count == 0 && pop.request.read_memory().is_lacking() {
         return Err(Error::Busy(overload_remark("more responses on this connection")));
     }
@@ -748,42 +763,8 @@ pub async fn roll_back(_pops: Rc<Pops>, _call: Call<Nothing>) -> Outcome {
     Ok(Response::success())
 }
 
-/// Wakes the held pops on all cores that wait for this local queue.
-pub fn wake_held_pops(pops: &Rc<Pops>, queue: QueueKey) {
-    if let Some(shard) = pops.pop_shard(queue.shard) {
-        shard.versions.raise(queue.slot);
-    }
-    let interested = pops.interests.borrow().of(queue);
-    for (home, key) in interested {
-        if home == pops.index {
-            if !wake_one(pops, &key) {
-                pops.interests.borrow_mut().forget(queue, &key);
-            }
-            continue;
-        }
-        let here = pops.index;
-        pops.run_on(home, move |pops| {
-            if !wake_one(pops, &key) {
-                pops.drained.borrow_mut().unregister(&key, queue);
-                // A pop that arrives later also registers its interest later, so this cannot remove it.
-                pops.run_on(here, move |pops| pops.interests.borrow_mut().forget(queue, &key));
-            }
-        });
-    }
-}
-
-/// Ends the held pops whose registrations a deletion has removed. If the topic or group were created again, they would
-/// otherwise wait out their polling time despite new messages.
-pub(super) fn wake_after_deletion(pops: &Pops, removed: Vec<(usize, PopKey)>) {
-    for (home, key) in removed {
-        pops.run_on(home, move |pops| {
-            wake_one(pops, &key);
-        });
-    }
-}
-
 /// Wakes the pop that has been held longest. Returns false if no pop is held or polling.
-fn wake_one(pops: &Rc<Pops>, key: &PopKey) -> bool {
+pub(super) fn wake_one(pops: &Rc<Pops>, key: &PopKey) -> bool {
     if lite_topic::of_light_queue(&key.topic).is_some() && key.lite_client.is_some() {
         return lite::wake_subscribers(pops, key);
     }
@@ -893,9 +874,11 @@ pub(crate) async fn expire_held_pops(pops: Rc<Pops>) {
         }
         let due = pops.held_pops.borrow_mut().expire(Instant::now());
         for due in due {
+            // A last poll moves the group's offsets past the messages that it has ignored.
+            let has_ignored = |pop: &Pop| pops.watches.borrow().get(&pop.key).is_some_and(Watch::expose_ignored);
             match due {
-                Due::TimeOut(pop) => respond_empty(&pops, &pop, ResponseCode::POLLING_TIMEOUT, 0),
-                Due::Poll(pop) => spawn_resumed(&pops, pop),
+                Due::TimeOut(pop) if !has_ignored(&pop) => respond_empty(&pops, &pop, ResponseCode::POLLING_TIMEOUT, 0),
+                Due::TimeOut(pop) | Due::Poll(pop) => spawn_resumed(&pops, pop),
             }
         }
         // More timers may have expired than one call returns.

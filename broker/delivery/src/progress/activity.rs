@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The reports of drained queues are dropped at this interval, because nothing else removes those of departed groups.
+/// The watches of pops are dropped at this interval. Nothing else removes those of departed groups, and only a visit
+/// renews the activity of a group whose queues are all idle.
 const CACHE_LIFETIME: Duration = Duration::from_secs(300);
 
 /// Samples the watched queues of this core. Never returns.
@@ -33,7 +34,7 @@ pub(super) async fn run_sampler(pops: Rc<Pops>, shards: Vec<Rc<Progress>>) {
         pops.forget_expired_subscriptions();
         if caches_cleared.elapsed() >= CACHE_LIFETIME {
             caches_cleared = Instant::now();
-            pops.forget_drained_queues();
+            pops.forget_watches();
         }
         pops.quotas.forget_old_delays();
         pops.group_refusals.forget_old();

@@ -217,6 +217,12 @@ impl QueueLedger {
         !self.attempt.is_empty()
     }
 
+    /// The [`logged_attempt`] of the last pop.
+    #[must_use]
+    pub(crate) fn attempt(&self) -> &str {
+        &self.attempt
+    }
+
     /// When an in-flight message was first delivered, if that is known.
     #[must_use]
     pub(crate) fn first_popped_at_ms(&self, queue_offset: i64) -> Option<i64> {

@@ -2,7 +2,8 @@
 
 use super::Pop;
 use crate::pop::Pops;
-use crate::pop::drained::PopQueues;
+use crate::pop::idle_queues::{PopQueues, attempt_hash};
+use crate::pop::popping::PollRequest;
 use auth::Need;
 use protocol::access::Action;
 use protocol::broadcast_member::owner_of;
@@ -10,64 +11,157 @@ use protocol::message::receipt::PopTopic;
 use protocol::model::{QueueId, names};
 use shard::admission;
 use smallvec::SmallVec;
+use std::ops::Range;
 
-/// Cores, each with its queues.
-type Visits = SmallVec<(usize, PopQueues), 1>;
+/// How many queues are listed at a time, per core. A full response counts only the listed ones in its `restNum`.
+const QUEUES_PER_CORE: usize = 16;
 
-/// The queues that a pop may read, grouped by core. The first queue is random, so that none starves. Retry topics left
-/// by an Apache broker are read first in `popFromRetryProbability` percent of pops, as in Apache RocketMQ.
-pub(super) fn by_core(pops: &Pops, pop: &Pop, by_priority: Option<bool>) -> Visits {
-    let mut sources: SmallVec<_, 3> = [(PopTopic::Normal, pop.topic.read_queues)].into();
-    if pop.poll.attempt.is_none() {
-        let tables = pops.tables.borrow();
-        for kind in [PopTopic::RetryV1, PopTopic::RetryV2] {
-            let name = kind.name_of(&pop.poll.topic, &pop.poll.consumer_group);
-            let topic = tables
-                .topic(&name)
-                .filter(|_topic| kind != PopTopic::RetryV1 || may_read_v1(pops, pop, &name));
-            sources.extend(topic.map(|topic| (kind, topic.read_queues)));
+/// A core, and the queues to poll there.
+type Visit = (usize, PopQueues);
+
+/// Lists the queues that a pop may read and that are not idle, a few at a time.
+pub(super) struct QueueOrder {
+    sources: SmallVec<Source, 3>,
+    is_by_priority: bool,
+    /// The queues that were removed by a reduction of the topic's queue count. Their in-flight messages are still
+    /// redelivered. They come first, because they have few messages and a busy topic would otherwise starve them.
+    retired: Range<u32>,
+    /// The listed visits, last first.
+    visits: SmallVec<Visit, 1>,
+    /// The first time at which a skipped queue stops being idle.
+    until_ms: i64,
+}
+
+/// The queues of one topic that have yet to be listed.
+struct Source {
+    kind: PopTopic,
+    queues: u32,
+    next: u32,
+    left: u32,
+    is_descending: bool,
+}
+
+impl Iterator for Source {
+    type Item = u32;
+
+    fn next(&mut self) -> Option<u32> {
+        self.left = self.left.checked_sub(1)?;
+        let following = match self.is_descending {
+            true => self.next.saturating_sub(1),
+            false if self.next + 1 == self.queues => 0,
+            false => self.next + 1,
+        };
+        Some(std::mem::replace(&mut self.next, following))
+    }
+}
+
+impl QueueOrder {
+    /// The first queue is random, so that none starves. Retry topics left by an Apache broker are read first in
+    /// `popFromRetryProbability` percent of pops, as in Apache RocketMQ.
+    pub(super) fn new(pops: &Pops, pop: &Pop, by_priority: Option<bool>) -> QueueOrder {
+        let source = |kind, queues: u32| {
+            let is_own = kind == PopTopic::Normal;
+            let named = u32::try_from(pop.key.queue_id).ok().filter(|_queue_id| is_own);
+            let highest_first = by_priority.filter(|_highest_first| is_own);
+            let next = named.unwrap_or_else(|| match (highest_first, pop.first_queue) {
+                (Some(true), _) => queues.saturating_sub(1),
+                (Some(false), _) => 0,
+                (None, Some(first)) => first.get() % queues.max(1),
+                (None, None) => u32::try_from(runtime::rng::random_below(queues.max(1).into())).unwrap_or(0),
+            });
+            Source {
+                kind,
+                queues,
+                next,
+                left: if named.is_some() { 1 } else { queues },
+                is_descending: highest_first == Some(true),
+            }
+        };
+        let (tables, read_queues) = (pops.tables.borrow(), pop.topic.read_queues);
+        let mut sources: SmallVec<_, 3> = [source(PopTopic::Normal, read_queues)].into();
+        if pop.poll.attempt.is_none() {
+            for kind in [PopTopic::RetryV1, PopTopic::RetryV2] {
+                let name = kind.name_of(&pop.poll.topic, &pop.poll.consumer_group);
+                let topic = tables
+                    .topic(&name)
+                    .filter(|_topic| kind != PopTopic::RetryV1 || may_read_v1(pops, pop, &name));
+                sources.extend(topic.map(|topic| source(kind, topic.read_queues)));
+            }
+            if sources.len() > 1 && runtime::rng::random_below(100) < retry_percent(pops, by_priority.is_some()) {
+                sources.reverse();
+            }
         }
-        if sources.len() > 1 && runtime::rng::random_below(100) < retry_percent(pops, by_priority.is_some()) {
-            sources.reverse();
+        let is_bound_to_queue = pop.poll.attempt.is_some() && pop.key.queue_id >= 0;
+        let former = if is_bound_to_queue {
+            0
+        } else {
+            tables.former_queues(&pop.topic.name)
+        };
+        QueueOrder {
+            sources,
+            is_by_priority: by_priority.is_some(),
+            retired: read_queues..former,
+            visits: SmallVec::new(),
+            until_ms: i64::MAX,
         }
     }
-    let mut by_core: Visits = SmallVec::new();
-    for (kind, queues) in sources {
-        let name = kind.name_of(&pop.poll.topic, &pop.poll.consumer_group);
-        let any = kind != PopTopic::Normal || pop.key.queue_id < 0;
-        let chosen = u32::try_from(pop.key.queue_id).unwrap_or(0);
-        let (first, count) = if any {
-            let random = || runtime::rng::random_below(u64::from(queues.max(1)));
-            (pop.first_queue.map_or_else(random, |first| first.get().into()), queues)
-        } else {
-            (u64::from(chosen), 1)
-        };
-        let by_priority = by_priority.filter(|_highest_first| kind == PopTopic::Normal);
-        for number in first..first + u64::from(count) {
-            let number = match by_priority {
-                Some(true) => u64::from(queues) - 1 - (number - first),
-                Some(false) => number - first,
-                None if any => number % u64::from(queues),
-                None => number,
-            };
-            let Some(queue_id) = u32::try_from(number).ok().and_then(QueueId::new) else {
-                continue;
-            };
-            let home = pops.map.core_of(pops.map.home(&name, queue_id));
-            // A higher priority on another core comes before lower priorities on this one.
-            let open = if by_priority.is_some() {
-                by_core.len().saturating_sub(1)
-            } else {
-                0
-            };
-            match by_core.iter_mut().skip(open).find(|(known, _)| *known == home) {
-                Some((_, queues)) => queues.push((kind, queue_id)),
-                None => by_core.push((home, [(kind, queue_id)].into())),
+
+    pub(super) fn next_visit(&mut self, pops: &Pops, poll: &PollRequest) -> Option<Visit> {
+        if self.visits.is_empty() {
+            self.list_queues(pops, poll);
+            self.list_retired_queues(pops, poll);
+            self.visits.reverse();
+        }
+        self.visits.pop()
+    }
+
+    /// The first end of an invisible time in the skipped queues.
+    pub(super) fn first_deadline_ms(&self) -> Option<i64> {
+        (self.until_ms < i64::MAX).then_some(self.until_ms)
+    }
+
+    fn list_queues(&mut self, pops: &Pops, poll: &PollRequest) {
+        let (mut room, watch) = (QUEUES_PER_CORE * pops.map.cores(), poll.watch.as_deref());
+        let attempt = poll.attempt.as_deref().map(attempt_hash);
+        for source in self.sources.iter_mut().filter(|source| source.left > 0) {
+            let (kind, name) = (source.kind, source.kind.name_of(&poll.topic, &poll.consumer_group));
+            for queue_id in source.filter_map(QueueId::new) {
+                let state = watch.and_then(|watch| Some(watch.state(watch.index_of((kind, queue_id))?)));
+                if let Some(until_ms) = state
+                    .map(|state| state.until_ms(attempt))
+                    .filter(|&at| at > poll.now_ms)
+                {
+                    self.until_ms = self.until_ms.min(until_ms);
+                    continue;
+                }
+                let home = pops.map.core_of(pops.map.home(&name, queue_id));
+                // A higher priority on another core comes before lower priorities on this one.
+                let open = if self.is_by_priority {
+                    self.visits.len().saturating_sub(1)
+                } else {
+                    0
+                };
+                match self.visits.iter_mut().skip(open).find(|(known, _)| *known == home) {
+                    Some((_, queues)) => queues.push((kind, queue_id)),
+                    None => self.visits.push((home, [(kind, queue_id)].into())),
+                }
+                room -= 1;
+                if room == 0 {
+                    return;
+                }
             }
         }
     }
-    add_retired_queues(pops, pop, &mut by_core);
-    by_core
+
+    fn list_retired_queues(&mut self, pops: &Pops, poll: &PollRequest) {
+        for queue_id in self.retired.by_ref().filter_map(QueueId::new) {
+            let home = pops.map.core_of(pops.map.home(&poll.topic, queue_id));
+            match self.visits.iter_mut().find(|(known, _)| *known == home) {
+                Some((_, queues)) => queues.insert(0, (PopTopic::Normal, queue_id)),
+                None => self.visits.insert(0, (home, [(PopTopic::Normal, queue_id)].into())),
+            }
+        }
+    }
 }
 
 /// Whether the client may read a V1 retry topic. The name `%RETRY%group_topic` is ambiguous and can also be another
@@ -80,22 +174,6 @@ fn may_read_v1(pops: &Pops, pop: &Pop, retry_topic: &str) -> bool {
     let groups = splits.map(|(group, _rest)| group).chain([name]);
     let mut owners = groups.filter(|group| tables.group(group).is_some());
     owners.all(|group| admission::allows(pops, &pop.request.principal, Need::Group(Action::Sub, group)))
-}
-
-/// Adds the queues that were removed by a reduction of the topic's queue count, because their in-flight messages are
-/// still redelivered. They are polled first, because they have few messages and a busy topic would otherwise starve
-/// them.
-fn add_retired_queues(pops: &Pops, pop: &Pop, by_core: &mut Visits) {
-    let is_bound_to_queue = pop.poll.attempt.is_some() && pop.key.queue_id >= 0;
-    let former = pops.tables.borrow().former_queues(&pop.topic.name);
-    let retired = (pop.topic.read_queues..former).filter(|_queue_id| !is_bound_to_queue);
-    for queue_id in retired.filter_map(QueueId::new) {
-        let home = pops.map.core_of(pops.map.home(&pop.topic.name, queue_id));
-        match by_core.iter_mut().find(|(known, _)| *known == home) {
-            Some((_, queues)) => queues.insert(0, (PopTopic::Normal, queue_id)),
-            None => by_core.insert(0, (home, [(PopTopic::Normal, queue_id)].into())),
-        }
-    }
 }
 
 /// Returns `Some` if the pop polls a priority topic in priority order. The value is true if the highest queue ID comes

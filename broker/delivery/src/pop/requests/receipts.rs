@@ -14,7 +14,7 @@ use crate::pop::changes::log_and_apply;
 use crate::pop::pop_ledger::{Claim, QueueLedger};
 use crate::pop::requests::invisible_ms;
 use crate::pop::requests::lite::home_of;
-use crate::pop::{PopShard, Pops};
+use crate::pop::{PopShard, Pops, wake_group};
 use engine::{QueueBounds, QueueSlot};
 use metadata::error::Error;
 use metadata::meta::pop::PopEvent;
@@ -200,7 +200,7 @@ async fn change(pops: &Rc<Pops>, header: &ChangeInvisibleTimeRequest) -> Result<
     // Held pops wait for the first deadline of a queue, and orderly ones for the last.
     let is_first = || visible_at_ms() == target.queue(QueueLedger::first_deadline_ms);
     if visible_at_ms() < before_ms && (popped.ordered || is_first()) {
-        super::wake_held_pops(pops, target.key);
+        wake_group(pops, target.key, target.consumer_group);
     }
     target.await_durable().await?;
     Ok(ChangeInvisibleTimeResponse {
@@ -315,7 +315,7 @@ impl<'a> ReceiptQueue<'a> {
             self.pops.note_activity(&self.shard, self.topic, self.consumer_group);
             if popped.ordered || self.pops.settings().config.enable_pop_message_threshold {
                 // This may unblock an orderly queue, or a group that had too many messages in flight.
-                super::wake_held_pops(self.pops, self.key);
+                wake_group(self.pops, self.key, self.consumer_group);
             }
         }
         Ok(rejected)
