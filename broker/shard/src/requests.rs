@@ -55,6 +55,8 @@ pub struct Origin {
     /// Whether the request counts against the connection's in-flight limit until the response is sent. Pulls do not
     /// count, because they may be held for long polling.
     pub counted: bool,
+    /// Whether a counted request is [gathered](remoting::Connection::gather).
+    pub is_gathered: bool,
     /// Whether the connection is to the port of the VIP channel.
     pub is_vip: bool,
 }

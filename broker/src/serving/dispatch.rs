@@ -7,11 +7,12 @@ use crate::serving::core_loads::CoreLoads;
 use crate::serving::request_table::{self, Home, OnSlave, Row};
 use crate::serving::{admission, forwarding, send_quotas};
 use auth::{Peer, Principal};
+use config::FlushDiskType;
 use metadata::error::Error;
 use protocol::access::Access;
 use protocol::frame::Frame;
 use protocol::model::{PhysicalOffset, QueueId, ShardId, java_hash, names};
-use protocol::request_code::RequestCode;
+use protocol::request_code::{RequestCode, RequestKind};
 use remoting::{CloseReason, Connection, ConnectionId, Handler};
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
@@ -76,6 +77,7 @@ impl Handler for Service {
                 connection: connection.id(),
                 peer: connection.peer(),
                 counted: !held,
+                is_gathered: false,
                 is_vip: self.fast_port,
             },
             memory: RequestMemory::of(connection, row.is_some_and(|row| row.polls)),
@@ -107,6 +109,10 @@ impl Handler for Service {
                     None => return,
                 }
             }
+            if self.core.map.shards().get() > 1 && is_quick_send(&self.core, row, &request) {
+                request.origin.is_gathered = true;
+                connection.gather();
+            }
         } else if request.code() == RequestCode::RELAY_CLIENT {
             self.note_relay(connection, &request.frame);
             let checks = self.peer_of(connection).checks();
@@ -133,6 +139,15 @@ impl Handler for Service {
             handlers::clients::disconnected(control, core, id)
         });
     }
+}
+
+/// Whether the response to a request is that of a send, and waits for neither a sync nor another broker.
+fn is_quick_send(core: &Core, row: &Row, request: &Request) -> bool {
+    if !matches!(row.kind, RequestKind::Send | RequestKind::Batch) || request.frame.is_oneway() || core.is_slave() {
+        return false;
+    }
+    let settings = core.settings();
+    settings.slave_rule.is_none() && settings.config.flush_disk_type == FlushDiskType::AsyncFlush
 }
 
 /// Continues with an admitted request, unless the broker is handing over or stopping.

@@ -5,7 +5,7 @@
 //! to the size of the reads, so an idle connection uses almost no memory.
 //!
 //! Output: everything sent during one event loop iteration is queued, and the core's flusher writes it in one go after
-//! the ready tasks have run.
+//! the ready tasks have run. Responses to pipelined sends may wait a little longer ([`gathering`]).
 //!
 //! Limits apply to in-flight requests and queued output (reading pauses until responses are written, which applies TCP
 //! backpressure; a peer that never reads is disconnected), to idle time, and to the [`Memory`] of all connections
@@ -37,9 +37,12 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
+mod gathering;
 mod large_frames;
 mod reading;
 mod writing;
+
+pub(crate) use gathering::Gatherings;
 
 /// A connection that transfers fewer bytes within [`Limits::stall_under_pressure`] has stalled.
 const PROGRESS_MIN: usize = 32 * 1024;
@@ -213,6 +216,7 @@ pub struct Connection {
     output: RefCell<Output>,
     /// Whether the connection is in the flusher task's list.
     dirty: Cell<bool>,
+    gathering: gathering::Gathering,
     /// Set while the socket has not accepted all output: when the peer last made progress, and the bytes written since.
     draining: Cell<Option<(Instant, usize)>>,
     /// If set, the connection closes as soon as its output is written.
@@ -276,6 +280,7 @@ impl Connection {
             core: Rc::downgrade(core),
             output: RefCell::default(),
             dirty: Cell::new(false),
+            gathering: gathering::Gathering::default(),
             draining: Cell::new(None),
             closing: RefCell::new(None),
             closed: RefCell::new(None),
@@ -467,12 +472,13 @@ impl Connection {
             refusal = write.take().and_then(|write| write(out).err());
             refusal.is_none()
         };
-        self.queue(&mut write, &mut parts.into_iter());
+        self.append(&mut write, &mut parts.into_iter());
+        self.schedule_flush();
         refusal.map_or(Ok(()), Err)
     }
 
     /// Queues a frame unless `write` returns false. Takes trait objects so that it is compiled only once.
-    fn queue(self: &Rc<Self>, write: &mut dyn FnMut(&mut BytesMut) -> bool, parts: &mut dyn Iterator<Item = Bytes>) {
+    fn append(&self, write: &mut dyn FnMut(&mut BytesMut) -> bool, parts: &mut dyn Iterator<Item = Bytes>) {
         if self.is_closed() {
             return;
         }
@@ -487,13 +493,20 @@ impl Connection {
         if self.draining.get().is_some() || queued > writing::UNCOUNTED_MAX {
             self.count_output();
         }
-        let Some(core) = self.core.upgrade() else { return };
         if was_empty {
-            self.progress_at.set(core.tick.get());
+            self.progress_at.set(self.tick());
         }
         if queued > self.limits.output_max && self.unreserved() > self.limits.output_max {
             self.close(CloseReason::SlowReader { queued });
-        } else if self.draining.get().is_none() && !self.dirty.replace(true) {
+        }
+    }
+
+    /// Has the flusher write the queued output, unless that waits for the peer.
+    fn schedule_flush(self: &Rc<Self>) {
+        if self.draining.get().is_none()
+            && !self.dirty.replace(true)
+            && let Some(core) = self.core.upgrade()
+        {
             core.mark_dirty(Rc::clone(self));
         }
     }

@@ -1,11 +1,11 @@
-//! The connection table of one core, and the two tasks that serve all its connections.
+//! The connection table of one core, and the tasks that serve all its connections.
 //!
 //! The flusher writes the queued output of each connection once per event loop iteration. The sweeper scans all
 //! connections several times within the shortest timeout. For 40,000 connections that takes a millisecond every few
 //! seconds, and it needs no per-connection timers.
 
 use crate::balancers::Balancers;
-use crate::connection::{self, CloseReason, Connection, ConnectionId, Direction, Handler};
+use crate::connection::{self, CloseReason, Connection, ConnectionId, Direction, Gatherings, Handler};
 use crate::memory::{Memory, MemorySizes};
 use auth::Credentials;
 use runtime::sync::Notify;
@@ -118,6 +118,7 @@ pub(crate) struct Core {
     /// Signs requests on outgoing connections.
     credentials: RefCell<Option<Rc<Credentials>>>,
     dirty: RefCell<Vec<Rc<Connection>>>,
+    pub(crate) gatherings: Gatherings,
     flusher: RefCell<Option<Waker>>,
     /// Notified when a connection is added or removed.
     changed: Notify,
@@ -138,7 +139,7 @@ impl Core {
         let key = usize::try_from(id.key).unwrap_or(usize::MAX);
         let mut connections = self.connections.borrow_mut();
         if connections.get(key).is_some_and(|connection| connection.id() == id) {
-            connections.remove(key);
+            self.gatherings.forget(&connections.remove(key));
         }
         drop(connections);
         self.changed.notify_waiters();
@@ -163,7 +164,7 @@ pub struct Connections(Rc<Owner>);
 
 struct Owner {
     core: Rc<Core>,
-    tasks: [JoinHandle<()>; 2],
+    tasks: [JoinHandle<()>; 3],
 }
 
 impl Connections {
@@ -180,12 +181,14 @@ impl Connections {
             refused: Cell::new(0),
             credentials: RefCell::new(None),
             dirty: RefCell::default(),
+            gatherings: Gatherings::default(),
             flusher: RefCell::new(None),
             changed: Notify::new(),
         });
         let tasks = [
             runtime::spawn(flush(Rc::clone(&core))),
             runtime::spawn(sweep(Rc::clone(&core))),
+            runtime::spawn(limit_waits(Rc::clone(&core))),
         ];
         Connections(Rc::new(Owner { core, tasks }))
     }
@@ -420,6 +423,10 @@ async fn flush(core: Rc<Core>) {
         std::future::poll_fn(&mut until_limit).await;
         runtime::yield_now().await;
     }
+}
+
+async fn limit_waits(core: Rc<Core>) {
+    core.gatherings.limit_waits().await;
 }
 
 /// The sweeper task: scans every connection once per period.

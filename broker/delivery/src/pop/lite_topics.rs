@@ -541,6 +541,7 @@ mod tests {
             connection: Default::default(),
             peer: "127.0.0.1:4000".parse().unwrap(),
             counted: false,
+            is_gathered: false,
             is_vip: false,
         };
         let subscribe = |topics: &mut LiteTopics, parent: &str, name: &str| {

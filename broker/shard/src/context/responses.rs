@@ -90,10 +90,10 @@ impl Context {
         if let Some(memory) = memory {
             connection.keep_until_written(memory);
         }
-        if origin.counted {
-            connection.reply_parts(write, parts);
-        } else {
-            connection.send_parts(write, parts);
+        match (origin.counted, origin.is_gathered) {
+            (true, true) => connection.reply_gathered(write, parts),
+            (true, false) => connection.reply_parts(write, parts),
+            (false, _) => connection.send_parts(write, parts),
         }
     }
 
@@ -120,11 +120,11 @@ impl Context {
         if !origin.counted {
             return;
         }
-        let (connection, core) = (origin.connection, origin.core);
-        let finish = move |context: &Context| {
-            if let Some(connection) = context.connections.get(connection) {
-                connection.finish_request();
-            }
+        let (connection, core, is_gathered) = (origin.connection, origin.core, origin.is_gathered);
+        let finish = move |context: &Context| match context.connections.get(connection) {
+            Some(connection) if is_gathered => connection.reply_gathered(|_out| {}, []),
+            Some(connection) => connection.finish_request(),
+            None => {}
         };
         if core == self.index {
             finish(self);
@@ -169,6 +169,7 @@ mod tests {
                 connection: remoting::ConnectionId::default(),
                 peer: "127.0.0.1:1".parse().unwrap(),
                 counted: true,
+                is_gathered: false,
                 is_vip: false,
             },
             opaque: 7,

@@ -38,6 +38,7 @@ impl Connection {
     /// Writes the queued output, and returns about how many bytes that has copied. Called by the flusher.
     pub(crate) fn flush(self: &Rc<Self>, tick: u32) -> usize {
         self.dirty.set(false);
+        self.gathering.end_wait();
         if self.is_closed() {
             return 0;
         }
