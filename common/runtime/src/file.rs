@@ -81,11 +81,11 @@ impl OpenOptions {
 #[derive(Debug)]
 pub struct File {
     path: PathBuf,
-    inner: Inner,
+    pub(crate) inner: Inner,
 }
 
 #[derive(Debug)]
-enum Inner {
+pub(crate) enum Inner {
     Real(RealFile),
     #[cfg(feature = "sim")]
     Simulated(sim::SimFile),

@@ -5,6 +5,7 @@
 //! | io_uring read, writev and fsync, with `IORING_FEAT_NODROP` and `IORING_FEAT_EXT_ARG` | 5.11 | blocking threads, per core |
 //! | `IORING_SETUP_COOP_TASKRUN` | 5.19 | a ring with default flags |
 //! | `preadv2` with `RWF_NOWAIT` | 4.14; may return 0 early on 5.9 and 5.10 | an ordinary read off the core |
+//! | `MADV_POPULATE_READ` | 5.14 | cached records are read, not copied from a mapping |
 //! | `statx` with `STATX_DIOALIGN` | 6.1 | `O_DIRECT` in 4 KiB blocks if the open succeeds, except on tmpfs |
 //! | `fallocate` | depends on the file system | the file is filled with zeros |
 //! | `sync_file_range` | 2.6.17; missing in some sandboxes | `fdatasync` |

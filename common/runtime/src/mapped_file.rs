@@ -2,7 +2,7 @@
 //!
 //! Use it only for files that are never truncated: an access past the new end kills the process. A broker appends to,
 //! replaces or deletes its index files, all of which a mapping survives. It may truncate its commitlog, so that is read
-//! by other means.
+//! by other means, such as [`crate::MappedWindow`].
 
 use std::fs::File;
 use std::io;

@@ -81,9 +81,7 @@ impl RealFile {
 
     /// Reads all ranges in a single submission. Returns `None` if they must be read individually.
     pub(crate) async fn read_together(&self, ranges: &[(u64, usize)]) -> Option<Bytes> {
-        if !self.is_random.replace(true) {
-            self.prepare_scattered_reads();
-        }
+        self.prepare_scattered_reads();
         let ring = self.ring.as_ref().filter(|_ring| ranges.len() > 1)?;
         // Ordinary reads repeat what was short or failed, and report the error.
         ring.read_all(&self.file, ranges).await.ok().map(Bytes::from)
@@ -91,8 +89,11 @@ impl RealFile {
 
     /// Disables kernel read-ahead and access time updates. Both are only optimizations, so a failure is harmless.
     /// `O_NOATIME` is rejected unless the current user owns the file.
-    fn prepare_scattered_reads(&self) {
+    pub(crate) fn prepare_scattered_reads(&self) {
         use rustix::fs::{Advice, OFlags, fadvise, fcntl_getfl, fcntl_setfl};
+        if self.is_random.replace(true) {
+            return;
+        }
         let no_read_ahead = fadvise(&self.file, 0, None, Advice::Random);
         let no_access_times =
             fcntl_getfl(&self.file).and_then(|flags| fcntl_setfl(&self.file, flags | OFlags::NOATIME));

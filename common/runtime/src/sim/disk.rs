@@ -280,6 +280,13 @@ impl Disk {
         }
     }
 
+    /// Adds a handle to an open file.
+    pub(crate) fn duplicate(&mut self, inode: u64) {
+        if let Some(file) = self.inodes.get_mut(&inode) {
+            file.handles += 1;
+        }
+    }
+
     pub(crate) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let (from, to) = (plain(from), plain(to));
         self.check_parent(&to)?;

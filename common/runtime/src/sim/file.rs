@@ -1,6 +1,7 @@
 //! Implements [`crate::file`] on a simulated disk, with latencies and injected errors.
 
 use crate::file::{DiskSpace, OpenOptions};
+use crate::mapped_window::Miss;
 use crate::sim::disk::states::Moment;
 use crate::sim::disk::{Disk, PAGE, disk_error};
 use crate::sim::fault::FaultKind;
@@ -184,6 +185,45 @@ impl Drop for SimFile {
         {
             here.world.disks.borrow_mut()[self.place.node.0].close(self.inode);
         }
+    }
+}
+
+/// Implements [`crate::MappedWindow`]. It keeps its file open, and loses a page to every fault that affects a read.
+#[derive(Debug)]
+pub(crate) struct SimWindow {
+    file: SimFile,
+    part: Range<u64>,
+    /// `None` if the mapping has failed.
+    mapped_at: Option<u64>,
+}
+
+impl SimWindow {
+    pub(crate) fn new(file: &SimFile, part: Range<u64>) -> SimWindow {
+        expect_here().world.disks.borrow_mut()[file.place.node.0].duplicate(file.inode);
+        SimWindow {
+            file: SimFile { ..*file },
+            part,
+            mapped_at: attempt(Operation::Read).ok().map(|_here| time_of(Cost::Metadata)),
+        }
+    }
+
+    pub(crate) fn copy(&self, ranges: &[(u64, usize)], into: &mut Vec<u8>) -> Result<(), Miss> {
+        let here = expect_here();
+        let is_inside = |&(position, size): &_| self.part.start <= position && position + size as u64 <= self.part.end;
+        if self.mapped_at.is_none_or(|time| here.world.now() < time) || !ranges.iter().all(is_inside) {
+            return Err(Miss::NotMapped);
+        }
+        let is_evicted = here.world.injects(here.place.node, Transient::ShortRead);
+        for &(position, size) in ranges {
+            match self.file.read_now(position, size) {
+                Ok(bytes) if bytes.len() == size && !is_evicted => into.extend_from_slice(&bytes),
+                _ => {
+                    here.world.count_mark("mapped page lost");
+                    return Err(Miss::LostPage);
+                }
+            }
+        }
+        Ok(())
     }
 }
 

@@ -25,7 +25,7 @@ pub enum Transient {
     /// EIO from write, allocate, truncate, rename and remove. A write may have been done in part.
     WriteError,
     /// Reads return fewer bytes than are available. Like the real implementation, a file read then issues further
-    /// reads, each of which takes time and may fail.
+    /// reads, each of which takes time and may fail. A mapped window loses a page.
     ShortRead,
 }
 
