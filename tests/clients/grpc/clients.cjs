@@ -9,6 +9,8 @@
 const { ConsumeResult, Producer, PushConsumer, SimpleConsumer } = require('rocketmq-client-nodejs');
 
 const LIMIT_MS = 40_000;
+// The CRC32 of these bodies is FEDCBA98, 00000ABC and 0. A push consumer discards a body whose digest has another format.
+const CRC_BODIES = ['high342PspE', 'small101uMJM', 'zero766lgAg'];
 
 const options = {};
 for (let i = 2; i + 1 < process.argv.length; i += 2) {
@@ -94,9 +96,9 @@ async function withListener(topic, work) {
 /** A listener receives the sent messages. */
 function push(topic) {
   return withListener(topic, async got => {
-    await sendAll(topic, ['a', 'b', 'c']);
-    await eventually(() => `a, b and c, got ${got}`, () => got.length >= 3);
-    check(got.sort().join() === 'a,b,c', `got ${got}`);
+    await sendAll(topic, CRC_BODIES);
+    await eventually(() => `${CRC_BODIES}, got ${got}`, () => got.length >= 3);
+    check(got.sort().join() === CRC_BODIES.join(), `got ${got}`);
   });
 }
 

@@ -27,6 +27,8 @@ from rocketmq import (
 )
 
 LIMIT = 40
+# The CRC32 of these bodies is FEDCBA98, 00000ABC and 0. A push consumer discards a body whose digest has another format.
+CRC_BODIES = ["high342PspE", "small101uMJM", "zero766lgAg"]
 
 
 def message(topic, text):
@@ -81,9 +83,9 @@ def push(configuration, topic):
     consumer = PushConsumer(configuration, topic + "_group", listener, {topic: FilterExpression("*")})
     consumer.startup()
     try:
-        send(configuration, topic, ["a", "b", "c"])
+        send(configuration, topic, CRC_BODIES)
         got = sorted(listener.got.get(timeout=LIMIT) for _ in range(3))
-        assert got == ["a", "b", "c"], f"got {got}"
+        assert got == CRC_BODIES, f"got {got}"
     finally:
         consumer.shutdown()
 

@@ -8,7 +8,7 @@ use crate::api::wire::{Code, MessageType};
 use protocol::language::Language;
 use protocol::version::Version;
 
-pub(crate) type Release = [u32; 3];
+pub(crate) type Release = [u16; 3];
 
 /// The client library and version that made a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -91,7 +91,7 @@ impl Library {
         };
         // Each release has two ordinals. One that has no ordinal is listed with the proxy's version.
         let ordinal = match release {
-            Some([5, minor @ 0..10, patch @ 0..10]) => i32::try_from(2 * (10 * minor + patch)).ok(),
+            Some([5, minor @ 0..10, patch @ 0..10]) => Some(i32::from(2 * (10 * minor + patch))),
             _ => None,
         };
         let version = ordinal.map_or(Version::CURRENT, |ordinal| Version(Version::V5_0_0.0 + ordinal));

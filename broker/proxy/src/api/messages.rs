@@ -1,10 +1,8 @@
 //! Converts stored records to gRPC messages.
 
-use crate::api::wire::{
-    DeadLetterQueue, Digest, DigestType, Encoding, Message, MessageType, Resource, SystemProperties, Timestamp,
-};
+use crate::api::digest::DigestFormat;
+use crate::api::wire::{DeadLetterQueue, Encoding, Message, MessageType, Resource, SystemProperties, Timestamp};
 use bytes::Bytes;
-use md5::{Digest as _, Md5};
 use protocol::message::properties::{self, names};
 use protocol::message::record::RecordView;
 use protocol::message::sys_flag;
@@ -18,6 +16,7 @@ pub(crate) struct Delivery {
     pub(crate) receipt_handle: Option<String>,
     /// Number of earlier deliveries.
     pub(crate) delivered_before: i32,
+    pub(crate) digest_format: DigestFormat,
 }
 
 /// The properties of a record, read in one pass. The last duplicate wins.
@@ -53,10 +52,7 @@ pub(crate) fn of_record(record: &RecordView<'_>, buffer: &Bytes, topic: &str, de
         tag: found.tag.map(str::to_owned),
         keys: keys.filter(|key| !key.is_empty()).map(str::to_owned).collect(),
         message_id: found.message_id.unwrap_or_default().to_owned(),
-        body_digest: Some(Digest {
-            kind: DigestType::Md5 as i32,
-            checksum: upper_hex(&Md5::digest(record.body)),
-        }),
+        body_digest: Some(delivery.digest_format.digest(record.body)),
         body_encoding: if compressed { Encoding::Gzip } else { Encoding::Identity } as i32,
         message_type: found.kind() as i32,
         born_timestamp: Some(Timestamp::of_millis(record.born_timestamp)),
@@ -143,10 +139,41 @@ impl Properties<'_> {
     }
 }
 
-fn upper_hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-    let digits = bytes
-        .iter()
-        .flat_map(|byte| [byte >> 4, byte & 0xF].map(|half| DIGITS[usize::from(half)]));
-    String::from_utf8(digits.collect()).expect("the digits are ASCII")
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::message::record::RecordFields;
+    use protocol::model::{PhysicalOffset, QueueId, QueueOffset};
+
+    #[test]
+    fn the_digest_has_all_bits_of_the_crc_of_the_compressed_body() {
+        let (host, mut stored) = (([10, 0, 0, 1], 1).into(), bytes::BytesMut::new());
+        let fields = RecordFields {
+            queue_id: QueueId::default(),
+            flag: 0,
+            queue_offset: QueueOffset(0),
+            physical_offset: PhysicalOffset::default(),
+            sys_flag: sys_flag::COMPRESSED,
+            born_timestamp: 0,
+            born_host: host,
+            store_timestamp: 0,
+            store_host: host,
+            reconsume_times: 0,
+            prepared_transaction_offset: 0,
+            body: b"high342PspE",
+            topic: "t",
+            properties: "",
+        };
+        fields.encode(&mut stored).unwrap();
+        let delivery = Delivery {
+            receipt_handle: None,
+            delivered_before: 0,
+            digest_format: DigestFormat::Crc32Hex,
+        };
+        let stored = stored.freeze();
+        let message = of_record(&RecordView::decode(&stored).unwrap(), &stored, "t", delivery);
+        let system = message.system_properties.unwrap();
+        assert_eq!(system.body_encoding(), Encoding::Gzip);
+        assert_eq!(system.body_digest.unwrap().checksum, "FEDCBA98");
+    }
 }

@@ -114,6 +114,7 @@ pub(crate) async fn pull(
         let delivery = Delivery {
             receipt_handle: None,
             delivered_before: record.reconsume_times,
+            digest_format: caller.digest_format,
         };
         parts.push(Pulled::Message(of_record(
             &record,

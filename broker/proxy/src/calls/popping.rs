@@ -1,5 +1,6 @@
 //! Sends a pop to a broker, and converts the response into gRPC messages with receipt handles.
 
+use crate::api::digest::DigestFormat;
 use crate::api::messages::{Delivery, of_record};
 use crate::api::refusal::{Outcome, Refusal};
 use crate::api::subscription::has_wanted_tag;
@@ -44,6 +45,7 @@ pub(crate) struct PopRequest {
     pub(crate) limit: Duration,
     pub(crate) user: Option<Arc<str>>,
     pub(crate) client_id: Arc<str>,
+    pub(crate) digest_format: DigestFormat,
     /// Set if `group` is the member of a broadcasting group: the time of its first receive.
     pub(crate) member_since: Option<i64>,
 }
@@ -140,6 +142,7 @@ pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest, offer: Offe
         let delivery = Delivery {
             receipt_handle: Some(source.handle_for_client(receipt_handle.clone())),
             delivered_before: metadata.delivered_before,
+            digest_format: pop_request.digest_format,
         };
         let message = of_record(&record, response.body(), &pop_request.topic, delivery);
         popped.push(Popped {

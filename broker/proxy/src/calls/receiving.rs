@@ -274,6 +274,7 @@ async fn prepare(
         limit: polling + REQUEST_TIMEOUT,
         user: proxy.quota_user(caller).map(Arc::from),
         client_id: Arc::clone(&caller.client_id),
+        digest_format: caller.digest_format,
         member_since,
     })
 }

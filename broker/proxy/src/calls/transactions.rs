@@ -182,17 +182,6 @@ async fn forward_check(proxy: &Rc<Proxy>, broker: &Connection, request: &Frame) 
         physical_offset: header.commit_log_offset,
         unique_id: unique_id.to_owned(),
     };
-    let delivery = Delivery {
-        receipt_handle: None,
-        delivered_before: 0,
-    };
-    let command = TelemetryCommand {
-        status: ok(),
-        command: Some(Command::RecoverOrphanedTransaction(RecoverOrphanedTransactionCommand {
-            message: Some(of_record(&record, request.body(), &topic, delivery)),
-            transaction_id: id.to_string(),
-        })),
-    };
     let producer = proxy.clients().pick_producer(&topic);
     let (caller, producer) = producer
         .ok_or_else(|| Refusal::internal(format!("no producer of topic {topic} is connected to this proxy")))?;
@@ -208,6 +197,18 @@ async fn forward_check(proxy: &Rc<Proxy>, broker: &Connection, request: &Frame) 
             }
         })?;
     proxy.brokers.check_scope(&scope, &topic, &id.broker_name).await?;
+    let delivery = Delivery {
+        receipt_handle: None,
+        delivered_before: 0,
+        digest_format: caller.digest_format,
+    };
+    let command = TelemetryCommand {
+        status: ok(),
+        command: Some(Command::RecoverOrphanedTransaction(RecoverOrphanedTransactionCommand {
+            message: Some(of_record(&record, request.body(), &topic, delivery)),
+            transaction_id: id.to_string(),
+        })),
+    };
     match runtime::timeout(STREAM_TIMEOUT, producer.send(framed(&command))).await {
         Ok(Ok(())) => Ok(()),
         _ => Err(Refusal::internal(format!(

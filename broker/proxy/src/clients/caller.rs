@@ -1,6 +1,7 @@
 //! The identity and deadline of a call, from its HTTP headers.
 
 use crate::api::client_version::{ClientVersion, Library, release_of};
+use crate::api::digest::DigestFormat;
 use crate::api::refusal::{Outcome, Refusal};
 use crate::api::wire::Code;
 use crate::cluster::scope::Scope;
@@ -21,6 +22,7 @@ pub(crate) struct Caller {
     pub(crate) deadline: Instant,
     pub(crate) version: ClientVersion,
     pub(crate) library: Library,
+    pub(crate) digest_format: DigestFormat,
     /// Empty until the call is authorized.
     pub(crate) scope: Scope,
     authorization: Option<Arc<str>>,
@@ -62,6 +64,7 @@ impl Caller {
             deadline: Instant::now() + printable(timeout).and_then(timeout_of).unwrap_or(DEADLINE),
             version: ClientVersion::of(language, release),
             library: Library::of(language, release),
+            digest_format: DigestFormat::of(language, release),
             scope: Scope::none(),
             authorization: printable(authorization).map(Arc::from),
             date_time: printable(authorization.and(date_time)).map(Arc::from),

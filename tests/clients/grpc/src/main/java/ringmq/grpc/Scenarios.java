@@ -42,6 +42,8 @@ public class Scenarios {
     private static final long LIMIT_MS = 40_000;
     /** Longer than a scenario can take, so that a slow machine causes no redelivery. */
     static final Duration INVISIBLE_TIME = Duration.ofMinutes(5);
+    /** Their CRC32 is FEDCBA98, 00000ABC and 0. A push consumer discards a body whose digest has another format. */
+    private static final List<String> CRC_BODIES = List.of("high342PspE", "small101uMJM", "zero766lgAg");
 
     final ClientConfiguration configuration;
     private final String prefix;
@@ -226,7 +228,11 @@ public class Scenarios {
                     expected.add("m" + i + "wanted[k" + i + "]{n=v" + i + "}1");
                 }
             }
-            eventually("20 messages", got, () -> got.size() >= expected.size());
+            for (String body : CRC_BODIES) {
+                producer.send(message(topic, body).setTag("wanted").build());
+                expected.add(body + "wanted[]{}1");
+            }
+            eventually(expected.size() + " messages", got, () -> got.size() >= expected.size());
             Thread.sleep(500);
             List<String> sorted = new ArrayList<>(got);
             Collections.sort(sorted);
