@@ -27,8 +27,8 @@ impl ClientVersion {
         match (language, release) {
             ("JAVA", Some(release)) => ClientVersion::Java(release),
             ("RUST", Some([5, 0, 0])) => ClientVersion::FirstRust,
-            // The Node.js client reports HTTP.
-            ("PYTHON" | "GOLANG" | "CPP" | "NODE_JS" | "HTTP", _) => ClientVersion::Tolerant,
+            // The Go client reports GO, although the protocol's name is GOLANG. The Node.js client reports HTTP.
+            ("PYTHON" | "GO" | "GOLANG" | "CPP" | "NODE_JS" | "HTTP", _) => ClientVersion::Tolerant,
             _ => ClientVersion::Unknown,
         }
     }
@@ -105,6 +105,11 @@ mod tests {
 
     fn client(language: &str, version: &str) -> ClientVersion {
         ClientVersion::of(language, release_of(version))
+    }
+
+    #[test]
+    fn the_go_client_decodes_every_message_type() {
+        assert_eq!(client("GO", "5.1.4").decodes(MessageType::Priority), Some(true));
     }
 
     #[test]
