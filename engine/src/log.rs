@@ -14,6 +14,7 @@ pub(crate) mod health;
 pub(crate) mod log_source;
 pub(crate) mod log_walk;
 pub(crate) mod log_writer;
+pub(crate) mod mapped_windows;
 pub(crate) mod recheck;
 pub(crate) mod renumbering;
 pub(crate) mod segmented_log;

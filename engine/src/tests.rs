@@ -27,6 +27,7 @@ mod disk;
 mod exact_reads;
 mod floors;
 mod imported;
+mod mapped_windows;
 mod memory;
 mod missing_logs;
 mod reading;

@@ -9,6 +9,7 @@ pub(crate) mod faults;
 use crate::error::Error;
 use crate::limits::ResourceLimits;
 use crate::log::directories::Directories;
+use crate::log::mapped_windows::MappedWindows;
 use crate::log::spare_segments::SpareSegments;
 use crate::open_files::OpenFiles;
 use crate::position::Position;
@@ -45,6 +46,7 @@ struct SegmentFiles {
     buffered: OpenFiles<File>,
     /// Present if the log bypasses the page cache.
     direct: Option<OpenFiles<DirectFile>>,
+    windows: Rc<MappedWindows>,
 }
 
 impl Segment {
@@ -83,13 +85,6 @@ impl Segment {
         }
     }
 
-    fn close(&self) {
-        self.files.buffered.close(self.base.get());
-        if let Some(direct) = &self.files.direct {
-            direct.close(self.base.get());
-        }
-    }
-
     /// Reads up to `size` bytes at log position `position`; fewer at the end of the file.
     pub(crate) async fn read(&self, position: Position, size: usize) -> io::Result<Bytes> {
         let at = position - self.base;
@@ -104,10 +99,7 @@ impl Segment {
 
     /// Reads ranges of the log, each a position and a size, into one buffer.
     pub(crate) async fn read_ranges(&self, ranges: &[(Position, usize)]) -> io::Result<Bytes> {
-        let within: Vec<(u64, usize)> = ranges
-            .iter()
-            .map(|&(position, size)| (position - self.base, size))
-            .collect();
+        let within = self.in_file(ranges);
         #[cfg(test)]
         faults::on_read(ranges).await;
         if self.files.direct.is_some() {
@@ -115,6 +107,19 @@ impl Segment {
         } else {
             self.file().await?.read_ranges(&within).await
         }
+    }
+
+    /// Like [`Segment::read_ranges`], but copies from [mapped windows](super::mapped_windows), and returns `None` if they
+    /// do not hold the ranges. The segment is committed up to `end`. The caller must verify the bytes.
+    pub(crate) fn copy_ranges(&self, file: &File, ranges: &[(Position, usize)], end: Position) -> Option<Bytes> {
+        let copied = self.files.windows.copy(file, self.base..end, &self.in_file(ranges))?;
+        #[cfg(test)]
+        faults::BYTES_READ.with(|bytes| bytes.update(|bytes| bytes + copied.len() as u64));
+        Some(copied)
+    }
+
+    fn in_file(&self, ranges: &[(Position, usize)]) -> Vec<(u64, usize)> {
+        Vec::from_iter(ranges.iter().map(|&(position, size)| (position - self.base, size)))
     }
 
     /// Writes whole blocks with direct I/O. They are durable on return.
@@ -196,6 +201,7 @@ impl SegmentedLog {
             files: Rc::new(SegmentFiles {
                 buffered: OpenFiles::new(0),
                 direct: direct.then(|| OpenFiles::new(0)),
+                windows: MappedWindows::new(layout.segment_size(), layout.shards().get()),
             }),
         };
         log.set_open_limit(ResourceLimits::default().open_segments_max);
@@ -264,6 +270,20 @@ impl SegmentedLog {
         if let Some(direct) = &self.files.direct {
             direct.close_idle();
         }
+    }
+
+    /// Closes and unmaps a segment that has left the log. Its deletion then frees the space at once, or retention would
+    /// find the disk still full and delete another one.
+    async fn close(&self, segment: &Segment) {
+        self.files.buffered.close(segment.base.get());
+        if let Some(direct) = &self.files.direct {
+            direct.close(segment.base.get());
+        }
+        self.windows().release(segment.base..self.end_of(segment.base)).await;
+    }
+
+    pub(crate) fn windows(&self) -> &MappedWindows {
+        &self.files.windows
     }
 
     /// The number of allocated but unused bytes, both after `written` and in spare segments.
@@ -542,7 +562,7 @@ impl SegmentedLog {
     pub(crate) async fn delete_first_expired(&self, recycle: bool) -> Result<Option<Position>, Error> {
         let first = self.expired.borrow().front().cloned();
         let Some(segment) = first else { return Ok(None) };
-        segment.close();
+        self.close(&segment).await;
         // A file that cannot be renamed is deleted instead.
         let directory = &self.directories.all()[segment.directory];
         let recycle = recycle && self.direct && !directory.read_only;
@@ -571,7 +591,7 @@ impl SegmentedLog {
     async fn remove(&self, base: Position) -> Result<(), Error> {
         let removed = self.segments.borrow_mut().remove(&base);
         if let Some(segment) = removed {
-            segment.close();
+            self.close(&segment).await;
             file::remove(&segment.path)
                 .await
                 .map_err(Error::io("delete", &segment.path))?;

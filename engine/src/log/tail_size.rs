@@ -1,7 +1,7 @@
 //! Sizes the tail cache.
 //!
 //! With direct writes, every slightly lagging consumer would read from the disk, so the cache grows into up to half of
-//! the free memory. With buffered writes, the page cache has the same data, but a read from it takes twice the CPU time.
+//! the free memory. With buffered writes, the page cache has the same data, but a read from it takes more CPU time.
 //! The cache then grows only to hold a backlog, and only half as far, which leaves the page cache room for a longer one.
 //!
 //! It shrinks when other processes need the memory. An idle shard releases it all: see [`crate::idle`].

@@ -74,7 +74,7 @@ impl Reader {
         self.admit(ranges, self.read_buffered(segment, ranges, || ())).await
     }
 
-    /// Reads through the page cache, and records a miss.
+    /// Copies from a mapping or reads through the page cache, and records a miss.
     async fn read_buffered(
         &self,
         segment: &Segment,
@@ -82,7 +82,14 @@ impl Reader {
         on_miss: impl FnOnce(),
     ) -> io::Result<Bytes> {
         // Waiting for a descriptor is not a miss.
-        segment.file().await?;
+        let file = segment.file().await?;
+        // A segment that has expired in the meantime must not be mapped again. For one range, a copy saves no request.
+        if ranges.len() > 1 && segment.base >= self.log.min() {
+            let end = self.log.confirmed().min(self.log.end_of(segment.base));
+            if let Some(copied) = segment.copy_ranges(&file, ranges, end) {
+                return Ok(copied);
+            }
+        }
         let missed = || {
             #[cfg(test)]
             crate::log::segmented_log::faults::MISSES.with(|misses| misses.update(|count| count + ranges.len()));

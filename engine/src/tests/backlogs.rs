@@ -180,6 +180,9 @@ fn percent_missed(read: impl AsyncFn(&Shard, &[Appended]) -> usize) -> usize {
             faults::MISSES.get()
         };
         let cached = misses().await;
+        // `dd` does not evict mapped pages.
+        let windows = shard.0.log.segments().windows();
+        windows.release(Position::ZERO..Position::MAX).await;
         for segment in std::fs::read_dir(directory.path().join("shard-00/commitlog")).unwrap() {
             let mut evict = std::process::Command::new("dd");
             evict.args(["iflag=nocache", "count=0", "status=none"]);
