@@ -130,7 +130,7 @@ impl Checkpoint {
         out.put_u32(crate::index_file::count_u32(self.epochs.0.len()));
         for start in &self.epochs.0 {
             out.put_u32(start.epoch);
-            out.put_u64(start.position);
+            out.put_u64(start.position.get());
         }
         if !self.lacks_later_metadata {
             parts.extend([out.split().freeze(), metadata.later.clone()]);
@@ -190,7 +190,7 @@ impl Checkpoint {
         for _ in 0..reader.u32().unwrap_or(0) {
             checkpoint.epochs.0.push(EpochStart {
                 epoch: reader.u32()?,
-                position: reader.u64()?,
+                position: reader.position()?,
             });
         }
         match reader.u32() {
@@ -402,7 +402,10 @@ mod tests {
                     payload: b"topic".to_vec(),
                 })
                 .to_vec(),
-            epochs: Epochs(vec![EpochStart { epoch: 5, position: 6 }]),
+            epochs: Epochs(vec![EpochStart {
+                epoch: 5,
+                position: Position::new(6),
+            }]),
             shown: Some(Position::new(8)),
             clock_gaps: vec![1..2, 5..9],
             lacks_later_metadata: false,

@@ -7,6 +7,7 @@ use crate::error::{AppendError, Error};
 use crate::imported::ImportError;
 use crate::log::batches::LogPosition;
 use crate::message::{Hooks, MetaRecord};
+use crate::position::Position;
 use crate::shard::Shard;
 use crate::store::StoreLayout;
 use bytes::Bytes;
@@ -53,7 +54,7 @@ impl ImportWriter {
     /// # Errors
     /// Same as [`Shard::begin_at`].
     pub fn begin_at(&self, position: u64) -> Result<(), WriteRejected> {
-        let begin = LogPosition { position, chain: 0 };
+        let begin = LogPosition::new(Position::new(position), 0);
         self.shard.begin_at(begin).map_err(|error| self.rejected(error))
     }
 

@@ -100,7 +100,7 @@ impl CommitLog {
         boundaries: VecDeque<(Position, u32)>,
         damage: Vec<CorruptRange>,
     ) -> CommitLog {
-        let (end, chain) = (end.batch_start(), end.chain);
+        let (end, chain) = (end.position, end.chain);
         let positions = Positions {
             min: Cell::new(segments.min().unwrap_or(end)),
             written: Cell::new(end),
@@ -250,9 +250,7 @@ impl CommitLog {
 
     /// Records the first batch boundary of a log that was empty.
     pub(crate) fn push_boundary(&self, begin: LogPosition) {
-        self.boundaries
-            .borrow_mut()
-            .push_back((begin.batch_start(), begin.chain));
+        self.boundaries.borrow_mut().push_back((begin.position, begin.chain));
     }
 
     /// The positions at which this log can be compared with another one, in order.

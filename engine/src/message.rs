@@ -2,6 +2,7 @@
 
 use crate::QueueSlot;
 use crate::error::AppendError;
+use crate::position::Position;
 use protocol::message::properties;
 use protocol::message::record::{RecordFields, RecordView};
 use protocol::model::{PhysicalOffset, QueueId, QueueOffset};
@@ -103,7 +104,7 @@ pub struct Commit<'a> {
     /// Batches complete in order.
     pub batch: BatchId,
     /// The position after the batch in the shard's log.
-    pub end: u64,
+    pub end: Position,
     /// `Ok` if the batch was stored with the durability that the flush mode requires.
     pub result: Result<(), &'a AppendError>,
     /// The batch's messages that consumers can see, in log order. They are already readable. Empty if the commit

@@ -72,12 +72,12 @@ pub struct Recovered {
     /// The machine has not rebooted since the shard was last open, so written data was not lost with the page cache.
     pub same_boot: bool,
     /// The first retained position.
-    pub min: u64,
+    pub min: Position,
     /// The end of the log.
-    pub end: u64,
+    pub end: Position,
     /// The previous confirm offset: consumers may have read the log up to here. Later data may never have been
     /// acknowledged.
-    pub shown: u64,
+    pub shown: Position,
     /// The number of log bytes that recovery read.
     pub bytes_read: u64,
     /// The size of the torn writes truncated from the end. They were never acknowledged, or were acknowledged in async
@@ -153,7 +153,7 @@ pub(crate) async fn open_shard(
     let mut end = find_end(&mut walk, &log, checkpoint.as_ref(), &mut found).await?;
     mark_missing_segments(&log, &mut end);
     let min = log.min().unwrap_or(end.end);
-    (found.min, found.end) = (min.get(), end.end.get());
+    (found.min, found.end) = (min, end.end);
     found.torn_bytes = end.torn_to.bytes_after(end.end);
     // This precedes the replay and the checkpoint, which would otherwise describe data that a power failure can remove.
     settle_end(&log, &mut end).await?;
@@ -177,7 +177,7 @@ pub(crate) async fn open_shard(
     let shown = checkpoint
         .as_ref()
         .map_or(end.end, |last| last.shown.unwrap_or(last.end).min(end.end));
-    found.shown = shown.get();
+    found.shown = shown;
     let mut checkpoint = checkpoint.unwrap_or_else(|| Checkpoint {
         shard: id.get(),
         store_id: layout.store_id(),

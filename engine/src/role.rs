@@ -31,7 +31,7 @@ pub enum Role {
 pub struct EpochStart {
     pub epoch: u32,
     /// Position of its first batch.
-    pub position: u64,
+    pub position: Position,
 }
 
 /// The distinct epochs of a log, in order. Empty if the log has no batches.
@@ -47,26 +47,18 @@ impl Epochs {
     pub(crate) fn note(&mut self, epoch: u32, position: Position) {
         self.truncate(position);
         if self.0.last().is_none_or(|last| last.epoch < epoch) {
-            self.0.push(EpochStart {
-                epoch,
-                position: position.get(),
-            });
+            self.0.push(EpochStart { epoch, position });
         }
     }
 
     /// Discards the epochs that start at or after `end`.
     pub(crate) fn truncate(&mut self, end: Position) {
-        while self.0.pop_if(|last| last.position >= end.get()).is_some() {}
+        while self.0.pop_if(|last| last.position >= end).is_some() {}
     }
 
     /// Discards the epochs that end at or before `min`.
     pub(crate) fn drop_below(&mut self, min: Position) {
-        let gone = self
-            .0
-            .iter()
-            .skip(1)
-            .take_while(|next| next.position <= min.get())
-            .count();
+        let gone = self.0.iter().skip(1).take_while(|next| next.position <= min).count();
         self.0.drain(..gone);
     }
 }
@@ -79,7 +71,10 @@ mod tests {
         Epochs(
             starts
                 .iter()
-                .map(|&(epoch, position)| EpochStart { epoch, position })
+                .map(|&(epoch, position)| EpochStart {
+                    epoch,
+                    position: Position::new(position),
+                })
                 .collect(),
         )
     }

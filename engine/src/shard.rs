@@ -303,9 +303,9 @@ impl Shard {
 
     /// The position from which the committed log is in the tail cache.
     #[must_use]
-    pub fn cached_from(&self) -> u64 {
+    pub fn cached_from(&self) -> Position {
         let log = &self.0.log;
-        log.tail().start().unwrap_or_else(|| log.confirmed()).get()
+        log.tail().start().unwrap_or_else(|| log.confirmed())
     }
 
     /// The size of the tail cache without a backlog. `None` if [`Shard::cache_backlog_from`] has no effect.
@@ -317,8 +317,8 @@ impl Shard {
 
     /// Lets the tail cache grow to hold the log from `position` on, as far as free memory allows. Repeat the call as
     /// the log grows, and pass `None` when no consumer lags.
-    pub fn cache_backlog_from(&self, position: Option<u64>) {
-        self.0.log.set_backlog_start(position.map(Position::new));
+    pub fn cache_backlog_from(&self, position: Option<Position>) {
+        self.0.log.set_backlog_start(position);
     }
 
     /// Frees up to about `bytes` of cached messages. The caches keep their limits, and fill again.
@@ -389,13 +389,8 @@ impl Shard {
     /// # Errors
     /// The consume queue is unavailable.
     #[runtime::boxed(?Send)]
-    pub async fn first_offset_from(&self, queue: QueueSlot, position: u64) -> Result<QueueOffset, ReadError> {
-        let (queue_offset, _position) = self
-            .0
-            .indexes
-            .queues()
-            .first_from(queue, Position::new(position))
-            .await?;
+    pub async fn first_offset_from(&self, queue: QueueSlot, position: Position) -> Result<QueueOffset, ReadError> {
+        let (queue_offset, _position) = self.0.indexes.queues().first_from(queue, position).await?;
         Ok(QueueOffset(queue_offset))
     }
 
@@ -404,14 +399,14 @@ impl Shard {
     /// # Panics
     /// Same as [`protocol::model::OffsetForm::offset`].
     #[must_use]
-    pub fn physical_offset(&self, position: u64) -> PhysicalOffset {
-        self.0.log.physical(Position::new(position))
+    pub fn physical_offset(&self, position: Position) -> PhysicalOffset {
+        self.0.log.physical(position)
     }
 
     /// Converts a physical offset of this shard to a position in its log.
     #[must_use]
-    pub fn position(&self, physical_offset: PhysicalOffset) -> u64 {
-        self.0.log.position(physical_offset).get()
+    pub fn position(&self, physical_offset: PhysicalOffset) -> Position {
+        self.0.log.position(physical_offset)
     }
 
     /// The message at a physical offset; `None` if no committed message starts there or the offset belongs to another
@@ -602,8 +597,8 @@ impl Shard {
 
     /// The first retained position of the log.
     #[must_use]
-    pub fn log_start(&self) -> u64 {
-        self.0.log.min().get()
+    pub fn log_start(&self) -> Position {
+        self.0.log.min()
     }
 
     /// Whether new messages are refused because the disk is full.

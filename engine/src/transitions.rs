@@ -31,7 +31,7 @@ impl Transitions {
 
     pub(crate) fn begin_at(&self, begin: LogPosition) -> Result<(), CopyError> {
         self.writer.begin_at(begin)?;
-        self.checkpointer.begin_at(begin.batch_start());
+        self.checkpointer.begin_at(begin.position);
         Ok(())
     }
 
@@ -80,10 +80,10 @@ impl Transitions {
     pub(crate) async fn skip_to(&self, to: LogPosition) -> Result<(), CopyError> {
         self.writer.all_committed().await?;
         let end = self.writer.end();
-        if to.batch_start() <= end {
+        if to.position <= end {
             return Err(CopyError::NotNext {
                 found: to.position,
-                end: end.get(),
+                end,
                 reason: "the range that the master has lost exists in this log",
             });
         }
@@ -94,7 +94,7 @@ impl Transitions {
             let _lock = self.log.lock_checkpoints().await;
             self.log.damage_mut().push(CorruptRange {
                 from: end,
-                to: to.batch_start(),
+                to: to.position,
                 reason: "it was corrupt on the master".to_owned(),
             });
             self.writer.pause_after_gap(to);

@@ -102,9 +102,9 @@ impl Comparison<'_> {
             .await
             .map_err(io::Error::other)?;
         let at = self.last_match(shard, &fine).await?.unwrap_or(near);
-        self.check_truncation(shard, at.batch_start()).await?;
+        self.check_truncation(shard, at.position).await?;
         assert!(
-            (self.acknowledged..=end.batch_start()).contains(&at.batch_start()),
+            (self.acknowledged..=end.position).contains(&at.position),
             "truncation point {} lies outside the unacknowledged tail {}..{}",
             at.position,
             self.acknowledged,
@@ -125,7 +125,7 @@ impl Comparison<'_> {
         if self.settings.assigned_identity.is_none() {
             // The acknowledged position is only a lower bound, so the seals are checked too. A power cut removes no
             // synced data; a master that lacks some runs on an older or damaged store.
-            let synced = Position::new(shard.called_synced_from(at.get()).await.map_err(io::Error::other)?);
+            let synced = shard.called_synced_from(at).await.map_err(io::Error::other)?;
             if synced > at {
                 let cause = format!(
                     "the master lacks this log from position {at} on, though it once had it on disk up to {synced}"

@@ -21,7 +21,7 @@ pub(crate) async fn records(
     engine: &Shard,
     position: Position,
 ) -> io::Result<impl Iterator<Item = MetaRecord> + use<>> {
-    let effects = engine.gap_effects(position.get()).await.map_err(io::Error::other)?;
+    let effects = engine.gap_effects(position).await.map_err(io::Error::other)?;
     Ok(effects.into_iter().map(|payload| MetaRecord { kind: KIND, payload }))
 }
 

@@ -225,7 +225,7 @@ async fn serve_shard(
         Vec::new()
     } else {
         let mut snapshot = committed_snapshot(&shard).await?;
-        snapshot.extend(gaps::records(shard.engine.unchecked(), begin.batch_start()).await?);
+        snapshot.extend(gaps::records(shard.engine.unchecked(), begin.position).await?);
         snapshot
     };
     metadata.extend(queue_floors::records(shard.engine.unchecked()).await);
@@ -233,7 +233,7 @@ async fn serve_shard(
     let is_learner = handshake.learner || is_tail_recovery(handshake);
     let connection_id = shard
         .slaves
-        .add(SlaveConnection::new(handshake.broker_id, peer, begin.batch_start()).with_learner(is_learner));
+        .add(SlaveConnection::new(handshake.broker_id, peer, begin.position).with_learner(is_learner));
     notify_slaves_changed(replica, None);
     let terms = stream::Terms {
         connection_id,
@@ -242,7 +242,7 @@ async fn serve_shard(
         accepts_unverified: handshake.accepts_unverified,
         slave: (!is_tail_recovery(handshake)).then_some(handshake.broker_id),
     };
-    let ended = stream::run(replica, &shard, &mut conn, terms, (metadata, begin.batch_start())).await;
+    let ended = stream::run(replica, &shard, &mut conn, terms, (metadata, begin.position)).await;
     shard.slaves.remove(connection_id);
     drop(lease);
     notify_slaves_changed(replica, Some(handshake.broker_id));
@@ -268,7 +268,7 @@ async fn has_accepted_loss(replica: &Replica, shard: &CoreShard) -> bool {
 }
 
 fn log_handshake(handshake: &Handshake, response: &HandshakeResponse, peer: SocketAddr) {
-    let (shard, broker_id, position) = (handshake.shard, handshake.broker_id, response.begin.position);
+    let (shard, broker_id, position) = (handshake.shard, handshake.broker_id, response.begin.position.get());
     match (
         is_tail_recovery(handshake),
         response.status == HandshakeStatus::Accepted,
@@ -320,7 +320,7 @@ async fn check_elected(replica: &Replica, handshake: &Handshake) -> Result<(), (
 /// Waits while the slave is ahead only because this master is still writing. Whether it has diverged is unknown until
 /// that write has succeeded.
 async fn await_own_write(shard: &CoreShard, handshake: &Handshake) -> Result<(), (HandshakeStatus, String)> {
-    let (engine, end) = (&shard.engine, handshake.end.batch_start());
+    let (engine, end) = (&shard.engine, handshake.end.position);
     if !is_tail_recovery(handshake) && (engine.committed_position() + 1..=engine.end_position()).contains(&end) {
         runtime::mark!("slave connected ahead of its master");
         engine.grown_beyond(end - 1).await;
@@ -399,7 +399,7 @@ async fn start_position(shard: &CoreShard, handshake: &Handshake) -> Result<LogP
     let chain = |position| shard.engine.chain_at(position);
     let unreadable = |error: engine::ReadError| refused(format!("the master failed to read its log: {error}"));
     let is_new = end == LogPosition::default();
-    if (is_new || end.batch_start() == min) && handshake.purpose != Purpose::Compare {
+    if (is_new || end.position == min) && handshake.purpose != Purpose::Compare {
         let known = if min == Position::ZERO {
             Some(0)
         } else {
@@ -414,7 +414,7 @@ async fn start_position(shard: &CoreShard, handshake: &Handshake) -> Result<LogP
             None => return Err(refused(format!("the master's log is unreadable at its start, {min}"))),
         }
     }
-    if end.batch_start() < min {
+    if end.position < min {
         let remark = format!(
             "this slave's log ends at {}, but the master's now starts at {min}: the range between them was deleted; \
              fix: unless the slave resynchronizes by itself, stop it, move its store aside and start it again",
@@ -424,13 +424,13 @@ async fn start_position(shard: &CoreShard, handshake: &Handshake) -> Result<LogP
     }
     let diverged = |remark| (HandshakeStatus::Diverged, remark);
     // Otherwise the slave's bytes would count as replicas of the different ones that this master writes there next.
-    if end.batch_start() > confirmed {
+    if end.position > confirmed {
         return Err(diverged(format!(
             "this slave's log ends at {}, but the master's at {confirmed}: the slave has data that the master has lost",
             end.position
         )));
     }
-    match chain(end.batch_start()).await.map_err(unreadable)? {
+    match chain(end.position).await.map_err(unreadable)? {
         Some(chain) if chain == end.chain => Ok(end),
         _ => Err(diverged(format!(
             "this slave's log and the master's differ before position {}: they have diverged",

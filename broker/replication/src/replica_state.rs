@@ -173,7 +173,7 @@ impl ReplicaState {
     /// See [`shard::slave_state::SlaveState::lacks_segments`]. A log without segments continues after its former end.
     #[must_use]
     pub fn lacks_segments(&self, shard: &Shard) -> bool {
-        let is_emptied = shard.log_start() > 0 && shard.log_start() == shard.committed_position();
+        let is_emptied = shard.log_start() > Position::ZERO && shard.log_start() == shard.committed_position();
         self.trust().is_marked() && (is_emptied || !shard.damage().is_empty())
     }
 

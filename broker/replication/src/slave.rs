@@ -90,7 +90,7 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, address: &
     let handshake = Handshake {
         ha_port: settings.config.ha_listen_port,
         learner: settings.is_learner(),
-        accepts_unverified: shard.slave_state.rejected_at.get() != Some(end.batch_start()),
+        accepts_unverified: shard.slave_state.rejected_at.get() != Some(end.position),
         accepts_in_flight: writes_concurrently(&settings),
         ..Handshake::new(purpose, shard.id.get(), store_id, end, broker_id)
     };
@@ -128,7 +128,7 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, address: &
     tracing::info!(
         shard = shard.id.get(),
         master = address,
-        position = response.begin.position,
+        position = response.begin.position.get(),
         "replicating from the master"
     );
     let (mut receiver, sender) = conn.split();
@@ -188,7 +188,7 @@ async fn restart_to_truncate(replica: &Replica, shard: &CoreShard, master: &str,
         tracing::warn!(
             shard = shard.id.get(),
             remark,
-            position = at.position,
+            position = at.position.get(),
             "this slave's log has diverged from the master's; restarting to truncate it"
         );
         replica.stop.restart();
@@ -202,7 +202,7 @@ async fn skip_gap(shard: &Rc<CoreShard>, to: LogPosition) -> io::Result<()> {
     tracing::error!(
         shard = shard.id.get(),
         from = shard.engine.end_position().get(),
-        to = to.position,
+        to = to.position.get(),
         "skipping a range of the log that is corrupt at the master"
     );
     shard.engine.want_metadata().await.map_err(io::Error::other)?;

@@ -220,7 +220,7 @@ async fn fetch_tail(shard: &CoreShard, source: &str) -> io::Result<Fetched> {
     let (mut receiver, sender) = conn.split();
     if is_emptied || response.begin != from {
         let (snapshot, end) = read_snapshot(shard, &mut receiver).await?;
-        if end <= response.begin.batch_start() {
+        if end <= response.begin.position {
             return Ok(Fetched::All);
         }
         if is_emptied {
@@ -260,8 +260,8 @@ async fn fetch_tail(shard: &CoreShard, source: &str) -> io::Result<Fetched> {
         }
         // This is only a heartbeat: a slave does not wait for the master's progress.
         let progress = Progress {
-            committed: response.begin.batch_start(),
-            synced: response.begin.batch_start(),
+            committed: response.begin.position,
+            synced: response.begin.position,
         };
         sender.send_report(&SlaveReport::Progress(progress)).await?;
     }

@@ -226,7 +226,7 @@ impl HandshakeResponse {
     /// Whether the requested position is gone, and an accepted loss may be the cause instead of retention. The response
     /// then has the start of the log as its position, and otherwise 0.
     pub(crate) fn follows_loss(&self) -> bool {
-        self.status == HandshakeStatus::Expired && self.begin.position != 0
+        self.status == HandshakeStatus::Expired && self.begin.position != Position::ZERO
     }
 
     /// Whether the sender runs a release before 0.5.0, which sends neither a greeting nor the cause of a rejection.
@@ -376,7 +376,7 @@ impl HaConnection {
             shard: handshake.shard,
             store_format: format_byte(handshake.store_format),
             store_id: U64::new(handshake.store_id),
-            position: U64::new(handshake.end.position),
+            position: U64::new(handshake.end.position.get()),
             chain: U32::new(handshake.end.chain),
             broker_id: U32::new(handshake.broker_id),
             ha_port: U16::new(handshake.ha_port),
@@ -447,7 +447,7 @@ impl HaConnection {
             shard: handshake.shard,
             store_id: handshake.store_id.get(),
             end: LogPosition {
-                position: handshake.position.get(),
+                position: Position::new(handshake.position.get()),
                 chain: handshake.chain.get(),
             },
             broker_id: handshake.broker_id.get(),
@@ -479,7 +479,7 @@ impl HaConnection {
             store_format: format_byte(response.store.format),
             store_id: U64::new(response.store.store_id),
             segment_size: U64::new(response.store.segment_size),
-            position: U64::new(response.begin.position),
+            position: U64::new(response.begin.position.get()),
             chain: U32::new(chain),
             // At most REMARK_MAX.
             remark_size: U32::new(u32::try_from(remark.len()).unwrap_or(0)),
@@ -517,7 +517,7 @@ impl HaConnection {
                 segment_size: response.segment_size.get(),
             },
             begin: LogPosition {
-                position: response.position.get(),
+                position: Position::new(response.position.get()),
                 chain: response.chain.get(),
             },
             remark: String::from_utf8_lossy(&remark).into_owned(),
@@ -568,7 +568,7 @@ impl Receiver<'_> {
             },
             3 if length == 8 => DataFrame::OffsetsAck(body.get_u64()),
             4 if length == 12 => DataFrame::Gap(LogPosition {
-                position: body.get_u64(),
+                position: Position::new(body.get_u64()),
                 chain: body.get_u32(),
             }),
             5 if length >= 8 => DataFrame::Unverified {
@@ -656,7 +656,7 @@ impl Sender<'_> {
         positions: impl Fn() -> MasterPositions,
     ) -> io::Result<()> {
         let mut splice = Splice::new(self.stream);
-        let (base, end) = (Position::new(span.base), Position::new(span.end));
+        let (base, end) = (span.base, span.end);
         while position < end {
             let size = usize::try_from(end - position).unwrap_or(usize::MAX);
             let count = match splice.load(&span.file, position - base, size).await? {
@@ -821,7 +821,7 @@ mod tests {
             shard: 2,
             store_id: STORE.store_id,
             end: LogPosition {
-                position: 77,
+                position: Position::new(77),
                 chain: 0xdead_beef,
             },
             broker_id: 1,

@@ -4,7 +4,6 @@
 //! [`CheckedEngine::unchecked`].
 
 mod forwarded;
-mod positions;
 
 use crate::context::Context;
 use crate::memory::Budget;

@@ -44,7 +44,7 @@ fn summed(shards: &[ShardEpochs]) -> Vec<EpochEntry> {
     let begin = |epoch: u32| {
         let of_shard = |(epochs, end): &ShardEpochs| {
             let first = epochs.iter().find(|start| start.epoch >= epoch);
-            first.map_or(*end, |start| start.position)
+            first.map_or(*end, |start| start.position.get())
         };
         to_i64(shards.iter().map(of_shard).sum())
     };
@@ -65,7 +65,10 @@ mod tests {
 
     #[test]
     fn epoch_ranges_are_summed_over_shards_and_contiguous() {
-        let start = |epoch, position| EpochStart { epoch, position };
+        let start = |epoch, position| EpochStart {
+            epoch,
+            position: engine::Position::new(position),
+        };
         let shards = [
             (vec![start(1, 0), start(3, 100)], 150),
             (vec![start(1, 0), start(2, 10), start(3, 20)], 30),

@@ -465,7 +465,7 @@ impl Broker {
             let (engine, recovered) = self.open_shard(id, hooks).await?;
             let has_lost = replica_state.suspects_read_loss(&self.settings, &recovered);
             self.lost_reads.fetch_or(
-                has_lost || Position::new(recovered.end) < replica_state.acknowledged(id),
+                has_lost || recovered.end < replica_state.acknowledged(id),
                 Ordering::AcqRel,
             );
             self.lost_power
@@ -512,12 +512,12 @@ impl Broker {
             shard.slave_state.lacks_segments.set(lacks_segments);
             let acknowledged = replica_state.acknowledged(id).min(shard.engine.committed_position());
             shard.slave_state.acknowledged.set(acknowledged);
-            shard.slave_state.inherited_end.set(Position::new(recovered.end));
+            shard.slave_state.inherited_end.set(recovered.end);
             shard
                 .slave_state
                 .is_unrecorded_copy
                 .set(replica_state.trust().is_copy());
-            if recovered.end > 0 || !recovered.metadata.is_empty() {
+            if recovered.end > Position::ZERO || !recovered.metadata.is_empty() {
                 self.has_history.store(true, Ordering::Release);
             }
             shard
@@ -529,7 +529,7 @@ impl Broker {
                     if self.settings.assigned_identity.is_some() && !is_compared || writes_concurrently(&self.settings)
                     {
                         // The current master or another member may not have the tail of this log.
-                        shard.engine.hide_end(Position::new(recovered.shown)).await;
+                        shard.engine.hide_end(recovered.shown).await;
                     } else {
                         shard.engine.hide_from(None);
                     }
@@ -598,7 +598,7 @@ impl Broker {
         let cut = engine::cut_log(&self.layout, id, at).await?;
         tracing::warn!(
             shard = id.get(),
-            position = at.position,
+            position = at.position.get(),
             bytes = cut.bytes,
             kept_in = %cut.kept_in.display(),
             "truncated the log where it diverged from the master's; the removed messages exist only in the saved file"
@@ -633,9 +633,7 @@ impl Broker {
             master: &master.ha,
             settings: &self.settings,
             group: master.group.as_ref(),
-            acknowledged: state
-                .acknowledged(shard.id())
-                .min(Position::new(shard.committed_position())),
+            acknowledged: state.acknowledged(shard.id()).min(shard.committed_position()),
         };
         // Only each request has a timeout. A slave that gave up on a slow master would restart and compare again.
         match comparison.truncation_point(shard).await {

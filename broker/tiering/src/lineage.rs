@@ -171,7 +171,7 @@ impl<'a> Lineage<'a> {
             return Ok(known);
         }
         let end = self.end_of_batch(position).await?;
-        Ok(end.map(|end| (end.batch_start(), Some(end.chain))))
+        Ok(end.map(|end| (end.position, Some(end.chain))))
     }
 
     /// The end of the batch that contains a position after the logged upload.
@@ -179,13 +179,13 @@ impl<'a> Lineage<'a> {
         let engine = &self.state.shard.engine;
         let from = self.logged.uploaded.max(engine.log_start());
         let mut begins = engine.batch_begins(from, position + 1).await?.into_iter();
-        let Some(begin) = begins.rfind(|begin| begin.batch_start() <= position) else {
+        let Some(begin) = begins.rfind(|begin| begin.position <= position) else {
             return Ok(None);
         };
         let read = engine.unchecked().batches_from(begin.position, 1).await?;
-        let next = read.last().map_or(position, |(_bytes, next)| Position::new(*next));
-        let begins = engine.batch_begins(begin.batch_start(), next + 1).await?;
-        Ok(begins.into_iter().find(|begin| begin.batch_start() > position))
+        let next = read.last().map_or(position, |(_bytes, next)| *next);
+        let begins = engine.batch_begins(begin.position, next + 1).await?;
+        Ok(begins.into_iter().find(|begin| begin.position > position))
     }
 
     /// An outdated `reserve.time` in this store would look like an operator's change.

@@ -43,14 +43,14 @@ pub(crate) async fn read(engine: &CheckedEngine, range: Range<Position>, bytes_m
         let size = usize::try_from(bytes_max - bytes).unwrap_or(READ_SIZE).min(READ_SIZE);
         match engine
             .unchecked()
-            .batches_from(position.get(), size)
+            .batches_from(position, size)
             .await
             .map_err(ReadError::classify)
         {
             Ok(parts) => {
                 for (part, next) in parts {
                     bytes += part.len() as u64;
-                    batches.push((std::mem::replace(&mut position, Position::new(next)), part));
+                    batches.push((std::mem::replace(&mut position, next), part));
                 }
             }
             // The next read starts at the problem.
@@ -59,7 +59,7 @@ pub(crate) async fn read(engine: &CheckedEngine, range: Range<Position>, bytes_m
                 let end = engine
                     .behind_damage(position)
                     .await
-                    .filter(|end| end.batch_start() <= range.end);
+                    .filter(|end| end.position <= range.end);
                 return end.map(Read::CorruptUntil).ok_or(ReadFailure::Corrupt(corrupt).into());
             }
             Err(unavailable) => return Err(unavailable.into()),

@@ -230,10 +230,10 @@ impl Uploader {
                     tracing::error!(
                         shard = engine.id().get(),
                         from = from.get(),
-                        to = end.position,
+                        to = end.position.get(),
                         "skipping a corrupt range of the log in the upload"
                     );
-                    self.skip(draft, end.batch_start(), Some(end.chain)).await;
+                    self.skip(draft, end.position, Some(end.chain)).await;
                     continue;
                 }
             };
@@ -242,7 +242,7 @@ impl Uploader {
             let scanned = runtime::low_priority::run(regroup).await;
             let Some((end, sealed_ms)) = scanned.end else { break };
             (draft.head.uploaded, draft.head.chain, draft.head.uploaded_ms) =
-                (end.batch_start(), Some(end.chain), sealed_ms);
+                (end.position, Some(end.chain), sealed_ms);
             let (prefix, encoders) = (
                 self.writer.prefix.clone(),
                 self.plan(draft, from, scanned, counts).await,

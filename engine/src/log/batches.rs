@@ -11,22 +11,15 @@ use protocol::message::record;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogPosition {
     /// A byte position in the shard's log at which a batch starts.
-    pub position: u64,
+    pub position: Position,
     /// The checksum of the preceding seal; 0 at the start of a log.
     pub chain: u32,
 }
 
 impl LogPosition {
     #[must_use]
-    pub fn new(batch_start: Position, chain: u32) -> LogPosition {
-        let position = batch_start.get();
+    pub fn new(position: Position, chain: u32) -> LogPosition {
         LogPosition { position, chain }
-    }
-
-    /// [`LogPosition::position`] with its type.
-    #[must_use]
-    pub fn batch_start(self) -> Position {
-        Position::new(self.position)
     }
 }
 
@@ -36,9 +29,9 @@ pub struct LogSpan {
     /// The segment file.
     pub file: std::rc::Rc<runtime::File>,
     /// The position of the file's first byte.
-    pub base: u64,
+    pub base: Position,
     /// The position after the span, where a batch begins.
-    pub end: u64,
+    pub end: Position,
     /// The span reaches the end of its segment. In that case, unused space follows the last batch, and the file may end
     /// before `end`.
     pub ends_segment: bool,

@@ -44,7 +44,7 @@ pub struct CutLog {
 /// # Errors
 /// On an I/O error, after which the truncation must be repeated.
 pub async fn cut_log(layout: &StoreLayout, id: ShardId, at: LogPosition) -> Result<CutLog, Error> {
-    let (directory, end) = (layout.shard_dir(id), at.batch_start());
+    let (directory, end) = (layout.shard_dir(id), at.position);
     let log = SegmentedLog::open(layout, id).await?;
     let owner = Owner::of(layout, id);
     // Otherwise the next recovery would write the diverged batches in shared memory back into the log.
@@ -94,7 +94,7 @@ async fn valid_end(
     at: LogPosition,
 ) -> Result<Position, ReadError> {
     let mut walk = LogWalk::new(log, layout.log_identity(id));
-    let (mut position, mut previous) = (at.batch_start(), Some(at.chain));
+    let (mut position, mut previous) = (at.position, Some(at.chain));
     loop {
         match walk.batch(position, previous).await {
             Ok(batch) => (position, previous) = (batch.next, Some(batch.seal.crc)),

@@ -403,7 +403,7 @@ impl Staging {
 
     /// Moves the end of the log to `begin`. The open batch must be empty.
     pub(crate) fn begin_at(&mut self, begin: LogPosition) {
-        self.open.start = begin.batch_start();
+        self.open.start = begin.position;
         self.chain = begin.chain;
     }
 

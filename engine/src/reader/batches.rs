@@ -32,8 +32,8 @@ impl Reader {
         let segment = self.log.segments().get(position)?;
         Some(LogSpan {
             file: segment.file().await.ok()?,
-            base: segment.base.get(),
-            end: end.get(),
+            base: segment.base,
+            end,
             ends_segment: end == segment_end,
         })
     }
@@ -75,24 +75,24 @@ impl Reader {
         &self,
         position: Position,
         bytes_max: usize,
-    ) -> Result<Vec<(Bytes, u64)>, ReadError> {
+    ) -> Result<Vec<(Bytes, Position)>, ReadError> {
         let mut parts = self.batches_in_memory(position, bytes_max);
         if parts.is_empty() && position < self.log.confirmed() {
             let batches = self.batches_on_disk(position, bytes_max).await?;
             let next = self.position_after(position, &batches);
-            parts.push((batches, next.get()));
+            parts.push((batches, next));
         }
         Ok(parts)
     }
 
-    fn batches_in_memory(&self, position: Position, bytes_max: usize) -> Vec<(Bytes, u64)> {
+    fn batches_in_memory(&self, position: Position, bytes_max: usize) -> Vec<(Bytes, Position)> {
         let tail = self.log.tail();
         let (mut parts, mut bytes, mut next) = (Vec::new(), 0, position);
         while bytes < bytes_max && next < self.log.confirmed() {
             let Some(batch) = tail.batch(next) else { break };
             bytes += batch.len();
             next = self.position_after(next, &batch);
-            parts.push((batch, next.get()));
+            parts.push((batch, next));
         }
         parts
     }
@@ -210,7 +210,7 @@ impl Reader {
                         found = Some(seal.crc);
                     }
                 });
-                at = Position::new(next);
+                at = next;
             }
         }
         Ok(found)
@@ -230,11 +230,11 @@ impl Reader {
     }
 
     #[runtime::boxed(?Send)]
-    pub(crate) async fn called_synced_from(&self, from: Position) -> Result<u64, ReadError> {
+    pub(crate) async fn called_synced_from(&self, from: Position) -> Result<Position, ReadError> {
         let mut synced = 0;
         self.for_each_seal(from, Position::MAX, |seal| synced = seal.synced_to.max(synced))
             .await?;
-        Ok(synced)
+        Ok(Position::new(synced))
     }
 
     async fn for_each_seal(&self, from: Position, to: Position, mut visit: impl FnMut(&Seal)) -> Result<(), ReadError> {
@@ -242,7 +242,7 @@ impl Reader {
         while position < to.min(self.log.confirmed()) {
             for (batches, next) in self.batches_from(position, SCAN_SIZE).await? {
                 for_each_seal(&batches, &mut visit);
-                position = Position::new(next);
+                position = next;
             }
         }
         Ok(())

@@ -72,8 +72,8 @@ impl Shard {
     /// The log position of the last deletion of a queue or its topic; 0 if there was none. A deletion below the start
     /// of the log may be forgotten at a restart. See also [`Shard::release_unused_topics`].
     #[must_use]
-    pub fn deleted_at(&self, topic: &str, queue_id: u32) -> u64 {
-        self.0.indexes.queues().deleted_at(topic, queue_id).get()
+    pub fn deleted_at(&self, topic: &str, queue_id: u32) -> Position {
+        self.0.indexes.queues().deleted_at(topic, queue_id)
     }
 
     /// The age that retention assumes for data with this store time; see [`crate::checkpointer::ages`]. `None` if the

@@ -20,19 +20,19 @@ impl Shard {
     /// # Errors
     /// The range is corrupt, unreadable or deleted.
     #[runtime::boxed(?Send)]
-    pub async fn scan_metadata(&self, positions: Range<u64>) -> Result<(Vec<(i64, MetaRecord)>, u64), ReadError> {
+    pub async fn scan_metadata(
+        &self,
+        positions: Range<Position>,
+    ) -> Result<(Vec<(i64, MetaRecord)>, Position), ReadError> {
         let log = &self.0.log;
-        let (from, end) = (
-            Position::new(positions.start),
-            Position::new(positions.end).min(log.confirmed()),
-        );
+        let (from, end) = (positions.start, positions.end.min(log.confirmed()));
         let invalid = |position, reason| ReadError::Damaged {
             physical_offset: log.physical(position),
             reason,
             next: None,
         };
         if from >= end {
-            return Ok((Vec::new(), from.get()));
+            return Ok((Vec::new(), from));
         }
         let mut walk = LogWalk::with_window(log.segments(), log.layout().log_identity(log.id()), WINDOW_SIZE);
         // Only a seal proves where a batch starts.
@@ -58,6 +58,6 @@ impl Shard {
             position = batch.next;
             slice.step().await;
         }
-        Ok((found, position.get()))
+        Ok((found, position))
     }
 }

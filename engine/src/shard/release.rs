@@ -45,7 +45,7 @@ impl Shard {
         let rules = ReleaseRules {
             uncommitted: self.0.log.confirmed()..self.0.writer.end(),
             deletions_needed_from: of_archive
-                .map_or(Position::MAX, |position| Position::new(position.min(self.log_start()))),
+                .map_or(Position::MAX, |position| Position::new(position).min(self.log_start())),
             lmq_idle_min,
             is_awaited,
         };

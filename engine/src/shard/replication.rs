@@ -16,8 +16,8 @@ impl Shard {
     /// Returns the file range of the batches starting at `position`, to send to a replica directly from the page cache.
     /// The replica must verify them itself. Returns `None` if [`Shard::batches_from`] must be used instead: the data is
     /// in the tail cache or known to be corrupt, the log bypasses the page cache, or the file cannot be opened.
-    pub async fn span_from(&self, position: u64) -> Option<LogSpan> {
-        self.0.reader.span_from(Position::new(position)).await
+    pub async fn span_from(&self, position: Position) -> Option<LogSpan> {
+        self.0.reader.span_from(position).await
     }
 
     /// The end of the log, including uncommitted appends. The next replicated batch must start here.
@@ -26,16 +26,23 @@ impl Shard {
         self.0.writer.log_end()
     }
 
+    /// The position of [`Shard::log_end`].
+    #[must_use]
+    #[inline]
+    pub fn end_position(&self) -> Position {
+        self.0.writer.end()
+    }
+
     /// The locally committed position, up to which the log may be sent to any slave.
     #[must_use]
-    pub fn committed_position(&self) -> u64 {
-        self.0.log.confirmed().get()
+    pub fn committed_position(&self) -> Position {
+        self.0.log.confirmed()
     }
 
     /// Bytes up to here are durable.
     #[must_use]
-    pub fn synced_position(&self) -> u64 {
-        self.0.log.synced().get()
+    pub fn synced_position(&self) -> Position {
+        self.0.log.synced()
     }
 
     /// Reads about `bytes_max` bytes of committed batches from `position`, which must be the start of a batch. Returns
@@ -44,27 +51,31 @@ impl Shard {
     ///
     /// # Errors
     /// [`ReadError`], including when no batch starts at this position.
-    pub async fn batches_from(&self, position: u64, bytes_max: usize) -> Result<Vec<(Bytes, u64)>, ReadError> {
-        self.0.reader.batches_from(Position::new(position), bytes_max).await
+    pub async fn batches_from(
+        &self,
+        position: Position,
+        bytes_max: usize,
+    ) -> Result<Vec<(Bytes, Position)>, ReadError> {
+        self.0.reader.batches_from(position, bytes_max).await
     }
 
     /// Like [`Shard::batches_from`], for the batches that a master with sync flush has sealed and is writing. They may
     /// never be committed. Returns none unless one of them starts at `position`.
     #[must_use]
-    pub fn batches_in_flight_from(&self, position: u64) -> Vec<(Bytes, u64)> {
-        self.0.writer.in_flight_from(Position::new(position))
+    pub fn batches_in_flight_from(&self, position: Position) -> Vec<(Bytes, Position)> {
+        self.0.writer.in_flight_from(position)
     }
 
     /// Like [`Shard::grown_beyond`], but also returns when [`Shard::batches_in_flight_from`] has a batch.
-    pub async fn sealed_beyond(&self, position: u64) {
-        self.0.writer.sealed_beyond(Position::new(position)).await;
+    pub async fn sealed_beyond(&self, position: Position) {
+        self.0.writer.sealed_beyond(position).await;
     }
 
     /// The position at which a slave resumes if the data at `position` is corrupt. Marks the range as corrupt if it was
     /// not already marked. Returns `None` if the data is intact, or if an OS error prevents finding the end of the
     /// range. The caller must then retry instead of skipping.
-    pub async fn behind_damage(&self, position: u64) -> Option<LogPosition> {
-        self.0.reader.behind_damage(Position::new(position)).await
+    pub async fn behind_damage(&self, position: Position) -> Option<LogPosition> {
+        self.0.reader.behind_damage(position).await
     }
 
     /// The checksum of the seal before a position, which equals [`LogPosition::chain`] of any log that is identical up
@@ -72,8 +83,8 @@ impl Shard {
     ///
     /// # Errors
     /// [`ReadError`]
-    pub async fn chain_at(&self, position: u64) -> Result<Option<u32>, ReadError> {
-        self.0.reader.chain_at(Position::new(position)).await
+    pub async fn chain_at(&self, position: Position) -> Result<Option<u32>, ReadError> {
+        self.0.reader.chain_at(position).await
     }
 
     /// When the master sealed the last committed batch, by its clock and in milliseconds since 1970. `None` if the log
@@ -83,8 +94,8 @@ impl Shard {
     }
 
     /// Waits until the committed position exceeds `position`, or the shard is closing or fenced.
-    pub async fn grown_beyond(&self, position: u64) {
-        self.0.writer.grown_beyond(Position::new(position)).await;
+    pub async fn grown_beyond(&self, position: Position) {
+        self.0.writer.grown_beyond(position).await;
     }
 
     /// Whether the shard is closing or fenced.
@@ -96,8 +107,8 @@ impl Shard {
     /// The positions at which this log can be compared with another one, in order: the starts of segments and of some
     /// batches.
     #[must_use]
-    pub fn places_to_compare(&self) -> Vec<u64> {
-        self.0.log.places_to_compare().into_iter().map(Position::get).collect()
+    pub fn places_to_compare(&self) -> Vec<Position> {
+        self.0.log.places_to_compare()
     }
 
     /// The start positions of the batches between `from` and `to`. `from` must come from [`Shard::places_to_compare`].
@@ -105,16 +116,16 @@ impl Shard {
     ///
     /// # Errors
     /// [`ReadError`]
-    pub async fn batch_begins(&self, from: u64, to: u64) -> Result<Vec<LogPosition>, ReadError> {
-        self.0.reader.batch_begins(Position::new(from), Position::new(to)).await
+    pub async fn batch_begins(&self, from: Position, to: Position) -> Result<Vec<LogPosition>, ReadError> {
+        self.0.reader.batch_begins(from, to).await
     }
 
     /// The highest synced position in the seals at or after `from`, as recorded by the broker that wrote those seals.
     ///
     /// # Errors
     /// [`ReadError`]
-    pub async fn called_synced_from(&self, from: u64) -> Result<u64, ReadError> {
-        self.0.reader.called_synced_from(Position::new(from)).await
+    pub async fn called_synced_from(&self, from: Position) -> Result<Position, ReadError> {
+        self.0.reader.called_synced_from(from).await
     }
 
     /// Whether all metadata must be fetched from the master again, because the log was truncated or does not start at
@@ -223,8 +234,8 @@ impl Shard {
     ///
     /// # Errors
     /// [`ReadError`]
-    pub async fn gap_effects(&self, position: u64) -> Result<Vec<Vec<u8>>, ReadError> {
-        self.0.indexes.gap_effects(Position::new(position)).await
+    pub async fn gap_effects(&self, position: Position) -> Result<Vec<Vec<u8>>, ReadError> {
+        self.0.indexes.gap_effects(position).await
     }
 
     /// Applies one queue change from the master's [`Shard::gap_effects`]. Call this before appending any later batch.

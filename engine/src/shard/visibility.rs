@@ -11,8 +11,8 @@ impl Shard {
     /// Sets the confirm offset: messages at or after it that are passed to [`Shard::hide`] are hidden from consumers.
     /// `None` makes all messages visible. Returns the queues in which messages hidden by [`Shard::hide_end`] have
     /// become visible.
-    pub fn hide_from(&self, position: Option<u64>) -> Vec<QueueSlot> {
-        self.0.indexes.hide_from(position.map(Position::new))
+    pub fn hide_from(&self, position: Option<Position>) -> Vec<QueueSlot> {
+        self.0.indexes.hide_from(position)
     }
 
     /// Hides a newly committed message from consumers.
@@ -26,22 +26,22 @@ impl Shard {
     }
 
     /// After a restart, hides the messages at or after this position from consumers.
-    pub async fn hide_end(&self, from: u64) {
-        self.0.indexes.hide_end(Position::new(from), u64::MAX).await;
+    pub async fn hide_end(&self, from: Position) {
+        self.0.indexes.hide_end(from, u64::MAX).await;
     }
 
     /// Like [`Shard::hide_end`], for a promoted slave. It takes a bounded time, and never makes a message visible.
-    pub async fn hide_inherited(&self, from: u64) {
+    pub async fn hide_inherited(&self, from: Position) {
         const READ_MAX: u64 = 64 << 20;
         if self.hidden_from().is_none_or(|hidden| from < hidden) {
-            self.0.indexes.hide_end(Position::new(from), READ_MAX).await;
+            self.0.indexes.hide_end(from, READ_MAX).await;
         }
     }
 
     /// The first log position hidden from consumers.
     #[must_use]
-    pub fn hidden_from(&self) -> Option<u64> {
-        self.0.indexes.hidden_from().map(Position::get)
+    pub fn hidden_from(&self) -> Option<Position> {
+        self.0.indexes.hidden_from()
     }
 
     /// Whether the message at this physical offset is hidden.

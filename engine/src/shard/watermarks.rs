@@ -16,8 +16,8 @@ impl Shard {
     ///
     /// # Panics
     /// If `holder` was not passed to [`Shard::open_with_holders`].
-    pub fn publish_low_watermark(&self, holder: &str, position: u64) {
-        self.0.retention.publish_low_watermark(holder, Position::new(position));
+    pub fn publish_low_watermark(&self, holder: &str, position: Position) {
+        self.0.retention.publish_low_watermark(holder, position);
     }
 
     /// Waits until the watermark of `holder` blocks retention, and returns the position up to which retention needs to
@@ -29,8 +29,8 @@ impl Shard {
     ///
     /// # Panics
     /// Same as [`Shard::publish_low_watermark`].
-    pub async fn relocation_request(&self, holder: &str) -> u64 {
-        self.0.retention.relocation_request(holder).await.get()
+    pub async fn relocation_request(&self, holder: &str) -> Position {
+        self.0.retention.relocation_request(holder).await
     }
 
     /// Sets whether forced cleaning ignores the watermark of `holder`. Deletion by age always respects it.
@@ -55,8 +55,7 @@ impl Shard {
 
     /// The holder with the lowest watermark, and that watermark; `None` if the shard has no holders.
     #[must_use]
-    pub fn low_watermark(&self) -> Option<(&'static str, u64)> {
-        let (holder, position) = self.0.retention.low_watermark()?;
-        Some((holder, position.get()))
+    pub fn low_watermark(&self) -> Option<(&'static str, Position)> {
+        self.0.retention.low_watermark()
     }
 }

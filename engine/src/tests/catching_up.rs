@@ -134,7 +134,7 @@ fn the_tail_cache_of_a_buffered_log_grows_only_for_a_backlog() {
         run(async {
             let (shard, _) = open(&options).await;
             assert_eq!(shard.cache_bytes_without_backlog(), Some(50_000));
-            shard.cache_backlog_from(has_backlog.then_some(0));
+            shard.cache_backlog_from(has_backlog.then_some(Position::ZERO));
             for _ in 0..60 {
                 send(&shard, "t", 0, &[7; 10_000]).await;
             }

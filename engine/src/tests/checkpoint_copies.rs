@@ -164,7 +164,7 @@ fn batches_after_a_skipped_range_survive_a_corrupt_checkpoint() {
         slave.skip_to(master.log_end()).await.unwrap();
         send(master, "t", 0, b"after").await;
         copied_log::copy(master, slave, 1).await;
-        slave.log_end().position
+        slave.end_position()
     });
     assert_eq!(recovered.end, end);
 }
@@ -172,7 +172,7 @@ fn batches_after_a_skipped_range_survive_a_corrupt_checkpoint() {
 /// Until its first retention round, the slave has the empty segments that it allocated for a log from position 0.
 #[test]
 fn a_new_slave_without_a_valid_checkpoint_marks_its_metadata_as_lost() {
-    let position = 2 * (64 << 10);
+    let position = Position::new(2 * (64 << 10));
     let (end, recovered, is_lost) = recover_without(&[CHECKPOINT, PREVIOUS_CHECKPOINT], async move |master, slave| {
         send_large(master, "t", 8).await;
         let chain = master.chain_at(position).await.unwrap().unwrap();
@@ -182,7 +182,7 @@ fn a_new_slave_without_a_valid_checkpoint_marks_its_metadata_as_lost() {
         let first = Path::new("/slave/shard-00/commitlog/00000000000000000000");
         slave.close().await.unwrap();
         runtime::file::replace(first, vec![0; 64 << 10]).await.unwrap();
-        slave.log_end().position
+        slave.end_position()
     });
     assert!(is_lost && recovered.damage.is_empty(), "{recovered:?}");
     assert_eq!((recovered.min, recovered.end), (position, end));

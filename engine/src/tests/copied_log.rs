@@ -69,12 +69,12 @@ impl Pair {
 }
 
 pub(super) async fn copy(master: &Shard, slave: &Shard, at_once: usize) {
-    while slave.log_end().position < master.committed_position() {
-        let parts = master.batches_from(slave.log_end().position, at_once).await.unwrap();
+    while slave.end_position() < master.committed_position() {
+        let parts = master.batches_from(slave.end_position(), at_once).await.unwrap();
         assert!(!parts.is_empty());
         for (part, next) in parts {
             take(slave, &part).await;
-            assert_eq!(slave.log_end().position, next);
+            assert_eq!(slave.end_position(), next);
         }
     }
     all_durable(slave).await;
@@ -82,7 +82,7 @@ pub(super) async fn copy(master: &Shard, slave: &Shard, at_once: usize) {
 
 /// Waits until a slave has committed all accepted batches, and syncs them.
 async fn all_durable(slave: &Shard) {
-    let end = slave.log_end().position;
+    let end = slave.end_position();
     while slave.committed_position() < end {
         slave.grown_beyond(slave.committed_position()).await;
     }
@@ -179,7 +179,7 @@ fn a_slave_rejects_local_appends_and_out_of_order_batches() {
         assert!(matches!(refused, AppendError::Follows), "{refused}");
         assert!(matches!(slave.append_metadata(1, b"own"), Err(AppendError::Follows)));
 
-        let batches = pair.master.batches_from(0, 1 << 20).await.unwrap();
+        let batches = pair.master.batches_from(Position::ZERO, 1 << 20).await.unwrap();
         let [(first, _), (second, _)] = &batches[..] else {
             panic!("{} batches", batches.len())
         };
@@ -206,7 +206,7 @@ fn a_slave_rejects_local_appends_and_out_of_order_batches() {
         // The log of another store, which starts at the same position.
         let other = Pair::new(|_| {}).await;
         send(&other.master, "a", 0, b"one").await;
-        let (mut foreign, _) = other.master.batches_from(0, 1).await.unwrap().remove(0);
+        let (mut foreign, _) = other.master.batches_from(Position::ZERO, 1).await.unwrap().remove(0);
         let unrelated = Pair::new(|_| {}).await;
         let refused = unrelated.slave.append_copied(&mut foreign).unwrap_err();
         assert!(refused.to_string().contains("another store"), "{refused}");
@@ -226,7 +226,7 @@ fn two_logs_are_compared_by_the_seal_before_a_position() {
             assert_eq!(pair.master.chain_at(known.position).await.unwrap(), Some(known.chain));
         }
         let end = pair.master.committed_position();
-        for nowhere in [1, positions[3].position + 8, end + 1, end + (1 << 30)] {
+        for nowhere in [Position::new(1), positions[3].position + 8, end + 1, end + (1 << 30)] {
             assert_eq!(pair.master.chain_at(nowhere).await.unwrap(), None, "{nowhere}");
         }
     });
@@ -294,7 +294,7 @@ fn open_shards_swap_roles_and_record_the_start_of_each_epoch() {
         let (one, other) = (&pair.master, &pair.slave);
         assert_eq!((one.role(), other.role()), (Role::Leader { epoch: 1 }, Role::Follower));
         assert_eq!(one.epochs(), []);
-        let mut begins = vec![(1, 0)];
+        let mut begins = vec![(1, Position::ZERO)];
         for number in 0..3 {
             send(one, "t", 0, format!("body {number}").as_bytes()).await;
         }
@@ -313,7 +313,7 @@ fn open_shards_swap_roles_and_record_the_start_of_each_epoch() {
             assert!(matches!(too_old, Err(Error::OldEpoch { .. })), "{too_old:?}");
             assert!(master.follows());
             master.lead(epoch).await.unwrap();
-            begins.push((epoch, master.log_end().position));
+            begins.push((epoch, master.end_position()));
             let sent = send(master, "t", 0, format!("body {}", next + 1).as_bytes()).await;
             assert_eq!(
                 sent.queue_offset.0,
@@ -322,7 +322,7 @@ fn open_shards_swap_roles_and_record_the_start_of_each_epoch() {
             );
             copy(master, slave, 1).await;
         }
-        let seen = |shard: &Shard| -> Vec<(u32, u64)> {
+        let seen = |shard: &Shard| -> Vec<(u32, Position)> {
             let epochs = shard.epochs();
             epochs.iter().map(|start| (start.epoch, start.position)).collect()
         };
@@ -369,7 +369,7 @@ fn a_slave_of_another_format_has_the_same_chain_and_renumbering_is_reversible() 
         slave.follow().await.unwrap();
         let there = crate::Renumbering::between(identity, 1).unwrap();
         let back = crate::Renumbering::between(old, identity.format).unwrap();
-        let (mut position, mut segments, mut others) = (0, 0, 0);
+        let (mut position, mut segments, mut others) = (Position::ZERO, 0, 0);
         while position < master.committed_position() {
             for (part, next) in master.batches_from(position, 100_000).await.unwrap() {
                 let renumbered = there.apply(&part);
@@ -384,8 +384,8 @@ fn a_slave_of_another_format_has_the_same_chain_and_renumbering_is_reversible() 
                     others += 1;
                 }
                 take(&slave, &renumbered).await;
-                assert_eq!(slave.log_end().position, next);
-                segments += u32::from(next.is_multiple_of(layout.segment_size()));
+                assert_eq!(slave.end_position(), next);
+                segments += u32::from(next.is_aligned(layout.segment_size()));
                 position = next;
             }
         }
@@ -395,7 +395,7 @@ fn a_slave_of_another_format_has_the_same_chain_and_renumbering_is_reversible() 
         all_durable(&slave).await;
         assert_eq!(read_all(&slave, "a", 0).await, read_all(&master, "a", 0).await);
         // Renumbering does not reseal a corrupt batch.
-        let parts = master.batches_from(0, 1).await.unwrap();
+        let parts = master.batches_from(Position::ZERO, 1).await.unwrap();
         let mut damaged = parts[0].0.to_vec();
         damaged[200] ^= 1;
         assert_eq!(there.apply(&Bytes::from(damaged.clone())), damaged);
@@ -438,8 +438,11 @@ fn a_batch_is_offered_during_its_write_unless_it_deletes_queues() {
         let (shard, _recovered) = open_with(&uncached(dir.path(), FlushMode::Sync), hooks).await;
         let shard = opened.get_or_init(|| shard);
         send(shard, "T", 0, b"body").await;
-        assert_eq!(offers.take(), [shard.batches_from(0, 1).await.unwrap()]);
-        assert!(shard.batches_in_flight_from(0).is_empty(), "the write has ended");
+        assert_eq!(offers.take(), [shard.batches_from(Position::ZERO, 1).await.unwrap()]);
+        assert!(
+            shard.batches_in_flight_from(Position::ZERO).is_empty(),
+            "the write has ended"
+        );
         shard.committed(shard.delete_queues("T").unwrap()).await.unwrap();
         assert_eq!(offers.take(), [Vec::new()]);
         shard.close().await.unwrap();

@@ -58,7 +58,7 @@ fn a_kill_loses_no_acknowledged_message_and_offsets_continue() {
             );
             assert_eq!(
                 recovered.same_boot,
-                start > 0 && !crate::recovery::boot_id().await.unwrap().is_empty() && recovered.end > 0
+                start > 0 && !crate::recovery::boot_id().await.unwrap().is_empty() && recovered.end.get() > 0
             );
             for number in start * 50..(start + 1) * 50 {
                 let appended = send(&shard, "t", 0, format!("body {number}").as_bytes()).await;
@@ -99,7 +99,7 @@ fn a_write_torn_at_any_byte_is_truncated_and_the_log_grows_again() {
             let (shard, recovered) = open(&options(root)).await;
             // The last bytes of a seal are zeros anyway.
             let is_whole = cut >= to - 4;
-            assert_eq!(recovered.end, if is_whole { to } else { from }, "torn at {cut}");
+            assert_eq!(recovered.end.get(), if is_whole { to } else { from }, "torn at {cut}");
             assert!(recovered.damage.is_empty(), "{recovered:?}");
             let kept = if is_whole { 6 } else { 5 };
             assert_eq!(read_all(&shard, "t", 0).await, numbered(kept));
@@ -133,7 +133,11 @@ fn batches_after_a_torn_one_never_reappear() {
     fs::remove_file(root.join("shard-00/checkpoint")).ok();
     run(async {
         let (shard, recovered) = open(&options(root)).await;
-        assert_eq!((recovered.end, recovered.damage.len()), (torn, 0), "{recovered:?}");
+        assert_eq!(
+            (recovered.end.get(), recovered.damage.len()),
+            (torn, 0),
+            "{recovered:?}"
+        );
         assert!(recovered.torn_bytes > 0);
         assert_eq!(read_all(&shard, "t", 0).await, numbered(5));
         // The same sizes as before: each new batch ends exactly where an old one began.

@@ -13,7 +13,7 @@ fn killed(root: &Path, from: usize) -> (i32, u64) {
         let mut starts = Vec::new();
         for (_, body) in numbered(10) {
             let sent = send(&shard, "t", 0, &body).await;
-            starts.push(shard.position(sent.physical_offset));
+            starts.push(shard.position(sent.physical_offset).get());
         }
         (Owner::of(&layout, ShardId::ZERO), starts[from])
     });

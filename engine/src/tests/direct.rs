@@ -48,7 +48,7 @@ fn messages_of_any_size_survive_changes_of_the_write_path() {
             let options = StoreOptions { write_path, ..direct };
             let (shard, recovered) = open(&options).await;
             assert!(
-                recovered.damage.is_empty() && recovered.end == recovered.end.max(1) * u64::from(round > 0),
+                recovered.damage.is_empty() && recovered.end.get() == recovered.end.get().max(1) * u64::from(round > 0),
                 "{round}: {recovered:?}"
             );
             assert!(read_all(&shard, "t", 0).await == sent, "round {round}");
@@ -346,7 +346,7 @@ fn stale_batches_in_a_recycled_segment_are_ignored() {
                         .all(|(offset, body)| *body == [u8::try_from(*offset).unwrap(); 20_000])
             );
             if kept == 9 {
-                assert_eq!(recovered.end, 3 << 16);
+                assert_eq!(recovered.end.get(), 3 << 16);
                 assert_eq!(send(&shard, "t", 0, &[9; 20_000]).await.queue_offset.0, 9);
             }
         });
@@ -445,7 +445,7 @@ fn zero_filling_pauses_for_large_commits_and_resumes_for_small_ones() {
         let file = file.unwrap();
         let filled_ahead = async || {
             let ranges = file.data_ranges(0..64 << 20).await.unwrap();
-            ranges.last().unwrap().end.saturating_sub(shard.log_end().position)
+            ranges.last().unwrap().end.saturating_sub(shard.end_position().get())
         };
         for _ in 0..160 {
             send(&shard, "t", 0, &vec![7; 128 << 10]).await;

@@ -141,7 +141,10 @@ fn old_segments_are_deleted_and_readers_see_the_new_minimum() {
     });
     run(async {
         let (shard, recovered) = open(&options).await;
-        assert!(recovered.damage.is_empty() && recovered.min > 0, "{recovered:?}");
+        assert!(
+            recovered.damage.is_empty() && recovered.min > Position::ZERO,
+            "{recovered:?}"
+        );
         let recovered = shard.queue_bounds(shard.queue("t", 0).unwrap());
         assert_eq!((recovered.min, recovered.max), bounds);
     });

@@ -95,7 +95,7 @@ fn intact_records_of_a_corrupt_batch_are_served_in_both_flush_modes_and_after_a_
             assert_eq!(messages[corrupt].batch, messages[corrupt + 1].batch);
             let path = directory.path().join(format!("shard-00/commitlog/{:020}", 0));
             let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
-            let at = shard.position(messages[corrupt].physical_offset) + 200;
+            let at = shard.position(messages[corrupt].physical_offset).get() + 200;
             std::os::unix::fs::FileExt::write_all_at(&file, b"corrupt", at).unwrap();
             file.sync_all().unwrap();
             for scrubbed in [false, true] {
@@ -161,7 +161,7 @@ fn a_corrupt_record_is_never_served_and_its_intact_neighbours_are() {
             std::os::unix::fs::FileExt::read_exact_at(&file, &mut byte, at).unwrap();
             std::os::unix::fs::FileExt::write_all_at(&file, &[byte[0] ^ 1], at).unwrap();
         };
-        let (corrupt, start) = (messages[1], shard.position(messages[1].physical_offset));
+        let (corrupt, start) = (messages[1], shard.position(messages[1].physical_offset).get());
         for at in (0..100).chain(corrupt.size as u64 - 20..corrupt.size as u64) {
             flip(start + at);
             assert_eq!(

@@ -172,7 +172,10 @@ fn an_invalid_physical_offset_returns_nothing() {
             for position in
                 (first + 1..first + outer.size as u64).chain([u64::from(u32::MAX), PhysicalOffset::POSITION_MAX])
             {
-                let found = shard.record_at(shard.physical_offset(position)).await.unwrap();
+                let found = shard
+                    .record_at(shard.physical_offset(Position::new(position)))
+                    .await
+                    .unwrap();
                 assert_eq!(found, None, "at {position}");
             }
             let elsewhere = OffsetForm::FORMAT_1.offset(ShardId::new(5).unwrap(), first);

@@ -42,7 +42,7 @@ fn forced_cleaning_stops_at_the_watermark_and_relocating_works_on_a_full_disk() 
             ..forced()
         });
         runtime::sleep(MINUTE).await;
-        assert_eq!(shard.log_start(), 0, "the holder has not published");
+        assert_eq!(shard.log_start(), Position::ZERO, "the holder has not published");
         shard.publish_low_watermark("timers", live);
         runtime::sleep(MINUTE).await;
         assert_eq!(shard.log_start(), live - live % (64 << 10));
@@ -59,7 +59,7 @@ fn forced_cleaning_stops_at_the_watermark_and_relocating_works_on_a_full_disk() 
 }
 
 /// Stores 12 live records, which fill four segments, and returns their positions.
-async fn send_live(shard: &Shard) -> VecDeque<u64> {
+async fn send_live(shard: &Shard) -> VecDeque<Position> {
     let mut live = VecDeque::new();
     for _ in 0..12 {
         live.push_back(shard.position(send(shard, "t", 0, &[7; 20_000]).await.physical_offset));
@@ -68,7 +68,7 @@ async fn send_live(shard: &Shard) -> VecDeque<u64> {
 }
 
 /// Forces cleaning, and acts as the holder of the live records for half a minute.
-async fn relocate_under_pressure(shard: &Shard, mut live: VecDeque<u64>, retention: Retention) {
+async fn relocate_under_pressure(shard: &Shard, mut live: VecDeque<Position>, retention: Retention) {
     shard.set_retention(retention);
     let relocate = async {
         loop {
@@ -118,7 +118,11 @@ fn live_records_at_the_start_of_a_long_log_do_not_refuse_sends() {
         let live = send_live(&shard).await;
         send_large(&shard, "other", 600).await;
         relocate_under_pressure(&shard, live, forced_slowly()).await;
-        assert!(shard.log_start() > 8 * (64 << 10), "{}", shard.log_start());
+        assert!(
+            shard.log_start() > Position::new(8 * (64 << 10)),
+            "{}",
+            shard.log_start()
+        );
         shard.append(&message(&shard, "t", 0, b"x")).unwrap();
     });
 }
@@ -170,7 +174,7 @@ fn a_shard_with_only_live_records_accepts_sends_while_another_can_free_space() {
         send_large(&other, "other", 600).await;
         other.set_retention(forced_slowly());
         relocate_under_pressure(&shard, live, forced()).await;
-        assert!(shard.log_start() > 0 && other.log_start() > 0);
+        assert!(shard.log_start() > Position::ZERO && other.log_start() > Position::ZERO);
         shard.append(&message(&shard, "t", 0, b"x")).unwrap();
     });
 }
@@ -279,7 +283,7 @@ fn a_deletion_that_fails_raises_the_bounds_for_good_and_is_finished_later() {
         }
         let cleaner = shard.clone();
         let deletion = runtime::spawn(async move { cleaner.clean_expired().await });
-        while shard.log_start() == 0 {
+        while shard.log_start() == Position::ZERO {
             runtime::sleep(Duration::from_micros(1)).await;
         }
         machine.inject(Transient::WriteError);

@@ -31,7 +31,11 @@ async fn open_all(options: &StoreOptions) -> Vec<Shard> {
 async fn fill(shard: &Shard, count: usize) -> Vec<u64> {
     let mut positions = Vec::new();
     for _ in 0..count {
-        positions.push(shard.position(send(shard, "t", 0, &vec![7; BODY_BYTES]).await.physical_offset));
+        positions.push(
+            shard
+                .position(send(shard, "t", 0, &vec![7; BODY_BYTES]).await.physical_offset)
+                .get(),
+        );
     }
     shard.flush().await.unwrap();
     positions
@@ -44,7 +48,7 @@ fn corrupt(machine: &Machine, shard: &Shard, position: u64) {
 }
 
 fn marked(shard: &Shard) -> Vec<u64> {
-    Vec::from_iter(shard.damage().iter().map(|range| shard.position(range.from)))
+    Vec::from_iter(shard.damage().iter().map(|range| shard.position(range.from).get()))
 }
 
 /// Returns the time until every shard has found corruption.

@@ -125,7 +125,7 @@ fn a_segment_whose_creation_was_interrupted_is_not_bound_to_its_disk() {
             file::replace(&interrupted, vec![0; length]).await.unwrap();
             let (shard, recovered) = Shard::open(&layout, ShardId::ZERO, Hooks::default()).await.unwrap();
             assert!(recovered.damage.is_empty(), "{recovered:?}");
-            while shard.log_end().batch_start() <= next {
+            while shard.end_position() <= next {
                 send(&shard, "t", 0, &[7; 20_000]).await;
             }
             assert!(!file::try_exists(&interrupted).await.unwrap());
@@ -170,7 +170,7 @@ fn a_missing_segment_below_the_checkpoint_is_corrupt_until_it_returns() {
     );
     machine.run(async move |_| {
         let (shard, _) = open(&store()).await;
-        while shard.log_end().position < 4 * size {
+        while shard.end_position().get() < 4 * size {
             send(&shard, "t", 0, &[7; 20_000]).await;
         }
         shard.close().await.unwrap();

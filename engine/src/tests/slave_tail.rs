@@ -24,13 +24,13 @@ async fn pair(flush: FlushMode, write_path: WritePath) -> (Shard, Shard, StoreOp
 async fn replicate(master: &Shard, slave: &Shard, number: u32) {
     send(master, "t", 0, format!("body {number}").as_bytes()).await;
     master.flush().await.unwrap();
-    for (mut batches, _next) in master.batches_from(slave.log_end().position, 1 << 20).await.unwrap() {
+    for (mut batches, _next) in master.batches_from(slave.end_position(), 1 << 20).await.unwrap() {
         slave.append_copied(&mut batches).unwrap();
     }
 }
 
 fn has_committed_all(slave: &Shard) -> bool {
-    slave.committed_position() == slave.log_end().position
+    slave.committed_position() == slave.end_position()
 }
 
 #[test]

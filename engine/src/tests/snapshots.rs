@@ -53,7 +53,7 @@ fn under_load_snapshots_take_a_bounded_share_of_the_writes() {
             };
             let (shard, count) = open_counting(&options, size).await;
             send_large(&shard, "t", 100).await;
-            let (snapshots, log) = ((count.get() * size) as u64, shard.committed_position());
+            let (snapshots, log) = ((count.get() * size) as u64, shard.committed_position().get());
             assert!(snapshots > 0 && snapshots <= log / 4, "{snapshots} bytes beside {log}");
         });
     }
@@ -91,7 +91,7 @@ fn a_record_appended_during_a_snapshot_survives_a_power_failure() {
             }
         });
         shard.checkpoint().await.unwrap();
-        assert_eq!(shard.synced_position(), shard.log_end().position);
+        assert_eq!(shard.synced_position(), shard.end_position());
     });
     machine.world.crash(machine.node);
     machine.world.restart(machine.node);

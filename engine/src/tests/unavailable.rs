@@ -48,8 +48,8 @@ fn failed_reads_are_unavailable_for_consumers_scrubber_replication_and_key_queri
             );
             assert!(shard.unavailable().is_some());
             assert!(is_unavailable(shard.query(&by_key).await));
-            assert!(is_unavailable(shard.chain_at(64 << 10).await));
-            assert_eq!(shard.behind_damage(0).await, None);
+            assert!(is_unavailable(shard.chain_at(Position::new(64 << 10)).await));
+            assert_eq!(shard.behind_damage(Position::ZERO).await, None);
             assert_eq!(shard.scrub().await, 0);
             machine.heal();
             assert_eq!(shard.damage(), []);
@@ -155,7 +155,7 @@ fn ranges_that_are_marked_as_corrupt_are_served_again_if_they_verify() {
         let ranges = found
             .damage
             .iter()
-            .map(|range| shard.position(range.from)..shard.position(range.to));
+            .map(|range| shard.position(range.from).get()..shard.position(range.to).get());
         let ranges: Vec<_> = ranges.collect();
         assert!(
             matches!(&ranges[..], [range] if range.start == 65_536 && range.end < 90_000),

@@ -9,7 +9,7 @@ fn appends_in_one_iteration_form_one_group_commit_and_are_readable_after_it() {
     run(async {
         let commits = Commits::default();
         let (shard, recovered) = open_with(&options(directory.path()), commits.hooks()).await;
-        assert!(recovered.clean && recovered.end == 0);
+        assert!(recovered.clean && recovered.end.get() == 0);
         let first = shard.append(&message(&shard, "t", 0, b"body 0")).unwrap();
         let second = shard.append(&message(&shard, "t", 0, b"body 1")).unwrap();
         let other = shard.append(&message(&shard, "t", 1, b"other")).unwrap();
@@ -523,7 +523,7 @@ fn closing_commits_pending_appends_and_refuses_later_ones() {
     });
     run(async {
         let (shard, recovered) = open(&options(directory.path())).await;
-        assert!(recovered.clean && recovered.end == end, "{recovered:?}");
+        assert!(recovered.clean && recovered.end.get() == end, "{recovered:?}");
         assert_eq!(
             recovered.bytes_read, 0,
             "recovery after a clean shutdown reads no log data"

@@ -44,7 +44,7 @@ impl Writer {
         // This acknowledges the messages and wakes held pulls, so they must be readable by now.
         (self.hooks.on_commit)(&Commit {
             batch: batch.id,
-            end: batch.end.get(),
+            end: batch.end,
             result: Ok(()),
             arrivals: batch.arrivals.messages(),
         });
@@ -74,7 +74,7 @@ impl Writer {
         for batch in batches {
             (self.hooks.on_commit)(&Commit {
                 batch: batch.id,
-                end: batch.end.get(),
+                end: batch.end,
                 result: Err(&error),
                 arrivals: &[],
             });

@@ -24,9 +24,9 @@ pub enum CopyError {
     #[error("the replicated batch at {found} does not follow the log, which ends at {end}: {reason}")]
     NotNext {
         /// Where the batch begins.
-        found: u64,
+        found: Position,
         /// Where the log ends.
-        end: u64,
+        end: Position,
         /// A description of the mismatch.
         reason: &'static str,
     },
@@ -34,7 +34,7 @@ pub enum CopyError {
     #[error("the replicated batch for position {position} is corrupt: {reason}")]
     Damaged {
         /// The expected start of the batch.
-        position: u64,
+        position: Position,
         /// The check that failed.
         reason: String,
     },
@@ -45,11 +45,11 @@ pub enum CopyError {
 
 impl Writer {
     pub(crate) fn begin_at(&self, begin: LogPosition) -> Result<(), CopyError> {
-        let (start, end) = (begin.batch_start(), self.end());
+        let (start, end) = (begin.position, self.end());
         let refuse = |reason| {
             Err(CopyError::NotNext {
-                found: start.get(),
-                end: end.get(),
+                found: start,
+                end,
                 reason,
             })
         };
@@ -83,7 +83,7 @@ impl Writer {
 
     /// Moves the end of the log to `place`. No batch may be in flight.
     fn move_end_to(&self, place: LogPosition) {
-        let end = place.batch_start();
+        let end = place.position;
         self.log_writer.skip_to(self.end(), end);
         self.staging.borrow_mut().begin_at(place);
         self.log.set_written(end);
@@ -108,7 +108,7 @@ impl Writer {
                     reason: "the blank record that ends its segment is missing".to_owned(),
                 });
             }
-            let start = end.batch_start();
+            let start = end.position;
             self.check_allocated((start + with_blank as u64).min(self.log.end_of(start)))?;
             let batch = self.copied_batch(&seal, batches.slice(..with_blank))?;
             batches.advance(with_blank);
@@ -163,7 +163,7 @@ impl Writer {
             reason,
         };
         let identity = self.log.layout().log_identity(self.log.id());
-        let (mut scan, mut at) = (identity.scan_batch(end.batch_start(), Some(end.chain)), 0);
+        let (mut scan, mut at) = (identity.scan_batch(end.position, Some(end.chain)), 0);
         let scanned = loop {
             let rest = bytes.get(at..).unwrap_or_default();
             let (kind, size) =
@@ -184,13 +184,15 @@ impl Writer {
                 not_next(end.position, "one of its records has the wrong physical offset")
             }
             Err(InvalidBatch::CorruptSeal) => damaged("its seal is corrupt".to_owned()),
-            Err(InvalidBatch::OtherLog(seal)) => not_next(seal.start, "it belongs to another store"),
+            Err(InvalidBatch::OtherLog(seal)) => not_next(seal.batch_start(), "it belongs to another store"),
             Err(InvalidBatch::MisplacedSeal(seal) | InvalidBatch::OtherBatch { seal, .. }) => {
-                not_next(seal.start, "its seal belongs to another batch")
+                not_next(seal.batch_start(), "its seal belongs to another batch")
             }
-            Err(InvalidBatch::Unlinked(seal)) => not_next(seal.start, "its seal does not link to the last local seal"),
+            Err(InvalidBatch::Unlinked(seal)) => {
+                not_next(seal.batch_start(), "its seal does not link to the last local seal")
+            }
             Ok(seal) | Err(InvalidBatch::WrongChecksum(seal)) if seal.epoch < last_epoch => {
-                not_next(seal.start, "its epoch is older than the last local epoch")
+                not_next(seal.batch_start(), "its epoch is older than the last local epoch")
             }
             Err(InvalidBatch::WrongChecksum(_)) => damaged("its checksum does not match".to_owned()),
             Ok(seal) if !seal.ends_segment && seal.end() >= self.log.end_of(seal.batch_start()) => {
@@ -232,7 +234,7 @@ impl Writer {
 
     fn note_copied_message(&self, position: Position, bytes: &[u8], batch: &mut Batch) -> Result<(), CopyError> {
         let record = RecordView::decode(bytes).map_err(|error| CopyError::Damaged {
-            position: batch.start.get(),
+            position: batch.start,
             reason: format!("its record at {position} cannot be read: {error}"),
         })?;
         let adds = MessageAdds::of_record(&record, &self.hooks);

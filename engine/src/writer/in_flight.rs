@@ -40,10 +40,10 @@ impl Writer {
         Some(Offer(&self.in_flight))
     }
 
-    pub(crate) fn in_flight_from(&self, position: Position) -> Vec<(Bytes, u64)> {
+    pub(crate) fn in_flight_from(&self, position: Position) -> Vec<(Bytes, Position)> {
         let batches = self.in_flight.batches.borrow();
         let rest = batches.iter().skip_while(|(start, ..)| *start != position);
-        rest.map(|(_start, bytes, end)| (bytes.clone(), end.get())).collect()
+        rest.map(|(_start, bytes, end)| (bytes.clone(), *end)).collect()
     }
 
     pub(crate) async fn sealed_beyond(&self, position: Position) {

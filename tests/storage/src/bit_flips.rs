@@ -6,7 +6,7 @@ use crate::examine::{all_queues, machine, open, request};
 use crate::messages::{Content, Message, TOPICS, metadata_number};
 use crate::scan::{self, SHARD};
 use crate::store::{Store, make};
-use engine::{Boundary, KeyRequest, QueueBounds, ReadError, Recovered, Shard, StoreOptions};
+use engine::{Boundary, KeyRequest, Position, QueueBounds, ReadError, Recovered, Shard, StoreOptions};
 use protocol::message::record::{RecordView, Records};
 use runtime::sim::DiskImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -424,7 +424,7 @@ impl Verifier {
 
     async fn by_position(&self, shard: &Shard) -> Result<(), String> {
         for message in self.store.contents.messages.values() {
-            let at = shard.physical_offset(message.position);
+            let at = shard.physical_offset(Position::new(message.position));
             match shard.record_at(at).await {
                 Ok(Some(record)) if self.recognise(&record)? == message => {}
                 Ok(Some(_)) => return Err(format!("another message is at the position of {message:?}")),

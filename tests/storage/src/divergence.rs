@@ -7,7 +7,7 @@ use crate::crash_states::interrupt_recovery;
 use crate::examine::{Examined, examine, machine};
 use crate::{scan, store};
 use engine::inspect::{SEAL_SIZE, Seal};
-use engine::{LogPosition, StoreOptions, cut_log, prepare_store};
+use engine::{LogPosition, Position, StoreOptions, cut_log, prepare_store};
 use protocol::model::ShardId;
 use runtime::sim::DiskImage;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(crate) fn check(found: &Examined, options: &StoreOptions, random: &mut fastr
         return Ok(false);
     };
     let at = LogPosition {
-        position: batch.start,
+        position: Position::new(batch.start),
         chain: seal_at(&disk, batch.seal).ok_or("a batch has no seal")?.previous,
     };
     // Closing the store writes all entries to its indexes.
@@ -34,12 +34,12 @@ pub(crate) fn check(found: &Examined, options: &StoreOptions, random: &mut fastr
         .contents
         .messages
         .values()
-        .filter(|message| message.position < at.position);
+        .filter(|message| message.position < at.position.get());
     let mut lost = kept.filter(|message| first.contents.messages.get(&message.number) != Some(message));
     if let Some(message) = lost.next() {
         return Err(format!("{message:?} is missing after a truncation at {}", at.position));
     }
-    if first.contents.end != at.position {
+    if first.contents.end != at.position.get() {
         return Err(format!(
             "the log ends at {}, not at {}",
             first.contents.end, at.position

@@ -3,8 +3,8 @@
 use crate::messages::{Content, Message, QUEUES, QueueName, TOPICS, metadata, metadata_number, recognise};
 use crate::scan;
 use engine::{
-    AppendError, Hooks, KeyRequest, MetaRecord, QueueBounds, ReadRequest, Recovered, Shard, ShardStats, StoreOptions,
-    prepare_store,
+    AppendError, Hooks, KeyRequest, MetaRecord, Position, QueueBounds, ReadRequest, Recovered, Shard, ShardStats,
+    StoreOptions, prepare_store,
 };
 use protocol::message::record::Records;
 use protocol::model::{QueueOffset, ShardId};
@@ -164,8 +164,8 @@ async fn read_everything(shard: &Shard, recovered: &Recovered) -> Result<Content
         return Err(format!("corruption was reported on an intact disk: {damage:?}"));
     }
     let mut contents = Contents {
-        min: recovered.min,
-        end: recovered.end,
+        min: recovered.min.get(),
+        end: recovered.end.get(),
         ..Contents::default()
     };
     for record in &recovered.metadata {
@@ -204,7 +204,7 @@ async fn read_everything(shard: &Shard, recovered: &Recovered) -> Result<Content
 }
 
 async fn check_by_position_and_key(shard: &Shard, message: &Message) -> Result<(), String> {
-    let at = shard.physical_offset(message.position);
+    let at = shard.physical_offset(Position::new(message.position));
     let record = shard.record_at(at).await.map_err(|error| error.to_string())?;
     let record = record.ok_or_else(|| format!("no record is at the position of {message:?}"))?;
     if recognise(&record)? != *message {
@@ -288,7 +288,7 @@ fn check_zeroed_tail(disk: &DiskImage, end: u64) -> Result<(), String> {
 fn check_positions(stats: &ShardStats, recovered: &Recovered) -> Result<(), String> {
     let order = [stats.min, stats.confirmed, stats.written, stats.end];
     let in_order = order.is_sorted() && stats.flushed <= stats.written;
-    let as_recovered = (stats.min, stats.end) == (recovered.min, recovered.end);
+    let as_recovered = (stats.min, stats.end) == (recovered.min.get(), recovered.end.get());
     if in_order && as_recovered {
         Ok(())
     } else {
@@ -349,7 +349,7 @@ async fn check_append(shard: &Shard) -> Result<(), String> {
         .committed(appended.batch)
         .await
         .map_err(|error| error.to_string())?;
-    if appended.queue_offset != expected || shard.position(appended.physical_offset) < end {
+    if appended.queue_offset != expected || shard.position(appended.physical_offset).get() < end {
         return Err(format!(
             "expected offset {expected} at position {end} or later, but got {appended:?}"
         ));

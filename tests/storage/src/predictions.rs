@@ -153,9 +153,9 @@ async fn start(options: StoreOptions) -> (Shard, View) {
     let (shard, recovered) = open(&options).await.unwrap();
     let corrupt = recovered.damage.iter();
     let mut view = View {
-        log: recovered.min..recovered.end,
+        log: recovered.min.get()..recovered.end.get(),
         torn_bytes: recovered.torn_bytes,
-        corrupt: Vec::from_iter(corrupt.map(|range| shard.position(range.from)..shard.position(range.to))),
+        corrupt: Vec::from_iter(corrupt.map(|range| shard.position(range.from).get()..shard.position(range.to).get())),
         messages: BTreeSet::new(),
     };
     for queue in all_queues() {

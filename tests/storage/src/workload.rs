@@ -154,8 +154,8 @@ impl Worker {
             return Ok(None);
         };
         let mut found = Opened {
-            min: recovered.min,
-            end: recovered.end,
+            min: recovered.min.get(),
+            end: recovered.end.get(),
             ..Opened::default()
         };
         for record in &recovered.metadata {
@@ -221,7 +221,7 @@ impl Worker {
             number,
             queue,
             offset: appended.queue_offset.0,
-            position: shard.position(appended.physical_offset),
+            position: shard.position(appended.physical_offset).get(),
             size: u32::try_from(appended.size).unwrap_or(u32::MAX),
         }));
         let (worker, waiting) = (Rc::clone(self), shard.clone());

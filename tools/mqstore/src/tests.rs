@@ -22,7 +22,7 @@ use super::open::Store;
 use super::repair::{self, Action, Outcome, Plan};
 use super::verify::{Watcher, verify_shard};
 use engine::inspect::{PAGE_SIZE, SEAL_SIZE};
-use engine::{Appended, Hooks, NewMessage, QueueBounds, Shard, StoreOptions, prepare_store};
+use engine::{Appended, Hooks, LogPosition, NewMessage, Position, QueueBounds, Shard, StoreOptions, prepare_store};
 use protocol::model::{QueueId, ShardId};
 use runtime::probe::{IoPath, Refusal};
 use std::ops::Range;
@@ -70,7 +70,7 @@ fn append(shard: &Shard, (topic, queue_id): (&str, u32), body: &[u8], key: &str)
 /// Waits for a message to be committed, and returns its byte range.
 async fn committed(shard: &Shard, appended: &Appended) -> Range<u64> {
     shard.committed(appended.batch).await.unwrap();
-    let position = shard.position(appended.physical_offset);
+    let position = shard.position(appended.physical_offset).get();
     position..position + appended.size as u64
 }
 
@@ -381,7 +381,7 @@ fn an_empty_segment_before_the_start_of_a_new_slaves_log_is_not_corruption() {
     let position = 3 * SEGMENT_SIZE;
     run(async {
         let shard = open(directory.path()).await;
-        shard.begin_at(engine::LogPosition { position, chain: 0 }).unwrap();
+        shard.begin_at(LogPosition::new(Position::new(position), 0)).unwrap();
         shard.checkpoint().await.unwrap();
         send(&shard, "Orders", 0, b"first").await;
         shard.close().await.unwrap();

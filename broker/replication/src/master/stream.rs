@@ -175,19 +175,19 @@ impl Stream<'_> {
         if self.terms.accepts_unverified
             && self.sender.can_splice()
             && limit.is_none()
-            && let Some(span) = engine.unchecked().span_from(position.get()).await
+            && let Some(span) = engine.unchecked().span_from(position).await
         {
             runtime::mark!("log sent unverified");
             self.check_member()?;
-            self.advance(Position::new(span.end));
+            self.advance(span.end);
             return self.sender.send_span(&span, position, || self.positions()).await;
         }
-        let mut batches = match engine.unchecked().batches_from(position.get(), FRAME_BYTES).await {
+        let mut batches = match engine.unchecked().batches_from(position, FRAME_BYTES).await {
             Err(error @ ReadError::Damaged { .. }) => return self.send_gap(&error).await,
             read => read.map_err(io::Error::other)?,
         };
         if batches.is_empty() && self.gets_in_flight() {
-            batches = engine.unchecked().batches_in_flight_from(position.get());
+            batches = engine.unchecked().batches_in_flight_from(position);
         }
         if batches.is_empty() {
             return Ok(());
@@ -202,7 +202,7 @@ impl Stream<'_> {
         self.check_member()?;
         let mut parts = Vec::with_capacity(batches.len());
         for (part, next) in batches {
-            self.advance(Position::new(next));
+            self.advance(next);
             parts.push(part);
         }
         let now = self.positions();
@@ -219,10 +219,10 @@ impl Stream<'_> {
         tracing::error!(
             shard = self.shard.id.get(),
             from = self.sent.get().get(),
-            to = gap_end.position,
+            to = gap_end.position.get(),
             "skipping a corrupt range of the log; the slave will not receive it"
         );
-        self.advance(gap_end.batch_start());
+        self.advance(gap_end.position);
         self.send_frame(&DataFrame::Gap(gap_end)).await
     }
 

@@ -1,15 +1,14 @@
 //! The engine's methods that need no permit, because they neither return nor append a message.
 //!
-//! They are listed one by one, so that a new method of the engine is not available to handlers by default. Those that
-//! take or return a log position are in `positions`.
+//! They are listed one by one, so that a new method of the engine is not available to handlers by default.
 
 use crate::checked_engine::CheckedEngine;
 use engine::archive::{Archive, Backlog};
 use engine::clock_gaps::ClockGaps;
 use engine::{
     AppendError, Arrival, BatchId, Boundary, CopyError, Damage, DiskPressure, DiskShare, Entry, EpochStart, Error,
-    ImportError, InvalidFloors, LogPosition, OffsetBases, OffsetGaps, Position, QueueBounds, QueueSlot, ReadError,
-    Retention, ShardStats, StoreIdentity, TransferLimit,
+    ImportError, InvalidFloors, LogPosition, MetaRecord, OffsetBases, OffsetGaps, Position, QueueBounds, QueueSlot,
+    ReadError, Retention, ShardStats, StoreIdentity, TransferLimit,
 };
 use protocol::message::record::RecordView;
 use protocol::model::{PhysicalOffset, QueueOffset, ShardId};
@@ -48,9 +47,13 @@ impl CheckedEngine {
         fn check_writable() -> Result<(), AppendError>;
         fn committed(batch: BatchId) -> impl Future<Output = Result<(), AppendError>>;
         fn cache_bytes_without_backlog() -> Option<usize>;
+        fn cached_from() -> Position;
+        fn cache_backlog_from(position: Option<Position>);
         fn shrink_caches(bytes: usize);
         fn queue_bounds(queue: QueueSlot) -> QueueBounds;
         fn next_queue_offset(queue: QueueSlot) -> QueueOffset;
+        fn first_offset_from(queue: QueueSlot, position: Position)
+            -> impl Future<Output = Result<QueueOffset, ReadError>>;
         fn offset_by_time(queue: QueueSlot, timestamp: i64, boundary: Boundary)
             -> impl Future<Output = Result<QueueOffset, ReadError>>;
         fn store_time_of(queue: QueueSlot, queue_offset: QueueOffset)
@@ -59,6 +62,7 @@ impl CheckedEngine {
             -> impl Future<Output = Result<Vec<Entry>, ReadError>>;
         fn delete_queues(topic: &str) -> Result<BatchId, AppendError>;
         fn delete_queue(queue: QueueSlot) -> Result<BatchId, AppendError>;
+        fn deleted_at(topic: &str, queue_id: u32) -> Position;
         fn set_retention(retention: Retention);
         fn set_disk_share(share: Option<DiskShare>);
         fn set_limits(in_memory: TransferLimit, on_disk: TransferLimit);
@@ -98,7 +102,20 @@ impl CheckedEngine {
         fn await_unused_topics() -> impl Future<Output = ()>;
         fn release_unused_topics(count: usize, lmq_idle_min: Duration, is_awaited: &dyn Fn(QueueSlot)
             -> bool) -> Vec<(QueueSlot, Arc<str>)>;
+        fn log_start() -> Position;
         fn log_end() -> LogPosition;
+        fn end_position() -> Position;
+        fn committed_position() -> Position;
+        fn synced_position() -> Position;
+        fn physical_offset(position: Position) -> PhysicalOffset;
+        fn position(physical_offset: PhysicalOffset) -> Position;
+        fn sealed_beyond(position: Position) -> impl Future<Output = ()>;
+        fn grown_beyond(position: Position) -> impl Future<Output = ()>;
+        fn behind_damage(position: Position) -> impl Future<Output = Option<LogPosition>>;
+        fn chain_at(position: Position) -> impl Future<Output = Result<Option<u32>, ReadError>>;
+        fn batch_begins(from: Position, to: Position) -> impl Future<Output = Result<Vec<LogPosition>, ReadError>>;
+        fn scan_metadata(positions: Range<Position>)
+            -> impl Future<Output = Result<(Vec<(i64, MetaRecord)>, Position), ReadError>>;
         fn last_sealed_ms() -> impl Future<Output = Option<i64>>;
         fn is_stopping() -> bool;
         fn metadata_wanted() -> impl Future<Output = bool>;
@@ -128,10 +145,16 @@ impl CheckedEngine {
         fn start_offset(queue: QueueSlot) -> QueueOffset;
         fn start_offsets_after(last: Option<&str>) -> Option<(Arc<str>, BTreeMap<u32, QueueOffset>)>;
         fn start_offsets_bytes() -> usize;
+        fn hide_from(position: Option<Position>) -> Vec<QueueSlot>;
+        fn hide_end(from: Position) -> impl Future<Output = ()>;
+        fn hide_inherited(from: Position) -> impl Future<Output = ()>;
+        fn hidden_from() -> Option<Position>;
         fn hide(arrival: &Arrival);
         fn show(arrival: &Arrival);
         fn is_hidden(place: PhysicalOffset) -> bool;
         fn committed_queue_bounds(queue: QueueSlot) -> QueueBounds;
+        fn publish_low_watermark(holder: &str, position: Position);
+        fn relocation_request(holder: &str) -> impl Future<Output = Position>;
         fn set_watermark_expendable(holder: &str, is_expendable: bool);
     }
 }

@@ -92,7 +92,7 @@ impl CoreShard {
 
     /// Handles a completed group commit: responds to its sends and makes its messages readable.
     pub fn on_commit(self: &Rc<Self>, commit: &Commit<'_>) {
-        let end = Position::new(commit.end);
+        let end = commit.end;
         if self.delivers.get() && !commit.arrivals.is_empty() {
             self.note_arrivals();
         }

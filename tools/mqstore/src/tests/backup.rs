@@ -37,7 +37,7 @@ fn recovered_end(store: &Path) -> u64 {
     let end = run(async {
         let shard = open(store).await;
         shard.close().await.unwrap();
-        shard.log_end().position
+        shard.end_position().get()
     });
     assert!(verify(store).1.is_empty());
     end
@@ -113,7 +113,7 @@ fn a_corrupt_batch_is_reported_and_the_rest_is_backed_up() {
     let end = run(async {
         let shard = open(&restored).await;
         shard.close().await.unwrap();
-        shard.log_end().position
+        shard.end_position().get()
     });
     assert_eq!(end, created.shards[0].end);
 }
@@ -190,7 +190,7 @@ fn a_cut_includes_a_topic_that_was_not_yet_written_but_no_later_message() {
             let batch = shard.append_metadata(record.kind, &record.payload).unwrap();
             shard.committed(batch).await.unwrap();
             shard.close().await.unwrap();
-            shard.log_end().position
+            shard.end_position().get()
         }));
     };
     let cuts = cut::take(&StoreFiles::find(root, None).unwrap(), &mut write).unwrap();

@@ -99,7 +99,7 @@ fn a_repair_keeps_a_torn_write_whose_seals_prove_that_a_corrupt_range_was_durabl
     assert!(matches!(plan.actions[..], [Action::Quarantine { .. }]), "{plan:?}");
     let (counts, findings) = store.verify();
     assert_eq!((findings, counts.end), (Vec::new(), store.messages[10].start));
-    let end = run(async { open(store.directory.path()).await.log_end().position });
+    let end = run(async { open(store.directory.path()).await.end_position().get() });
     assert_eq!(end, counts.end);
 }
 
@@ -119,5 +119,5 @@ fn batches_after_a_clean_end_count_only_if_the_shard_was_opened_again() {
     fs::copy(store.directory.path().join(&name), copy.path().join(&name)).unwrap();
     let counts = verify(copy.path()).0;
     assert_eq!((counts.messages, counts.torn_messages), (before.messages, 1));
-    assert_eq!(run(async { open(copy.path()).await.log_end().position }), counts.end);
+    assert_eq!(run(async { open(copy.path()).await.end_position().get() }), counts.end);
 }
