@@ -3,6 +3,7 @@
 use crate::fallback_address;
 use crate::wire::{HaConnection, Handshake, HandshakeResponse};
 use config::settings::Settings;
+use remoting::TooOld;
 use runtime::TcpStream;
 use runtime::sync::{Either, race};
 use std::io;
@@ -26,14 +27,9 @@ pub(crate) async fn request(
     let silent = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "the other broker did not respond");
     let response = response.map_err(silent)??;
     if response.is_from_old_release() {
-        return Err(io::Error::new(io::ErrorKind::Unsupported, too_old(address)));
+        return Err(io::Error::new(io::ErrorKind::Unsupported, TooOld::broker(address)));
     }
     Ok((conn, response))
-}
-
-/// The reason for refusing a broker of an unsupported release.
-pub(crate) fn too_old(address: impl std::fmt::Display) -> String {
-    format!("the broker at {address} does not run RingMQ 0.5.0 or later; fix: upgrade the cluster through 0.5.0")
 }
 
 /// Connects to the advertised address or to its fallback.

@@ -13,7 +13,7 @@ use protocol::header::{Header, HeaderError};
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use remoting::{RequestError, RpcClient};
+use remoting::{RequestError, RpcClient, TooOld};
 use runtime::Instant;
 use runtime::sync::{Either, join_all, race};
 use std::cell::{Cell, RefCell};
@@ -64,8 +64,8 @@ pub enum ControllerError {
     /// The leader rejected the request.
     #[error("{remark}")]
     Rejected { code: ResponseCode, remark: String },
-    #[error("the leading controller does not run RingMQ 0.5.0 or later; fix: upgrade the cluster through 0.5.0")]
-    TooOld,
+    #[error(transparent)]
+    TooOld(#[from] TooOld),
     #[error("failed to parse a controller's response: {0}")]
     InvalidHeader(#[from] HeaderError),
     #[error("failed to parse a controller's response: {0}")]

@@ -13,6 +13,7 @@ use protocol::header::name_server::BrokerHeartbeatRequest;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
+use remoting::TooOld;
 
 pub(crate) struct Heartbeat {
     /// The latest epoch that the broker knows.
@@ -53,7 +54,7 @@ impl Heartbeat {
         let response = controllers
             .request(RequestCode::BROKER_HEARTBEAT, fill, Bytes::new())
             .await?;
-        let ruling = Ruling::decode(&response).ok_or(ControllerError::TooOld)?;
+        let ruling = Ruling::decode(&response).ok_or_else(TooOld::leading_controller)?;
         Ok((GroupState::read(&response)?, ruling))
     }
 }

@@ -8,10 +8,11 @@ use crate::known_slaves::Lease;
 use crate::replica::Replica;
 use crate::replica_state::writes_concurrently;
 use crate::wire::{Closed, Greeting, HaConnection, Handshake, HandshakeResponse, HandshakeStatus, Purpose};
-use crate::{connection, gaps, queue_floors};
+use crate::{gaps, queue_floors};
 use auth::Principal;
 use engine::{LogPosition, MetaRecord, Position, StoreIdentity};
 use protocol::model::ShardId;
+use remoting::TooOld;
 use runtime::sync::{Either, race};
 use runtime::{Detached, TcpListener};
 use shard::context::PerCore;
@@ -80,11 +81,7 @@ async fn accept_slave(
         Some((HandshakeStatus::Rejected, remark.to_owned()))
     } else if handshake.store_format == 1 {
         // Only 0.1.0 cannot read this log. A handshake does not show any later release.
-        let remark = connection::too_old(peer.ip());
-        if let Some(times) = remoting::count_failure(peer, 0, &remark) {
-            tracing::warn!(%peer, times, remark, "refused a peer of an unsupported release");
-        }
-        Some((HandshakeStatus::Rejected, remark))
+        Some((HandshakeStatus::Rejected, TooOld::broker(peer.ip()).refuse(peer)))
     } else if handshake.purpose == Purpose::Describe {
         Some((HandshakeStatus::Accepted, greeting(replica, &handshake)))
     } else if handshake.store_id != store.store_id {

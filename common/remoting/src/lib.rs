@@ -30,6 +30,7 @@ mod server;
 mod signed;
 mod sniff;
 pub mod tls;
+mod too_old;
 pub mod user_text;
 
 pub use balancers::{Balancers, Opening};
@@ -43,6 +44,7 @@ pub use repeats::{count_failure, log_closed, log_rejected};
 pub use rpc_client::{NoRequests, RpcClient};
 pub use server::{accept_all, serve};
 pub use sniff::OtherProtocol;
+pub use too_old::TooOld;
 
 #[cfg(test)]
 mod connection_tests;

@@ -5,17 +5,11 @@
 
 use protocol::frame::Frame;
 use protocol::response_code::ResponseCode;
+use remoting::TooOld;
 
 /// A header field of all Raft requests and responses, except for status requests. Without it, the elections of 0.5.0
 /// shrink the SyncStateSet.
 pub(crate) const FIELD: &str = "keepsSyncStateSets";
-
-/// Another controller runs an unsupported release.
-#[derive(Debug, thiserror::Error)]
-#[error("the controller at {address} does not run RingMQ 0.5.0 or later; fix: upgrade the cluster through 0.5.0")]
-pub(crate) struct TooOld {
-    pub(crate) address: String,
-}
 
 pub(crate) fn check_response(address: &str, response: &Frame) -> Result<(), TooOld> {
     let is_supported = match response.response_code() {
@@ -24,7 +18,5 @@ pub(crate) fn check_response(address: &str, response: &Frame) -> Result<(), TooO
         ResponseCode::REQUEST_CODE_NOT_SUPPORTED | ResponseCode::CONTROLLER_NOT_LEADER => false,
         _ => true,
     };
-    is_supported.ok_or_else(|| TooOld {
-        address: address.to_owned(),
-    })
+    is_supported.ok_or_else(|| TooOld::controller(address))
 }

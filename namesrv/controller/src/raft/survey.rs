@@ -1,13 +1,13 @@
 //! Polls other controllers for their Raft state. Used for joining, membership changes and the startup check.
 
 use crate::raft::peers::Peer;
-use crate::raft::releases::{self, TooOld};
+use crate::raft::releases;
 use crate::raft::{Membership, RPC_TIMEOUT, Rpc};
 use bytes::Bytes;
 use openraft::{LogId, Vote};
 use protocol::frame::Frame;
 use protocol::response_code::ResponseCode;
-use remoting::{RequestError, RpcClient};
+use remoting::{RequestError, RpcClient, TooOld};
 use runtime::sync::join_all;
 use serde::{Deserialize, Serialize};
 

@@ -144,12 +144,8 @@ impl Controller {
 
 /// Refuses a request that lacks `field`, which every supported release sends.
 fn check_release(connection: &Connection, request: &Frame, field: &str, address: &str) -> Result<(), Refused> {
-    request.ext().get(field).is_some().ok_or_else(|| {
-        let cause = format!(
-            "the broker at {address} does not run RingMQ 0.5.0 or later; fix: upgrade the cluster through 0.5.0"
-        );
-        refuse_old_peer(connection, cause)
-    })
+    let is_supported = request.ext().get(field).is_some();
+    is_supported.ok_or_else(|| refuse_old_peer(connection, &remoting::TooOld::broker(address)))
 }
 
 fn heartbeat(

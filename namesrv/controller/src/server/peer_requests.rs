@@ -2,7 +2,7 @@
 
 use crate::raft::Types;
 use crate::raft::network::{FOUNDERS, RECIPIENT, Rpc, WRONG_RECIPIENT, WholeSnapshot};
-use crate::raft::releases::{self, TooOld};
+use crate::raft::releases;
 use crate::raft::survey::Stage;
 use crate::rules::groups::Refused;
 use crate::state::controller::Controller;
@@ -11,7 +11,7 @@ use openraft::{Snapshot, Vote};
 use protocol::body::lenient::ElementLimits;
 use protocol::frame::Frame;
 use protocol::response_code::ResponseCode;
-use remoting::Connection;
+use remoting::{Connection, TooOld};
 use std::io;
 
 /// Rejects the requests of a controller that is too old, before they can change the vote or the log.
@@ -19,17 +19,15 @@ pub(crate) fn check_release(connection: &Connection, request: &Frame) -> Result<
     if request.request_code() == Rpc::STATUS || request.ext().get(releases::FIELD).is_some() {
         return Ok(());
     }
-    let address = connection.peer().ip().to_string();
-    Err(refuse_old_peer(connection, TooOld { address }))
+    Err(refuse_old_peer(connection, &TooOld::controller(connection.peer().ip())))
 }
 
 /// Refuses a broker or controller whose release is too old.
-pub(crate) fn refuse_old_peer(connection: &Connection, cause: impl std::fmt::Display) -> Refused {
-    let (peer, remark) = (connection.peer(), cause.to_string());
-    if let Some(times) = remoting::count_failure(peer, 0, &remark) {
-        tracing::warn!(%peer, times, remark, "refused a peer of an unsupported release");
-    }
-    Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, remark)
+pub(crate) fn refuse_old_peer(connection: &Connection, cause: &TooOld) -> Refused {
+    Refused::new(
+        ResponseCode::CONTROLLER_INVALID_REQUEST,
+        cause.refuse(connection.peer()),
+    )
 }
 
 /// Rejects a request that is for another controller or cluster. After an address has moved, the sender would otherwise

@@ -1,7 +1,6 @@
 //! Online membership changes: the leader's procedure, and how every controller follows the result.
 
 use crate::raft::peers::{Peer, Peers, PeersError};
-use crate::raft::releases::TooOld;
 use crate::raft::survey::{self, Stage, StatusError};
 use crate::raft::{Membership, Node, members};
 use crate::state::controller::Controller;
@@ -41,7 +40,7 @@ pub(crate) enum ChangeError {
         source: StatusError,
     },
     #[error(transparent)]
-    TooOld(TooOld),
+    TooOld(remoting::TooOld),
     #[error(
         "{name} has the store of another cluster or of an earlier membership; fix: stop it, empty its store, and \
          start it while this cluster runs"
