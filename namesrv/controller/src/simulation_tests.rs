@@ -55,18 +55,21 @@ struct Cluster {
     masters: Masters,
 }
 
-async fn controller(number: usize, leads: Rc<Cell<bool>>, running: Running) {
-    let options = Options {
+fn options(peers: &str, number: usize) -> Options {
+    Options {
         group: "g".to_owned(),
-        peers: Rc::new(Peers::parse(PEERS, &format!("n{number}")).unwrap().into()),
+        peers: Rc::new(Peers::parse(peers, &format!("n{number}")).unwrap().into()),
         peers_key: "peers",
         bind_address: IpAddr::from([0, 0, 0, 0]),
         directory: "/controller".into(),
         settings: Rc::new(PersistedSettings::new(KEYS.defaults(), "/settings".into())),
         gate: Rc::default(),
         peer_authentication: crate::PeerAuthentication::Required,
-    };
-    let controller = Controller::start(options).await.unwrap();
+    }
+}
+
+async fn controller(number: usize, leads: Rc<Cell<bool>>, running: Running) {
+    let controller = Controller::start(options(PEERS, number)).await.unwrap();
     running.replace(Rc::downgrade(&controller));
     loop {
         leads.set(controller.leads());

@@ -14,7 +14,7 @@ use crate::tasks::newcomer::{self, Joined};
 use crate::tasks::reconfigure;
 use openraft::{LogId, SnapshotPolicy, StorageHelper};
 use protocol::frame::Frame;
-use remoting::{CloseReason, Connection, Connections, Handler, Limits, NoRequests, RpcClient, serve};
+use remoting::{CloseReason, Connection, Connections, Handler, Limits, NoRequests, RpcClient, TooOld, serve};
 use runtime::sync::{Notify, Semaphore};
 use runtime::{Instant, TcpListener, file};
 use std::cell::{Cell, RefCell};
@@ -217,6 +217,9 @@ pub enum StartError {
     /// The peer list disagrees with the stored membership.
     #[error(transparent)]
     Membership(MembershipError),
+    /// The stored membership may be outdated, and a controller that could confirm the peer list is too old.
+    #[error("the controller cannot check its changed peer list: {0}")]
+    TooOld(#[from] TooOld),
 }
 
 /// Resolves the peer list by reconciling the configuration with the stored membership.
@@ -239,7 +242,7 @@ async fn stored_peers(
     // The list may be right and the store outdated: the membership changed while this controller was down.
     let others = configured.iter().filter(|(id, _peer)| *id != configured.own_id());
     let others: Vec<Peer> = others.map(|(_id, peer)| peer.clone()).collect();
-    let statuses = survey::survey(rpc, &others).await.unwrap_or_default();
+    let statuses = survey::survey(rpc, &others).await?;
     let same_cluster = statuses.iter().filter(|status| {
         status.stage == Stage::Voting
             && status.last_log_id > last_log_id

@@ -67,6 +67,16 @@ impl Handler for OldController {
     }
 }
 
+async fn serve_as_old_controller(code: ResponseCode) {
+    let listener = TcpListener::bind((ip(3), 9878).into(), false).unwrap();
+    serve(
+        listener,
+        Connections::new(Limits::default()),
+        Rc::new(OldController(code)),
+    )
+    .await;
+}
+
 #[test]
 fn no_cluster_is_bootstrapped_beside_an_old_controller() {
     for code in [ResponseCode::SUCCESS, ResponseCode::CONTROLLER_NOT_LEADER] {
@@ -75,15 +85,7 @@ fn no_cluster_is_bootstrapped_beside_an_old_controller() {
         for node in cluster.controllers.iter().chain(&cluster.brokers) {
             simulation.kill(*node);
         }
-        simulation.start(old, move || async move {
-            let listener = TcpListener::bind((ip(3), 9878).into(), false).unwrap();
-            serve(
-                listener,
-                Connections::new(Limits::default()),
-                Rc::new(OldController(code)),
-            )
-            .await;
-        });
+        simulation.start(old, move || serve_as_old_controller(code));
         simulation.run_for(Duration::from_secs(1));
         for node in &cluster.controllers[..2] {
             simulation.restart(*node);
@@ -95,4 +97,26 @@ fn no_cluster_is_bootstrapped_beside_an_old_controller() {
         simulation.run_for(Duration::from_secs(8));
         assert_eq!(stage(), Stage::Voting);
     }
+}
+
+/// The list may be right, so the advice to restore the previous one would mislead.
+#[test]
+fn a_changed_peer_list_is_not_blamed_if_an_old_controller_prevents_its_check() {
+    let (cluster, _leader) = Cluster::settled(1);
+    let (simulation, changed, old) = (&cluster.simulation, cluster.controllers[0], cluster.controllers[2]);
+    let start_error = || {
+        simulation.kill(changed);
+        simulation.start(changed, std::future::pending::<()>);
+        let start = async {
+            let started = Controller::start(options(&format!("{PEERS};n3-10.0.0.4:9878"), 0)).await;
+            started.err().unwrap().to_string()
+        };
+        simulation.block_on(changed, start, Duration::from_secs(60)).unwrap()
+    };
+    assert!(start_error().contains("disagrees with the stored membership"));
+    simulation.kill(old);
+    simulation.start(old, || serve_as_old_controller(ResponseCode::SUCCESS));
+    simulation.run_for(Duration::from_secs(1));
+    let error = start_error();
+    assert!(error.ends_with(&format!("10.0.0.3:9878 {FIX}")), "{error}");
 }
