@@ -242,10 +242,11 @@ impl Files {
         Ok(Some((certificates, private)))
     }
 
-    fn roots(&self, key: &str) -> Result<RootCertStore, TlsError> {
-        let mut roots = RootCertStore::empty();
-        for certificate in self.certificates(key)? {
-            roots.add(certificate).map_err(|source| TlsError::InvalidRoot {
+    /// The trust anchors of a file, and the certificates that they come from.
+    fn roots(&self, key: &str) -> Result<(Arc<RootCertStore>, Vec<CertificateDer<'static>>), TlsError> {
+        let (mut roots, certificates) = (RootCertStore::empty(), self.certificates(key)?);
+        for certificate in &certificates {
+            roots.add(certificate.clone()).map_err(|source| TlsError::InvalidRoot {
                 key: key.to_owned(),
                 source,
             })?;
@@ -253,7 +254,7 @@ impl Files {
         if roots.is_empty() {
             return Err(TlsError::NoRoots { key: key.to_owned() });
         }
-        Ok(roots)
+        Ok((Arc::new(roots), certificates))
     }
 }
 
@@ -301,9 +302,9 @@ fn server(files: &Files, provider: &Arc<CryptoProvider>) -> Result<Option<Server
     let builder = match wanted.as_str() {
         "none" | "" => builder.with_no_client_auth(),
         "optional" | "require" if files.verifies_clients() => {
-            let key = "tls.server.trustCertPath";
-            let chains = WebPkiClientVerifier::builder_with_provider(Arc::new(files.roots(key)?), Arc::clone(provider));
-            builder.with_client_cert_verifier(verifier(Some((chains.build()?, files.certificates(key)?))))
+            let (roots, pinned) = files.roots("tls.server.trustCertPath")?;
+            let chains = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(provider));
+            builder.with_client_cert_verifier(verifier(Some((chains.build()?, pinned))))
         }
         "optional" => builder.with_no_client_auth(),
         "require" => builder.with_client_cert_verifier(verifier(None)),
@@ -330,9 +331,9 @@ fn self_signed_identity() -> Result<Identity, TlsError> {
 
 fn client(files: &Files, provider: &Arc<CryptoProvider>) -> Result<ClientConfig, TlsError> {
     let trusted = files.verifies_servers().then(|| {
-        let key = "tls.client.trustCertPath";
-        let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(files.roots(key)?), Arc::clone(provider));
-        Ok::<_, TlsError>((chains.build()?, files.certificates(key)?))
+        let (roots, pinned) = files.roots("tls.client.trustCertPath")?;
+        let chains = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(provider));
+        Ok::<_, TlsError>((chains.build()?, pinned))
     });
     let verifier = ServerVerifier {
         trusted: trusted.transpose()?,
