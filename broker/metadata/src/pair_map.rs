@@ -144,6 +144,12 @@ impl<V> PairMap<V> {
         self.by_topic.len() * crate::table_memory::bytes::PAIR + self.name_bytes
     }
 
+    /// The part of [`PairMap::bytes`] that the names take.
+    #[must_use]
+    pub fn name_bytes(&self) -> usize {
+        self.name_bytes
+    }
+
     fn indexed(&self, topic: &str, group: &str) -> &V {
         self.get(topic, group).expect("every indexed key has a value")
     }

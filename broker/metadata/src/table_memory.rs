@@ -14,8 +14,8 @@ pub mod bytes {
     pub const QUEUE: usize = 200;
     /// An entry of a [`crate::pair_map::PairMap`], without its names.
     pub const PAIR: usize = 300;
-    /// What the offsets of a group in a topic need in addition, to recognize positions from before a loss.
-    pub const TRUST: usize = 40;
+    /// The entry for a group's offsets in a topic, with the state that recognizes positions from before a loss.
+    pub const OFFSET_PAIR: usize = PAIR + 40;
     pub const LMQ: usize = 400;
     pub const TRANSACTION: usize = 240;
     pub const IN_FLIGHT_MESSAGE: usize = 200;

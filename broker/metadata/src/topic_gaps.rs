@@ -9,8 +9,6 @@ use std::ops::Range;
 
 /// The name of the request's flag, and of the response's field.
 pub const FIELD: &str = "offsetGaps";
-/// The length of the shortest range that [`is_restore_gap`] accepts.
-pub const GAP_MIN: i64 = engine::archive::RESTORE_OFFSET_GAP / 2;
 
 /// By queue ID. Queues without gaps are omitted.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -274,7 +274,7 @@ impl ConsumerOffsets {
     /// The memory of the table.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.pairs.bytes() + self.pair_count() * bytes::TRUST + self.queue_count * bytes::QUEUE
+        self.pair_count() * bytes::OFFSET_PAIR + self.pairs.name_bytes() + self.queue_count * bytes::QUEUE
     }
 
     /// The memory of a group's offsets, counted until it exceeds `max`.
@@ -282,7 +282,7 @@ impl ConsumerOffsets {
         let pairs = self.pairs.of_group(consumer_group);
         sum_up_to(
             max,
-            pairs.map(|(_topic, progress)| bytes::PAIR + bytes::TRUST + progress.queues.len() * bytes::QUEUE),
+            pairs.map(|(_topic, progress)| bytes::OFFSET_PAIR + progress.queues.len() * bytes::QUEUE),
         )
     }
 

@@ -140,7 +140,7 @@ fn limit(store: &MessageStore) -> usize {
             store
                 .memory
                 .tables
-                .capacity(bytes::LMQ + bytes::PAIR + bytes::TRUST + bytes::QUEUE),
+                .capacity(bytes::LMQ + bytes::OFFSET_PAIR + bytes::QUEUE),
         )
     }
 }

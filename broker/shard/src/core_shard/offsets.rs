@@ -96,7 +96,7 @@ impl CoreShard {
         if offsets.offset(topic, group, queue_id).is_some() {
             return Ok(());
         }
-        let added = bytes::PAIR + bytes::TRUST + bytes::QUEUE + topic.len() + group.len();
+        let added = bytes::OFFSET_PAIR + bytes::QUEUE + topic.len() + group.len();
         // A group without an offset cannot consume, so offsets are never among the largest holders.
         let held = |max: usize| match group.starts_with(LMQ_PREFIX) || broadcast_member::parent_of(group).is_some() {
             // Nothing else limits the number of these groups, so they are one holder.
