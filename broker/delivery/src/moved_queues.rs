@@ -315,6 +315,5 @@ async fn is_expired(moves: &Rc<MovedQueues>, mapping: &QueueMapping, part: &Logi
         *bound = offset
             .ok_or_else(|| Error::NotAvailable(format!("the response of broker {} has no offset", part.bname)))?;
     }
-    // Apache's brokers limit only the max offset to the end of the part.
     Ok(bounds[0] >= bounds[1])
 }

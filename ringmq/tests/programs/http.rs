@@ -229,13 +229,14 @@ fn a_secured_cluster_requires_sign_in_and_enforces_permissions() {
     assert_eq!(allowed.0, 200, "{allowed:?}");
     assert!(!refused.2.contains("tools.yml"), "{refused:?}");
 
-    // The broker rejects the first rule, and mqadmin the second.
-    for (rule, cause) in [
-        (r#""resources":"Topic: T""#, "invalid resource"),
-        (r#""resources":"Topic:T","sourceIp":"""#, "sourceIp is blank"),
+    // The broker rejects the first two rules, and mqadmin the third.
+    for (subject, rule, cause) in [
+        ("User:ann", r#""resources":"Topic: T""#, "invalid resource"),
+        ("User:ann", r#""resources":"Topic:T","sourceIp":"""#, "are blank"),
+        ("ann", r#""resources":"Topic:T""#, "invalid subject"),
     ] {
         let body = format!(
-            r#"{{"clusterName":"DefaultCluster","subject":"User:ann","actions":"Pub","decision":"Deny",{rule}}}"#
+            r#"{{"clusterName":"DefaultCluster","subject":"{subject}","actions":"Pub","decision":"Deny",{rule}}}"#
         );
         let rejected = up.post("/api/do/createAcl", &operator, &body);
         assert!(rejected.0 == 502 && rejected.2.contains(cause), "{rejected:?}");

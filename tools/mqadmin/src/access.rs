@@ -521,13 +521,6 @@ impl AclRules {
     async fn set(&self, context: &Context, out: &mut dyn Write, done: &str) -> Result<(), Error> {
         self.check_size()?;
         let username = username_of(&self.subject)?;
-        // Apache's brokers accept such a rule, which then matches no address.
-        if !self.source_ip.is_empty() && self.source_ip.iter().all(|address| address.trim().is_empty()) {
-            return Err(Error::other(
-                "sourceIp is blank",
-                "list the source addresses, or omit sourceIp to match any address",
-            ));
-        }
         let entry = |resource: &String| PolicyEntryInfo {
             resource: Some(resource.trim().to_owned()),
             actions: self.actions.clone(),

@@ -73,7 +73,15 @@ impl Topology {
 
     /// Like [`Topology::read`], for commands that also work with a server that provides only routes.
     pub(crate) async fn read_if_provided(context: &Context) -> Result<Topology, Error> {
-        or_unchecked(context, Topology::read(context).await)
+        match Topology::read(context).await {
+            Err(error) if error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => Ok(Topology::default()),
+            Err(error) if error.code().is_some() => {
+                let detail = format!("replica groups that are down cannot be detected: {}", error.summary());
+                context.gaps.warn(Warning::new("name server", Gap::Unchecked, detail));
+                Ok(Topology::default())
+            }
+            result => result,
+        }
     }
 
     fn new(mut info: ClusterInfo, mut expected: Expected) -> Topology {
@@ -173,19 +181,6 @@ fn add_down_group(info: &mut ClusterInfo, name: &str, cluster: Option<String>) {
         ..BrokerData::default()
     };
     info.broker_addr_table.insert(name.to_owned(), data);
-}
-
-/// Continues without the list if a name server has none, as Apache's, or refuses it.
-fn or_unchecked<T: Default>(context: &Context, result: Result<T, Error>) -> Result<T, Error> {
-    match result {
-        Err(error) if error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => Ok(T::default()),
-        Err(error) if error.code().is_some() => {
-            let detail = format!("replica groups that are down cannot be detected: {}", error.summary());
-            context.gaps.warn(Warning::new("name server", Gap::Unchecked, detail));
-            Ok(T::default())
-        }
-        result => result,
-    }
 }
 
 /// A command would otherwise succeed twice on one broker, and never reach the other.
