@@ -446,15 +446,21 @@ fn reshard(from: &Path, to: &Path, shards: u8) -> mqstore::reshard::Summary {
 
 /// Stops the broker, and starts another on its resharded store.
 pub(crate) fn resharded(world: &World, shards: u8) -> World {
-    world.stop();
-    let now_ms = world.simulation.on(world.client, runtime::wall_clock_ms);
     let directory = tempfile::tempdir().unwrap();
     let [from, to] = ["from", "to"].map(|name| directory.path().join(name));
-    save(world, &from);
-    // This file would reveal that the store is a copy, which may lack messages.
-    std::fs::remove_file(from.join("replicaState.json")).unwrap();
+    let now_ms = stop_and_save(world, &from);
     reshard(&from, &to, shards);
     start_on(&to, now_ms)
+}
+
+/// Stops the broker, copies its store to `path`, and returns the simulated time.
+fn stop_and_save(world: &World, path: &Path) -> i64 {
+    world.stop();
+    let now_ms = world.simulation.on(world.client, runtime::wall_clock_ms);
+    save(world, path);
+    // This file would reveal that the store is a copy, which may lack messages.
+    std::fs::remove_file(path.join("replicaState.json")).unwrap();
+    now_ms
 }
 
 /// Reshards a store of three shards to each count in turn, and compares the last result with the first store.
@@ -466,13 +472,9 @@ fn compare_after(counts: &[u8], history: History) {
         world.restart();
         ok(world.request(Code::GET_BROKER_CONFIG, &[], b""));
     }
-    world.stop();
-    let now_ms = world.simulation.on(world.client, runtime::wall_clock_ms);
     let directory = tempfile::tempdir().unwrap();
     let original = directory.path().join("original");
-    save(&world, &original);
-    // This file would reveal that the store is a copy, which may lack messages.
-    std::fs::remove_file(original.join("replicaState.json")).unwrap();
+    let now_ms = stop_and_save(&world, &original);
     let mut store = original.clone();
     for &shards in counts {
         let next = directory.path().join(shards.to_string());
