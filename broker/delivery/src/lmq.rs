@@ -28,7 +28,7 @@ use shard::core_shard::CoreShard;
 use shard::message::OwnedMessage;
 use shard::store::{MessageStore, Purpose, Sender};
 use smallvec::SmallVec;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -233,11 +233,22 @@ pub fn dispatch_and_respond(store: &Rc<MessageStore>, message: OwnedMessage, sen
     let bytes = message.size() + message.properties.len() + copies.common.properties.len();
     let work = store.start_work(&sender.to, bytes + (1 + copies.lists.len()) * TASK_BYTES);
     let store = Rc::clone(store);
+    // Records are committed in their order, so a message in the same log as its copies need not wait for them.
+    let home = store.map.home(&message.topic, message.queue_id);
+    let shares_log = copies.lists.iter().all(|(shard, _lmqs)| *shard == home);
     runtime::spawn(async move {
-        match store_copies(&store, &copies).await {
-            Ok(()) => store.store_and_respond(message, Purpose::Send, sender),
-            Err(error) => store.refuse_send(&sender, &error),
-        }
+        let pending = Cell::new(Some(message));
+        let finish = |stored: Result<(), Error>| match (pending.take(), stored) {
+            (Some(message), Ok(())) => store.store_and_respond(message, Purpose::Send, sender),
+            (Some(_message), Err(error)) => store.refuse_send(&sender, &error),
+            (None, _reported_by_its_commit) => {}
+        };
+        let on_appended = || {
+            if shares_log {
+                finish(Ok(()));
+            }
+        };
+        finish(store_copies(&store, &copies, &on_appended).await);
         drop(work);
     });
 }
@@ -249,23 +260,33 @@ struct Copies {
     lists: Vec<(ShardId, String)>,
 }
 
-/// Stores the copies in all their home shards concurrently.
+/// Stores the copies in all their home shards concurrently. `on_appended` runs for each shard of this core.
 ///
 /// # Errors
 /// The first failure; other copies may be stored.
-async fn store_copies(store: &Rc<MessageStore>, copies: &Arc<Copies>) -> Result<(), Error> {
+async fn store_copies(store: &Rc<MessageStore>, copies: &Arc<Copies>, on_appended: &dyn Fn()) -> Result<(), Error> {
     count::admit(store, copies).await?;
-    let store_list = |index: usize| {
-        let (copies, home) = (Arc::clone(copies), copies.lists[index].0);
-        store.call(store.map.core_of(home), move |store| async move {
-            let (shard, lmqs) = (store.shard(home).ok_or_else(Error::stopping)?, &copies.lists[index].1);
-            shard.store_copies(&copies.common, names_of(lmqs)).await
-        })
+    let store_list = async |index: usize| {
+        let core = store.map.core_of(copies.lists[index].0);
+        if core == store.index {
+            return copies.store_here(store, index, on_appended).await;
+        }
+        let copies = Arc::clone(copies);
+        let stored = store.call(core, move |store| async move {
+            copies.store_here(&store, index, &|| {}).await
+        });
+        stored.await.unwrap_or_else(|| Err(Error::stopping()))
     };
-    let mut stored = runtime::sync::join_all((0..copies.lists.len()).map(store_list))
-        .await
-        .into_iter();
-    stored.try_for_each(|outcome| outcome.unwrap_or_else(|| Err(Error::stopping())))
+    let stored = runtime::sync::join_all((0..copies.lists.len()).map(store_list)).await;
+    stored.into_iter().collect()
+}
+
+impl Copies {
+    async fn store_here(&self, store: &MessageStore, list: usize, on_appended: &dyn Fn()) -> Result<(), Error> {
+        let (home, lmqs) = &self.lists[list];
+        let shard = store.shard(*home).ok_or_else(Error::stopping)?;
+        shard.store_copies(&self.common, names_of(lmqs), on_appended).await
+    }
 }
 
 #[cfg(test)]

@@ -103,6 +103,23 @@ fn a_message_is_stored_in_its_own_queue_and_each_named_lmq() {
 }
 
 #[test]
+fn a_message_and_its_copies_in_one_shard_share_a_write() {
+    let world = World::on_cores(1, &format!("{LMQ_ENABLED}cores=1\nshards=1\n"), &[]);
+    let writes_of = |properties| {
+        assert_ok(&world.send_with("T", 0, properties, b"creates the queues"));
+        world.run_for(30);
+        let writes = world.count_writes();
+        assert_ok(&world.send_with("T", 0, properties, b"body"));
+        writes.get()
+    };
+    assert_eq!(writes_of("INNER_MULTI_DISPATCH\u{1}%LMQ%a,%LMQ%b\u{2}"), writes_of(""));
+    assert_eq!(
+        [bodies(&world, "%LMQ%b", 0).len(), bodies(&world, "T", 0).len()],
+        [2, 4]
+    );
+}
+
+#[test]
 fn invalid_lmq_names_are_refused_and_nothing_is_stored() {
     let world = World::new(LMQ_ENABLED, &[]);
     assert_ok(&world.send("T", 0, b"first"));

@@ -6,6 +6,7 @@ use crate::message::properties::{self, names};
 use crate::message::record::{PROPERTIES_LENGTH_MAX, RecordError, RecordView};
 use crate::model::{QueueId, QueueOffset, check_topic, names as topics};
 use bytes::{Bytes, BytesMut};
+use core::fmt::NumBuffer;
 
 /// The property in which a copy keeps `INNER_MULTI_DISPATCH`. Under that name, an Apache broker would dispatch an
 /// exported copy again.
@@ -16,10 +17,20 @@ const LMQ_LIST_LENGTH_MAX: usize = 4096;
 /// The properties of the copies of a message that has these properties and this queue.
 #[must_use]
 pub fn copy_properties(original: &str, topic: &str, queue_id: QueueId) -> String {
-    let removed = [names::INNER_MULTI_DISPATCH, names::INNER_MULTI_QUEUE_OFFSET, LMQ_LIST];
+    let removed = [
+        names::INNER_MULTI_DISPATCH,
+        names::INNER_MULTI_QUEUE_OFFSET,
+        LMQ_LIST,
+        names::REAL_TOPIC,
+        names::REAL_QID,
+    ];
     let mut text = properties::without(original, &removed);
-    text = properties::with(&text, names::REAL_TOPIC, topic);
-    text = properties::with(&text, names::REAL_QID, &queue_id.get().to_string());
+    properties::push(&mut text, names::REAL_TOPIC, topic);
+    properties::push(
+        &mut text,
+        names::REAL_QID,
+        queue_id.get().format_into(&mut NumBuffer::new()),
+    );
     let list = properties::get(original, names::INNER_MULTI_DISPATCH).unwrap_or_default();
     // Consumers also get an offset for each name.
     let fits = list.len() <= LMQ_LIST_LENGTH_MAX && text.len() + 4 * LMQ_LIST_LENGTH_MAX < PROPERTIES_LENGTH_MAX;

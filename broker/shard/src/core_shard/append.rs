@@ -94,7 +94,7 @@ impl CoreShard {
     }
 
     #[inline]
-    fn count_appended(
+    pub(super) fn count_appended(
         &self,
         message: &NewMessage<'_>,
         appended: Result<Appended, AppendError>,

@@ -1,11 +1,11 @@
 //! Stores the copies of a message in many queues. A small request can have megabytes of them, so they are created only
 //! when it is their turn to be appended.
 
-use crate::core_shard::append::Purpose;
 use crate::core_shard::batch_room::RECORD_OVERHEAD;
 use crate::core_shard::{AppendReceipt, CoreShard};
 use crate::message::OwnedMessage;
 use crate::replies::{Recipient, ResponseInfo};
+use engine::NewMessage;
 use metadata::error::Error;
 use runtime::Instant;
 use std::rc::Rc;
@@ -23,7 +23,8 @@ impl CoreShard {
         permits.await.expect("the semaphore is never closed")
     }
 
-    /// Stores a producer's message in each of these topics of this shard, and waits as for a send.
+    /// Stores a producer's message in each of these topics of this shard, and waits as for a send. `on_appended` runs
+    /// as soon as the last copy is in the log.
     ///
     /// # Errors
     /// The first failure. Some copies may be stored.
@@ -31,32 +32,43 @@ impl CoreShard {
         self: &Rc<Self>,
         message: &OwnedMessage,
         mut topics: impl Iterator<Item = &'a str> + Clone,
+        on_appended: &dyn Fn(),
     ) -> Result<(), Error> {
         let at_once = (UNCOMMITTED_MAX / (message.size() + RECORD_OVERHEAD)).max(1);
-        loop {
-            let count = topics.clone().take(at_once).count();
-            if count == 0 {
-                return Ok(());
-            }
+        let mut left = topics.clone().count();
+        while left > 0 {
+            let count = left.min(at_once);
             let permit = self.copy_permit(message, count).await;
-            let receipt = self.append_copies(message.clone(), topics.by_ref().take(count))?;
+            let receipt = self.append_copies(message, topics.by_ref().take(count))?;
+            left -= count;
+            if left == 0 {
+                on_appended();
+            }
             self.await_commit(receipt.batch).await?;
             // A slow slave must not delay the appends of other sends.
             drop(permit);
             receipt.outcome().await?;
         }
+        Ok(())
     }
 
     /// The receipt is that of the last copy, whose commit implies those of the others.
     fn append_copies<'a>(
         self: &Rc<Self>,
-        mut copy: OwnedMessage,
+        copy: &OwnedMessage,
         topics: impl Iterator<Item = &'a str>,
     ) -> Result<AppendReceipt, Error> {
+        let (keys, store_host) = (copy.keys(copy.unique_id()), self.context.settings().store_host);
+        self.check_slaves(true)?;
         let mut last = None;
         for topic in topics {
-            topic.clone_into(&mut copy.topic);
-            last = Some(self.append_owned(&copy, copy.unique_id(), Purpose::Send)?);
+            let queue = self.queue(topic, copy.queue_id)?;
+            let new = NewMessage {
+                topic,
+                ..copy.as_new(queue, store_host, &keys)
+            };
+            // The sender was authorized for each LMQ.
+            last = Some(self.count_appended(&new, self.engine.unchecked().append(&new))?);
         }
         let (last, (recipient, outcome)) = (last.expect("there is a topic"), Recipient::task());
         let info = ResponseInfo {
