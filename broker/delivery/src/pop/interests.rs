@@ -25,6 +25,9 @@ use std::sync::{Arc, Weak};
 /// The most messages of a queue that a group ignores without a wakeup.
 pub(super) const IGNORED_MAX: u16 = 128;
 
+/// The number of messages after which the interest of an absent group is removed.
+const ABSENT_MAX: u16 = 8;
+
 /// The cores to notify, each with the key of its pops.
 pub(super) type Waiters = Vec<(usize, PopKey)>;
 
@@ -126,7 +129,7 @@ impl Interests {
             .get_mut(&queue)
             .and_then(|interested| interested.get_mut(key));
         if let Some(interest) = interest.filter(|interest| interest.with_state(QueueState::is_ready) != Some(false)) {
-            (interest.mode, interest.patience) = (Mode::Absent, IGNORED_MAX);
+            (interest.mode, interest.patience) = (Mode::Absent, ABSENT_MAX);
         }
     }
 

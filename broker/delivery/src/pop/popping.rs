@@ -282,11 +282,13 @@ impl QueuePoll<'_> {
             return Ok(());
         }
         let end = || self.shard.engine.queue_bounds(self.slot).max;
-        let end_before = end();
+        let (end_before, rest_before) = (end(), found.rest);
         let outcome = self.take(kind, found).await;
         let is_outdated = pops.reading.borrow_mut().remove(&reader) == Some(true) || self.is_stale();
         let may_be_held = found.count == 0 && poll.waits.is_some();
-        self.leave(kind, outcome.is_ok() && !is_outdated, may_be_held && !is_lite);
+        // A queue with a backlog is ready, or soon will be: most orderly groups acknowledge before they pop again.
+        let may_be_idle = outcome.is_ok() && !is_outdated && found.rest == rest_before;
+        self.leave(kind, may_be_idle, may_be_held && !is_lite);
         if is_outdated || (may_be_held && end() != end_before) {
             wake_group(pops, key, &poll.consumer_group);
         }

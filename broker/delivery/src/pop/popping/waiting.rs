@@ -14,10 +14,10 @@ impl QueuePoll<'_> {
         Some((watch, watch.index_of((kind, self.queue_id))?))
     }
 
-    /// Records the state in which a visit has left the queue. `is_valid` is false if the visit has failed.
-    pub(super) fn leave(&self, kind: PopTopic, is_valid: bool, may_be_held: bool) {
+    /// Records the state in which a visit has left the queue.
+    pub(super) fn leave(&self, kind: PopTopic, may_be_idle: bool, may_be_held: bool) {
         let state = self.watch(kind).map(|(watch, index)| watch.state(index));
-        let idle = state.filter(|_state| is_valid).and_then(|_state| self.idle());
+        let idle = state.filter(|_state| may_be_idle).and_then(|_state| self.idle());
         // A pop with messages is not held, and the next send would only end its interest again.
         if may_be_held || idle.is_some() {
             self.register(kind, idle.is_some_and(|idle| idle.is_blocked));
