@@ -104,6 +104,7 @@ fn no_cluster_is_bootstrapped_beside_an_old_controller() {
 fn a_changed_peer_list_is_not_blamed_if_an_old_controller_prevents_its_check() {
     let (cluster, _leader) = Cluster::settled(1);
     let (simulation, changed, old) = (&cluster.simulation, cluster.controllers[0], cluster.controllers[2]);
+    cluster.brokers.iter().for_each(|broker| simulation.kill(*broker));
     let start_error = || {
         simulation.kill(changed);
         simulation.start(changed, std::future::pending::<()>);
