@@ -14,6 +14,7 @@ mod quotas;
 mod restores;
 mod retries;
 mod roles;
+mod scripted_peers;
 mod stale_logs;
 mod story;
 mod succession;
