@@ -1,23 +1,25 @@
 //! Formats messages for output.
 
 mod body;
+mod fields;
 
 use super::time_text::local_with_millis;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use body::{Body, Stop};
 use client::ReceivedMessage;
 use encoding_rs::{Encoding, UTF_8};
+use fields::Field;
 use protocol::message::id::OffsetMessageId;
 use protocol::message::properties::{self, names};
 use protocol::model::{PhysicalOffset, names as topics};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::io::{self, Write};
 
 pub(super) type Charset = &'static Encoding;
 
 /// The size of the start of a body in lists, in bytes.
 const PREVIEW_MAX: usize = 256;
+/// The field that only an export has.
+const STORED_BODY: &str = "storedBodyBase64";
 
 /// Returns the offset message ID.
 pub(super) fn offset_id(message: &ReceivedMessage) -> String {
@@ -136,46 +138,57 @@ pub(super) fn preview(message: &ReceivedMessage) -> Value {
 
 /// Like [`document`], with the stored bytes of the body, so that nothing is lost.
 pub(super) fn exported(message: &ReceivedMessage, body_max: u64) -> Value {
-    let mut document = document(message, body_max);
-    document["storedBodyBase64"] = STANDARD.encode(&message.body).into();
-    document
+    fields::to_value(fields_of(message, &decode(message, body_max)).into_iter())
+}
+
+/// Appends the text of [`exported`] and a line break.
+pub(super) fn put_exported(out: &mut Vec<u8>, message: &ReceivedMessage, body_max: u64) {
+    fields::put_line(out, fields_of(message, &decode(message, body_max)).into_iter());
 }
 
 fn describe(message: &ReceivedMessage, body: &Body<'_>) -> Value {
+    let all = fields_of(message, body).into_iter();
+    fields::to_value(all.filter(|(name, _field)| *name != STORED_BODY))
+}
+
+/// The fields of an exported message, sorted by name.
+fn fields_of<'a>(message: &'a ReceivedMessage, body: &'a Body<'_>) -> [(&'static str, Field<'a>); 25] {
     let size = match body.compression {
         None => Some(message.body.len()),
         Some(_) => body.stop.is_none().then_some(body.bytes.len()),
     };
-    let is_text = body.stop.is_none() && std::str::from_utf8(&body.bytes).is_ok();
-    let properties: serde_json::Map<_, _> = properties::iter(&message.properties)
-        .map(|(name, value)| (name.to_owned(), Value::from(value)))
-        .collect();
-    json!({
-        "topic": message.topic,
-        "queueId": message.queue_id,
-        "queueOffset": message.queue_offset,
-        "messageId": message.unique_id(),
-        "offsetMessageId": offset_id(message),
-        "physicalOffset": message.physical_offset,
-        "tags": message.tag(),
-        "keys": message.property(names::KEYS),
-        "reconsumeTimes": message.reconsume_times,
-        "bornTimestamp": message.born_timestamp,
-        "bornHost": message.born_host.to_string(),
-        "storeTimestamp": message.store_timestamp,
-        "storeHost": message.store_host.to_string(),
-        "sysFlag": message.sys_flag,
-        "properties": properties,
-        "flag": message.flag,
-        "waiting": waiting(message),
-        "body": text_of(UTF_8, body),
-        "bodyBase64": (!is_text).then(|| STANDARD.encode(&body.bytes)),
-        "bodySize": size,
-        "storedBodySize": message.body.len(),
-        "compression": body.compression,
-        "bodyTruncated": body.stop == Some(Stop::Limit),
-        "bodyUndecodable": body.stop == Some(Stop::Invalid),
-    })
+    let (text, bytes) = match (body.stop, std::str::from_utf8(&body.bytes)) {
+        (None, Ok(text)) => (Field::Body(text), Field::Null),
+        (None, Err(_binary)) => (Field::Lossy(&body.bytes), Field::Base64(&body.bytes)),
+        (Some(_), _) => (Field::Text(text_of(UTF_8, body).into()), Field::Base64(&body.bytes)),
+    };
+    [
+        ("body", text),
+        ("bodyBase64", bytes),
+        ("bodySize", size.map_or(Field::Null, Field::size)),
+        ("bodyTruncated", Field::Bool(body.stop == Some(Stop::Limit))),
+        ("bodyUndecodable", Field::Bool(body.stop == Some(Stop::Invalid))),
+        ("bornHost", Field::Text(message.born_host.to_string().into())),
+        ("bornTimestamp", Field::Number(message.born_timestamp)),
+        ("compression", Field::text(body.compression)),
+        ("flag", Field::Number(message.flag.into())),
+        ("keys", Field::text(message.property(names::KEYS))),
+        ("messageId", Field::text(message.unique_id())),
+        ("offsetMessageId", Field::Text(offset_id(message).into())),
+        ("physicalOffset", Field::Number(message.physical_offset)),
+        ("properties", Field::Properties(&message.properties)),
+        ("queueId", Field::Number(message.queue_id.into())),
+        ("queueOffset", Field::Number(message.queue_offset)),
+        ("reconsumeTimes", Field::Number(message.reconsume_times.into())),
+        ("storeHost", Field::Text(message.store_host.to_string().into())),
+        ("storeTimestamp", Field::Number(message.store_timestamp)),
+        (STORED_BODY, Field::Base64(&message.body)),
+        ("storedBodySize", Field::size(message.body.len())),
+        ("sysFlag", Field::Number(message.sys_flag.into())),
+        ("tags", Field::text(message.tag())),
+        ("topic", Field::text(Some(&message.topic))),
+        ("waiting", Field::text(waiting(message))),
+    ]
 }
 
 /// Prints one line per message field. `more` holds the additional properties that a client sets on delivery.
@@ -208,4 +221,42 @@ pub(super) fn lines(
     line("Properties:", &format!("{{{}}}", properties.join(", ")))?;
     let head = format!("{:<20}", "Message Body:");
     crate::terminal::write_body(out, &head, &body_in(charset, message, body_max))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::message::sys_flag::COMPRESSED;
+
+    #[test]
+    fn the_line_of_an_export_is_the_text_of_its_document() {
+        let zlib = b"\x78\x9C\x4B\x4C\x4A\x06\x00\x02\x4D\x01\x27";
+        for (body, sys_flag, body_max) in [
+            ("text \"\u{E9}\"\n".as_bytes(), 0, 9),
+            (b"\xFF\0", 0, 9),
+            (zlib, COMPRESSED, 9),
+            (zlib, COMPRESSED, 2),
+            (b"corrupt", COMPRESSED, 9),
+        ] {
+            let message = ReceivedMessage {
+                topic: "T".to_owned(),
+                queue_id: 1,
+                queue_offset: 2,
+                physical_offset: 3,
+                body: bytes::Bytes::copy_from_slice(body),
+                flag: -4,
+                sys_flag,
+                properties: "TAGS\u{1}a\u{2}KEYS\u{1}k\u{2}".to_owned(),
+                born_timestamp: 5,
+                born_host: "[::1]:6".parse().unwrap(),
+                store_timestamp: 7,
+                store_host: "10.0.0.1:8".parse().unwrap(),
+                reconsume_times: 9,
+            };
+            let mut line = Vec::new();
+            put_exported(&mut line, &message, body_max);
+            let document = exported(&message, body_max);
+            assert_eq!(String::from_utf8(line).unwrap(), format!("{document}\n"));
+        }
+    }
 }

@@ -4,7 +4,7 @@ use super::search::Selection;
 use crate::context::Context;
 use crate::error::Error;
 use crate::message_text;
-use crate::output::{counted, json_line};
+use crate::output::counted;
 use crate::registry::Run;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// The interval between progress lines where no bar can be drawn.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
+/// Lines are collected to this size, so that each write to the output ends with a line and needs one system call.
+const WRITE_SIZE: usize = 64 << 10;
 
 #[derive(Debug, Args)]
 pub(super) struct Export {
@@ -25,14 +27,20 @@ impl Run for Export {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let mut merge = self.selection.open(context, None, None).await?;
         let (bar, mut reported) = (progress_bar(merge.remaining()), Instant::now());
+        let mut lines = Vec::new();
         while let Some((_place, message)) = merge.next().await {
-            json_line(out, &message_text::exported(&message, context.body_max))?;
+            message_text::put_exported(&mut lines, &message, context.body_max);
+            if lines.len() >= WRITE_SIZE {
+                out.write_all(&lines)?;
+                lines.clear();
+            }
             bar.inc(1);
             if bar.is_hidden() && reported.elapsed() >= LINE_INTERVAL {
                 report(bar.position(), bar.length());
                 reported = Instant::now();
             }
         }
+        out.write_all(&lines)?;
         let count = bar.position();
         bar.finish_and_clear();
         report(count, None);
