@@ -87,19 +87,27 @@ fn find(bytes: &[u8], mut from: usize, matches: impl Fn(u8x16) -> u8x16) -> Opti
 /// Searches the last 16 bytes, and ignores those before `from`.
 #[inline(always)]
 fn find_near_end(bytes: &[u8], from: usize, matches: impl Fn(u8x16) -> u8x16) -> Option<usize> {
-    let lane = bytes
-        .last_chunk()
-        .map_or_else(|| padded(bytes), |lane| u8x16::from_array(*lane));
+    let lane = u8x16::from_array(
+        bytes
+            .last_chunk()
+            .map_or_else(|| padded(bytes).to_le_bytes(), |lane| *lane),
+    );
     let mask = matches(lane).to_bitmask() << bytes.len().wrapping_sub(from) >> LANE;
     (mask != 0).then(|| from.wrapping_add(mask.trailing_zeros() as usize))
 }
 
-/// A lane that ends with `bytes`.
+/// A lane that ends with `bytes`, in little-endian order. It is built in registers from both ends, because a wide load
+/// after a short copy stalls the processor.
 #[inline(never)]
-fn padded(bytes: &[u8]) -> u8x16 {
-    let mut lane = [0; LANE];
-    lane[LANE - bytes.len()..].copy_from_slice(bytes);
-    u8x16::from_array(lane)
+fn padded(bytes: &[u8]) -> u128 {
+    let unused_bits = 8 * (LANE - bytes.len());
+    if let Some((first, last)) = bytes.first_chunk().zip(bytes.last_chunk()) {
+        u128::from(u64::from_le_bytes(*first)) << unused_bits | u128::from(u64::from_le_bytes(*last)) << 64
+    } else if let Some((first, last)) = bytes.first_chunk().zip(bytes.last_chunk()) {
+        u128::from(u32::from_le_bytes(*first)) << unused_bits | u128::from(u32::from_le_bytes(*last)) << 96
+    } else {
+        bytes.iter().fold(0, |lane, byte| lane >> 8 | u128::from(*byte) << 120)
+    }
 }
 
 #[cfg(test)]

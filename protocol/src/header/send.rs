@@ -4,9 +4,10 @@
 //! long and under one-letter names; both read into [`SendHeader`].
 
 use crate::ext::{ExtFields, ExtText};
+use crate::field_name;
 use crate::header::slots::Slots;
 use crate::header::{HeaderError, Text, headers, parse_i32, parse_i64, required};
-use crate::header_writer::HeaderWriter;
+use crate::header_writer::{FieldName, HeaderWriter};
 
 /// The header of a send request, borrowed from the frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,52 +122,67 @@ impl<'a> SendHeader<'a> {
 
     /// Encodes the fields with the long names used by request codes 10 and 324.
     pub fn encode_v1(&self, writer: &mut HeaderWriter<'_>) {
-        const LONG: [&str; 14] = [
-            "producerGroup",
-            "topic",
-            "defaultTopic",
-            "defaultTopicQueueNums",
-            "queueId",
-            "sysFlag",
-            "bornTimestamp",
-            "flag",
-            "properties",
-            "reconsumeTimes",
-            "unitMode",
-            "maxReconsumeTimes",
-            "batch",
-            "bname",
+        const LONG: [FieldName; 14] = [
+            field_name!("producerGroup"),
+            field_name!("topic"),
+            field_name!("defaultTopic"),
+            field_name!("defaultTopicQueueNums"),
+            field_name!("queueId"),
+            field_name!("sysFlag"),
+            field_name!("bornTimestamp"),
+            field_name!("flag"),
+            field_name!("properties"),
+            field_name!("reconsumeTimes"),
+            field_name!("unitMode"),
+            field_name!("maxReconsumeTimes"),
+            field_name!("batch"),
+            field_name!("bname"),
         ];
         self.encode(writer, &LONG);
     }
 
     /// Encodes the fields with the one-letter names used by request codes 310, 320 and 325.
     pub fn encode_v2(&self, writer: &mut HeaderWriter<'_>) {
-        const SHORT: [&str; 14] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n"];
+        const SHORT: [FieldName; 14] = [
+            field_name!("a"),
+            field_name!("b"),
+            field_name!("c"),
+            field_name!("d"),
+            field_name!("e"),
+            field_name!("f"),
+            field_name!("g"),
+            field_name!("h"),
+            field_name!("i"),
+            field_name!("j"),
+            field_name!("k"),
+            field_name!("l"),
+            field_name!("m"),
+            field_name!("n"),
+        ];
         self.encode(writer, &SHORT);
     }
 
-    fn encode(&self, writer: &mut HeaderWriter<'_>, names: &[&str; 14]) {
+    fn encode(&self, writer: &mut HeaderWriter<'_>, names: &[FieldName; 14]) {
         let [a, b, c, d, e, f, g, h, i, j, k, l, m, n] = *names;
-        writer.put(a, &self.producer_group);
-        writer.put(b, &self.topic);
-        writer.put(c, &self.default_topic);
-        writer.put_i64(d, self.default_topic_queue_nums.into());
-        writer.put_i64(e, self.queue_id.into());
-        writer.put_i64(f, self.sys_flag.into());
-        writer.put_i64(g, self.born_timestamp);
-        writer.put_i64(h, self.flag.into());
+        writer.put_named(a, &self.producer_group);
+        writer.put_named(b, &self.topic);
+        writer.put_named(c, &self.default_topic);
+        writer.put_named_i64(d, self.default_topic_queue_nums.into());
+        writer.put_named_i64(e, self.queue_id.into());
+        writer.put_named_i64(f, self.sys_flag.into());
+        writer.put_named_i64(g, self.born_timestamp);
+        writer.put_named_i64(h, self.flag.into());
         if let Some(properties) = &self.properties {
-            writer.put(i, &properties.to_cow());
+            writer.put_named(i, &properties.to_cow());
         }
-        writer.put_i64(j, self.reconsume_times.into());
-        writer.put_bool(k, self.unit_mode);
+        writer.put_named_i64(j, self.reconsume_times.into());
+        writer.put_named_bool(k, self.unit_mode);
         if let Some(max_reconsume_times) = self.max_reconsume_times {
-            writer.put_i64(l, max_reconsume_times.into());
+            writer.put_named_i64(l, max_reconsume_times.into());
         }
-        writer.put_bool(m, self.batch);
+        writer.put_named_bool(m, self.batch);
         if let Some(broker_name) = &self.broker_name {
-            writer.put(n, broker_name);
+            writer.put_named(n, broker_name);
         }
     }
 }
