@@ -43,6 +43,8 @@ pub struct Composer {
     /// Size of the previous batch, used as the initial capacity of the next one.
     batch_size: usize,
     extra: String,
+    /// The buffer for a unique ID.
+    id: String,
     text: String,
 }
 
@@ -62,6 +64,7 @@ impl Composer {
             began_ms: runtime::wall_clock_ms(),
             batch_size: 0,
             extra: "x".repeat(messages.property_size),
+            id: String::new(),
             text: String::with_capacity(128 + messages.property_size),
             options: options.clone(),
         }
@@ -156,8 +159,9 @@ impl Composer {
     }
 
     fn push_common(&mut self) {
-        let id = self.ids.make(runtime::wall_clock_ms());
-        properties::push(&mut self.text, names::UNIQ_KEY, &id.to_string());
+        self.id.clear();
+        self.ids.make(runtime::wall_clock_ms()).push_to(&mut self.id);
+        properties::push(&mut self.text, names::UNIQ_KEY, &self.id);
         properties::push(&mut self.text, names::WAIT, "true");
     }
 
