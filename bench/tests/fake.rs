@@ -61,6 +61,8 @@ pub(crate) struct Counts {
     pub(crate) groups: AtomicU64,
     /// Queues that a request has named.
     pub(crate) queues: AtomicU64,
+    /// Sends that named the same queue ID as the previous send on their connection.
+    pub(crate) repeated_queues: AtomicU64,
 }
 
 /// The running server. Dropping it stops the server.
@@ -98,6 +100,7 @@ impl Fake {
                 queues_per_topic: queues,
                 queue_indexes: RefCell::default(),
                 queues: RefCell::default(),
+                last_queues: RefCell::default(),
                 received: Cell::new(0),
                 send_requests: Cell::new(0),
                 stall_end: Cell::new(None),
@@ -145,6 +148,8 @@ struct Node {
     /// The index in `queues` for each topic and queue id.
     queue_indexes: RefCell<BTreeMap<(String, i32), usize>>,
     queues: RefCell<Vec<Vec<Stored>>>,
+    /// The queue ID of the last send from each client address.
+    last_queues: RefCell<BTreeMap<std::net::SocketAddr, i32>>,
     received: Cell<u64>,
     send_requests: Cell<u64>,
     stall_end: Cell<Option<Instant>>,
@@ -349,7 +354,11 @@ impl Handler for Node {
                     return;
                 }
                 let mut response = BytesMut::new();
-                self.write_send_response(&request, self.store(&request), &mut response);
+                let stored @ (queue_id, _offset) = self.store(&request);
+                if self.last_queues.borrow_mut().insert(connection.peer(), queue_id) == Some(queue_id) {
+                    self.counts.repeated_queues.fetch_add(1, Ordering::Relaxed);
+                }
+                self.write_send_response(&request, stored, &mut response);
                 match self.stall_end.get().filter(|end| Instant::now() < *end) {
                     None => connection.reply(|out| out.extend_from_slice(&response)),
                     Some(end) => {

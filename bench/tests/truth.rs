@@ -119,6 +119,18 @@ fn scheduled_sends_of_many_connections_use_each_queue_in_turn() {
 }
 
 #[test]
+fn each_send_on_a_connection_goes_to_the_next_queue() {
+    for load in ["", "--rate 2000"] {
+        let fake = Fake::start(4, Faults::default());
+        produce(
+            &fake,
+            &format!("--quantity 400 --warmup 0 --connections 4 --depth 4 --cores 1 {load}"),
+        );
+        assert_eq!(fake.counts.repeated_queues.load(Ordering::Relaxed), 0, "{load}");
+    }
+}
+
+#[test]
 fn every_transaction_is_committed_the_last_ones_too() {
     let fake = Fake::start(4, Faults::default());
     let run = produce(&fake, "--transactions --quantity 1000 --connections 8");

@@ -35,8 +35,7 @@ pub struct Senders {
     producer: Producer,
     connections: Connections,
     channels: Vec<Rc<Route>>,
-    /// For each broker, the scheduled requests that it has received. One counter for all brokers would skip queues.
-    scheduled: Vec<Cell<u64>>,
+    brokers: u64,
     composer: RefCell<Composer>,
     /// The number of requests that remain to be sent.
     left: Cell<u64>,
@@ -51,9 +50,10 @@ pub struct Senders {
 #[derive(Debug)]
 struct Route {
     channel: Transport,
-    /// The index of the broker.
-    broker: usize,
     topics: Rc<Vec<Vec<RouteQueue>>>,
+    /// The [`SendContext::position`] of the next send without a key. As in the Java producer, each send on a connection
+    /// goes to the next queue, however many senders share it.
+    turn: Cell<u64>,
 }
 
 /// A channel to a broker, or to the proxy.
@@ -163,8 +163,12 @@ impl Senders {
                     None => Transport::Remoting(Channel::open(&connections, address).await?),
                     Some(proxy) => Transport::Grpc(Rc::new(sending::open(proxy, options).await?)),
                 },
-                broker,
                 topics: Rc::clone(topics),
+                turn: Cell::new(first_turn(
+                    topics,
+                    options.connections.max(1).div_ceil(brokers.len()),
+                    global_index / brokers.len(),
+                )),
             }));
         }
         let due_stamp = (shared.plan.reads.is_some()).then_some(shared.number);
@@ -173,7 +177,7 @@ impl Senders {
             producer: Producer::new(&client, GROUP),
             connections,
             channels,
-            scheduled: vec![Cell::new(0); brokers.len()],
+            brokers: brokers.len() as u64,
             composer: RefCell::new(Composer::new(options, index, due_stamp, stamps)),
             left: Cell::new(share(
                 shared.plan.options.quantity,
@@ -242,11 +246,17 @@ impl Senders {
         number * self.shared.wakers.len() as u64 + self.index as u64
     }
 
-    /// Returns [`SendContext::position`]. `turn` must count only requests to one broker.
-    fn position(&self, key: Option<u64>, turn: u64) -> u64 {
+    /// Returns the [`SendContext::position`] of the next send on `route`.
+    fn next_position(&self, route: &Route, key: Option<u64>) -> u64 {
         // Keys go to the brokers in turn, so the keys of one broker are not consecutive.
-        key.map_or(turn, |key| key / self.scheduled.len() as u64)
+        key.map_or_else(|| route.turn.replace(route.turn.get() + 1), |key| key / self.brokers)
     }
+}
+
+/// Spreads the first sends of a broker's connections over its queues.
+fn first_turn(topics: &[Vec<RouteQueue>], connections: usize, index: usize) -> u64 {
+    let queues: usize = topics.iter().map(Vec::len).sum();
+    (index * queues.div_ceil(connections)) as u64
 }
 
 /// Returns the number of requests that one event loop sends for `quantity` messages. A quantity of 0 means no limit.
@@ -331,7 +341,7 @@ impl SendState {
             let key = ordered.then(|| all.key(sender + number % keys * senders));
             let context = SendContext {
                 number,
-                position: all.position(key, sender + number),
+                position: all.next_position(route, key),
                 key,
                 due: now,
                 now,
@@ -394,11 +404,9 @@ impl SendState {
         let channel_index = usize::try_from(key.unwrap_or(number)).unwrap_or(0) % all.channels.len();
         let route = &all.channels[channel_index];
         let key = key.map(|number| all.key(number));
-        let scheduled = &all.scheduled[route.broker];
-        let turn = all.index as u64 + scheduled.replace(scheduled.get() + 1);
         let context = SendContext {
             number,
-            position: all.position(key, turn),
+            position: all.next_position(route, key),
             key,
             due,
             now,
