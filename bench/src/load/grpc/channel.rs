@@ -44,14 +44,14 @@ impl Channel {
     /// Makes a call that has one response.
     pub(super) async fn unary<R: Message + Default>(
         &self,
-        method: &str,
+        method: &'static str,
         request: &impl Message,
     ) -> Result<R, CallError> {
         take_message(&mut self.call(method, request).await?)
     }
 
     /// Like [`Connection::call`], but retries an unprocessed call on the next connection.
-    pub(super) async fn call(&self, method: &str, request: &impl Message) -> Result<Bytes, CallError> {
+    pub(super) async fn call(&self, method: &'static str, request: &impl Message) -> Result<Bytes, CallError> {
         let mut deadline = None;
         loop {
             match self.connection().call(method, request).await {

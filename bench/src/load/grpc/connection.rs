@@ -1,27 +1,33 @@
 //! gRPC calls on one HTTP/2 connection: headers, message framing and statuses.
+//!
+//! It uses `h2` directly, because hyper's client adds channels and tasks to every call.
 
 use super::wire::{self, Status, StatusResponse};
 use bytes::{Buf as _, BufMut as _, Bytes};
-use http_body_util::BodyExt as _;
-use hyper::body::{Body, Frame, Incoming};
-use hyper::client::conn::http2::{self, SendRequest};
-use hyper::http::{self, HeaderMap, HeaderValue, Request, Response};
+use h2::client::{ResponseFuture, SendRequest};
+use h2::{RecvStream, SendStream};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
+use hyper_util::rt::TokioIo;
 use prost::Message;
-use remoting::{HttpStream, HttpTasks};
+use remoting::HttpStream;
 use runtime::TcpStream;
 use runtime::rng::random_u64;
-use runtime::sync::oneshot;
 use runtime::tls::Outgoing;
-use std::convert::Infallible;
-use std::error::Error as _;
-use std::pin::Pin;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 /// Each message follows a compression flag and its length.
 const PREFIX_SIZE: usize = 5;
 /// The deadline of a call. It is long, so that a stall appears as latency and not as errors.
 const DEADLINE: &str = "60S";
+const DEADLINE_HEADER: HeaderName = HeaderName::from_static("grpc-timeout");
+const REQUEST_ID_HEADER: HeaderName = HeaderName::from_static("x-mq-request-id");
+/// The flow control windows for responses, in bytes.
+const STREAM_WINDOW: u32 = 2 << 20;
+const CONNECTION_WINDOW: u32 = 5 << 20;
+/// The concurrent calls until the server's settings arrive. HTTP/2 recommends that servers accept at least this many.
+const INITIAL_STREAMS_MAX: usize = 100;
 
 /// The reason why a call failed.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +35,7 @@ pub(crate) enum CallError {
     #[error(transparent)]
     Connect(#[from] std::io::Error),
     #[error(transparent)]
-    Http2(#[from] hyper::Error),
+    Http2(#[from] h2::Error),
     /// The proxy has not processed the call, so a retry cannot duplicate it.
     #[error("the proxy closed the connection before it accepted the call")]
     Unprocessed,
@@ -48,12 +54,16 @@ pub(crate) enum CallError {
 /// A connection to a proxy, with its own client ID.
 #[derive(Debug)]
 pub(super) struct Connection {
-    sender: SendRequest<RequestBody>,
+    sender: SendRequest<Bytes>,
+    /// Set when the connection has ended, or accepts no more calls.
+    is_closed: Rc<Cell<bool>>,
     /// The URI of a call, without the method's name.
     service: String,
+    /// The URIs of the methods that were called so far.
+    uris: RefCell<Vec<(&'static str, Uri)>>,
     headers: HeaderMap,
     /// Both directions of the open stream. After a GOAWAY, the socket closes only when they are dropped.
-    stream: Option<(oneshot::Sender<()>, Incoming)>,
+    stream: Option<(SendStream<Bytes>, RecvStream)>,
 }
 
 impl Connection {
@@ -65,11 +75,24 @@ impl Connection {
             scheme = "https";
         }
         let stream = TcpStream::connect_with(address, outgoing).await?;
-        let (sender, driver) = http2::handshake(HttpTasks, HttpStream::new(stream)).await?;
-        // The calls report a failure of the connection.
-        drop(runtime::spawn(driver));
+        let handshake = h2::client::Builder::new()
+            .initial_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            .initial_max_send_streams(INITIAL_STREAMS_MAX)
+            .enable_push(false)
+            .handshake(TokioIo::new(HttpStream::new(stream)));
+        let (sender, driver) = handshake.await?;
+        let is_closed = Rc::new(Cell::new(false));
+        let has_ended = Rc::clone(&is_closed);
+        runtime::spawn(async move {
+            // The calls report a failure of the connection.
+            let _failure = driver.await;
+            has_ended.set(true);
+        });
         Ok(Connection {
             sender,
+            is_closed,
+            uris: RefCell::default(),
             service: format!("{scheme}://{proxy}/apache.rocketmq.v2.MessagingService/"),
             headers: client_headers()?,
             stream: None,
@@ -77,64 +100,99 @@ impl Connection {
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.sender.is_closed()
+        self.is_closed.get()
     }
 
     /// Makes a call, and returns all its responses for [`take_message`].
-    pub(super) async fn call(&self, method: &str, request: &impl Message) -> Result<Bytes, CallError> {
-        let (head, body) = self.start(method, RequestBody::of(request)).await?.into_parts();
-        let body = body.collect().await?;
+    pub(super) async fn call(&self, method: &'static str, request: &impl Message) -> Result<Bytes, CallError> {
+        let (response, _requests) = self.start(method, request, true)?;
+        let (head, mut body) = response.await.map_err(|error| self.classify(error))?.into_parts();
+        let mut parts = Vec::new();
+        while let Some(part) = read_part(&mut body).await? {
+            parts.push(part);
+        }
         // A response without a body has its status in the headers.
-        check_grpc_status(body.trailers().unwrap_or(&head.headers))?;
-        Ok(body.to_bytes())
+        check_grpc_status(&body.trailers().await?.unwrap_or(head.headers))?;
+        Ok(match parts.len() {
+            1 => parts.remove(0),
+            _ => parts.concat().into(),
+        })
     }
 
     /// Opens a bidirectional stream and checks its first response. The stream is open until `self` is dropped.
-    pub(super) async fn open_stream(&mut self, method: &str, request: &impl Message) -> Result<(), CallError> {
-        let (open, dropped) = oneshot::channel();
-        let request = RequestBody {
-            open_until: Some(dropped),
-            ..RequestBody::of(request)
-        };
-        let (head, mut body) = self.start(method, request).await?.into_parts();
-        let (mut read, mut trailers) = (Vec::new(), head.headers);
-        while let Some(frame) = body.frame().await {
-            match frame?.into_data() {
-                Ok(data) => read.put(data),
-                Err(frame) => trailers = frame.into_trailers().unwrap_or(trailers),
-            }
+    pub(super) async fn open_stream(&mut self, method: &'static str, request: &impl Message) -> Result<(), CallError> {
+        let (response, requests) = self.start(method, request, false)?;
+        let (head, mut body) = response.await.map_err(|error| self.classify(error))?.into_parts();
+        let mut read = Vec::new();
+        while let Some(part) = read_part(&mut body).await? {
+            read.put(part);
             match take_message::<StatusResponse>(&mut Bytes::copy_from_slice(&read)) {
                 Err(CallError::Incomplete) => {}
                 response => {
-                    self.stream = Some((open, body));
+                    self.stream = Some((requests, body));
                     return check_status(response?.status);
                 }
             }
         }
-        check_grpc_status(&trailers).and(Err(CallError::Incomplete))
+        check_grpc_status(&body.trailers().await?.unwrap_or(head.headers)).and(Err(CallError::Incomplete))
     }
 
-    async fn start(&self, method: &str, body: RequestBody) -> Result<Response<Incoming>, CallError> {
-        let mut headers = self.headers.clone();
+    /// Sends the first message of a call. Only a call that has no further messages gets a deadline.
+    fn start(
+        &self,
+        method: &'static str,
+        message: &impl Message,
+        is_last: bool,
+    ) -> Result<(ResponseFuture, SendStream<Bytes>), CallError> {
+        let mut request = Request::new(());
+        (*request.method_mut(), *request.uri_mut()) = (Method::POST, self.uri(method)?);
+        let headers = request.headers_mut();
+        headers.clone_from(&self.headers);
         // As with the official clients, this header is new in each call, so the server has to decompress it.
         let id = HeaderValue::try_from(format!("{:016x}{:016x}", random_u64(), random_u64()));
-        headers.insert("x-mq-request-id", id.expect("digits are valid in a header"));
-        if body.open_until.is_none() {
-            headers.insert("grpc-timeout", HeaderValue::from_static(DEADLINE));
+        headers.insert(REQUEST_ID_HEADER, id.expect("digits are valid in a header"));
+        if is_last {
+            headers.insert(DEADLINE_HEADER, HeaderValue::from_static(DEADLINE));
         }
-        let mut request = Request::post([self.service.as_str(), method].concat()).body(body)?;
-        *request.headers_mut() = headers;
-        match self.sender.clone().send_request(request).await {
-            Err(error) if is_unprocessed(&error) => Err(CallError::Unprocessed),
-            response => Ok(response?),
+        // A handle accepts only one call that waits for the server's limit on streams, so each call has its own.
+        let started = self.sender.clone().send_request(request, false);
+        let (response, mut requests) = started.map_err(|_closed| self.unprocessed())?;
+        requests.send_data(framed(message), is_last)?;
+        Ok((response, requests))
+    }
+
+    fn uri(&self, method: &'static str) -> Result<Uri, http::Error> {
+        let mut uris = self.uris.borrow_mut();
+        if let Some((_method, uri)) = uris.iter().find(|(known, _uri)| *known == method) {
+            return Ok(uri.clone());
         }
+        let uri = Uri::try_from([self.service.as_str(), method].concat())?;
+        uris.push((method, uri.clone()));
+        Ok(uri)
+    }
+
+    /// A call is unprocessed if it came after the last stream that the server's GOAWAY accepts.
+    fn classify(&self, error: h2::Error) -> CallError {
+        if error.is_go_away() && error.is_remote() {
+            self.unprocessed()
+        } else {
+            error.into()
+        }
+    }
+
+    fn unprocessed(&self) -> CallError {
+        self.is_closed.set(true);
+        CallError::Unprocessed
     }
 }
 
-/// Whether a request was never sent, or came after the last stream that the server's GOAWAY accepts.
-fn is_unprocessed(error: &hyper::Error) -> bool {
-    let cause = error.source().and_then(|cause| cause.downcast_ref::<h2::Error>());
-    error.is_canceled() || cause.is_some_and(|cause| cause.is_go_away() && cause.is_remote())
+/// Receives the next part of a response, and lets the server send as much again.
+async fn read_part(body: &mut RecvStream) -> Result<Option<Bytes>, h2::Error> {
+    let Some(part) = body.data().await.transpose()? else {
+        return Ok(None);
+    };
+    body.flow_control().release_capacity(part.len())?;
+    Ok(Some(part))
 }
 
 /// Returns the headers of a new client, signed if the environment has credentials.
@@ -184,39 +242,12 @@ fn check_grpc_status(trailers: &HeaderMap) -> Result<(), CallError> {
     }
 }
 
-/// A request body with one message.
-#[derive(Debug)]
-struct RequestBody {
-    message: Option<Bytes>,
-    open_until: Option<oneshot::Receiver<()>>,
-}
-
-impl RequestBody {
-    fn of(message: &impl Message) -> RequestBody {
-        let size = message.encoded_len();
-        let mut bytes = Vec::with_capacity(PREFIX_SIZE + size);
-        bytes.put_u8(0);
-        bytes.put_u32(u32::try_from(size).expect("Options::check bounds bodies and properties"));
-        message.encode(&mut bytes).expect("a vector grows as needed");
-        RequestBody {
-            message: Some(bytes.into()),
-            open_until: None,
-        }
-    }
-}
-
-impl Body for RequestBody {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        match (self.message.take(), &mut self.open_until) {
-            (None, Some(dropped)) => Pin::new(dropped).poll(cx).map(|_dropped| None),
-            (message, _) => Poll::Ready(message.map(|message| Ok(Frame::data(message)))),
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.message.is_none() && self.open_until.is_none()
-    }
+/// Encodes a message with its prefix.
+fn framed(message: &impl Message) -> Bytes {
+    let size = message.encoded_len();
+    let mut bytes = Vec::with_capacity(PREFIX_SIZE + size);
+    bytes.put_u8(0);
+    bytes.put_u32(u32::try_from(size).expect("Options::check bounds bodies and properties"));
+    message.encode(&mut bytes).expect("a vector grows as needed");
+    bytes.into()
 }
