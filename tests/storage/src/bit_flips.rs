@@ -6,7 +6,7 @@ use crate::examine::{all_queues, machine, open, request};
 use crate::messages::{Content, Message, TOPICS, metadata_number};
 use crate::scan::{self, SHARD};
 use crate::store::{Store, make};
-use engine::{Boundary, KeyRequest, Position, QueueBounds, ReadError, Recovered, Shard, StoreOptions};
+use engine::{Boundary, KeyRequest, Position, QueueBounds, ReadError, Recovered, Shard, StoreOptions, WritePath};
 use protocol::message::record::{RecordView, Records};
 use runtime::sim::DiskImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,6 +56,8 @@ pub(crate) struct Flips {
     pub(crate) outcomes: BTreeMap<&'static str, u64>,
     pub(crate) served: u64,
     pub(crate) refused: u64,
+    /// Reads that were copied from a mapped window.
+    pub(crate) mapped: u64,
     pub(crate) failures: Vec<String>,
 }
 
@@ -74,6 +76,7 @@ impl Flips {
         }
         self.served += other.served;
         self.refused += other.refused;
+        self.mapped += other.mapped;
         self.failures.extend(other.failures);
     }
 }
@@ -167,6 +170,7 @@ pub(crate) fn run_seed(seed: u64, only: Option<usize>) -> Flips {
                 *flips.outcomes.entry(outcome.name).or_default() += 1;
                 flips.served += outcome.served;
                 flips.refused += outcome.refused;
+                flips.mapped += outcome.mapped;
             }
             Err(reason) => {
                 let id = FlipId { seed, number };
@@ -184,9 +188,10 @@ struct Outcome {
     name: &'static str,
     served: u64,
     refused: u64,
+    mapped: u64,
 }
 
-/// Corrupts the store, verifies it, and verifies it again after a restart.
+/// Corrupts the store, verifies it, and verifies it again after a restart with each write path.
 fn try_flip(store: &Rc<Store>, corruption: &Corruption, while_open: bool) -> Result<Outcome, String> {
     let mut disk = store.disk.clone();
     if !while_open {
@@ -234,8 +239,36 @@ fn try_flip(store: &Rc<Store>, corruption: &Corruption, while_open: bool) -> Res
     let outcome = checked.map_err(|error| error.to_string())??;
     let disk = simulation.crash_point(node).killed();
     drop(simulation);
-    verify_after_restart(disk, again, &store.options)?;
-    Ok(outcome)
+    verify_after_restart(disk.clone(), again.clone(), &store.options)?;
+    let mapped = verify_mapped(disk, again)?;
+    Ok(Outcome { mapped, ..outcome })
+}
+
+/// Reads the queues through the page cache, often enough for the log to be mapped. Returns the number of mapped reads.
+fn verify_mapped(disk: DiskImage, verifier: Verifier) -> Result<u64, String> {
+    let (simulation, node) = machine(disk, 3);
+    simulation.start(node, std::future::pending::<()>);
+    let options = StoreOptions {
+        write_path: WritePath::Buffered,
+        ..verifier.store.options.clone()
+    };
+    let work = async move {
+        let (shard, _recovered) = match open(&options).await {
+            Err(error) if verifier.corruption.path.ends_with("store.json") && error.contains("store.json") => {
+                return Ok(());
+            }
+            opened => opened?,
+        };
+        for _pass in 0..2 {
+            verifier.by_queue(&shard, &mut Outcome::default()).await?;
+        }
+        Ok::<_, String>(())
+    };
+    let checked = simulation
+        .block_on(node, work, TIME_MAX)
+        .map_err(|error| error.to_string())?;
+    checked.map_err(|error| format!("with buffered writes: {error}"))?;
+    Ok(simulation.hits("log copied from a mapped window"))
 }
 
 /// After a restart, the same data must be readable and the indexes must be complete.

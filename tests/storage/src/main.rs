@@ -169,19 +169,22 @@ fn bit_flips(flips: u64, from: u64, jobs: usize) -> Result<(), String> {
         found.kinds,
     );
     println!(
-        "outcomes: {:?}; {} messages served intact, {} rejected with an error, 0 wrong; {} failures",
+        "outcomes: {:?}; {} messages served intact, {} rejected with an error, 0 wrong; {} reads from mapped windows; {} failures",
         found.outcomes,
         found.served,
         found.refused,
+        found.mapped,
         found.failures.len(),
     );
     for failure in &found.failures {
         println!("FAILED {failure}");
     }
-    if found.failures.is_empty() {
-        Ok(())
-    } else {
+    if !found.failures.is_empty() {
         Err("to repeat one flip: cargo xtask bit-flips --replay SEED:NUMBER".to_owned())
+    } else if found.mapped == 0 && found.count() > 0 {
+        Err("no read was copied from a mapped window, so that path was not tested".to_owned())
+    } else {
+        Ok(())
     }
 }
 
