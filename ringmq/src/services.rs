@@ -141,12 +141,14 @@ impl Service {
         true
     }
 
-    /// Returns the resident memory in bytes, or `None` if the process has exited.
+    /// Returns the resident memory in bytes without mapped files, or `None` if the process has exited.
     pub(crate) fn resident(&self) -> Option<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-        let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
-        Some(kibibytes * 1024)
+        let kibibytes = |field: &str| {
+            let line = status.lines().find_map(|line| line.strip_prefix(field))?;
+            line.split_whitespace().next()?.parse::<u64>().ok()
+        };
+        Some(kibibytes("VmRSS:")?.saturating_sub(kibibytes("RssFile:").unwrap_or(0)) * 1024)
     }
 
     /// Returns the uptime of the process.

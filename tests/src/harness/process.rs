@@ -196,7 +196,17 @@ impl Drop for Process {
 
 /// The resident memory of any process in bytes, excluding the page cache.
 pub fn resident_bytes(pid: u32) -> u64 {
-    status_bytes(pid, "VmRSS:")
+    // The program's code is mapped privately. Shared, read-only mappings are the windows of a commitlog.
+    let maps = std::fs::read_to_string(format!("/proc/{pid}/smaps")).expect("the process runs");
+    let (mut is_window, mut kib) = (false, 0);
+    for line in maps.lines() {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            ["Rss:", size, "kB"] if !is_window => kib += size.parse::<u64>().expect("it is a number"),
+            [first, permissions, ..] if !first.ends_with(':') => is_window = permissions == "r--s",
+            _ => {}
+        }
+    }
+    kib * 1024
 }
 
 /// Resident memory without the program's code, whose size depends on the build profile.
