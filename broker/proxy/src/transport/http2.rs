@@ -29,7 +29,7 @@ use runtime::sync::{Either, race};
 use session::Session;
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
-use std::io::{self, ErrorKind, IoSlice};
+use std::io::{self, ErrorKind};
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -171,7 +171,7 @@ pub(crate) async fn serve_connection(
                 remoting::log_closed(peer, socket.local_port(), &error);
             }
             session.report(error);
-            let _best_effort = socket.try_write(&[IoSlice::new(session.output())]);
+            let _best_effort = session.with_output(|parts| socket.try_write(parts));
         }
     }
     socket.shut_down();
@@ -231,12 +231,12 @@ async fn read(
 /// Writes the output. Returns when a shutdown is complete.
 async fn write(socket: &TcpStream, session: &RefCell<Session>) -> Result<(), ConnectionError> {
     while poll_fn(|cx| session.borrow_mut().poll_output(cx)).await {
-        let written = socket.try_write(&[IoSlice::new(session.borrow().output())]);
+        let written = session.borrow().with_output(|parts| socket.try_write(parts));
         match written {
             Ok(0) => return Err(io::Error::from(ErrorKind::WriteZero).into()),
             Ok(count) => {
                 session.borrow_mut().written(count);
-                if session.borrow().output().is_empty() {
+                if !session.borrow().has_output() {
                     work::visit();
                 }
                 if count >= session::OUTPUT_FULL / 2 && session.borrow().is_sending() {

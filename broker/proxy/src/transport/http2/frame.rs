@@ -133,8 +133,13 @@ impl Frame {
 
 /// Appends a frame.
 pub(super) fn put(out: &mut BytesMut, kind: u8, flags: u8, stream: StreamId, payload: &[u8]) {
-    assert!(payload.len() <= PAYLOAD_MAX, "a payload fits in a frame");
-    let ([.., middle, low], [a, b, c, d]) = (payload.len().to_be_bytes(), stream.to_be_bytes());
-    out.put_slice(&[0, middle, low, kind, flags, a, b, c, d]);
+    put_head(out, kind, flags, stream, payload.len());
     out.put_slice(payload);
+}
+
+/// Appends the part of a frame that precedes its payload.
+pub(super) fn put_head(out: &mut BytesMut, kind: u8, flags: u8, stream: StreamId, payload_size: usize) {
+    assert!(payload_size <= PAYLOAD_MAX, "a payload fits in a frame");
+    let ([.., middle, low], [a, b, c, d]) = (payload_size.to_be_bytes(), stream.to_be_bytes());
+    out.put_slice(&[0, middle, low, kind, flags, a, b, c, d]);
 }

@@ -160,9 +160,7 @@ impl Client {
     fn output(&mut self) -> BytesMut {
         let mut output = BytesMut::new();
         while self.session.poll_output(&Context::from_waker(Waker::noop())) == Poll::Ready(true) {
-            let count = self.session.output().len().min(10_000);
-            output.extend_from_slice(&self.session.output()[..count]);
-            self.session.written(count);
+            output.extend_from_slice(&take_output(&mut self.session, 10_000));
         }
         output
     }
@@ -224,6 +222,18 @@ impl Client {
     }
 }
 
+/// Takes the start of the output, like a socket that accepts `size_max` bytes.
+pub(super) fn take_output(session: &mut Session, size_max: usize) -> Vec<u8> {
+    let mut written = Vec::new();
+    session.with_output(|parts| {
+        for part in parts {
+            written.extend_from_slice(&part[..part.len().min(size_max - written.len())]);
+        }
+    });
+    session.written(written.len());
+    written
+}
+
 /// Runs a connection on the bytes that follow the preface, and echoes the data of each request.
 pub(crate) fn echo(frames: &[u8]) {
     let (mut session, mut headers) = (Session::new(4), Headers::default());
@@ -255,7 +265,7 @@ pub(crate) fn echo(frames: &[u8]) {
             false
         });
         if session.poll_output(&cx).is_ready() {
-            session.written(session.output().len());
+            take_output(&mut session, usize::MAX);
         }
     }
 }

@@ -50,6 +50,8 @@ pub(super) struct Session {
     awaits_receipt: bool,
     arrivals: Arrivals,
     output: BytesMut,
+    /// Large payloads that are written without a copy, each with its position in `output`.
+    payloads: VecDeque<(usize, Bytes)>,
     /// The task of the connection.
     driver: Waiter,
 }
@@ -112,6 +114,7 @@ impl Session {
             awaits_receipt: false,
             arrivals: Arrivals::default(),
             output: BytesMut::new(),
+            payloads: VecDeque::new(),
             driver: Waiter::default(),
         }
     }

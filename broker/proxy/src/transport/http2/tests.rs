@@ -1,6 +1,7 @@
 //! Sessions with scripted frames, and whole connections with hyper as an independent client.
 
 use super::frame::*;
+use super::fuzzing::take_output;
 use super::session::{CONNECTION_WINDOW, FIRST_WINDOW, STREAM_WINDOW};
 use super::*;
 use http_body_util::{BodyExt as _, Full};
@@ -9,6 +10,7 @@ use proptest::prelude::*;
 use remoting::{HttpStream, HttpTasks};
 use runtime::sim::{self, Simulation};
 use runtime::sync::join_all;
+use std::io::IoSlice;
 use std::task::Waker;
 use std::time::Duration;
 
@@ -48,8 +50,7 @@ impl Client {
     fn output(&mut self) -> Vec<(u8, StreamId, usize)> {
         let mut output = BytesMut::new();
         while self.0.poll_output(&context()) == Poll::Ready(true) {
-            output.extend_from_slice(self.0.output());
-            self.0.written(self.0.output().len());
+            output.extend_from_slice(&take_output(&mut self.0, usize::MAX));
         }
         let frames = std::iter::from_fn(|| Frame::split(&mut output).unwrap());
         frames
@@ -280,6 +281,40 @@ fn a_small_response_does_not_wait_for_a_large_one() {
             .sum::<usize>(),
         65_535
     );
+}
+
+#[test]
+fn large_responses_are_not_copied_and_survive_any_split_of_the_writes() {
+    let body = Bytes::from_iter((0..=250).cycle().take(2 * PAYLOAD_MAX + 100));
+    for write_size in [1, HEAD_SIZE, 1000, PAYLOAD_MAX + HEAD_SIZE, usize::MAX] {
+        let (mut client, data) = (Client::new(8), [body.clone(), body.slice(7..20_900)]);
+        for (id, data) in [1, 3].into_iter().zip(data.clone()) {
+            client.send(HEADERS, WHOLE, id, BLOCK).unwrap();
+            let (headers, trailers) = (BLOCK, BLOCK.into());
+            client.0.send(
+                id,
+                Response {
+                    headers,
+                    data,
+                    trailers,
+                },
+            );
+        }
+        assert!(client.0.poll_output(&context()).is_ready());
+        assert!(client.0.with_output(|parts| parts[1].as_ptr() == body.as_ptr()));
+        // The streams have ended, but a client that stalls now still holds their memory.
+        assert!(client.0.is_sending() && client.0.data_sent == 100);
+        let mut output = BytesMut::new();
+        while client.0.has_output() {
+            output.extend_from_slice(&take_output(&mut client.0, write_size));
+        }
+        let mut received = [Vec::new(), Vec::new()];
+        for frame in std::iter::from_fn(|| Frame::split(&mut output).unwrap()).filter(|frame| frame.kind == DATA) {
+            received[usize::from(frame.stream == 3)].extend_from_slice(&frame.payload);
+        }
+        assert!(received == data && output.is_empty(), "writes of {write_size} bytes");
+        assert!(!client.0.is_sending() && client.0.data_sent == data[0].len() + data[1].len());
+    }
 }
 
 #[test]

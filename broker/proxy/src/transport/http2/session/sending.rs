@@ -5,6 +5,7 @@ use crate::transport::http2::Response;
 use crate::transport::http2::frame::{self, StreamId};
 use crate::transport::http2::hpack::NO_DYNAMIC_TABLE;
 use bytes::{Buf as _, Bytes, BytesMut};
+use std::io::IoSlice;
 use std::task::{Context, Poll};
 
 /// No response is added to an output of this many bytes.
@@ -13,6 +14,10 @@ pub(in crate::transport::http2) const OUTPUT_FULL: usize = 64 << 10;
 const OUTPUT_BACKLOG: usize = 2 * OUTPUT_FULL;
 /// A larger output buffer is freed once it is written.
 const KEPT_MAX: usize = 16 << 10;
+/// A smaller payload is copied into the output, which costs less than its own entry in the write.
+const UNCOPIED_MIN: usize = 4 << 10;
+/// The maximum number of uncopied payloads. Their responses count as unread until they are written.
+const PAYLOADS_MAX: usize = 16;
 
 impl Session {
     /// Queues parts of a response. Does nothing if the stream is closed.
@@ -39,6 +44,7 @@ impl Session {
         let mut blocked = 0;
         while blocked < self.sending.len()
             && self.output.len() < OUTPUT_FULL
+            && self.payloads.len() < PAYLOADS_MAX
             && let Some(id) = self.sending.pop_front()
         {
             let before = self.output.len();
@@ -53,20 +59,49 @@ impl Session {
             }
         }
         match self.phase {
-            _ if !self.output.is_empty() => Poll::Ready(true),
+            _ if self.has_output() => Poll::Ready(true),
             Phase::Draining(_) if self.streams.is_empty() && !self.awaits_receipt => Poll::Ready(false),
             _ => Poll::Pending,
         }
     }
 
-    pub(in crate::transport::http2) fn output(&self) -> &[u8] {
-        &self.output
+    pub(in crate::transport::http2) fn has_output(&self) -> bool {
+        !(self.output.is_empty() && self.payloads.is_empty())
+    }
+
+    /// Passes the output, with its payloads in place, to `write`.
+    pub(in crate::transport::http2) fn with_output<T>(&self, write: impl FnOnce(&[IoSlice<'_>]) -> T) -> T {
+        if self.payloads.is_empty() {
+            return write(&[IoSlice::new(&self.output)]);
+        }
+        let (mut slices, mut start) = ([IoSlice::new(&[]); 2 * PAYLOADS_MAX + 1], 0);
+        for (pair, (position, payload)) in slices.as_chunks_mut().0.iter_mut().zip(&self.payloads) {
+            *pair = [IoSlice::new(&self.output[start..*position]), IoSlice::new(payload)];
+            start = *position;
+        }
+        let last = 2 * self.payloads.len();
+        slices[last] = IoSlice::new(&self.output[start..]);
+        write(&slices[..=last])
     }
 
     /// Removes the bytes that the socket has accepted from the output.
-    pub(in crate::transport::http2) fn written(&mut self, count: usize) {
+    pub(in crate::transport::http2) fn written(&mut self, mut count: usize) {
         if self.is_backlogged() {
             self.driver.wake();
+        }
+        while let Some((position, payload)) = self.payloads.front_mut()
+            && count > *position
+        {
+            let size = payload.len().min(count - *position);
+            payload.advance(size);
+            count -= size;
+            self.data_sent += size;
+            if payload.is_empty() {
+                self.payloads.pop_front();
+            }
+        }
+        for (position, _payload) in &mut self.payloads {
+            *position -= count;
         }
         if count < self.output.len() {
             self.output.advance(count);
@@ -82,7 +117,7 @@ impl Session {
     }
 
     pub(in crate::transport::http2) fn is_sending(&self) -> bool {
-        !self.sending.is_empty()
+        !(self.sending.is_empty() && self.payloads.is_empty())
     }
 
     /// Adds the next frames of a stream to the output, with at most one of data. Returns whether data remains.
@@ -111,18 +146,21 @@ impl Session {
             .unwrap_or(0)
             .min(data.len())
             .min(frame::PAYLOAD_MAX);
-        if size > 0 {
+        if size >= UNCOPIED_MIN {
+            frame::put_head(output, frame::DATA, 0, id, size);
+            self.payloads.push_back((output.len(), data.split_to(size)));
+        } else if size > 0 {
             if output.len() + size > KEPT_MAX {
                 // One allocation, instead of a copy at each doubling.
-                output.reserve((OUTPUT_FULL + 2 * frame::PAYLOAD_MAX).saturating_sub(output.len()));
+                output.reserve((OUTPUT_FULL + 2 * UNCOPIED_MIN).saturating_sub(output.len()));
             }
             frame::put(output, frame::DATA, 0, id, &data[..size]);
             data.advance(size);
             self.data_sent += size;
-            let sent = i64::try_from(size).expect("a frame is small");
-            self.send_window -= sent;
-            stream.credit -= sent;
         }
+        let sent = i64::try_from(size).expect("a frame is small");
+        self.send_window -= sent;
+        stream.credit -= sent;
         if !data.is_empty() {
             return true;
         }
