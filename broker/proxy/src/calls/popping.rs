@@ -185,11 +185,11 @@ impl PopMetadata {
             let counts = counts.map(|count| count.parse().unwrap_or(0)).collect();
             return Ok(PopMetadata::Lite(fields, counts));
         }
-        let fields = PopMessageResponse::decode(response.ext())?;
+        let mut fields = PopMessageResponse::decode(response.ext())?;
         let texts = PopTexts {
-            start_offsets: fields.start_offset_info.clone().unwrap_or_default(),
-            offsets: fields.msg_offset_info.clone().unwrap_or_default(),
-            order_counts: fields.order_count_info.clone().unwrap_or_default(),
+            start_offsets: fields.start_offset_info.take().unwrap_or_default(),
+            offsets: fields.msg_offset_info.take().unwrap_or_default(),
+            order_counts: fields.order_count_info.take().unwrap_or_default(),
         };
         let queues = texts.read()?;
         Ok(PopMetadata::Queues(fields, queues))

@@ -91,10 +91,12 @@ pub(crate) fn start(sender: &Rc<Acks>, source: Source, handle: String) -> Outcom
 async fn send_unsent(sender: Rc<Acks>) {
     let mut unsent = sender.unsent.take();
     unsent.sort_by(|one, other| one.destination().cmp(&other.destination()));
-    while let Some(last) = unsent.last() {
-        let start = unsent.partition_point(|ack| ack.destination() < last.destination());
+    while let Some(last) = unsent.last()
+        && let start @ 1.. = unsent.partition_point(|ack| ack.destination() < last.destination())
+    {
         runtime::spawn(send_batch(Rc::clone(&sender), unsent.split_off(start)));
     }
+    send_batch(sender, unsent).await;
 }
 
 /// Sends acknowledgements with the same destination, and reports their outcomes.
@@ -115,6 +117,9 @@ async fn send_batch(sender: Rc<Acks>, mut acks: Vec<Ack>) {
 async fn send_first(sender: &Acks, acks: &[Ack]) -> Outcome<Vec<Outcome<()>>> {
     let (broker_name, topic, group) = acks[0].destination();
     let address = sender.brokers.master(&Scope::All, topic, broker_name).await?;
+    if let [ack] = acks {
+        return Ok(vec![send_single(sender, &address, ack).await]);
+    }
     let connection = || {
         sender
             .brokers
@@ -124,7 +129,7 @@ async fn send_first(sender: &Acks, acks: &[Ack]) -> Outcome<Vec<Outcome<()>>> {
             .map(|open| open.id())
     };
     let rejected_on = sender.singles_only.borrow().get(&address).copied();
-    if acks.len() > 1 && rejected_on.is_none_or(|rejected_on| connection() != Some(rejected_on)) {
+    if rejected_on.is_none_or(|rejected_on| connection() != Some(rejected_on)) {
         let acks = &acks[..acks.len().min(RECEIPTS_MAX)];
         let header = AckReceiptsRequest {
             consumer_group: group.to_owned(),

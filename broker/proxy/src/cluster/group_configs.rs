@@ -42,7 +42,7 @@ impl GroupConfigs {
             );
             async move { fetch_config(&cluster, &address, code, &header, REQUEST_TIMEOUT).await }
         };
-        self.0.get_current(&format!("{address} {group}"), AGE_MAX, fetch).await
+        self.0.get_current(&[address, group].join(" "), AGE_MAX, fetch).await
     }
 
     /// Returns a group's configuration from the first master of `topic` that has the group, or `None` if no master has
