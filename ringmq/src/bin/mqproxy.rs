@@ -2,6 +2,8 @@
 
 use std::process::ExitCode;
 
+runtime::use_mimalloc!();
+
 fn main() -> ExitCode {
     if ringmq::print_version_if_requested("mqproxy") {
         return ExitCode::SUCCESS;
