@@ -10,21 +10,24 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+const READ_BYTES: usize = 64 << 10;
 /// The bit of `flag` that marks a response.
 const RESPONSE: i64 = 1;
 
 /// A name and a password.
 pub(crate) type User = (String, &'static str);
 
+/// A request that has no opaque yet.
 #[derive(Debug)]
-pub(crate) struct Request {
+pub struct Request {
     code: i32,
     fields: BTreeMap<&'static str, String>,
     body: Vec<u8>,
 }
 
 impl Request {
-    pub(crate) fn new(code: i32, fields: &[(&'static str, &str)], body: Vec<u8>) -> Request {
+    #[must_use]
+    pub fn new(code: i32, fields: &[(&'static str, &str)], body: Vec<u8>) -> Request {
         let fields = fields.iter().map(|&(name, value)| (name, value.to_owned())).collect();
         Request { code, fields, body }
     }
@@ -66,49 +69,62 @@ fn bucket_in_java(name: &str) -> u32 {
 }
 
 /// A length field of a frame or a batch.
-pub(crate) fn length(bytes: usize) -> [u8; 4] {
+#[must_use]
+pub fn length(bytes: usize) -> [u8; 4] {
     u32::try_from(bytes).expect("requests are small").to_be_bytes()
 }
 
-/// The header of a successful response.
+/// A response with its decoded header.
 #[derive(Debug)]
-pub(crate) struct Response(Value);
+pub struct Response {
+    pub header: Value,
+    pub body: Vec<u8>,
+}
 
 impl Response {
-    pub(crate) fn field(&self, name: &str) -> io::Result<&str> {
-        let value = self.0["extFields"][name].as_str();
-        value.ok_or_else(|| io::Error::other(format!("a response has no field {name}: {}", self.0)))
+    pub fn field(&self, name: &str) -> io::Result<&str> {
+        let value = self.header["extFields"][name].as_str();
+        value.ok_or_else(|| io::Error::other(format!("a response has no field {name}: {}", self.header)))
+    }
+
+    /// Fails unless the response reports success.
+    pub fn checked(self) -> io::Result<Response> {
+        if self.header["code"] != 0 {
+            return Err(io::Error::other(format!("a request failed: {}", self.header)));
+        }
+        Ok(self)
     }
 }
 
+/// One connection. Its requests have consecutive opaques.
 #[derive(Debug)]
-pub(crate) struct Client {
+pub struct Client {
     stream: BufReader<TcpStream>,
     user: Option<User>,
     opaque: u32,
 }
 
 impl Client {
-    pub(crate) fn connect(address: SocketAddr, user: Option<User>) -> io::Result<Client> {
+    pub fn connect(address: SocketAddr, user: Option<User>) -> io::Result<Client> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         Ok(Client {
-            stream: BufReader::new(stream),
+            stream: BufReader::with_capacity(READ_BYTES, stream),
             user,
             opaque: 100_000,
         })
     }
 
     /// Sends the requests in one write, and returns their responses in the order of arrival. Fails unless all succeed.
-    pub(crate) fn call(&mut self, requests: impl IntoIterator<Item = Request>) -> io::Result<Vec<Response>> {
+    pub fn call(&mut self, requests: impl IntoIterator<Item = Request>) -> io::Result<Vec<Response>> {
         let first = self.opaque;
         self.submit(requests)?;
         (first..self.opaque).map(|_opaque| self.receive()).collect()
     }
 
     /// Sends the requests in one write, without waiting for their responses.
-    pub(crate) fn submit(&mut self, requests: impl IntoIterator<Item = Request>) -> io::Result<()> {
+    pub fn submit(&mut self, requests: impl IntoIterator<Item = Request>) -> io::Result<()> {
         let mut bytes = Vec::new();
         for mut request in requests {
             if let Some(user) = &self.user {
@@ -126,6 +142,23 @@ impl Client {
 
     /// Returns the next response. Fails unless it reports success.
     pub(crate) fn receive(&mut self) -> io::Result<Response> {
+        self.receive_unchecked()?.checked()
+    }
+
+    /// The opaque of the next request.
+    #[must_use]
+    pub fn next_opaque(&self) -> u32 {
+        self.opaque
+    }
+
+    /// Whether a part of the next response has already been read.
+    #[must_use]
+    pub fn has_input(&self) -> bool {
+        !self.stream.buffer().is_empty()
+    }
+
+    /// Returns the next response, whatever its code.
+    pub fn receive_unchecked(&mut self) -> io::Result<Response> {
         loop {
             let (frame_length, header_length) = (self.read_length()?, self.read_length()?);
             let mut rest = vec![0; frame_length.saturating_sub(4)];
@@ -135,10 +168,8 @@ impl Client {
             if header["flag"].as_i64().is_some_and(|flag| flag & RESPONSE == 0) {
                 continue;
             }
-            if header["code"] != 0 {
-                return Err(io::Error::other(format!("a request failed: {header}")));
-            }
-            return Ok(Response(header));
+            let body = rest.split_off(header_length);
+            return Ok(Response { header, body });
         }
     }
 

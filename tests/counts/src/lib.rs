@@ -8,6 +8,7 @@ mod session;
 mod traffic;
 mod workloads;
 
-pub use session::{QUEUES, Session, broker_config, default_broker_config};
+pub use client::{Client, Request, Response, length};
+pub use session::{BROKER, QUEUES, Session, broker_config, commit_request, create_topic, default_broker_config};
 pub use traffic::{PRODUCERS, Traffic, wake_cores, write_backlog};
 pub use workloads::Workload;

@@ -1,9 +1,10 @@
 //! `cargo xtask counts`: runs the workloads against a broker under Valgrind, and prints its work per message.
-//! With `--scaling`, it prints the table of [`scaling`] instead.
+//! With `--scaling` or `--wide`, it prints the table of [`scaling`] or [`wide`] instead.
 
 mod process;
 mod scaling;
 mod valgrind;
+mod wide;
 
 use clap::{Parser, ValueEnum};
 use counts::{Session, Workload};
@@ -40,6 +41,14 @@ struct Options {
     #[arg(long, value_name = "CORES", exclusive = true, num_args = 0..=1, value_delimiter = ',')]
     #[arg(default_missing_values = ["1", "8", "32"], value_parser = clap::value_parser!(u8).range(1..=64))]
     scaling: Option<Vec<u8>>,
+    /// Instead, measure the CPU time of each feature through each interface, with the first value of --cores. ROWS selects
+    /// the rows whose name INTERFACE/FEATURE/SHAPE contains one of these texts [default: all]. Needs no Valgrind.
+    #[arg(long, value_name = "ROWS", num_args = 0..=1, value_delimiter = ',', default_missing_value = "/")]
+    #[arg(conflicts_with_all = ["only", "signed", "copies", "profiles"])]
+    wide: Option<Vec<String>>,
+    /// Runs of each measurement of --wide, of which the cheapest is reported. Use more for a profile.
+    #[arg(long, default_value_t = 3, requires = "wide", value_parser = clap::value_parser!(u16).range(1..))]
+    runs: u16,
 }
 
 /// The broker of some rows.
@@ -126,11 +135,15 @@ fn stay_on_one_cpu() -> io::Result<()> {
 
 fn run(options: &Options) -> io::Result<()> {
     let directory = std::env::var_os("RINGMQ_BIN_DIR").unwrap_or_else(|| "target/release".into());
-    let program = &std::path::absolute(Path::new(&directory).join("mqbroker"))?;
+    let directory = std::path::absolute(directory)?;
+    let program = &directory.join("mqbroker");
     if let Some(cores) = &options.scaling {
         return scaling::print_table(program, cores);
     }
     stay_on_one_cpu()?;
+    if let Some(patterns) = &options.wide {
+        return wide::print_table(&directory, patterns, options.cores[0].into(), options.runs.into());
+    }
     let mut workloads = Workload::value_variants().to_vec();
     workloads.retain(|workload| options.only.is_empty() || options.only.contains(workload));
     println!(

@@ -1,4 +1,4 @@
-//! A broker's process, and the commands that run beside it.
+//! A server's process, and the commands that run beside it.
 
 use std::fs::{self, File};
 use std::io;
@@ -9,30 +9,35 @@ use std::time::{Duration, Instant};
 const START_LIMIT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A running broker. Dropping it kills the process.
-pub(crate) struct BrokerProcess {
+/// A running server. Dropping it kills the process.
+pub(crate) struct ServerProcess {
     child: Child,
     log: PathBuf,
 }
 
-impl BrokerProcess {
-    /// Runs `command` in `directory`, which gets the properties file and the log. Returns once the broker is ready.
-    pub(crate) fn start(mut command: Command, directory: &Path, config: &str) -> io::Result<BrokerProcess> {
+impl ServerProcess {
+    /// Runs `command` in `directory`, which gets the properties file and the log. Returns once the server is ready.
+    pub(crate) fn start(mut command: Command, directory: &Path, config: &str) -> io::Result<ServerProcess> {
         fs::write(directory.join("conf"), config)?;
         command.args(["-c", "conf"]);
+        ServerProcess::launch(command, directory)
+    }
+
+    /// Like [`ServerProcess::start`], for a server whose arguments already name its configuration.
+    pub(crate) fn launch(mut command: Command, directory: &Path) -> io::Result<ServerProcess> {
         command.current_dir(directory).env_remove("NAMESRV_ADDR");
         let log = directory.join("log");
         let output = File::create(&log)?;
         let child = spawn(command.stdout(output.try_clone()?).stderr(output))?;
-        let (mut broker, deadline) = (BrokerProcess { child, log }, Instant::now() + START_LIMIT);
-        while !broker.log()?.contains("boot success") {
-            if broker.child.try_wait()?.is_some() || Instant::now() > deadline {
-                let log = broker.log()?;
-                return Err(io::Error::other(format!("the broker did not start:\n{log}")));
+        let (mut server, deadline) = (ServerProcess { child, log }, Instant::now() + START_LIMIT);
+        while !server.log()?.contains("boot success") {
+            if server.child.try_wait()?.is_some() || Instant::now() > deadline {
+                let log = server.log()?;
+                return Err(io::Error::other(format!("the server did not start:\n{log}")));
             }
             std::thread::sleep(POLL_INTERVAL);
         }
-        Ok(broker)
+        Ok(server)
     }
 
     pub(crate) fn id(&self) -> u32 {
@@ -43,14 +48,14 @@ impl BrokerProcess {
         fs::read_to_string(&self.log)
     }
 
-    /// Shuts the broker down cleanly.
+    /// Shuts the server down cleanly.
     pub(crate) fn stop(&mut self) -> io::Result<()> {
         run(Command::new("kill").arg(self.id().to_string()))?;
         self.child.wait().map(drop)
     }
 }
 
-impl Drop for BrokerProcess {
+impl Drop for ServerProcess {
     fn drop(&mut self) {
         // An error means that the process has already exited.
         drop(self.child.kill());

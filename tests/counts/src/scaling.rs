@@ -3,7 +3,7 @@
 mod counters;
 mod disk;
 
-use crate::process::BrokerProcess;
+use crate::process::ServerProcess;
 use counters::Counts;
 use counts::{PRODUCERS, Traffic};
 use disk::Disk;
@@ -83,12 +83,12 @@ struct Setup<'a> {
 
 impl Setup<'_> {
     /// Starts the master with these environment variables, and its slave. Returns the master first.
-    fn start(&self, variables: &[(&str, &Path)]) -> io::Result<Vec<BrokerProcess>> {
+    fn start(&self, variables: &[(&str, &Path)]) -> io::Result<Vec<ServerProcess>> {
         let start = |address, disk: &Disk, keys: &str| {
             let config = counts::default_broker_config(address, &disk.store(), self.cores) + keys;
             let mut command = Command::new(self.program);
             command.envs(variables.iter().copied());
-            BrokerProcess::start(command, disk.directory(), &config)
+            ServerProcess::start(command, disk.directory(), &config)
         };
         let keys = match self.mode {
             Mode::AsyncFlush => "",
@@ -153,7 +153,7 @@ impl Setup<'_> {
         Ok(())
     }
 
-    fn count(&self, master: &BrokerProcess, work: impl FnOnce() -> io::Result<usize>) -> io::Result<Counts> {
+    fn count(&self, master: &ServerProcess, work: impl FnOnce() -> io::Result<usize>) -> io::Result<Counts> {
         self.disk.sync()?;
         Counts::during(master.id(), &self.disk, work)
     }
@@ -186,8 +186,8 @@ fn send(traffic: &mut Traffic, producers: usize, interval: Duration) -> io::Resu
     Ok(messages)
 }
 
-fn stop(mut brokers: Vec<BrokerProcess>) -> io::Result<()> {
-    brokers.iter_mut().try_for_each(BrokerProcess::stop)
+fn stop(mut brokers: Vec<ServerProcess>) -> io::Result<()> {
+    brokers.iter_mut().try_for_each(ServerProcess::stop)
 }
 
 fn find_faketime() -> Option<PathBuf> {

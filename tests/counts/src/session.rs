@@ -12,7 +12,8 @@ pub const QUEUES: usize = 8;
 /// The size of each shard's tail cache, in bytes. It is small, so that a backlog is quick to write.
 pub(crate) const TAIL_CACHE_SIZE: usize = 4 << 20;
 pub(crate) const BODY_SIZE: usize = 1024;
-const BROKER: &str = "broker-a";
+/// The `brokerName` of the broker to count.
+pub const BROKER: &str = "broker-a";
 const ADMIN: &str = "admin";
 const PASSWORD: &str = "counted-password";
 /// The born time of all messages, and the version of the subscription.
@@ -68,7 +69,7 @@ impl Session {
     pub(crate) fn with_queues(address: SocketAddr, name: &str, signed: bool, queues: usize) -> io::Result<Session> {
         let (topic, group) = (format!("orders-{name}"), format!("billing-{name}"));
         let mut admin = Client::connect(address, signed.then(|| (ADMIN.to_owned(), PASSWORD)))?;
-        admin.call([create_topic(&topic, queues)])?;
+        admin.call([create_topic(&topic, queues, "")])?;
         let user = (format!("application-{name}"), PASSWORD);
         if signed {
             create_user(
@@ -123,25 +124,8 @@ impl Session {
     pub(crate) fn begin_transactions(&mut self, count: usize) -> io::Result<Vec<Request>> {
         let half = format!("TRAN_MSG\u{1}true\u{2}PGROUP\u{1}{PRODUCER_GROUP}\u{2}");
         let sends: Vec<Request> = (0..count).map(|queue| self.send_with(queue, &half)).collect();
-        self.client.call(sends)?.iter().map(|sent| self.commit(sent)).collect()
-    }
-
-    fn commit(&self, sent: &Response) -> io::Result<Request> {
-        // The ID has the broker's address, and then the physical offset.
-        let physical_offset = sent.field("msgId")?.get(16..).unwrap_or_default();
-        let physical_offset = u64::from_str_radix(physical_offset, 16).map_err(io::Error::other)?;
-        let fields = [
-            ("bname", BROKER),
-            ("commitLogOffset", &physical_offset.to_string()),
-            ("commitOrRollback", "8"),
-            ("fromTransactionCheck", "false"),
-            ("msgId", sent.field("transactionId")?),
-            ("producerGroup", PRODUCER_GROUP),
-            ("topic", &self.topic),
-            ("tranStateTableOffset", sent.field("queueOffset")?),
-            ("transactionId", sent.field("transactionId")?),
-        ];
-        Ok(Request::new(37, &fields, Vec::new()))
+        let responses = self.client.call(sends)?;
+        responses.iter().map(|sent| commit_request(&self.topic, sent)).collect()
     }
 
     pub(crate) fn send_batch(&mut self, queue: usize, messages: usize) -> Request {
@@ -254,9 +238,31 @@ impl Session {
     }
 }
 
-fn create_topic(topic: &str, queues: usize) -> Request {
+/// The request that commits the half message of this response.
+pub fn commit_request(topic: &str, sent: &Response) -> io::Result<Request> {
+    // The ID has the broker's address, and then the physical offset.
+    let physical_offset = sent.field("msgId")?.get(16..).unwrap_or_default();
+    let physical_offset = u64::from_str_radix(physical_offset, 16).map_err(io::Error::other)?;
+    let fields = [
+        ("bname", BROKER),
+        ("commitLogOffset", &physical_offset.to_string()),
+        ("commitOrRollback", "8"),
+        ("fromTransactionCheck", "false"),
+        ("msgId", sent.field("transactionId")?),
+        ("producerGroup", PRODUCER_GROUP),
+        ("topic", topic),
+        ("tranStateTableOffset", sent.field("queueOffset")?),
+        ("transactionId", sent.field("transactionId")?),
+    ];
+    Ok(Request::new(37, &fields, Vec::new()))
+}
+
+/// The request that creates a topic. `attributes` has the form `+NAME=VALUE,...`.
+#[must_use]
+pub fn create_topic(topic: &str, queues: usize, attributes: &str) -> Request {
     let queues = queues.to_string();
     let fields = [
+        ("attributes", attributes),
         ("defaultTopic", "TBW102"),
         ("order", "false"),
         ("perm", "6"),

@@ -17,7 +17,7 @@ const BATCH: usize = 64;
 #[derive(Debug)]
 pub struct Traffic {
     producers: Vec<Client>,
-    /// An encoded send for each queue. Encoding each message would keep this unoptimized client from reaching its rate.
+    /// An encoded send for each queue. Encoding each message could keep this client from reaching its rate.
     sends: Vec<Vec<u8>>,
     consumer: Session,
     /// The messages so far. The next one goes to the queue with this number, which wraps around.

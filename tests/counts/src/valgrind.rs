@@ -1,6 +1,6 @@
 //! A broker process under one of Valgrind's tools, and the totals in that tool's output.
 
-use crate::process::{BrokerProcess, run};
+use crate::process::{ServerProcess, run};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ pub(crate) enum Tool {
 
 pub(crate) struct Broker {
     pub(crate) address: SocketAddr,
-    process: BrokerProcess,
+    process: ServerProcess,
     directory: TempDir,
     dumps: u32,
 }
@@ -39,7 +39,7 @@ impl Broker {
         valgrind.args(arguments.split(' ')).arg(program);
         Ok(Broker {
             address,
-            process: BrokerProcess::start(valgrind, directory.path(), &config)?,
+            process: ServerProcess::start(valgrind, directory.path(), &config)?,
             directory,
             dumps: 0,
         })

@@ -117,7 +117,7 @@ enum Task {
     /// Count the broker's instructions, allocations and copied bytes per send, pull, pop and acknowledgement. Needs Valgrind.
     #[command(disable_help_flag = true)]
     Counts {
-        /// --programs DIR, --only NAMES, --cores N, --signed BOOL, --copies, --profiles DIR, --scaling; --help describes them.
+        /// --programs DIR, --only NAMES, --cores N, --signed BOOL, --copies, --profiles DIR, --scaling, --wide; --help describes them.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },

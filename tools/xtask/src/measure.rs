@@ -19,7 +19,9 @@ pub(crate) fn run(package: &str, program: &str, mut arguments: Vec<String>) -> R
     let directory = given.unwrap_or_else(|| run::target().join("release"));
     let directory = std::path::absolute(&directory).map_err(|error| format!("{PROGRAMS} {directory:?}: {error}"))?;
     let mut measure = run::command("cargo");
-    measure.args(["run", "--package", package, "--bin", program, "--"]);
+    measure.args(["run", "--package", package, "--bin", program]);
+    // The wide table sends millions of requests, which an unoptimized client would take too long to encode.
+    measure.args((package == "counts").then_some("--release")).arg("--");
     cargo(measure.args(arguments).env("RINGMQ_BIN_DIR", directory))
 }
 
