@@ -1,5 +1,5 @@
-//! The loads that have a consumer. [`backlog`] and [`deliver`] fail unless it receives as many messages as were
-//! accepted.
+//! The loads that have a consumer. [`backlog`], [`deliver`] and [`filter`] fail unless it receives as many messages as
+//! were accepted.
 
 use crate::connection::{Connection, RESPONSE_LIMIT};
 use crate::meter::{self, Progress, Usage, Worker};
@@ -71,6 +71,48 @@ pub(crate) fn deliver(options: &'static Options, protocol: &'static dyn Protocol
     })?;
     consumer.commit()?;
     Ok(usage.report(&sent))
+}
+
+/// Sends at a fixed rate while the groups wait for their tags. It measures from the first send until the last
+/// acknowledgement.
+pub(crate) fn filter(options: &'static Options, protocol: &'static dyn Protocol) -> io::Result<Value> {
+    let mut connection = protocol.connect(options.port)?;
+    protocol.join_groups(&mut connection)?;
+    let received: &Progress = Box::leak(Box::default());
+    let consumer = thread::spawn(move || {
+        protocol.pop_for_groups(&mut connection, &mut |messages| {
+            received.add_messages(messages);
+            ControlFlow::Continue(())
+        })
+    });
+    settle(options)?;
+    let log_bytes = || protocol.query_log_bytes(&mut protocol.connect(options.port)?);
+    let (sent, mut usage, log_start) = (Progress::default(), Usage::default(), log_bytes()?);
+    let workers = producers::fixed_rate(options, protocol)?;
+    usage.measure(&options.pids, || {
+        run_to_end(workers, &sent)?;
+        let deadline = Instant::now() + RESPONSE_LIMIT;
+        while received.messages() < sent.messages() && !consumer.is_finished() && Instant::now() < deadline {
+            thread::sleep(POLL_INTERVAL);
+        }
+        Ok(sent.messages())
+    })?;
+    if consumer.is_finished() {
+        consumer.join().expect("the consumer does not panic")?;
+    }
+    if received.messages() != sent.messages() {
+        return Err(wrong_number(received.messages(), sent.messages()));
+    }
+    let mut report = usage.report(&sent);
+    let log_growth = log_bytes()?.saturating_sub(log_start);
+    report["server"]["log_bytes_per_message"] = (log_growth as f64 / sent.messages() as f64).into();
+    Ok(report)
+}
+
+fn wrong_number(received: u64, expected: u64) -> io::Error {
+    io::Error::other(format!(
+        "the broker delivered {received} messages instead of {expected}"
+    ))
 }
 
 /// Sends while a consumer follows at a distance. The lag and the deletions in each period's report come from the
@@ -175,8 +217,7 @@ impl Consumer {
             match expected() {
                 Some(expected) if received == expected => return Ok(()),
                 Some(expected) if received > expected || last_arrival.elapsed() > RESPONSE_LIMIT => {
-                    let problem = format!("the broker delivered {received} messages instead of {expected}");
-                    return Err(io::Error::other(problem));
+                    return Err(wrong_number(received, expected));
                 }
                 _ => thread::sleep(POLL_INTERVAL),
             }

@@ -53,6 +53,7 @@ fn run(options: &'static Options) -> io::Result<Value> {
         Command::Read => (vec![consumer::repeat(options, protocol)?], Some(options.duration)),
         Command::Backlog => return consumer::backlog(options, protocol),
         Command::Deliver => return consumer::deliver(options, protocol),
+        Command::Filter => return consumer::filter(options, protocol),
         Command::Sustain => return consumer::sustain(options, protocol),
     };
     meter::measure(workers, options.warmup, time_limit, &options.pids)

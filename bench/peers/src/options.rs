@@ -8,7 +8,7 @@ use std::time::Duration;
 pub(crate) const USAGE: &str = "\
 Usage: minimal-client rocketmq|kafka|nats COMMAND --port PORT [OPTIONS]
 
-Sends and reads messages of 1 KiB in one topic of a broker on loopback, and prints a JSON report.
+Sends and reads messages in one topic of a broker on loopback, and prints a JSON report.
 
 Commands:
   create   Create the topic, and send one message to each queue
@@ -18,11 +18,14 @@ Commands:
   read     Read the queues repeatedly from the start, for --seconds or until --quantity
   backlog  In a topic that was just created, send --quantity messages and read them once; measure only the reading
   deliver  In a topic that was just created, send for --seconds while reading; measure until all messages have arrived
+  filter   RocketMQ only: send at --rate for --seconds to --groups that each pop one tag; measure until all have arrived
   sustain  RocketMQ only: send in a closed loop while reading --lag messages behind; report each of --cycles periods
 
 Options:
   --topic NAME      The topic, and its consumer group [default: bench]
   --queues N        Queues, partitions or streams; a consumer reads 8 at a time [default: 8]
+  --size N          Bytes in the body of a message [default: 1024]
+  --groups N        Consumer groups of `filter`, and tags of its messages [default: 100]
   --connections N   Producers [default: 64]
   --depth N         Requests in flight on each connection of a closed loop [default: 1]
   --batch N         Messages per request; NATS allows only 1 [default: 1]
@@ -31,7 +34,7 @@ Options:
   --lag N           Messages by which the consumer of `sustain` lags; the topic must hold them [default: 0]
   --new-group       The consumer of `backlog` does not read before the first sends
   --feature NAME    RocketMQ only: pop, delay (level 1), timer (1 s) or transaction
-  --sync DIR        Sync this file system before each measurement of `backlog` and `deliver`
+  --sync DIR        Sync this file system before each measurement of `backlog`, `deliver` and `filter`
   --quantity N      Number of messages
   --rate N          Messages per second [default: 1000]
   --warmup N        Seconds before the measurement [default: 0]
@@ -54,6 +57,7 @@ pub(crate) enum Command {
     Read,
     Backlog,
     Deliver,
+    Filter,
     Sustain,
 }
 
@@ -85,6 +89,8 @@ pub(crate) struct Options {
     pub(crate) command: Command,
     pub(crate) port: u16,
     pub(crate) queues: u16,
+    pub(crate) body_bytes: u16,
+    pub(crate) groups: u16,
     pub(crate) connections: u16,
     pub(crate) depth: u16,
     pub(crate) batch: u16,
@@ -111,6 +117,8 @@ impl Options {
             command,
             port: count("--port")?.ok_or("--port is missing")?,
             queues: count("--queues")?.unwrap_or(8),
+            body_bytes: count("--size")?.unwrap_or(1024),
+            groups: count("--groups")?.unwrap_or(100),
             connections: count("--connections")?.unwrap_or(64),
             depth: count("--depth")?.unwrap_or(1),
             batch: count("--batch")?.unwrap_or(1),
@@ -163,6 +171,7 @@ fn parse_words(arguments: &mut Arguments) -> Result<(Broker, Command), String> {
         "read" => Command::Read,
         "backlog" => Command::Backlog,
         "deliver" => Command::Deliver,
+        "filter" => Command::Filter,
         "sustain" => Command::Sustain,
         other => return Err(format!("unknown command {other:?}")),
     };

@@ -9,8 +9,6 @@ use crate::options::{Broker, Options};
 use std::io;
 use std::ops::ControlFlow;
 
-const BODY_BYTES: usize = 1024;
-
 /// The response to a send. An error is the cause of a rejection.
 pub(crate) type Response = Result<(), String>;
 /// Counts the messages that a consumer has read, and decides whether it continues.
@@ -52,6 +50,21 @@ pub(crate) trait Protocol: Sync {
         Err(needs_rocketmq())
     }
 
+    /// Pops once for each group of `filter`, which creates the group and fixes its start position.
+    fn join_groups(&self, _connection: &mut Connection) -> io::Result<()> {
+        Err(needs_rocketmq())
+    }
+
+    /// Holds a pop for each group of `filter`, and acknowledges its messages, until `count` ends that.
+    fn pop_for_groups(&self, _connection: &mut Connection, _count: Counter) -> io::Result<()> {
+        Err(needs_rocketmq())
+    }
+
+    /// Returns the number of bytes that the broker has appended to its commitlog.
+    fn query_log_bytes(&self, _connection: &mut Connection) -> io::Result<u64> {
+        Err(needs_rocketmq())
+    }
+
     /// Returns this offset of each queue.
     fn query_offsets(&self, _connection: &mut Connection, _kind: OffsetKind) -> io::Result<Vec<u64>> {
         Err(needs_rocketmq())
@@ -64,7 +77,9 @@ fn needs_rocketmq() -> io::Error {
 
 pub(crate) fn prepare(options: &Options) -> Box<dyn Protocol> {
     // Random bytes cannot be compressed.
-    let body: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(BODY_BYTES).collect();
+    let body: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..))
+        .take(options.body_bytes.into())
+        .collect();
     match options.broker {
         Broker::RocketMq => Box::new(rocketmq::RocketMq::new(options, &body)),
         Broker::Kafka => Box::new(kafka::Kafka::new(options, &body)),

@@ -8,6 +8,7 @@ mod cloud_disk;
 mod cluster;
 mod jit;
 mod load;
+mod memory;
 mod programs;
 mod report;
 mod rows;
@@ -34,7 +35,7 @@ pub(crate) struct Options {
     /// How often each broker is measured. The tables show the median and the range.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Length of each measurement. The rows `latency` and `quota` measure four times as long.
+    /// Length of each measurement. The rows `latency`, `pop-filtered` and `quota` measure four times as long.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=3600))]
     seconds: u32,
     /// Seconds of load before each measurement.
@@ -47,7 +48,7 @@ pub(crate) struct Options {
     /// Heap of Apache's broker and of Kafka. A master and a slave get half each.
     #[arg(long, default_value_t = 4096, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1024..))]
     jvm_heap: u32,
-    /// Messages of 1 KiB in each backlog row and in `pop`, over all cycles.
+    /// Messages in each backlog row and in `pop`, over all cycles.
     #[arg(long, default_value_t = 400_000, value_name = "MESSAGES", value_parser = clap::value_parser!(u64).range(1000..=1_000_000_000))]
     backlog: u64,
     /// Cycles of filling and reading into which --backlog is divided. `backlog-large` repeats them three times.
@@ -62,6 +63,12 @@ pub(crate) struct Options {
     /// Messages per second in the rows `latency` and `quota`.
     #[arg(long, default_value_t = 2000, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     latency_rate: u32,
+    /// Messages per second in the row `pop-filtered`.
+    #[arg(long, default_value_t = 500, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    filter_rate: u32,
+    /// Memory to touch and free before each measurement of the minimal client, up to half of the free memory.
+    #[arg(long, default_value_t = 4096, value_name = "MIB")]
+    touch: u32,
     /// Values of `cores` in the rows `cores` and `cores-batch` [default: the powers of two below the number of CPUs, and that number].
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=1024))]
     cores: Vec<u16>,

@@ -4,9 +4,9 @@
 
 mod pop;
 
-use super::{BODY_BYTES, Counter, OffsetKind, Protocol, Response, leading_number, length_field, now_ms};
+use super::{Counter, OffsetKind, Protocol, Response, leading_number, length_field, now_ms};
 use crate::connection::{Connection, hexadecimal};
-use crate::options::{Feature, Options};
+use crate::options::{Command, Feature, Options};
 use memchr::memmem::{self, Finder};
 use serde_json::{Value, json};
 use std::fmt;
@@ -17,6 +17,7 @@ use std::sync::LazyLock;
 const PULL_MESSAGE: u32 = 11;
 const QUERY_CONSUMER_OFFSET: u32 = 14;
 const UPDATE_AND_CREATE_TOPIC: u32 = 17;
+const GET_BROKER_RUNTIME_INFO: u32 = 28;
 const GET_MAX_OFFSET: u32 = 30;
 const GET_MIN_OFFSET: u32 = 31;
 const END_TRANSACTION: u32 = 37;
@@ -35,9 +36,12 @@ static NEXT_OFFSET: LazyLock<Finder> = LazyLock::new(|| Finder::new(r#""nextBegi
 static MAX_OFFSET: LazyLock<Finder> = LazyLock::new(|| Finder::new(r#""maxOffset":""#));
 
 pub(super) struct RocketMq {
-    /// For each queue, a send up to its body.
-    heads: Vec<Template>,
+    /// For each queue, a send up to its body. `filter` has one for each tag.
+    heads: Vec<Vec<Template>>,
     body: Template,
+    message_bytes: usize,
+    /// The groups of `filter`. Each selects the tag that has its name.
+    groups: Vec<String>,
     pull_max: u16,
     topic: String,
     feature: Option<Feature>,
@@ -59,7 +63,10 @@ impl RocketMq {
                 batch_entry(message, &properties).repeat(batch.into()),
             ),
         };
-        let head = |queue: u16| {
+        let groups = (0..options.groups).filter(|_group| options.command == Command::Filter);
+        let groups: Vec<String> = groups.map(|number| format!("tag{number}")).collect();
+        let head = |queue: u16, tag: Option<&String>| {
+            let properties = tag.map_or_else(String::new, |tag| tag_property(tag)) + &properties;
             // The short names are those of Apache's SendMessageRequestHeaderV2.
             let fields = json!({
                 "a": "bench", "b": options.topic, "c": "TBW102", "d": "4", "e": queue.to_string(), "f": system_flag,
@@ -68,9 +75,16 @@ impl RocketMq {
             });
             Template::new(frame_head(code, &fields, body.len()))
         };
+        let heads = |queue| {
+            (0..groups.len().max(1))
+                .map(|tag| head(queue, groups.get(tag)))
+                .collect()
+        };
         RocketMq {
-            heads: (0..options.queues).map(head).collect(),
+            heads: (0..options.queues).map(heads).collect(),
             body: Template::new(body),
+            message_bytes: message.len(),
+            groups,
             pull_max: options.pull_max,
             topic: options.topic.clone(),
             feature: options.feature,
@@ -121,7 +135,8 @@ impl Protocol for RocketMq {
     }
 
     fn append_send(&self, connection: &mut Connection, queue: u16) {
-        self.heads[usize::from(queue)].append_to(connection);
+        let heads = &self.heads[usize::from(queue)];
+        heads[fastrand::usize(..heads.len())].append_to(connection);
         self.body.append_to(connection);
     }
 
@@ -158,7 +173,7 @@ impl Protocol for RocketMq {
         let mut unfinished = queue_offsets.len();
         (0..unfinished).try_for_each(|index| pull(&mut connection.output, index, queue_offsets[index]))?;
         while unfinished > 0 {
-            let pulled = Frame::parse(connection.await_frame()?)?.pulled(queue_offsets)?;
+            let pulled = Frame::parse(connection.await_frame()?)?.pulled(queue_offsets, self.message_bytes)?;
             if pulled.is_last {
                 unfinished -= 1;
             } else {
@@ -176,8 +191,28 @@ impl Protocol for RocketMq {
             self.append_pull(&mut connection.output, queue, queue, *queue_offset)?;
         }
         (0..queue_offsets.len())
-            .map(|_pull| Ok(Frame::parse(connection.await_frame()?)?.pulled(queue_offsets)?.messages))
+            .map(|_pull| {
+                Ok(Frame::parse(connection.await_frame()?)?
+                    .pulled(queue_offsets, self.message_bytes)?
+                    .messages)
+            })
             .sum()
+    }
+
+    fn join_groups(&self, connection: &mut Connection) -> io::Result<()> {
+        (0..self.groups.len()).try_for_each(|slot| self.join_group(connection, slot))
+    }
+
+    fn pop_for_groups(&self, connection: &mut Connection, count: Counter) -> io::Result<()> {
+        self.pop(connection, count).map(drop)
+    }
+
+    fn query_log_bytes(&self, connection: &mut Connection) -> io::Result<u64> {
+        append_request(&mut connection.output, GET_BROKER_RUNTIME_INFO, 0, "")?;
+        let frame = Frame::parse(connection.await_frame()?)?;
+        let info: Value = serde_json::from_slice(frame.body).map_err(|_error| frame.unexpected())?;
+        let end = info["table"]["commitLogMaxOffset"].as_str();
+        end.and_then(|end| end.parse().ok()).ok_or_else(|| frame.unexpected())
     }
 
     fn query_offsets(&self, connection: &mut Connection, kind: OffsetKind) -> io::Result<Vec<u64>> {
@@ -193,6 +228,10 @@ impl Protocol for RocketMq {
         };
         (0..self.heads.len()).map(query).collect()
     }
+}
+
+fn tag_property(tag: &str) -> String {
+    format!("TAGS\u{1}{tag}\u{2}")
 }
 
 /// Prepared bytes, and the positions of the message ids in them.
@@ -286,7 +325,7 @@ impl<'a> Frame<'a> {
     }
 
     /// Advances the offset of the queue that this response belongs to.
-    fn pulled(&self, queue_offsets: &mut [u64]) -> io::Result<Pulled> {
+    fn pulled(&self, queue_offsets: &mut [u64], message_bytes: usize) -> io::Result<Pulled> {
         if !matches!(self.number(&CODE)?, SUCCESS | PULL_NOT_FOUND) {
             return Err(self.unexpected());
         }
@@ -295,7 +334,7 @@ impl<'a> Frame<'a> {
         let next = self.number(&NEXT_OFFSET)?;
         let messages = next.saturating_sub(std::mem::replace(queue_offset, next));
         // Messages that the broker skipped must not count as read.
-        if messages > (self.body.len() / BODY_BYTES) as u64 {
+        if messages > (self.body.len() / message_bytes) as u64 {
             return Err(self.unexpected());
         }
         Ok(Pulled {
@@ -330,13 +369,13 @@ mod tests {
     #[test]
     fn a_pull_counts_only_messages_that_its_body_can_hold() {
         let header = br#"{"code":0,"extFields":{"maxOffset":"12","nextBeginOffset":"12"},"opaque":1}"#;
-        let body = &[0; 2 * BODY_BYTES];
+        let body = &[0; 2 * 200];
         let expected = Pulled {
             queue: 1,
             messages: 2,
             is_last: true,
         };
-        assert_eq!(Frame { header, body }.pulled(&mut [0, 10]).unwrap(), expected);
-        assert!(Frame { header, body }.pulled(&mut [0, 9]).is_err());
+        assert_eq!(Frame { header, body }.pulled(&mut [0, 10], 200).unwrap(), expected);
+        assert!(Frame { header, body }.pulled(&mut [0, 9], 200).is_err());
     }
 }

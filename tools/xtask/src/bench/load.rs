@@ -47,11 +47,17 @@ impl<'a> Load<'a> {
         let (table, report) = match row {
             Row::Single | Row::Fsync | Row::ControllerFsync => (Table::Throughput, self.send(8, "")?),
             Row::InFlight => (Table::Throughput, self.send(8, "--depth 16")?),
+            Row::InFlight200 => (Table::Throughput, self.send(8, "--depth 16 --size 200")?),
             Row::Batch => (Table::Throughput, self.send(8, self.batch_arguments())?),
-            Row::BacklogSmall
+            Row::Batch200 => (
+                Table::Throughput,
+                self.send(8, &format!("{} --size 200", self.batch_arguments()))?,
+            ),
+            Row::Backlog
+            | Row::Backlog200
+            | Row::BacklogCached
             | Row::BacklogSparse
             | Row::BacklogNew
-            | Row::BacklogUncached
             | Row::BacklogSingleLarge
             | Row::BacklogLarge => (Table::Throughput, self.backlog()?),
             Row::Pop => (Table::Delivery, self.pop()?),
@@ -62,6 +68,7 @@ impl<'a> Load<'a> {
             Row::JavaSend => (Table::JavaClient, self.java_client("send")?),
             Row::JavaE2e => (Table::JavaClient, self.java_client("e2e")?),
             Row::Cores | Row::CoresBatch => (Table::Cores, self.send_to_cores()?),
+            Row::PopFiltered => return self.pop_filtered(),
             Row::Latency => return self.latency(),
             Row::Mix => return self.mix(),
             Row::Sustained => return self.sustained(),

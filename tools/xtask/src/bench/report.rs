@@ -69,7 +69,7 @@ impl<'a> Report<'a> {
         let mut text = format!(
             "# Benchmark results\n\n- Machine: {}\n- Versions: {}\n\
              - Settings: `--rounds {} --seconds {} --warmup {} --jvm-warmup {} --jvm-heap {} --backlog {} --cycles {}`\n\
-             - Messages: 1 KiB, except in the production mix\n\
+             - Messages: 1 KiB, except in the production mix and where a row names their size\n\
              - Cells: the median of the rounds, and their range in parentheses\n",
             machine(),
             self.versions.join(", "),

@@ -13,26 +13,39 @@ pub(super) enum Row {
     Single,
     /// 64 producers, 16 messages in flight each.
     InFlight,
+    /// The same with 200-byte messages.
+    #[value(name = "in-flight-200")]
+    InFlight200,
     /// Batches of 1,000 on 8 connections.
     Batch,
+    /// The same with 200-byte messages.
+    #[value(name = "batch-200")]
+    Batch200,
     /// 64 producers, with an fsync before each response.
     Fsync,
     /// The same, on a master and its slave in controller mode (RingMQ and Apache).
     ControllerFsync,
-    /// A backlog of single sends, 32 per pull.
-    BacklogSmall,
+    /// A backlog of single sends outside RingMQ's tail cache, 32 per pull.
+    #[value(alias = "backlog-uncached")]
+    Backlog,
+    /// The same with 200-byte messages.
+    #[value(name = "backlog-200")]
+    Backlog200,
+    /// A backlog of single sends that fits into RingMQ's tail cache, 32 per pull.
+    #[value(alias = "backlog-small")]
+    BacklogCached,
     /// The same, read from 8 of 256 busy queues at a time.
     BacklogSparse,
     /// A backlog of single sends, 32 per pull, for a group that has not read before.
     BacklogNew,
-    /// A backlog of single sends, 32 per pull, with RingMQ's tail cache limited to 8 MiB.
-    BacklogUncached,
     /// A backlog of single sends, 1 MB per pull.
     BacklogSingleLarge,
     /// A backlog of batches, 1 MB per pull.
     BacklogLarge,
     /// Pop a backlog and acknowledge each message (RingMQ and Apache).
     Pop,
+    /// 100 groups that each pop one tag, at a fixed rate (RingMQ and Apache).
+    PopFiltered,
     /// Send and receive messages with a delay level (RingMQ and Apache).
     Delay,
     /// Send and receive timer messages (RingMQ and Apache).
@@ -70,15 +83,19 @@ impl Row {
             Row::Single => "64 producers, 1 message in flight each",
             Row::InFlight | Row::Cores => "64 producers, 16 messages in flight each",
             Row::Batch | Row::CoresBatch => "Batch sends",
+            Row::InFlight200 => "64 producers, 16 messages in flight each, 200 bytes",
+            Row::Batch200 => "Batch sends, 200 bytes",
             Row::Fsync | Row::CloudFsync => "64 producers, fsync before each response",
             Row::ControllerFsync => "64 producers, `SYNC_FLUSH` on a master and its slave, with a controller",
-            Row::BacklogSmall => "Backlog, 32 per pull",
+            Row::Backlog => "Backlog outside the tail cache, 32 per pull",
+            Row::Backlog200 => "Backlog outside the tail cache, 32 per pull, 200 bytes",
+            Row::BacklogCached => "Backlog in the tail cache, 32 per pull",
             Row::BacklogSparse => "Backlog in 8 of 256 busy queues, 32 per pull",
             Row::BacklogNew => "Backlog of a new group, 32 per pull",
-            Row::BacklogUncached => "Backlog beyond an 8 MiB tail cache, 32 per pull",
             Row::BacklogSingleLarge => "Backlog, 1 MB per pull",
             Row::BacklogLarge => "Backlog of batches, 1 MB per pull",
             Row::Pop => "Pop and acknowledge",
+            Row::PopFiltered => "100 pop groups with one tag each",
             Row::Delay => "Delay level: send and receive",
             Row::Timer => "Timer: send and receive",
             Row::Transaction => "Transaction: send, commit and receive",
@@ -96,10 +113,11 @@ impl Row {
     pub(super) fn is_backlog(self) -> bool {
         matches!(
             self,
-            Row::BacklogSmall
+            Row::Backlog
+                | Row::Backlog200
+                | Row::BacklogCached
                 | Row::BacklogSparse
                 | Row::BacklogNew
-                | Row::BacklogUncached
                 | Row::BacklogSingleLarge
                 | Row::BacklogLarge
         )
@@ -135,7 +153,7 @@ impl Row {
     fn applies_to(self, broker: Broker) -> bool {
         match self {
             Row::Cores | Row::CoresBatch | Row::Quota => broker == Broker::Ringmq,
-            _ if matches!(self, Row::Pop | Row::ControllerFsync)
+            _ if matches!(self, Row::Pop | Row::PopFiltered | Row::ControllerFsync)
                 || self.is_deferred()
                 || self.needs_cloud_disk()
                 || !self.needs_minimal_client() =>
@@ -213,6 +231,7 @@ impl Case {
             Row::CloudBacklog => options.backlog / fill_rate + 2 * start_s,
             Row::Sustained => 60 * u64::from(options.minutes) + u64::from(options.retained) / 50,
             Row::Latency => long_s - seconds,
+            Row::PopFiltered => long_s - seconds + 3,
             Row::Mix => u64::from(options.search_seconds) + start_s,
             Row::ControllerFsync => start_s,
             Row::Grpc => 20,
@@ -286,6 +305,14 @@ mod tests {
             ),
             "backlog-new-ringmq backlog-new-apache backlog-large-ringmq pop-ringmq pop-apache \
              delay-ringmq delay-apache timer-ringmq"
+        );
+    }
+
+    #[test]
+    fn the_earlier_names_of_backlog_rows_still_select_them() {
+        assert_eq!(
+            round("--rows backlog-small,backlog-uncached --brokers ringmq", 1),
+            "backlog-ringmq backlog-cached-ringmq"
         );
     }
 

@@ -161,7 +161,9 @@ impl Servers<'_> {
             ),
             // A start reads the last segments into the page cache, so they must be a small part of the backlog.
             (Row::CloudBacklog, _) => "mappedFileSizeCommitLog=16777216",
-            (Row::BacklogUncached, _) if self.case.broker == Broker::Ringmq => "tailCacheBytes=8388608",
+            // These hold about 5% of a cycle with the default --backlog.
+            (Row::Backlog, _) if self.case.broker == Broker::Ringmq => "tailCacheBytes=8388608",
+            (Row::Backlog200, _) if self.case.broker == Broker::Ringmq => "tailCacheBytes=2097152",
             (Row::Sustained, _) => &sustained_settings(self.retained_mib),
             (row, _) if row.needs_fsync() => "flushDiskType=SYNC_FLUSH",
             _ => "",

@@ -1,8 +1,9 @@
 //! The loads in which the minimal client receives each message once. Every run has its own topic and consumer group.
 
-use super::Load;
-use crate::bench::name_of;
-use crate::bench::rows::Row;
+use super::{CPU_UNIT, Load, Values, number};
+use crate::bench::rows::{Row, latency_seconds};
+use crate::bench::table::{Metric, Table};
+use crate::bench::{memory, name_of};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -23,6 +24,7 @@ impl Load<'_> {
                 (cycles, quantity) = (1, self.options.backlog);
                 (8, "--depth 4", "--pull-max 32 --new-group")
             }
+            Row::Backlog200 => (8, "--depth 4 --size 200", "--pull-max 32"),
             Row::BacklogSingleLarge => (8, "--depth 4", "--pull-max 1000"),
             Row::BacklogLarge => {
                 // Batches are quick to send, and so quick to read that few cycles would be noisy.
@@ -32,19 +34,41 @@ impl Load<'_> {
             _ => (8, "--depth 4", "--pull-max 32"),
         };
         let command = format!("backlog {sends} {pulls} --cycles {cycles} --quantity {quantity}");
-        self.run_in_new_topic(queues, &command)
+        self.measure_in_new_topic(queues, &command)
     }
 
     pub(super) fn pop(&mut self) -> Result<Value, String> {
         let (command, (cycles, quantity)) = ("backlog --feature pop --depth 4", self.cycles());
         self.warm_by_repeating(&format!("{command} --quantity {WARMUP_MESSAGES}"))?;
-        self.run_in_new_topic(8, &format!("{command} --cycles {cycles} --quantity {quantity}"))
+        self.measure_in_new_topic(8, &format!("{command} --cycles {cycles} --quantity {quantity}"))
+    }
+
+    /// The rate is fixed, because at full speed each pop would find several messages, and the groups would rarely wait.
+    pub(super) fn pop_filtered(&mut self) -> Result<Values, String> {
+        let (command, rate) = ("filter --groups 100 --connections 8", self.options.filter_rate);
+        // The JVM compiles code after a number of calls, which a higher rate reaches sooner.
+        self.warm_by_repeating(&format!("{command} --rate {} --seconds 3", 4 * rate))?;
+        let seconds = latency_seconds(self.options);
+        let report = self.measure_in_new_topic(8, &format!("{command} --rate {rate} --seconds {seconds}"))?;
+        self.record("measured", &report)?;
+        let label = format!("{}, {rate} messages/s", self.case.row.label());
+        let value = |(pointer, unit)| {
+            Ok((
+                Metric::new(Table::Delivery, &label, unit),
+                Some(number(&report, pointer)?),
+            ))
+        };
+        let fields = [
+            ("/server/cpu_us_per_message", CPU_UNIT),
+            ("/server/log_bytes_per_message", "log bytes per message"),
+        ];
+        fields.into_iter().map(value).collect()
     }
 
     pub(super) fn deliver(&mut self) -> Result<Value, String> {
         let command = format!("deliver --feature {} --depth 8", name_of(&self.case.row));
         self.warm_by_repeating(&format!("{command} --seconds 3"))?;
-        self.run_in_new_topic(8, &format!("{command} --seconds {}", self.options.seconds))
+        self.measure_in_new_topic(8, &format!("{command} --seconds {}", self.options.seconds))
     }
 
     /// Returns the number of cycles, and the messages in each.
@@ -79,6 +103,11 @@ impl Load<'_> {
             self.run_in_new_topic(8, command)?;
         }
         Ok(())
+    }
+
+    fn measure_in_new_topic(&mut self, queues: u16, command: &str) -> Result<Value, String> {
+        memory::touch(self.options.touch);
+        self.run_in_new_topic(queues, command)
     }
 
     fn run_in_new_topic(&mut self, queues: u16, command: &str) -> Result<Value, String> {

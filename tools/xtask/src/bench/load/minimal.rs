@@ -1,9 +1,9 @@
 //! The loads that the minimal client sends, which are the same for every broker.
 
 use super::{Load, Values, number};
-use crate::bench::Broker;
 use crate::bench::rows::{Row, core_counts, latency_seconds};
 use crate::bench::table::{Metric, Table};
+use crate::bench::{Broker, memory};
 use serde_json::Value;
 
 const BODY_BYTES: u64 = 1024;
@@ -84,6 +84,7 @@ impl Load<'_> {
 
     pub(super) fn run_timed(&self, command: &str, seconds: u32) -> Result<Value, String> {
         self.cluster.sync()?;
+        memory::touch(self.options.touch);
         let command = format!(
             "{} --warmup {} --seconds {seconds}",
             command.trim(),
