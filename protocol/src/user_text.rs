@@ -29,8 +29,13 @@ pub fn shell_word(word: &str) -> Cow<'_, str> {
 /// those of JSON, such as `\n` and `\u001b`, so a JSON string keeps its value.
 #[must_use]
 pub fn one_line(text: &str) -> String {
-    let mut line = String::with_capacity(text.len());
-    for c in text.chars() {
+    let (mut line, mut rest) = (String::with_capacity(text.len()), text);
+    loop {
+        let (plain, others) = rest.split_at(plain_length(rest.as_bytes()));
+        line.push_str(plain);
+        let mut others = others.chars();
+        let Some(c) = others.next() else { return line };
+        rest = others.as_str();
         match c {
             '\t' => line.push(c),
             '\n' => line.push_str("\\n"),
@@ -41,7 +46,15 @@ pub fn one_line(text: &str) -> String {
             _ => line.push(c),
         }
     }
-    line
+}
+
+/// The number of bytes before the first character that [`one_line`] may escape.
+fn plain_length(text: &[u8]) -> usize {
+    let may_escape = |byte: &u8| (*byte < 0x20) | matches!(byte, 0x7f | 0xc2 | 0xe2);
+    // Without an early exit, a whole chunk takes a few vector instructions.
+    let is_plain = |chunk: &&[u8; 32]| !chunk.iter().fold(false, |any, byte| any | may_escape(byte));
+    let start = 32 * text.as_chunks().0.iter().take_while(is_plain).count();
+    start + text[start..].iter().take_while(|byte| !may_escape(byte)).count()
 }
 
 #[cfg(test)]
@@ -57,6 +70,24 @@ mod tests {
                 .args(["-c", &format!("printf '[%s]' {quoted}")])
                 .output();
             assert_eq!(printed.unwrap().stdout, format!("[{word}]").as_bytes());
+        }
+    }
+
+    #[test]
+    fn a_character_is_escaped_at_every_position_of_a_long_text() {
+        for (c, escaped) in [
+            ("\n", r"\n"),
+            ("\u{85}", r"\u0085"),
+            ("\u{2069}", r"\u2069"),
+            ("€©\t", "€©\t"),
+        ] {
+            for at in 0..70 {
+                let (before, after) = ("x".repeat(at), "订单".repeat(10));
+                assert_eq!(
+                    one_line(&[&before, c, &after].concat()),
+                    [&before, escaped, &after].concat()
+                );
+            }
         }
     }
 
