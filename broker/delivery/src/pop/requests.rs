@@ -861,6 +861,12 @@ pub(crate) async fn evict_held_pops(pops: Rc<Pops>) {
     }
 }
 
+/// Whether a pop at its deadline must move the group's offsets past the messages that it has ignored.
+fn needs_last_poll(pops: &Pops, pop: &Pop) -> bool {
+    let watches = pops.watches.borrow();
+    (watches.get(&pop.key)).map_or(pop.poll.filter.is_some(), Watch::expose_ignored)
+}
+
 /// Responds to held pops at their deadline, and resumes them when an invisible time expires. One task per core.
 pub(crate) async fn expire_held_pops(pops: Rc<Pops>) {
     loop {
@@ -874,10 +880,10 @@ pub(crate) async fn expire_held_pops(pops: Rc<Pops>) {
         }
         let due = pops.held_pops.borrow_mut().expire(Instant::now());
         for due in due {
-            // A last poll moves the group's offsets past the messages that it has ignored.
-            let has_ignored = |pop: &Pop| pops.watches.borrow().get(&pop.key).is_some_and(Watch::expose_ignored);
             match due {
-                Due::TimeOut(pop) if !has_ignored(&pop) => respond_empty(&pops, &pop, ResponseCode::POLLING_TIMEOUT, 0),
+                Due::TimeOut(pop) if !needs_last_poll(&pops, &pop) => {
+                    respond_empty(&pops, &pop, ResponseCode::POLLING_TIMEOUT, 0)
+                }
                 Due::TimeOut(pop) | Due::Poll(pop) => spawn_resumed(&pops, pop),
             }
         }

@@ -86,6 +86,23 @@ fn the_offset_of_a_held_group_follows_in_steps_and_reaches_the_end_with_its_pop(
 }
 
 #[test]
+fn a_pop_that_outlasts_its_watch_still_advances_the_offset() {
+    for world in worlds(4) {
+        let held = hold(
+            &world,
+            RequestCode::POP_MESSAGE,
+            &[TAG[0], TAG[1], ("pollTime", "400000")],
+        );
+        for _minute in 0..7 {
+            send_others(&world, 1);
+            world.run_for(58);
+        }
+        assert_eq!(held.take().unwrap().code(), ResponseCode::POLLING_TIMEOUT);
+        assert_eq!(consumer_offset(&world, 0), 7);
+    }
+}
+
+#[test]
 fn a_group_whose_pops_never_time_out_has_no_lasting_lag() {
     for world in worlds(4) {
         pop(&world, &TAG);
