@@ -103,7 +103,7 @@ intended:
       - {operation: *popped_lag, field: lag, apache: '80', ringmq: '160'}
 
   - subject: Messages that the filter of a pop excludes
-    ringmq: The consumer offset, `restNum` and the start offset in a receipt handle skip them immediately.
+    ringmq: The consumer offset, `restNum` and the start offset in a receipt handle skip them as soon as a pop reads their queue.
     apache: They include these messages until a later pop.
     reason: The consumer offset is the first message that the group still has to acknowledge.
     rules:
@@ -293,6 +293,13 @@ intended:
     rules:
       - {operation: 'grpc-(receive.*|redelivery|transaction-check)',
          field: '.*message.user_properties.(__SHARDINGKEY|TRACE_CONTEXT)', apache: '.+', ringmq: <absent>}
+
+  - subject: Body digest over gRPC
+    ringmq: A CRC32 for the clients that verify it correctly, and otherwise an MD5
+    apache: An MD5
+    reason: An MD5 costs more than the rest of a large delivery.
+    rules:
+      - {operation: 'grpc-.*', field: '.*message.system_properties.body_digest.type', apache: MD5, ringmq: CRC32}
 
   - subject: Transaction id over gRPC
     ringmq: Contains the position of the half message

@@ -1,6 +1,8 @@
 package ringmq.conformance.grpc;
 
 import apache.rocketmq.v2.Code;
+import apache.rocketmq.v2.Digest;
+import apache.rocketmq.v2.DigestType;
 import apache.rocketmq.v2.Message;
 import apache.rocketmq.v2.ReceiveMessageResponse;
 import apache.rocketmq.v2.Status;
@@ -15,6 +17,8 @@ import java.util.Arrays;
 import java.util.Comparator;
 import java.util.List;
 import java.util.function.Supplier;
+import java.util.zip.CRC32;
+import org.apache.rocketmq.common.utils.BinaryUtil;
 import ringmq.conformance.Response;
 import ringmq.conformance.Side;
 import ringmq.conformance.compare.Observation;
@@ -121,7 +125,8 @@ public final class GrpcReply implements Response {
     }
 
     private void fields(Observation observation, String prefix, MessageOrBuilder message) {
-        message.getAllFields().forEach((field, value) -> {
+        MessageOrBuilder compared = message instanceof Message delivered ? withMd5Checksum(delivered) : message;
+        compared.getAllFields().forEach((field, value) -> {
             if (value instanceof List<?> items) {
                 for (int i = 0; i < items.size(); i++) {
                     if (items.get(i) instanceof MapEntry<?, ?> entry) {
@@ -134,6 +139,20 @@ public final class GrpcReply implements Response {
                 field(observation, prefix + field.getName(), field.getName(), value);
             }
         });
+    }
+
+    /** Replaces a CRC32 that the Java client accepts with the MD5 of the same body, so that a wrong one differs. */
+    private static Message withMd5Checksum(Message message) {
+        Digest digest = message.getSystemProperties().getBodyDigest();
+        byte[] body = message.getBody().toByteArray();
+        CRC32 crc = new CRC32();
+        crc.update(body);
+        if (digest.getType() != DigestType.CRC32 || !digest.getChecksum().equals("%X".formatted(crc.getValue()))) {
+            return message;
+        }
+        Message.Builder changed = message.toBuilder();
+        changed.getSystemPropertiesBuilder().getBodyDigestBuilder().setChecksum(BinaryUtil.generateMd5(body));
+        return changed.build();
     }
 
     private void field(Observation observation, String path, String name, Object value) {
