@@ -6,7 +6,8 @@ pub(super) const POOL_QUEUES: &str =
     "Requests do not queue for threads. In-flight requests per connection and unwritten data per shard are bounded.";
 pub(super) const QUEUE_WAITS: &str =
     "Requests do not wait in a queue. An overloaded core or shard responds with SYSTEM_BUSY immediately.";
-pub(super) const MAPPED_FILES: &str = "Files are not memory-mapped, so there is nothing to warm, lock, swap or unmap.";
+pub(super) const MAPPED_FILES: &str =
+    "RingMQ maps only cached parts of the log, and briefly, so there is nothing to warm, lock or swap.";
 pub(super) const ROCKSDB: &str = "RingMQ does not use RocksDB: queues, indexes and tables have their own formats.";
 pub(super) const POP: &str =
     "In-flight pop messages are tracked by commitlog records, without a revive topic, merge buffer or RocksDB.";

@@ -88,8 +88,8 @@ pub(crate) async fn info(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothi
     })))
 }
 
-/// SET_COMMITLOG_READ_MODE: a no-op. In RocketMQ it sets the readahead mode of memory-mapped files, which RingMQ does
-/// not use.
+/// SET_COMMITLOG_READ_MODE: a no-op. In RocketMQ it sets the readahead mode of the mapped commitlog. RingMQ never
+/// reads the disk through a mapping.
 pub(crate) async fn read_mode(_core: Rc<Core>, call: Call<SetCommitlogReadModeRequest>) -> Outcome {
     let mode = call.parameters.mode;
     if !["0", "1"].contains(&mode.as_str()) {

@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<ReadAhead>(
         ("setCommitLogReadAheadMode", "broker read-ahead"),
-        "Set Apache's commitlog read-ahead mode; no effect on RingMQ, whose commitlog is not memory-mapped",
+        "Set Apache's commitlog read-ahead mode; no effect on RingMQ, which chooses its own read-ahead",
         &["-b 127.0.0.1:10911 -m 0", "-c DefaultCluster -m 1"],
     ),
 ];
