@@ -14,14 +14,11 @@ use runtime::collections::{HashMap, hash_map};
 use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering};
-use std::time::Duration;
 
 /// A core forgets all watches when they take this many bytes.
 const BYTES_MAX: usize = 4 << 20;
 /// The memory of a watch without its queues.
 const WATCH_BYTES: usize = 512;
-/// How often the pops of a busy group visit the queues with ignored messages, so that those do not remain as lag.
-const IGNORED_INTERVAL: Duration = Duration::from_secs(1);
 /// A larger change of the wall clock against the monotonic clock is a step, which moves the ends of invisible times.
 const CLOCK_STEP_MIN_MS: u64 = 50;
 /// The time of a ready queue.
@@ -61,13 +58,10 @@ impl Watch {
         &self.queues[index]
     }
 
-    /// Marks the queues with ignored messages as ready. Returns whether there are any.
-    pub(super) fn expose_ignored(&self) -> bool {
-        let ignoring = self
-            .queues
-            .iter()
-            .filter(|queue| queue.has_ignored.load(Ordering::Relaxed));
-        ignoring.map(QueueState::set_ready).count() > 0
+    /// Marks the queues with ignored messages as ready.
+    fn expose_ignored(&self) {
+        let has_ignored = |queue: &&QueueState| queue.has_ignored.load(Ordering::Relaxed);
+        self.queues.iter().filter(has_ignored).for_each(QueueState::set_ready);
     }
 }
 
@@ -111,7 +105,7 @@ impl QueueState {
     /// Only the home core may call this, after it has registered an interest.
     pub(super) fn set_idle(&self, idle: Idle) {
         self.holder.store(idle.holder, Ordering::Relaxed);
-        self.has_ignored.store(idle.has_new, Ordering::Relaxed);
+        self.has_ignored.store(false, Ordering::Relaxed);
         self.until_ms.store(idle.until_ms, Ordering::Release);
     }
 
@@ -129,8 +123,6 @@ pub(super) struct Idle {
     pub holder: i32,
     /// Whether new messages must wait for the acknowledgement of those.
     pub is_blocked: bool,
-    /// Whether there already are such messages.
-    pub has_new: bool,
 }
 
 /// Never 0. A collision only costs a visit.
@@ -189,7 +181,6 @@ struct Known {
     deadline: Instant,
     /// Until this time, pops with different filters may be held.
     mixed_until: Instant,
-    ignored_due: Instant,
 }
 
 impl Default for Watches {
@@ -202,10 +193,6 @@ impl Default for Watches {
 }
 
 impl Watches {
-    pub(super) fn get(&self, key: &PopKey) -> Option<&Watch> {
-        self.known.get(key).map(|known| &*known.watch)
-    }
-
     /// Returns the watch for a poll, and whether it is the first with this key.
     pub(super) fn for_poll(&mut self, pop: &Watcher<'_>) -> (Arc<Watch>, bool) {
         let Some(known) = self.known.get_mut(pop.key) else {
@@ -225,8 +212,8 @@ impl Watches {
             self.bytes += size_of::<QueueState>() * pop.states().saturating_sub(known.watch.queues.len());
             known.watch = pop.new_watch(filter.cloned());
             (known.rewinds, known.epoch_ms) = (pop.rewinds, pop.epoch_ms());
-        } else if pop.now >= known.ignored_due.min(pop.deadline) {
-            known.ignored_due = pop.now + IGNORED_INTERVAL;
+        } else if pop.now >= pop.deadline {
+            // No pop may be held when the ignored messages are due.
             known.watch.expose_ignored();
         }
         (Arc::clone(&known.watch), false)
@@ -246,7 +233,6 @@ impl Watches {
             filter: pop.filter.clone(),
             deadline: pop.deadline,
             mixed_until: pop.now,
-            ignored_due: pop.now + IGNORED_INTERVAL,
         };
         self.known.insert(pop.key.clone(), known);
         watch

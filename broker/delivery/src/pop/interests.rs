@@ -1,7 +1,7 @@
 //! The pops that a core must notify when one of its queues may have a message for them.
 //!
-//! A new message wakes only the groups that can take it. Others ignore it, until so many have accumulated that their
-//! consumer offset should advance.
+//! A new message wakes only the groups that can take it. Others ignore it, and advance their consumer offset later, past
+//! many messages at once.
 
 use crate::filters::wants_arrival;
 #[cfg(test)]
@@ -20,6 +20,7 @@ use protocol::model::ShardId;
 use runtime::collections::{HashMap, hash_map};
 use shard::map::QueueKey;
 use std::cell::LazyCell;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 /// The most messages of a queue that a group ignores without a wakeup.
@@ -101,6 +102,8 @@ pub(super) struct Interests {
     /// The shard and slot of each interest, by topic or parent topic.
     by_topic: NameIndex<(ShardId, usize)>,
     by_group: NameIndex<(ShardId, usize)>,
+    /// The shard and slot of the queues in which a waiting group has begun to ignore messages.
+    ignoring: BTreeSet<(ShardId, usize)>,
     /// Numbers the calls of [`Interests::on_messages`]; never 0 during one.
     commits: u32,
 }
@@ -157,7 +160,7 @@ impl Interests {
     }
 
     fn on_run(&mut self, queue: QueueKey, run: &[Arrival], record_of: &impl Fn(&Arrival) -> Option<Bytes>) -> Waiters {
-        let (mut waiters, mut departed) = (Vec::new(), Vec::new());
+        let (mut waiters, mut departed, mut begins_to_ignore) = (Vec::new(), Vec::new(), false);
         let Some(interested) = self.queues.get_mut(&queue) else {
             return waiters;
         };
@@ -168,6 +171,7 @@ impl Interests {
             let mut is_settled = true;
             for (key, interest) in interested.iter_mut().filter(|(_key, one)| one.woken_in != self.commits) {
                 let is_wanted = interest.mode == Mode::Waiting && interest.filter.as_ref().is_none_or(wants);
+                begins_to_ignore |= !is_wanted && interest.mode == Mode::Waiting && !interest.has_ignored;
                 if !is_wanted && interest.ignore() {
                     is_settled = false;
                     continue;
@@ -182,17 +186,43 @@ impl Interests {
                 break;
             }
         }
+        if begins_to_ignore {
+            self.ignoring.insert((queue.shard, queue.slot));
+        }
         for key in departed {
             self.remove(queue, &key);
         }
         waiters
     }
 
+    pub(super) fn has_ignoring(&self) -> bool {
+        !self.ignoring.is_empty()
+    }
+
+    /// Returns the queues in which groups have begun to ignore messages since the last call.
+    pub(super) fn take_ignoring(&mut self) -> impl Iterator<Item = QueueKey> + use<> {
+        let queues = std::mem::take(&mut self.ignoring).into_iter();
+        queues.map(|(shard, slot)| QueueKey { shard, slot })
+    }
+
+    /// Returns the pops to wake so that their groups pass the ignored messages. A notification passes none.
+    pub(super) fn on_ignored_due(&mut self, queue: QueueKey) -> Waiters {
+        self.wake_if(queue, |key, one| {
+            one.has_ignored && one.mode == Mode::Waiting && !key.is_notification
+        })
+    }
+
     /// Returns the pops to wake after any other change of a queue: those of one group, or of all.
     pub(super) fn on_change(&mut self, queue: QueueKey, group: Option<&str>) -> Waiters {
+        self.wake_if(queue, |key, _interest| {
+            group.is_none_or(|group| *key.consumer_group == *group)
+        })
+    }
+
+    fn wake_if(&mut self, queue: QueueKey, is_affected: impl Fn(&PopKey, &Interest) -> bool) -> Waiters {
         let mut waiters = Vec::new();
         for (key, interest) in self.queues.get_mut(&queue).into_iter().flatten() {
-            if group.is_none_or(|group| *key.consumer_group == *group) {
+            if is_affected(key, interest) {
                 interest.wake(key, &mut waiters);
             }
         }
@@ -334,7 +364,6 @@ mod tests {
             until_ms: i64::MAX,
             holder: 0,
             is_blocked: false,
-            has_new: false,
         });
         (1..3).for_each(|slot| interests.note_absent(queue(slot), &key));
         assert_eq!(

@@ -729,14 +729,6 @@ impl QueuePoll<'_> {
         {
             let ledger = self.shard.pop_ledger.borrow();
             let known = ledger.queue(self.topic, &self.poll.consumer_group, self.queue_id);
-            if known.is_none() && taken.new.is_empty() && taken.next > next_now && !self.shard.engine.follows() {
-                // Without messages in flight, the consumer offset is the only state, and offsets are logged in batches.
-                let group = &self.poll.consumer_group;
-                self.shard
-                    .commit_consumer_offset(group, self.topic, self.queue_id, taken.next);
-                taken.redelivered.clear();
-                return Ok(());
-            }
             let fresh = QueueLedger::at(next_now);
             let queue = known.unwrap_or(&fresh);
             self.retain_deliverable(queue, taken);

@@ -15,7 +15,7 @@ use crate::filters::allowed;
 use crate::lmq;
 use crate::pop::Pops;
 use crate::pop::held_pops::{Due, Limits, NotHeld, PopKey, Times, WakeResult};
-use crate::pop::idle_queues::{PopQueues, Watch, Watcher};
+use crate::pop::idle_queues::{PopQueues, Watcher};
 use crate::pop::popping::{self, PollRequest, PollResult};
 use auth::Permit;
 use filter::Filter;
@@ -861,12 +861,6 @@ pub(crate) async fn evict_held_pops(pops: Rc<Pops>) {
     }
 }
 
-/// Whether a pop at its deadline must move the group's offsets past the messages that it has ignored.
-fn needs_last_poll(pops: &Pops, pop: &Pop) -> bool {
-    let watches = pops.watches.borrow();
-    (watches.get(&pop.key)).map_or(pop.poll.filter.is_some(), Watch::expose_ignored)
-}
-
 /// Responds to held pops at their deadline, and resumes them when an invisible time expires. One task per core.
 pub(crate) async fn expire_held_pops(pops: Rc<Pops>) {
     loop {
@@ -881,10 +875,8 @@ pub(crate) async fn expire_held_pops(pops: Rc<Pops>) {
         let due = pops.held_pops.borrow_mut().expire(Instant::now());
         for due in due {
             match due {
-                Due::TimeOut(pop) if !needs_last_poll(&pops, &pop) => {
-                    respond_empty(&pops, &pop, ResponseCode::POLLING_TIMEOUT, 0)
-                }
-                Due::TimeOut(pop) | Due::Poll(pop) => spawn_resumed(&pops, pop),
+                Due::TimeOut(pop) => respond_empty(&pops, &pop, ResponseCode::POLLING_TIMEOUT, 0),
+                Due::Poll(pop) => spawn_resumed(&pops, pop),
             }
         }
         // More timers may have expired than one call returns.

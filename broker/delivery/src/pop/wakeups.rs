@@ -4,20 +4,47 @@ use crate::pop::Pops;
 use crate::pop::interests::Waiters;
 use crate::pop::requests::wake_one;
 use engine::Arrival;
+use runtime::TimeSlice;
 use shard::checked_engine::CheckedEngine;
 use shard::context::PerCore;
 use shard::map::QueueKey;
 use std::rc::Rc;
+use std::time::Duration;
+
+/// The shortest and longest time for which a waiting group ignores a message, which counts as its lag until then.
+const IGNORED_TIME: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+/// That time for each group and queue, which bounds the share of the core and the log that skipping takes.
+const TIME_PER_WAKEUP: Duration = Duration::from_millis(2);
 
 /// Wakes the held pops that can take one of the messages of a group commit.
 pub(super) fn on_messages(pops: &Rc<Pops>, engine: &CheckedEngine, arrivals: &[Arrival]) {
     let record_of = |arrival: &Arrival| engine.unchecked().record_of(arrival);
-    let woken = pops
-        .interests
-        .borrow_mut()
-        .on_messages(engine.id(), arrivals, record_of);
+    let mut interests = pops.interests.borrow_mut();
+    let was_ignoring = interests.has_ignoring();
+    let woken = interests.on_messages(engine.id(), arrivals, record_of);
+    if !was_ignoring && interests.has_ignoring() {
+        pops.began_ignoring.notify_one();
+    }
+    drop(interests);
     for (queue, waiters) in woken {
         wake(pops, queue, waiters);
+    }
+}
+
+/// Wakes the groups that have ignored messages for a while. One task per core; never returns.
+pub(super) async fn pass_ignored(pops: Rc<Pops>) {
+    let mut pause = IGNORED_TIME.0;
+    loop {
+        pops.began_ignoring.notified().await;
+        runtime::sleep(pause).await;
+        let (queues, mut slice, mut wakeups) = (pops.interests.borrow_mut().take_ignoring(), TimeSlice::start(), 0);
+        for queue in queues {
+            let waiters = pops.interests.borrow_mut().on_ignored_due(queue);
+            wakeups += waiters.len();
+            wake(&pops, queue, waiters);
+            slice.step().await;
+        }
+        pause = (TIME_PER_WAKEUP * u32::try_from(wakeups).unwrap_or(u32::MAX)).clamp(IGNORED_TIME.0, IGNORED_TIME.1);
     }
 }
 

@@ -72,45 +72,53 @@ fn a_message_wakes_only_the_groups_that_want_it() {
 }
 
 #[test]
-fn the_offset_of_a_held_group_follows_in_steps_and_reaches_the_end_with_its_pop() {
+fn the_offset_of_a_held_group_follows_in_steps_and_reaches_the_end_within_seconds() {
     for world in worlds(4) {
-        let held = hold(&world, RequestCode::POP_MESSAGE, &TAG);
+        let held = hold(
+            &world,
+            RequestCode::POP_MESSAGE,
+            &[TAG[0], TAG[1], ("pollTime", "60000")],
+        );
         assert_eq!(visits(&world, || send_others(&world, 300)), 2);
         assert!((256..300).contains(&consumer_offset(&world, 0)));
-        world.run_for(20);
-        assert_eq!(held.take().unwrap().code(), ResponseCode::POLLING_TIMEOUT);
+        world.run_for(2);
         assert_eq!(consumer_offset(&world, 0), 300);
+        assert_eq!(visits(&world, || world.run_for(30)), 0);
+        assert!(held.borrow().is_none());
         world.restart();
         assert_eq!(consumer_offset(&world, 0), 300);
     }
 }
 
 #[test]
-fn a_pop_that_outlasts_its_watch_still_advances_the_offset() {
+fn a_group_that_was_busy_or_does_not_wait_passes_the_messages_with_its_next_pop() {
     for world in worlds(4) {
-        let held = hold(
-            &world,
-            RequestCode::POP_MESSAGE,
-            &[TAG[0], TAG[1], ("pollTime", "400000")],
+        pop(&world, &TAG);
+        send_others(&world, 3);
+        pop(&world, &TAG);
+        assert_eq!(consumer_offset(&world, 0), 3);
+        send_others(&world, 3);
+        world.run_for(2);
+        assert_eq!(
+            consumer_offset(&world, 0),
+            3,
+            "the next consumer may have another filter"
         );
-        for _minute in 0..7 {
-            send_others(&world, 1);
-            world.run_for(58);
-        }
-        assert_eq!(held.take().unwrap().code(), ResponseCode::POLLING_TIMEOUT);
-        assert_eq!(consumer_offset(&world, 0), 7);
+        ok(world.send_tagged("T", 1, "own"));
+        assert_eq!(pop(&world, &[TAG[0], TAG[1], ("pollTime", "20000")]).1.len(), 1);
+        assert_eq!(consumer_offset(&world, 0), 6);
     }
 }
 
 #[test]
-fn a_group_whose_pops_never_time_out_has_no_lasting_lag() {
+fn a_commit_unblocks_an_ordered_queue_before_its_invisible_time_ends() {
     for world in worlds(4) {
-        pop(&world, &TAG);
-        send_others(&world, 3);
-        world.run_for(1);
-        ok(world.send_tagged("T", 1, "own"));
-        assert_eq!(pop(&world, &[TAG[0], TAG[1], ("pollTime", "20000")]).1.len(), 1);
-        assert_eq!(consumer_offset(&world, 0), 3);
+        send_others(&world, 2);
+        pop(&world, &[("order", "true"), ("maxMsgNums", "1")]);
+        assert!(pop(&world, &[("order", "true")]).1.is_empty());
+        ok(world.commit("g", "T", 0, 1));
+        world.run_for(10);
+        assert_eq!(pop(&world, &[("order", "true")]).1[0].queue_offset, 1);
     }
 }
 

@@ -7,6 +7,9 @@ use crate::pop::wakeups;
 use protocol::message::receipt::PopTopic;
 use std::sync::Arc;
 
+/// A blocked queue is visited at this interval, because a client's commit can unblock it without a wakeup.
+const BLOCKED_MAX_MS: i64 = 10_000;
+
 impl QueuePoll<'_> {
     /// The poll's watch, with the index of this queue's state.
     pub(super) fn watch(&self, kind: PopTopic) -> Option<(&Arc<Watch>, usize)> {
@@ -63,7 +66,7 @@ impl QueuePoll<'_> {
             .filter(|_queue| self.poll.attempt.is_some())
             .and_then(|queue| queue.blocked_until_ms("", self.poll.now_ms));
         let until_ms = match queue {
-            Some(queue) if queue.next() != end => blocked_until_ms?,
+            Some(queue) if queue.next() != end => blocked_until_ms?.min(self.poll.now_ms + BLOCKED_MAX_MS),
             Some(queue) => queue.first_deadline_ms().unwrap_or(i64::MAX),
             None => i64::MAX,
         };
@@ -77,7 +80,6 @@ impl QueuePoll<'_> {
             until_ms,
             holder: orderly.map_or(0, |queue| attempt_hash(queue.attempt())),
             is_blocked: blocked_until_ms.is_some(),
-            has_new: queue.is_some_and(|queue| queue.next() != end),
         })
     }
 }
