@@ -71,8 +71,8 @@ pub struct Pops {
     held_room: HeldRoom,
     /// The cores to notify when one of this core's queues gets a message.
     interests: RefCell<Interests>,
-    /// Notified when [`Interests::has_ignoring`] becomes true.
-    began_ignoring: Notify,
+    /// How many interests the last pass over ignored messages has woken.
+    last_ignoring: Cell<usize>,
     /// The queues that the pops of this core need not visit.
     watches: RefCell<Watches>,
     retrying: RefCell<RetryingGroups>,
@@ -96,7 +96,7 @@ impl Pops {
             held_pops_changed: Notify::new(),
             held_room: HeldRoom::default(),
             interests: RefCell::default(),
-            began_ignoring: Notify::new(),
+            last_ignoring: Cell::new(0),
             watches: RefCell::default(),
             retrying: RefCell::default(),
             reading: RefCell::new(hash_map()),
@@ -127,7 +127,6 @@ impl Pops {
     pub(crate) fn start(self: &Rc<Self>) {
         runtime::spawn(requests::expire_held_pops(Rc::clone(self)));
         runtime::spawn(requests::evict_held_pops(Rc::clone(self)));
-        runtime::spawn(wakeups::pass_ignored(Rc::clone(self)));
         runtime::spawn(requests::lite::remove_inactive_clients(Rc::clone(self)));
         runtime::spawn(lite_expiration::run(Rc::clone(self)));
         runtime::spawn(members::run(Rc::clone(self)));

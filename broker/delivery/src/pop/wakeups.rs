@@ -23,7 +23,7 @@ pub(super) fn on_messages(pops: &Rc<Pops>, engine: &CheckedEngine, arrivals: &[A
     let was_ignoring = interests.has_ignoring();
     let woken = interests.on_messages(engine.id(), arrivals, record_of);
     if !was_ignoring && interests.has_ignoring() {
-        pops.began_ignoring.notify_one();
+        runtime::spawn(pass_ignored(Rc::clone(pops)));
     }
     drop(interests);
     for (queue, waiters) in woken {
@@ -31,21 +31,18 @@ pub(super) fn on_messages(pops: &Rc<Pops>, engine: &CheckedEngine, arrivals: &[A
     }
 }
 
-/// Wakes the groups that have ignored messages for a while. One task per core; never returns.
-pub(super) async fn pass_ignored(pops: Rc<Pops>) {
-    let mut pause = IGNORED_TIME.0;
-    loop {
-        pops.began_ignoring.notified().await;
-        runtime::sleep(pause).await;
-        let (queues, mut slice, mut wakeups) = (pops.interests.borrow_mut().take_ignoring(), TimeSlice::start(), 0);
-        for queue in queues {
-            let waiters = pops.interests.borrow_mut().on_ignored_due(queue);
-            wakeups += waiters.len();
-            wake(&pops, queue, waiters);
-            slice.step().await;
-        }
-        pause = (TIME_PER_WAKEUP * u32::try_from(wakeups).unwrap_or(u32::MAX)).clamp(IGNORED_TIME.0, IGNORED_TIME.1);
+/// Waits, and then wakes the groups that have ignored messages since this task began.
+async fn pass_ignored(pops: Rc<Pops>) {
+    let pause = TIME_PER_WAKEUP * u32::try_from(pops.last_ignoring.get()).unwrap_or(u32::MAX);
+    runtime::sleep(pause.clamp(IGNORED_TIME.0, IGNORED_TIME.1)).await;
+    let (queues, mut slice, mut wakeups) = (pops.interests.borrow_mut().take_ignoring(), TimeSlice::start(), 0);
+    for queue in queues {
+        let waiters = pops.interests.borrow_mut().on_ignored_due(queue);
+        wakeups += waiters.len();
+        wake(&pops, queue, waiters);
+        slice.step().await;
     }
+    pops.last_ignoring.set(wakeups);
 }
 
 /// Wakes the held pops of a group, after its progress in a queue of this core has changed.
