@@ -203,6 +203,14 @@ impl Frame {
         self.request_code() == RequestCode::CONSUMER_SEND_MSG_BACK && self.language() == Language::Go
     }
 
+    /// Whether the sender discards a message that has had more retries than its own limit, without a dead letter. The
+    /// Node.js client ali-ons does, and only its version identifies it.
+    #[must_use]
+    #[inline]
+    pub fn discards_further_retries(&self) -> bool {
+        self.version() == Version::V3_4_9
+    }
+
     /// The header's encoding. A response should use the same encoding as its request.
     #[must_use]
     #[inline]

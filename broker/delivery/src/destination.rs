@@ -3,6 +3,7 @@
 use crate::incoming::Incoming;
 use crate::{Delivery, delayed_messages};
 use config::settings::Settings;
+use metadata::copies::ClientRetryLimit;
 use metadata::error::Error;
 use protocol::message::properties::names;
 use protocol::model::{QueueId, names as topics};
@@ -93,7 +94,7 @@ fn check_time(settings: &Settings, wait_ms: i64) -> Result<(), Error> {
 pub async fn retry_or_dead_letter(
     delivery: &Delivery,
     group: &str,
-    max_from_client: Option<i32>,
+    max_from_client: Option<ClientRetryLimit>,
     mut message: OwnedMessage,
 ) -> Result<OwnedMessage, Error> {
     let (store, locks) = (&delivery.store, &delivery.locks);

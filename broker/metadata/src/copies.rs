@@ -126,12 +126,23 @@ pub struct SubscriptionGroup {
     pub lite: Option<Arc<LiteGroup>>,
 }
 
+/// The retry limit in the request of a remoting client.
+#[derive(Clone, Copy, Debug)]
+pub struct ClientRetryLimit {
+    pub retries: i32,
+    /// Whether the client discards a message with more retries, so that no group can raise its limit.
+    pub discards_beyond: bool,
+}
+
 impl SubscriptionGroup {
     /// The number of retries of a message whose remoting client may have requested a limit.
     #[must_use]
-    pub fn retry_limit(&self, requested: Option<i32>) -> i32 {
-        let requested = requested.filter(|_limit| self.enforced_retries.is_none());
-        requested.unwrap_or(self.retry_max_times)
+    pub fn retry_limit(&self, requested: Option<ClientRetryLimit>) -> i32 {
+        match requested {
+            Some(requested) if self.enforced_retries.is_none() => requested.retries,
+            Some(requested) if requested.discards_beyond => requested.retries.min(self.retry_max_times),
+            _ => self.retry_max_times,
+        }
     }
 
     /// The delay of the retry that follows `retries` earlier ones, unless the client chooses it.

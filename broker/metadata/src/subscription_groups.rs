@@ -12,7 +12,7 @@ use crate::meta::{Deletion, GroupChange, GroupForbidden, Meta};
 use crate::table_memory::{TableMemory, attribute_bytes, bytes};
 use crate::topics::QUEUES_MAX;
 use crate::walk::key_after;
-use protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
+use protocol::body::group::{GroupRetryPolicy, SubscriptionGroupConfig, SubscriptionGroupWrapper};
 use protocol::body::lenient;
 use protocol::body::topic::DataVersion;
 use protocol::broadcast_member::{BROADCASTING, CONSUME_MODEL, PARENT_LENGTH_MAX, has_members};
@@ -21,9 +21,6 @@ use protocol::model::{check_group, check_new_group, check_topic, names};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
-
-/// The longest delay of an enforced retry policy: 30 days.
-const RETRY_DELAY_MAX_MS: i64 = 30 * 86_400_000;
 
 /// The configuration values that the table needs.
 #[derive(Clone, Debug, Default)]
@@ -553,7 +550,7 @@ fn detail_bytes(config: &SubscriptionGroupConfig) -> usize {
         + stored.sum::<usize>()
         + policy.kind.len()
         // The cores share a second copy of an enforced policy.
-        + (1 + usize::from(enforces_retries(config))) * delays
+        + (1 + usize::from(config.enforces_retries())) * delays
 }
 
 fn forbidden_bytes(topic: &str) -> usize {
@@ -592,7 +589,9 @@ impl From<&SubscriptionGroupConfig> for SubscriptionGroup {
             retry_queues: u32::try_from(config.retry_queue_nums).unwrap_or(0),
             retry_max_times: config.retry_max_times,
             has_members: has_members(config),
-            enforced_retries: enforces_retries(config).then(|| Arc::new(config.group_retry_policy.clone())),
+            enforced_retries: config
+                .enforces_retries()
+                .then(|| Arc::new(config.group_retry_policy.clone())),
             priority_factor: priority_factor.and_then(|factor| factor.parse().ok()).unwrap_or(100),
             sys_flag: config.group_sys_flag,
             lite: lite_group(config).map(Arc::new),
@@ -642,7 +641,7 @@ fn edited(
     check_numbers(&wanted)?;
     let attributes = attributes::edited(attributes::GROUP_ATTRIBUTES, current, &wanted.attributes)?;
     let after = SubscriptionGroupConfig { attributes, ..wanted };
-    if enforces_retries(&after) {
+    if after.enforces_retries() {
         check_retries(&after)?;
     }
     if has_members(&after) {
@@ -676,13 +675,6 @@ fn check_parent(config: &SubscriptionGroupConfig) -> Result<(), Error> {
     )))
 }
 
-fn enforces_retries(config: &SubscriptionGroupConfig) -> bool {
-    config
-        .attributes
-        .get(attributes::RETRY_ENFORCE)
-        .is_some_and(|value| value == "true")
-}
-
 /// RocketMQ accepts any policy, so only an enforced one is checked.
 fn check_retries(config: &SubscriptionGroupConfig) -> Result<(), Error> {
     let refuse = |problem: String| {
@@ -711,10 +703,9 @@ fn check_retries(config: &SubscriptionGroupConfig) -> Result<(), Error> {
     if delays.is_empty() && policy.customized_retry_policy.is_some() {
         return refuse("its policy has no delays; list them in `next`".to_owned());
     }
-    match delays.iter().find(|delay| !(0..=RETRY_DELAY_MAX_MS).contains(*delay)) {
-        Some(delay) => refuse(format!(
-            "its policy has the delay {delay}; use 0 to {RETRY_DELAY_MAX_MS} ms"
-        )),
+    let max_ms = GroupRetryPolicy::DELAY_MAX_MS;
+    match delays.iter().find(|delay| !(0..=max_ms).contains(*delay)) {
+        Some(delay) => refuse(format!("its policy has the delay {delay}; use 0 to {max_ms} ms")),
         None => Ok(()),
     }
 }

@@ -1,5 +1,6 @@
 //! The messages and status codes of RocketMQ's gRPC protocol, and their conversions. It does no I/O.
 
+pub(crate) mod backoff;
 pub(crate) mod client_version;
 pub(crate) mod digest;
 pub(crate) mod messages;

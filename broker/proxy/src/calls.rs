@@ -8,6 +8,7 @@ pub(crate) mod receipts;
 pub(crate) mod receiving;
 pub(crate) mod registration;
 pub(crate) mod renewal;
+pub(crate) mod retry_delays;
 pub(crate) mod routes;
 pub(crate) mod send_properties;
 pub(crate) mod sending;

@@ -4,8 +4,8 @@ use crate::api::subscription::subscription_of;
 use crate::api::wire::{
     self, Duration, FilterExpression, Message, PubSub, Settings, Subscription, SubscriptionEntry, SystemProperties,
 };
-use crate::calls::receipts::checked_time;
 use crate::calls::receiving::batch_of;
+use crate::calls::retry_delays::checked_time;
 use crate::calls::send_properties::properties_of;
 use crate::calls::sending::broker_of;
 use crate::calls::transactions::TransactionId;

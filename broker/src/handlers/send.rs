@@ -4,6 +4,7 @@
 //! response is sent when its group commit completes ([`shard::core_shard::commits`]).
 
 use crate::core::Core;
+use crate::handlers::send_back::client_limit;
 use crate::handlers::{requesters, static_topics};
 use auth::{Need, Permit};
 use config::settings::Settings;
@@ -23,7 +24,6 @@ use protocol::message::properties::{self, names};
 use protocol::message::sys_flag;
 use protocol::model::{QueueId, names as topics};
 use protocol::request_code::RequestKind;
-use protocol::version::Version;
 use shard::admission;
 use shard::context::work::TASK_BYTES;
 use shard::message::{OwnedMessage, with_room};
@@ -436,8 +436,11 @@ impl SendRequest<'_> {
     fn send_to_retry_topic(&self, group: &str, message: OwnedMessage) {
         let (core, group, to) = (Rc::clone(self.core), group.to_owned(), self.request.reply_to());
         let sender = self.sender();
-        let max = self.header.max_reconsume_times;
-        let max = max.filter(|_max| self.request.frame.version() >= Version::V3_4_9);
+        let mut max = client_limit(self.request, self.header.max_reconsume_times);
+        if let Some(max) = max.as_mut().filter(|max| max.discards_beyond) {
+            // In its own copies, ali-ons states one retry more than it accepts.
+            max.retries = max.retries.saturating_sub(1);
+        }
         let work = core.start_work(&to, message.size() + TASK_BYTES);
         runtime::spawn(async move {
             let _work = work;

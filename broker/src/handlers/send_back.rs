@@ -11,7 +11,7 @@ use crate::core::Core;
 use delivery::delayed_messages;
 use delivery::destination::{dead_letter, delay_retry};
 use metadata::backlog::RefusalKind;
-use metadata::copies::SubscriptionGroup;
+use metadata::copies::{ClientRetryLimit, SubscriptionGroup};
 use metadata::error::Error;
 use protocol::access::Action;
 use protocol::header::send::SendBackRequest;
@@ -32,6 +32,16 @@ use std::rc::Rc;
 const FIRST_RETRY_LEVEL: i32 = 3;
 /// Marks a forwarded request of the Go client, because its header states the slave's language.
 pub(crate) const DROPS_MESSAGE: &str = "dropsMessage";
+/// Marks a forwarded request of ali-ons, because its header states the slave's version.
+pub(crate) const DISCARDS_RETRIES: &str = "discardsRetries";
+
+/// The limit that a client has sent as `maxReconsumeTimes`, unless its version cannot set one.
+pub(crate) fn client_limit(request: &Request, retries: Option<i32>) -> Option<ClientRetryLimit> {
+    Some(ClientRetryLimit {
+        retries: retries.filter(|_retries| request.frame.version() >= Version::V3_4_9)?,
+        discards_beyond: request.frame.discards_further_retries() || request.has_flag(DISCARDS_RETRIES),
+    })
+}
 
 /// Stores a copy of the message as a delayed retry or a dead letter.
 pub(crate) async fn send_back(core: Rc<Core>, call: Call<SendBackRequest>) -> Outcome {
@@ -130,8 +140,7 @@ async fn store_copy(core: &Rc<Core>, call: &Call<SendBackRequest>, drops_message
         return Ok(Response::success());
     };
     let retries = message.reconsume_times;
-    let requested = header.max_reconsume_times;
-    let max_retries = group.retry_limit(requested.filter(|_max| call.request.frame.version() >= Version::V3_4_9));
+    let max_retries = group.retry_limit(client_limit(&call.request, header.max_reconsume_times));
     // A producer can set the property to any topic.
     let is_permitted = |origin: &str| {
         message.topic == topics::retry_topic(&header.group)

@@ -171,6 +171,9 @@ fn write_header(request: &Request, header: &mut HeaderWriter<'_>) {
     if request.frame.takes_errors_for_success() {
         header.put_bool(send_back::DROPS_MESSAGE, true);
     }
+    if request.frame.discards_further_retries() {
+        header.put_bool(send_back::DISCARDS_RETRIES, true);
+    }
 }
 
 /// Writes a request to the master's connection immediately, and relays the response when it arrives.

@@ -182,6 +182,7 @@ impl Cluster {
             id,
             address,
             credentials: None,
+            library: ("GOLANG", "5.1.2"),
         }
     }
 }
@@ -234,6 +235,8 @@ pub(crate) struct Client<'a> {
     id: &'static str,
     address: SocketAddr,
     pub(crate) credentials: Option<auth::Credentials>,
+    /// The language and version that it reports.
+    pub(crate) library: (&'static str, &'static str),
 }
 
 impl Client<'_> {
@@ -247,8 +250,8 @@ impl Client<'_> {
         let address = self.address;
         let mut request = http::Request::post(format!("http://{address}/apache.rocketmq.v2.MessagingService/{method}"))
             .header("x-mq-client-id", self.id)
-            .header("x-mq-language", "GOLANG")
-            .header("x-mq-client-version", "5.1.2");
+            .header("x-mq-language", self.library.0)
+            .header("x-mq-client-version", self.library.1);
         if let Some(credentials) = &self.credentials {
             let time = "20260101T000000Z";
             request = request

@@ -28,6 +28,7 @@ mod grpc_acks;
 mod grpc_broadcast;
 mod grpc_client;
 mod grpc_consumers;
+mod grpc_retries;
 mod grpc_shutdown;
 mod imported_transactions;
 mod lite;

@@ -168,23 +168,51 @@ pub struct GroupRetryPolicy {
 }
 
 impl GroupRetryPolicy {
+    /// The longest delay: 30 days. A group that does not enforce its policy accepts any number, as in RocketMQ.
+    pub const DELAY_MAX_MS: i64 = 30 * 86_400_000;
     /// The delays of a policy that names none, in seconds.
-    pub const DEFAULT_DELAYS_S: [i64; 18] = [
+    const DEFAULT_DELAYS_S: [i64; 18] = [
         1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1200, 1800, 3600, 7200,
     ];
 
-    /// The delay after a failure of a message that has had `retries` retries, as gRPC clients compute it.
+    /// The delay after a failure of a message that has had `retries` retries.
     #[must_use]
     pub fn delay_ms(&self, retries: u32) -> i64 {
         let pick = |delays: &[i64]| delays.get(retries as usize).or(delays.last()).copied().unwrap_or(0);
-        match (&self.exponential_retry_policy, &self.customized_retry_policy) {
-            (Some(delays), _) if self.kind == "EXPONENTIAL" => {
-                let factor = delays.multiplier.saturating_pow(retries);
+        let delay_ms = match (self.formula(), self.list()) {
+            (Some(delays), _) => {
+                let factor = delays.multiplier.max(1).saturating_pow(retries);
                 delays.initial.saturating_mul(factor).min(delays.max)
             }
-            (_, Some(delays)) if !delays.next.is_empty() => pick(&delays.next),
-            _ => pick(&Self::DEFAULT_DELAYS_S) * 1000,
+            (None, Some(delays)) => pick(delays),
+            (None, None) => pick(&Self::DEFAULT_DELAYS_S) * 1000,
+        };
+        delay_ms.clamp(0, Self::DELAY_MAX_MS)
+    }
+
+    /// The delays in order, at least one. The last one repeats.
+    #[must_use]
+    pub fn delays_ms(&self) -> Vec<i64> {
+        let delays = (0..=u32::MAX).map(|retries| self.delay_ms(retries));
+        if self.formula().is_none() {
+            let count = self.list().map_or(Self::DEFAULT_DELAYS_S.len(), <[i64]>::len);
+            return delays.take(count).collect();
         }
+        // Each step at least doubles the delay, until it stays the same.
+        let mut delays: Vec<i64> = delays.take(i64::BITS as usize).collect();
+        delays.dedup();
+        delays
+    }
+
+    /// The exponential delays, if they apply.
+    #[must_use]
+    pub fn formula(&self) -> Option<&ExponentialRetryPolicy> {
+        let formula = self.exponential_retry_policy.as_ref();
+        formula.filter(|_formula| self.kind == "EXPONENTIAL")
+    }
+
+    fn list(&self) -> Option<&[i64]> {
+        Some(&*self.customized_retry_policy.as_ref()?.next).filter(|next| !next.is_empty())
     }
 }
 
@@ -242,6 +270,15 @@ pub struct SubscriptionGroupConfig {
     pub subscription_data_set: Option<Vec<SimpleSubscriptionData>>,
     /// The broker ID to consume from when the group lags far behind.
     pub which_broker_when_consume_slowly: i64,
+}
+
+impl SubscriptionGroupConfig {
+    /// Whether the group's retry limit and delays replace those of its clients.
+    #[must_use]
+    pub fn enforces_retries(&self) -> bool {
+        let value = self.attributes.get(crate::attributes::RETRY_ENFORCE);
+        value.is_some_and(|value| value == "true")
+    }
 }
 
 impl Default for SubscriptionGroupConfig {

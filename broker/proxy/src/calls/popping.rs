@@ -73,6 +73,8 @@ pub(crate) struct Popped {
     pub(crate) message: Message,
     pub(crate) source: Source,
     pub(crate) receipt_handle: String,
+    /// The number of earlier deliveries.
+    pub(crate) retries: u32,
 }
 
 pub(crate) enum PopResult {
@@ -149,6 +151,7 @@ pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest, offer: Offe
             message,
             source,
             receipt_handle,
+            retries: u32::try_from(metadata.delivered_before).unwrap_or(0),
         });
     }
     Ok(PopResult::Messages(popped, response.body().len()))

@@ -6,6 +6,7 @@ use crate::api::wire::{
     ChangeInvisibleDurationResponse, Code, ForwardMessageToDeadLetterQueueRequest,
     ForwardMessageToDeadLetterQueueResponse,
 };
+use crate::calls::retry_delays;
 use crate::clients::caller::Caller;
 use crate::cluster::acks;
 use crate::cluster::receipt::{Source, check_receipt_response, checked, parsed};
@@ -21,19 +22,6 @@ use protocol::message::receipt::ReceiptHandle;
 use protocol::message::record::RecordView;
 use protocol::request_code::RequestCode;
 use std::rc::Rc;
-
-/// Validates that an invisible time is within `range`.
-pub(crate) fn checked_time(ms: i64, range: &std::ops::RangeInclusive<i64>) -> Outcome<i64> {
-    if range.contains(&ms) {
-        return Ok(ms);
-    }
-    let text = if ms < *range.start() {
-        format!("the invisibleTime is too small. min is {}", range.start())
-    } else {
-        format!("the invisibleTime is too large. max is {}", range.end())
-    };
-    Err(Refusal::new(Code::IllegalInvisibleTime, text))
-}
 
 /// Checks that a client may use the broker in its handle.
 async fn check_scope(proxy: &Proxy, caller: &Caller, source: &Source, handle: &str) -> Outcome<()> {
@@ -114,10 +102,9 @@ pub(crate) async fn change_invisible_duration(
         request.group.as_ref(),
         request.lite_topic.as_deref(),
     )?;
-    let requested = request.invisible_duration.map_or(0, |duration| duration.millis());
-    let invisible_ms = checked_time(requested, &(0..=proxy.options.limits.invisible_max_ms))?;
     let (source, handle) = source.for_handle(&caller.client_id, &request.receipt_handle);
     check_scope(proxy, caller, &source, handle).await?;
+    let invisible_ms = retry_delays::invisible_ms(proxy, caller, &request, (&source, handle)).await?;
     let newest = proxy.in_flight().take(&source, handle);
     let handle = newest.as_deref().unwrap_or(handle);
     let suspend = request.suspend.unwrap_or(false);

@@ -3,14 +3,15 @@
 //! The group's configuration on that broker decides order and retries. The client's settings may be outdated, or
 //! missing after a proxy restart. A push consumer's receive waits for a new master if its broker fails.
 
+use crate::api::backoff::attempts_max;
 use crate::api::refusal::{Outcome, Refusal, ok};
 use crate::api::subscription::subscription_of;
 use crate::api::wire::{
     self, Code, ReceiveMessageRequest, ReceiveMessageResponse, Received, Settings, Status, Timestamp,
 };
 use crate::calls::popping::{PopHeader, PopRequest, PopResult, Popped, pop};
-use crate::calls::receipts::checked_time;
-use crate::calls::settings::{attempts_max, is_lite, is_push};
+use crate::calls::retry_delays::checked_time;
+use crate::calls::settings::{is_lite, is_push};
 use crate::calls::{lite, renewal};
 use crate::clients::caller::Caller;
 use crate::clients::in_flight::InFlightMessage;
@@ -72,6 +73,7 @@ pub(crate) async fn receive(
                 client_id: Arc::clone(&caller.client_id),
                 source: one.source.clone(),
                 handle: one.receipt_handle.clone(),
+                retries: one.retries,
             };
             in_flight.add(
                 held,

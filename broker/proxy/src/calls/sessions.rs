@@ -104,7 +104,7 @@ async fn negotiate(
     let mut caller = caller.clone();
     caller.scope = admitted?;
     let consumer = settings::consumer_of(&requested)?;
-    let settings = settings::effective(proxy, &caller.scope, requested).await?;
+    let settings = settings::effective(proxy, &caller, requested).await?;
     let reserved = unread.try_reserve(prost::Message::encoded_len(&settings))?;
     proxy.clients().check_memory(&caller.client_id, &settings)?;
     proxy.clients().set(&caller, settings.clone(), consumer, stream);

@@ -2,16 +2,13 @@
 
 use crate::api::refusal::{Outcome, Refusal};
 use crate::api::subscription::subscription_of;
-use crate::api::wire::{
-    ClientType, Code, CustomizedBackoff, Duration as Span, ExponentialBackoff, PubSub, RetryPolicy, Settings, Strategy,
-    Subscription,
-};
+use crate::api::wire::{ClientType, Code, Duration as Span, PubSub, Settings, Subscription};
+use crate::clients::caller::Caller;
 use crate::cluster::brokers::{group_of, topic_of};
-use crate::cluster::scope::Scope;
 use crate::config::limits::Limits;
 use crate::service::Proxy;
 use protocol::attributes::LITE_CLIENT_QUOTA;
-use protocol::body::group::{GroupRetryPolicy, SubscriptionGroupConfig};
+use protocol::body::group::SubscriptionGroupConfig;
 use protocol::body::heartbeat::{ConsumeType, ConsumerData, MessageModel};
 use std::time::Duration;
 
@@ -21,7 +18,7 @@ const LITE_SIMPLE: i32 = ClientType::LiteSimpleConsumer as i32;
 const LITE_QUOTA_DEFAULT: i32 = 2000;
 
 /// Validates the settings that a client requests, and returns the effective ones.
-pub(crate) async fn effective(proxy: &Proxy, scope: &Scope, mut settings: Settings) -> Outcome<Settings> {
+pub(crate) async fn effective(proxy: &Proxy, caller: &Caller, mut settings: Settings) -> Outcome<Settings> {
     let limits = &proxy.options.limits;
     settings.metric = Some(limits.metric());
     match &mut settings.pub_sub {
@@ -40,11 +37,11 @@ pub(crate) async fn effective(proxy: &Proxy, scope: &Scope, mut settings: Settin
             let config = proxy
                 .shared
                 .group_configs
-                .find(&proxy.brokers, scope, topic, group)
+                .find(&proxy.brokers, &caller.scope, topic, group)
                 .await?;
             // A client may start before its group is created. It receives nothing until then.
             let config = config.unwrap_or_default();
-            settings.backoff_policy = Some(consume_backoff(&config));
+            settings.backoff_policy = Some(caller.backoff_format.policy(&config));
             apply_group_config(subscription, &config, limits);
         }
         None => {
@@ -106,36 +103,4 @@ pub(crate) fn is_lite(settings: &Settings) -> bool {
 
 fn span(duration: Duration) -> Span {
     Span::of_millis(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))
-}
-
-fn consume_backoff(config: &SubscriptionGroupConfig) -> RetryPolicy {
-    let policy = &config.group_retry_policy;
-    let strategy = match (&policy.exponential_retry_policy, &policy.customized_retry_policy) {
-        (Some(exponential), _) if policy.kind == "EXPONENTIAL" => {
-            // Read as a float by clients; RocketMQ's default is 2.
-            let multiplier = u16::try_from(exponential.multiplier).map_or(2.0, f32::from);
-            Strategy::Exponential(ExponentialBackoff {
-                initial: Some(Span::of_millis(exponential.initial)),
-                max: Some(Span::of_millis(exponential.max)),
-                multiplier,
-            })
-        }
-        (_, Some(customized)) if !customized.next.is_empty() => Strategy::Customized(CustomizedBackoff {
-            next: customized.next.iter().copied().map(Span::of_millis).collect(),
-        }),
-        _ => Strategy::Customized(CustomizedBackoff {
-            next: GroupRetryPolicy::DEFAULT_DELAYS_S
-                .map(|seconds| Span::of_millis(seconds * 1000))
-                .to_vec(),
-        }),
-    };
-    RetryPolicy {
-        max_attempts: attempts_max(config),
-        strategy: Some(strategy),
-    }
-}
-
-/// Returns the maximum delivery attempts per message.
-pub(crate) fn attempts_max(config: &SubscriptionGroupConfig) -> i32 {
-    config.retry_max_times.saturating_add(1)
 }

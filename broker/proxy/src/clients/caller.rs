@@ -1,5 +1,6 @@
 //! The identity and deadline of a call, from its HTTP headers.
 
+use crate::api::backoff::BackoffFormat;
 use crate::api::client_version::{ClientVersion, Library, release_of};
 use crate::api::digest::DigestFormat;
 use crate::api::refusal::{Outcome, Refusal};
@@ -23,6 +24,7 @@ pub(crate) struct Caller {
     pub(crate) version: ClientVersion,
     pub(crate) library: Library,
     pub(crate) digest_format: DigestFormat,
+    pub(crate) backoff_format: BackoffFormat,
     /// Empty until the call is authorized.
     pub(crate) scope: Scope,
     authorization: Option<Arc<str>>,
@@ -65,6 +67,7 @@ impl Caller {
             version: ClientVersion::of(language, release),
             library: Library::of(language, release),
             digest_format: DigestFormat::of(language, release),
+            backoff_format: BackoffFormat::of(language, release),
             scope: Scope::none(),
             authorization: printable(authorization).map(Arc::from),
             date_time: printable(authorization.and(date_time)).map(Arc::from),

@@ -29,6 +29,8 @@ pub(crate) struct InFlightMessage {
     pub(crate) source: Source,
     /// The latest receipt handle.
     pub(crate) handle: String,
+    /// The number of earlier deliveries.
+    pub(crate) retries: u32,
 }
 
 /// The group, the topic, and the handle that the client received. Handles of different groups can be equal.
@@ -113,6 +115,14 @@ impl InFlight {
 
     pub(crate) fn get(&self, original: &Key) -> Option<&InFlightMessage> {
         self.entries.get(original).map(|entry| &entry.held)
+    }
+
+    /// The number of earlier deliveries of a message that is being renewed.
+    pub(crate) fn retries(&self, source: &Source, original: &str) -> Option<u32> {
+        if self.entries.is_empty() {
+            return None;
+        }
+        self.get(&key(source, original)).map(|held| held.retries)
     }
 
     fn remove(&mut self, original: &Key) -> Option<Entry> {
@@ -208,6 +218,7 @@ mod tests {
             client_id: client_id.into(),
             source: source(),
             handle: handle.to_owned(),
+            retries: 0,
         }
     }
 

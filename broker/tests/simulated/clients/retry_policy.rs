@@ -1,10 +1,12 @@
 //! A group with `retry.enforce=true` decides the retry limit and the delays of its remoting clients.
 
+use super::send_backs::{json_request, replace, send_frame};
 use crate::admin::{max_offset, ok};
-use crate::world::{Response, World};
+use crate::world::{ADDRESS, Response, World};
 use protocol::message::record::Records;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
+use protocol::version::Version;
 use std::time::Duration;
 
 const RETRIES: &str = "%RETRY%g";
@@ -116,5 +118,65 @@ fn an_invalid_policy_is_refused_only_if_it_is_enforced() {
         assert_eq!(refused.code(), ResponseCode::INVALID_PARAMETER);
         assert!(refused.remark().contains(problem), "{}", refused.remark());
         ok(set_group(&world, false, limit, policy));
+    }
+}
+
+fn as_ali_ons(world: &World, code: RequestCode, fields: &[(&str, &str)]) {
+    let mut frame = json_request(code, fields);
+    replace(
+        &mut frame,
+        &format!("\"version\":{}", Version::CURRENT.0),
+        "\"version\":121",
+    );
+    let code = send_frame((&world.simulation, world.client), ADDRESS, frame);
+    assert_eq!(code, Some(ResponseCode::SUCCESS));
+}
+
+#[test]
+fn a_client_that_discards_further_retries_gets_the_lower_limit() {
+    for (of_group, of_client) in [(5, "1"), (1, "5")] {
+        let world = World::new("", &[]);
+        ok(set_group(&world, true, of_group, CUSTOM));
+        ok(world.send("T", 0, b"poison"));
+        for (topic, dead_letters) in [("T", 0), (RETRIES, 1)] {
+            let pulled = ok(world.pull("g", topic, 0, 0));
+            let record = Records::new(pulled.0.body()).next().unwrap().unwrap();
+            let offset = record.physical_offset.to_wire().to_string();
+            let fields = [
+                ("group", "g"),
+                ("offset", &offset),
+                ("delayLevel", "0"),
+                ("maxReconsumeTimes", of_client),
+            ];
+            as_ali_ons(&world, RequestCode::CONSUMER_SEND_MSG_BACK, &fields);
+            assert_eq!(max_offset(&world, "%DLQ%g", 0), dead_letters);
+        }
+    }
+}
+
+#[test]
+fn a_copy_that_its_client_would_discard_is_a_dead_letter() {
+    for enforce in [false, true] {
+        let world = World::new("", &[]);
+        ok(set_group(&world, enforce, 16, CUSTOM));
+        ok(world.send("T", 0, b"poison"));
+        send_back(&world, "T", "1");
+        // The client's limit is 2.
+        for (retries, dead_letters) in [("2", 0), ("3", 1)] {
+            let fields = [
+                ("producerGroup", "p"),
+                ("topic", RETRIES),
+                ("defaultTopic", "TBW102"),
+                ("defaultTopicQueueNums", "4"),
+                ("queueId", "0"),
+                ("sysFlag", "0"),
+                ("bornTimestamp", "1"),
+                ("flag", "0"),
+                ("reconsumeTimes", retries),
+                ("maxReconsumeTimes", "3"),
+            ];
+            as_ali_ons(&world, RequestCode::SEND_MESSAGE, &fields);
+            assert_eq!(max_offset(&world, "%DLQ%g", 0), dead_letters);
+        }
     }
 }

@@ -42,14 +42,31 @@ pub(crate) fn go_send_back_to(
     offset: &str,
     id: &str,
 ) -> Option<ResponseCode> {
+    let mut frame = json_request(RequestCode::CONSUMER_SEND_MSG_BACK, &fields(offset, id));
+    replace(&mut frame, "\"JAVA\"", "\"GO\"  ");
+    send_frame((simulation, client), address, frame)
+}
+
+pub(super) fn json_request(code: RequestCode, fields: &[(&str, &str)]) -> BytesMut {
     let mut frame = BytesMut::new();
-    let mut header = HeaderWriter::request(&mut frame, Serialize::Json, RequestCode::CONSUMER_SEND_MSG_BACK, 1, 0);
-    fields(offset, id)
-        .iter()
-        .for_each(|(name, value)| header.put(name, value));
+    let mut header = HeaderWriter::request(&mut frame, Serialize::Json, code, 1, 0);
+    fields.iter().for_each(|(name, value)| header.put(name, value));
     header.finish(0).unwrap();
-    let language = frame.windows(6).position(|window| window == b"\"JAVA\"").unwrap();
-    frame[language..][..6].copy_from_slice(b"\"GO\"  ");
+    frame
+}
+
+/// Replaces text in a header with text of the same length.
+pub(super) fn replace(frame: &mut BytesMut, old: &str, new: &str) {
+    let start = frame.windows(old.len()).position(|window| window == old.as_bytes());
+    frame[start.unwrap()..][..old.len()].copy_from_slice(new.as_bytes());
+}
+
+/// Sends a frame, and returns the code of a response within the Go client's timeout.
+pub(super) fn send_frame(
+    (simulation, client): (&Simulation, NodeId),
+    address: &str,
+    frame: BytesMut,
+) -> Option<ResponseCode> {
     let address = address.to_owned();
     let request = async move {
         let go = Rc::new(GoClient::default());
