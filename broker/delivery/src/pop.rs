@@ -21,6 +21,7 @@ mod readers;
 mod relocation;
 pub mod requests;
 mod retry_share;
+mod start;
 mod wakeups;
 
 pub use wakeups::wake_group;

@@ -111,3 +111,34 @@ fn a_receipt_from_a_deleted_group_acknowledges_nothing_for_the_recreated_one() {
     acknowledge(&world, &old[0]);
     assert_eq!(bodies(&pop(&world, &[("pollTime", "15000")]).1), ["m"]);
 }
+
+#[test]
+fn a_new_group_starts_at_the_time_of_its_first_pop() {
+    let world = World::new("", &[]);
+    ok(world.send("T", 0, b"old"));
+    world.run_for(5);
+    ok(world.send("T", 0, b"second"));
+    ok(world.send("T", 0, b"third"));
+    let pulled = ok(world.pull("other", "T", 0, 1));
+    let wanted = protocol::message::record::Records::new(pulled.0.body()).next();
+    let time = wanted.unwrap().unwrap().store_timestamp.to_string();
+    let refused = pop(&world, &[("initMode", "2")]).0;
+    assert!(refused.remark().contains("initTime is required"));
+    let from_time = pop(&world, &[("initMode", "2"), ("initTime", &time)]).1;
+    assert_eq!(bodies(&from_time), ["second", "third"]);
+    ok(world.send("T", 0, b"new"));
+    assert_eq!(bodies(&pop(&world, &[("initMode", "2"), ("initTime", "0")]).1), ["new"]);
+}
+
+#[test]
+fn an_unknown_start_is_refused_only_while_the_group_has_no_offset() {
+    let world = World::new("", &[]);
+    create_topic(&world, "T", 1, "");
+    ok(world.send("T", 0, b"old"));
+    let refused = pop(&world, &[("initMode", "3")]).0;
+    assert_eq!(refused.code(), ResponseCode::INVALID_PARAMETER);
+    assert!(refused.remark().contains("initMode 3 is unknown"));
+    assert_eq!(bodies(&pop(&world, &[]).1), ["old"]);
+    ok(world.send("T", 0, b"new"));
+    assert_eq!(bodies(&pop(&world, &[("initMode", "3")]).1), ["new"]);
+}

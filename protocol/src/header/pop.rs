@@ -16,7 +16,8 @@ headers! {
         poll_time "pollTime": i64,
         /// Time at which the client sent the request, in milliseconds since 1970.
         born_time "bornTime": i64,
-        /// The starting position of a new group: 0 is the oldest message, and 1 is the end of the queue.
+        /// The starting position of a new group: 0 is the oldest message, 1 is the end of the queue, and 2 is the
+        /// time in the further field `initTime`.
         init_mode "initMode": i32,
         expression_type "expType": Option<String>,
         expression "exp": Option<String>,

@@ -61,7 +61,7 @@ impl Members {
 impl PopShard {
     /// The offset of the first message that was stored at or after a member's first receive.
     pub(super) async fn first_offset_since(&self, queue: QueueSlot, since_ms: i64) -> Result<i64, Error> {
-        let failed = |error| Error::store("finding the start of a broadcasting client", &error);
+        let failed = |error| Error::store("finding the first offset by time", &error);
         let QueueBounds { min, max, .. } = self.engine.queue_bounds(queue);
         // Most members start after the last message, which saves a search through the whole queue.
         let last = self.engine.store_time_of(queue, QueueOffset(max.0 - 1));

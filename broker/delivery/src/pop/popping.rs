@@ -14,6 +14,7 @@ use crate::pop::held_pops::PopKey;
 use crate::pop::idle_queues::{PopQueues, Watch};
 use crate::pop::pop_ledger::{QueueLedger, bytes_of, logged_attempt};
 use crate::pop::retry_share::Preference;
+use crate::pop::start::{Start, unknown_mode};
 use crate::pop::{PopShard, Pops, wake_group};
 use auth::Permit;
 use bytes::Bytes;
@@ -61,8 +62,8 @@ pub(super) struct PollRequest {
     pub invisible_ms: Option<u32>,
     /// Set for an orderly pop: its attempt ID, which may be empty.
     pub attempt: Option<Arc<str>>,
-    /// Whether a group without an offset starts at the end of the queue.
-    pub from_newest: bool,
+    /// Where a group without an offset starts.
+    pub start: Start,
     /// Set for the member of a broadcasting group, which starts each queue at this store time.
     pub member_since_ms: Option<i64>,
     /// `None` matches all messages.
@@ -572,8 +573,12 @@ impl QueuePoll<'_> {
         if let Some(since_ms) = self.poll.member_since_ms {
             return self.shard.first_offset_since(self.slot, since_ms).await;
         }
-        if !self.poll.from_newest || self.topic != self.poll.topic.topic() {
-            return Ok(min);
+        match self.poll.start {
+            _ if self.topic != self.poll.topic.topic() => return Ok(min),
+            Start::Oldest => return Ok(min),
+            Start::Time(time_ms) => return self.shard.first_offset_since(self.slot, time_ms).await,
+            Start::Unknown(mode) => return Err(unknown_mode(mode, &self.poll.consumer_group, self.topic)),
+            Start::Newest => {}
         }
         let may_read_all = self.pops.settings().config.init_pop_offset_by_check_msg_in_mem;
         if may_read_all && self.shard.is_start_in_memory(self.topic, self.queue_id).await? {

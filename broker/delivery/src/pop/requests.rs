@@ -17,6 +17,7 @@ use crate::pop::Pops;
 use crate::pop::held_pops::{Due, Limits, NotHeld, PopKey, Times, WakeResult};
 use crate::pop::idle_queues::{PopQueues, Watcher};
 use crate::pop::popping::{self, PollRequest, PollResult};
+use crate::pop::start::Start;
 use auth::Permit;
 use filter::Filter;
 use metadata::backlog::RefusalKind;
@@ -55,8 +56,6 @@ use std::time::Duration;
 const MESSAGES_MAX: i32 = 32;
 /// No further message is added once a response reaches this size.
 const BYTES_MAX: usize = 256 * 1024;
-/// `initMode` of a group that begins at the newest message.
-const FROM_NEWEST: i32 = 1;
 /// Maximum time for which a pop is held. No client waits longer for a response.
 const POLL_TIME_MAX_MS: u64 = 3_600_000;
 /// The memory of a new or held pop, without its request.
@@ -162,7 +161,7 @@ fn accept_pop(pops: &Rc<Pops>, request: Request) -> Result<Pop, Error> {
         invisible_ms: Some(invisible_ms),
         reader: Some(crate::pop::readers::reader_of(pops, &request)),
         attempt: attempt.map(Arc::from),
-        from_newest: header.init_mode == FROM_NEWEST,
+        start: Start::of(&request, header.init_mode)?,
         filter,
         may_await: header.queue_id < 0,
         ..default_poll(pops, permit, consumer_group)
@@ -243,7 +242,7 @@ fn default_poll(pops: &Pops, topic: Permit<Arc<str>>, consumer_group: Arc<str>) 
         now_ms: 0,
         invisible_ms: None,
         attempt: None,
-        from_newest: false,
+        start: Start::Oldest,
         member_since_ms: None,
         filter: None,
         in_flight_max: if config.enable_pop_message_threshold {

@@ -11,6 +11,7 @@ use crate::pop::popping::{PollRequest, PollResult};
 use crate::pop::requests::{
     MESSAGES_MAX, Pop, base_header, begin, default_poll, instant_of, invisible_ms, new_pop, poll_core, readable,
 };
+use crate::pop::start::Start;
 use auth::{Need, Principal};
 use bytes::{Bytes, BytesMut};
 use metadata::copies::LiteGroup;
@@ -73,7 +74,7 @@ fn accept(pops: &Rc<Pops>, request: Request) -> Result<Pop, Error> {
         invisible_ms: Some(invisible_ms),
         reader: Some(crate::pop::readers::reader_of(pops, &request)),
         attempt: Some(attempt.as_str().into()),
-        from_newest: true,
+        start: Start::Newest,
         ..default_poll(pops, permit, consumer_group)
     };
     let client_id: Arc<str> = header.client_id.into();
