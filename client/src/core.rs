@@ -381,7 +381,11 @@ pub(crate) fn success(request: RequestCode, address: &str, response: Frame) -> R
     }
 }
 
-pub(crate) fn body_of<A: DeserializeOwned>(request: RequestCode, address: &str, response: &Frame) -> Result<A, Error> {
+/// Decodes the body of a response to `request`.
+///
+/// # Errors
+/// [`Error::BadBody`].
+pub fn body_of<A: DeserializeOwned>(request: RequestCode, address: &str, response: &Frame) -> Result<A, Error> {
     from_slice(response.body()).map_err(|error| Error::BadBody {
         request,
         address: address.to_owned(),

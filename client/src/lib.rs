@@ -17,7 +17,7 @@ mod route;
 mod topic_setup;
 mod transactions;
 
-pub use crate::core::{Client, NoFields};
+pub use crate::core::{Client, NoFields, body_of};
 pub use admin::{Admin, KeyQuery, ResetTarget};
 pub use auth::Credentials;
 pub use error::Error;

@@ -20,6 +20,7 @@ pub mod language;
 pub mod lite_topic;
 pub mod message;
 pub mod model;
+pub mod queue_list;
 pub mod quota;
 pub mod request_code;
 pub mod response_code;

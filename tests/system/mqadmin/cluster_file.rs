@@ -350,6 +350,10 @@ fn the_name_servers_list_the_queues_of_a_topic_with_order() {
     site.expect("apply -f cluster.yaml --dry-run", 0, &[]);
     site.expect("updateTopic -t T -r 3 -w 3", 0, &["its keys move"]);
     assert_eq!(list(), "b:3;a:3");
+    // A repeat completes a command that has changed a master, but not the list.
+    assert_eq!(site.run("updateOrderConf -t T -m put -v b:2;a:3").0, 0);
+    site.expect("updateTopic -t T -r 3 -w 3", 0, &[]);
+    assert_eq!(list(), "b:3;a:3");
     site.expect("apply -f cluster.yaml --force", 0, &[]);
     assert_eq!(list(), "b:2;a:2");
     site.file(

@@ -11,6 +11,7 @@ use super::context::Context;
 use super::error::Error;
 use super::gaps::{Gap, Warning};
 use super::registry::{Entry, Run};
+use super::state::Rule;
 use super::targets::Broker;
 use crate::passwords;
 use crate::permitted::unless_denied;
@@ -23,7 +24,6 @@ use protocol::body::to_java_json;
 use protocol::header::access::{DeleteAclRequest, RotatePasswordRequest};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use state::rules_of;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -599,7 +599,7 @@ impl DeleteAcl {
             acl => unless_denied(acl)?,
         };
         let is_readable = acl.is_some();
-        let rules = acl.flatten().as_ref().map(rules_of).unwrap_or_default();
+        let rules = acl.flatten().map(|acl| Rule::all_of(&acl.policies)).unwrap_or_default();
         let existing: BTreeSet<&str> = rules.iter().map(|rule| rule.resource.as_str()).collect();
         let Some(list) = &self.resource else {
             let has_rules = !is_readable || !rules.is_empty();
@@ -688,7 +688,10 @@ impl Run for GetAcl {
                 .await
                 .map(Vec::from_iter)
         };
-        let acls = read_all(context, &self.of, read, |acl| (acl.subject.clone(), rules_of(acl))).await?;
+        let acls = read_all(context, &self.of, read, |acl| {
+            (acl.subject.clone(), Rule::all_of(&acl.policies))
+        })
+        .await?;
         print_acls(context, out, &acls)
     }
 }
@@ -709,7 +712,10 @@ impl Run for ListAcl {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let (subject, resource) = (self.subject.as_deref(), self.resource.as_deref());
         let read = async |broker: &Broker| context.admin.acls(&broker.address, subject, resource).await;
-        let acls = read_all(context, &self.of, read, |acl| (acl.subject.clone(), rules_of(acl))).await?;
+        let acls = read_all(context, &self.of, read, |acl| {
+            (acl.subject.clone(), Rule::all_of(&acl.policies))
+        })
+        .await?;
         print_acls(context, out, &acls)
     }
 }

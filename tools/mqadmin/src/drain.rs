@@ -4,7 +4,7 @@ use super::context::{Context, request_all};
 use super::error::Error;
 use super::gaps::{Gap, Warning};
 use super::registry::{Entry, Run};
-use super::replica_groups::{UserTopics, find, invoke_extension, is_ordered, is_writable, master_of, some_of};
+use super::replica_groups::{UserTopics, find, invoke_extension, is_writable, master_of, some_of};
 use super::topic_groups::existing_groups;
 use bytes::Bytes;
 use clap::Args;
@@ -17,6 +17,7 @@ use protocol::header::name_server::{GetRouteInfoRequest, GetRouteInfoResponse};
 use protocol::header::{Header, HeaderError};
 use protocol::header_writer::HeaderWriter;
 use protocol::message::sys_flag::perm;
+use protocol::queue_list::QueueList;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use protocol::user_text::shell_word;
@@ -121,7 +122,7 @@ fn ordered_topics(topics: &UserTopics) -> Vec<&str> {
     let ordered = topics
         .configs
         .values()
-        .filter(|topic| is_writable(topic) && is_ordered(topic));
+        .filter(|topic| is_writable(topic) && topic.is_ordered());
     ordered.map(|topic| topic.topic_name.as_str()).collect()
 }
 
@@ -143,9 +144,8 @@ async fn check_order_conf(context: &Context, name: &str, topics: &UserTopics) ->
             continue;
         }
         let route: TopicRouteData = decode(&server, response.body())?;
-        let list = route.order_topic_conf.unwrap_or_default();
-        let mut entries = list.split(';').filter_map(|entry| entry.rsplit_once(':'));
-        if entries.any(|(group, _queues)| group.trim() == name) {
+        let list = QueueList::parse(&route.order_topic_conf.unwrap_or_default());
+        if list.count_of(name).is_some() {
             pinned.push(topic);
         }
     }

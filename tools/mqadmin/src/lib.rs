@@ -66,6 +66,7 @@ mod passwords;
 mod permitted;
 mod probes;
 mod purge;
+mod queue_lists;
 mod quotas;
 mod rates;
 mod registry;

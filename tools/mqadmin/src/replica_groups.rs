@@ -80,11 +80,6 @@ pub(super) fn is_writable(topic: &TopicConfig) -> bool {
     topic.perm & perm::WRITE != 0 && topic.write_queue_nums > 0
 }
 
-/// Whether producers choose a queue by a key, so that a change of the queues moves keys.
-pub(super) fn is_ordered(topic: &TopicConfig) -> bool {
-    topic.is_ordered()
-}
-
 /// Joins the first names, and counts the rest.
 pub(super) fn some_of(names: &[impl Borrow<str>]) -> String {
     let (first, rest) = names.split_at(names.len().min(NAMES_MAX));

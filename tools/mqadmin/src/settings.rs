@@ -8,10 +8,10 @@ use super::error::Error;
 use super::json_input::unknown_fields;
 use super::name_server::delete_kv;
 use super::outcomes::{Outcome, Outcomes};
+use super::queue_lists::{self, ORDER_NAMESPACE};
 use super::registry::{Entry, Run};
 use super::state::{Edit, Goal, Goals, Object, Plan, Scope, State, Step, Writer};
 use super::targets::Broker;
-use super::topic_settings::{ORDER_NAMESPACE, put_order_conf};
 use super::topology::Topology;
 use clap::Args;
 use client::{Admin, Client};
@@ -261,7 +261,7 @@ impl<S: Settings, const IS_NEW: bool> Run for Change<S, IS_NEW> {
             self.cluster_name.clone().map_or(Target::AllClusters, Target::Cluster),
         );
         let edit = edit_of::<S>(name, &self.set, &self.attributes)?;
-        let goals = Goals::from([(edit.initial.key(), Goal::Edit(edit))]);
+        let goals = Goals::from([(edit.initial.key(), Goal::Edit(edit.clone()))]);
         let targets = context.targets(&target).await?.named(self.broker_name.as_deref())?;
         let scope = Scope::of(goals.keys());
         let read = async |broker: &Broker| State::read(context, &broker.address, &scope).await;
@@ -287,7 +287,7 @@ impl<S: Settings, const IS_NEW: bool> Run for Change<S, IS_NEW> {
         plan.judge(context).await;
         let masters: Vec<String> = selected.iter().map(|master| master.address.clone()).collect();
         if !self.dry_run {
-            save(context, &plan).await?;
+            save(context, &plan, &edit).await?;
         }
         if context.wants_document() {
             return context.document(
@@ -317,13 +317,13 @@ fn check_new<S: Settings>(goals: &Goals, plan: &Plan) -> Result<(), Error> {
     }
 }
 
-async fn save(context: &Context, plan: &Plan) -> Result<(), Error> {
+async fn save(context: &Context, plan: &Plan, edit: &Edit) -> Result<(), Error> {
     let (writer, mut outcomes) = (Writer::of_edits(context), Vec::new());
     // One at a time, because each rewrites the same entry on the name servers.
     for (master, steps) in &plan.0 {
         let saved = async {
             writer.write(master, steps).await?;
-            let published = publish(context, &Plan(vec![(master.clone(), steps.clone())])).await;
+            let published = publish(context, &Plan(vec![(master.clone(), steps.clone())]), edit).await;
             published.map_err(|error| {
                 error.with_prefix(&format!("changed on {}, but not on the name servers", master.address))
             })
@@ -334,7 +334,7 @@ async fn save(context: &Context, plan: &Plan) -> Result<(), Error> {
 }
 
 /// Updates what the name servers store about an ordered topic.
-async fn publish(context: &Context, plan: &Plan) -> Result<(), Error> {
+async fn publish(context: &Context, plan: &Plan, edit: &Edit) -> Result<(), Error> {
     for (_master, step) in plan.steps() {
         if let (Some(Object::Topic(before)), Some(Object::Topic(after))) = (&step.before, &step.after)
             && before.order
@@ -343,7 +343,7 @@ async fn publish(context: &Context, plan: &Plan) -> Result<(), Error> {
             delete_kv(context, ORDER_NAMESPACE, &after.topic_name).await?;
         }
     }
-    put_order_conf(context, plan, false, false).await.map(drop)
+    queue_lists::publish(context, plan, edit, false).await.map(drop)
 }
 
 #[cfg(test)]

@@ -34,10 +34,6 @@ async fn request(client: &Client, address: &str, topic: &str) -> Result<(BTreeSe
     let (request, topic) = (RequestCode::QUERY_TOPIC_CONSUME_BY_WHO, topic.to_owned());
     let header = Flagged(QueryTopicConsumeByWhoRequest { topic }, &["skipDeleted"]);
     let response = client.invoke(address, request, &header, Bytes::new()).await?;
-    let list: GroupList = protocol::body::from_slice(response.body()).map_err(|error| client::Error::BadBody {
-        request,
-        address: address.to_owned(),
-        error,
-    })?;
+    let list: GroupList = client::body_of(request, address, &response)?;
     Ok((list.group_list, response.ext().get("hasHidden").is_some()))
 }

@@ -6,6 +6,7 @@ use super::error::Error;
 use super::json_input::read_edits;
 use super::name_server::{delete_kv, has_kv, put_kv, send_to_name_servers};
 use super::outcomes::addresses;
+use super::queue_lists::{self, ORDER_NAMESPACE};
 use super::registry::{Entry, Run};
 use super::settings::Settings as _;
 use super::state::{Edit, Object, Plan, Writer};
@@ -19,12 +20,8 @@ use protocol::header::topic::DeleteTopicRequest;
 use protocol::message::sys_flag::perm;
 use protocol::request_code::RequestCode;
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::PathBuf;
-
-/// The KV config namespace that stores each ordered topic's per-broker queue counts.
-pub(super) const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<UpdateTopic>(
@@ -101,8 +98,8 @@ impl Run for UpdateTopic {
         let mut edit = Edit::of_options(&initial, given, &self.attributes);
         edit.kept_flags = flags(None);
         let target = self.of.target()?;
-        let updated = update(context, &target, vec![edit]).await?;
-        report(context, &target, updated, self.order == Some(true), out).await
+        let updated = update(context, &target, vec![edit.clone()]).await?;
+        report(context, &target, updated, &edit, out).await
     }
 }
 
@@ -313,7 +310,7 @@ async fn report(
     context: &Context,
     target: &Target,
     updated: Updated,
-    sets_order: bool,
+    edit: &Edit,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     let is_table = !context.wants_document();
@@ -330,14 +327,17 @@ async fn report(
             format!("create topic to {} success.", master.address)
         }
     };
-    let masters = addresses(&outcomes.print(context, out, line)?.complete()?);
+    let outcomes = outcomes.print(context, out, line)?;
+    // The list follows the masters that have changed, also if another one has failed.
+    let is_whole = !by_broker && outcomes.missing().is_empty();
+    let order_conf = queue_lists::publish(context, &plan, edit, is_whole).await;
+    let (masters, order_conf) = (addresses(&outcomes.complete()?), order_conf?);
     let Some(Object::Topic(topic)) = requests.first() else {
         return Err(Error::other(
             "the cluster has no broker",
             "`mqadmin clusterList` lists the brokers",
         ));
     };
-    let order_conf = put_order_conf(context, &plan, sets_order && !by_broker, sets_order).await?;
     if let Some(conf) = order_conf.as_ref().filter(|_conf| is_table) {
         let whose = if by_broker { "broker" } else { "cluster" };
         writeln!(out, "set {whose} orderConf. isOrder=true, orderConf=[{conf}]")?;
@@ -354,64 +354,6 @@ async fn report(
         }
     }
     Ok(writeln!(out, "{}", java_text(topic))?)
-}
-
-/// Stores the queue counts of the plan's one topic on the name servers, if it is ordered, and returns the new
-/// `broker:count` entries. Unless `always` is set, only the brokers whose count or order changes get an entry.
-/// `replaces` drops the entries of the other brokers.
-pub(super) async fn put_order_conf(
-    context: &Context,
-    plan: &Plan,
-    replaces: bool,
-    always: bool,
-) -> Result<Option<String>, Error> {
-    let changed = plan
-        .steps()
-        .filter_map(|(master, step)| match (&step.before, &step.after) {
-            (Some(Object::Topic(old)), Some(Object::Topic(new)))
-                if !always && old.order && old.write_queue_nums == new.write_queue_nums =>
-            {
-                None
-            }
-            (_, Some(Object::Topic(new))) if new.order => Some((&master.address, new)),
-            _ => None,
-        });
-    let changed: Vec<_> = changed.collect();
-    let Some((_address, TopicConfig { topic_name, .. })) = changed.first() else {
-        return Ok(None);
-    };
-    let (info, mut entries) = (context.admin.cluster_info().await?, BTreeMap::new());
-    for (address, topic) in &changed {
-        let mut brokers = info.broker_addr_table.values();
-        let broker = brokers.find(|data| data.broker_addrs.values().any(|found| found == *address));
-        let name = broker.map(|data| data.broker_name.as_str()).ok_or_else(|| {
-            Error::other(
-                format!("failed to set orderConf: no broker is registered at {address}"),
-                "use the address shown by `mqadmin clusterList`",
-            )
-        })?;
-        entries.insert(name, format!("{name}:{}", topic.write_queue_nums));
-    }
-    let conf = Vec::from_iter(entries.values().map(String::as_str)).join(";");
-    let before = match replaces {
-        true => None,
-        false => context.admin.kv(ORDER_NAMESPACE, topic_name).await?,
-    };
-    // A broker keeps its place, because the order of the list decides the queue of each key.
-    let parts = before
-        .iter()
-        .flat_map(|list| list.split(';'))
-        .filter(|part| !part.is_empty());
-    let mut whole: Vec<String> = parts
-        .map(|part| {
-            part.rsplit_once(':')
-                .and_then(|(name, _queues)| entries.remove(name))
-                .unwrap_or_else(|| part.to_owned())
-        })
-        .collect();
-    whole.extend(entries.into_values());
-    put_kv(context, ORDER_NAMESPACE, topic_name, &whole.join(";")).await?;
-    Ok(Some(conf))
 }
 
 /// Formats the configuration as Apache's mqadmin does.

@@ -42,13 +42,8 @@ impl Topology {
             .client
             .invoke_name_server(request, &Flagged(NoFields, &["withExpected"]), Bytes::new())
             .await?;
-        let invalid = |error| client::Error::BadBody {
-            request,
-            address: address.clone(),
-            error,
-        };
-        let info: ClusterInfo = protocol::body::from_slice(response.body()).map_err(invalid)?;
-        let expected: Expected = protocol::body::from_slice(response.body()).map_err(invalid)?;
+        let info: ClusterInfo = client::body_of(request, &address, &response)?;
+        let expected: Expected = client::body_of(request, &address, &response)?;
         if let Some(listener) = &expected.listener {
             check_distinct(&info, listener)?;
         }

@@ -11,6 +11,7 @@ use protocol::body::route::{AbsentGroup, QueueData, TopicRouteData};
 use protocol::message::sys_flag::perm;
 use protocol::message::sys_flag::topic_flag;
 use protocol::model::java_hash;
+use protocol::queue_list::QueueList;
 use runtime::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -157,12 +158,12 @@ impl TopicRoute {
 }
 
 fn parse_layout(text: &str) -> Option<Vec<(String, u32)>> {
-    let entry = |entry: &str| {
-        let (name, count) = entry.rsplit_once(':')?;
-        Some((name.trim().to_owned(), count.trim().parse().ok()?))
-    };
-    let entries = text.split(';').filter(|entry| !entry.trim().is_empty());
-    let layout: BTreeMap<String, u32> = entries.map(entry).collect::<Option<_>>()?;
+    let list = QueueList::parse(text);
+    let entries = list.entries().map(|entry| {
+        let (name, count) = entry?;
+        Some((name.to_owned(), u32::try_from(count).ok()?))
+    });
+    let layout: BTreeMap<String, u32> = entries.collect::<Option<_>>()?;
     (!layout.is_empty()).then(|| layout.into_iter().collect())
 }
 

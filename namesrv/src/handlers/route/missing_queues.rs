@@ -12,6 +12,7 @@ use crate::route_table::layouts::Site;
 use crate::route_table::{MASTER_ID, is_in_zone};
 use protocol::body::route::{AbsentGroup, BrokerData, QueueData, TopicRouteData};
 use protocol::message::sys_flag::perm;
+use protocol::queue_list::QueueList;
 use runtime::Instant;
 use std::collections::BTreeMap;
 
@@ -61,17 +62,16 @@ impl MissingQueues {
     pub(super) fn order_conf(&self, route: &TopicRouteData) -> Option<String> {
         self.writable().next()?;
         let present = route.queue_datas.iter().filter(|queues| accepts_sends(route, queues));
-        let present = present.map(|queues| (&queues.broker_name, queues.write_queue_nums));
+        let present = present.map(|queues| (queues.broker_name.as_str(), queues.write_queue_nums));
         let missing = self
             .writable()
-            .map(|group| (&group.broker_name, group.write_queue_nums));
-        let counts: BTreeMap<&String, i32> = present.chain(missing).collect();
+            .map(|group| (group.broker_name.as_str(), group.write_queue_nums));
+        let counts: BTreeMap<&str, i32> = present.chain(missing).collect();
         // Clients would fail to parse such a name, and could then send to no broker.
         if counts.keys().any(|name| name.contains([':', ';'])) {
             return None;
         }
-        let entries: Vec<String> = counts.iter().map(|(name, count)| format!("{name}:{count}")).collect();
-        Some(entries.join(";"))
+        QueueList::from_iter(counts).text()
     }
 
     /// Presents the groups as writable. A slave takes the master's place, so that consumers still read from it.

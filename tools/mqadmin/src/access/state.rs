@@ -2,7 +2,7 @@
 
 use crate::state::Rule;
 use client::Admin;
-use protocol::body::access::{AclInfo, UserInfo};
+use protocol::body::access::UserInfo;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One broker's definition of a user. It has a password only if a super user requested it.
@@ -19,7 +19,7 @@ impl UserState {
             return Ok(None);
         };
         let acl = admin.acl(broker, &format!("User:{name}")).await?;
-        let rules = acl.as_ref().map(rules_of).unwrap_or_default();
+        let rules = acl.map(|acl| Rule::all_of(&acl.policies)).unwrap_or_default();
         Ok(Some(UserState { user, rules }))
     }
 
@@ -33,7 +33,7 @@ impl UserState {
         for acl in admin.acls(broker, None, None).await? {
             let name = acl.subject.as_deref().and_then(|subject| subject.strip_prefix("User:"));
             if let Some(state) = name.and_then(|name| all.get_mut(name)) {
-                state.rules = rules_of(&acl);
+                state.rules = Rule::all_of(&acl.policies);
             }
         }
         Ok(all)
@@ -53,8 +53,4 @@ impl UserState {
             .filter_map(|(part, differs)| differs.then_some(part))
             .collect()
     }
-}
-
-pub(super) fn rules_of(acl: &AclInfo) -> BTreeSet<Rule> {
-    Rule::all_of(&acl.policies)
 }

@@ -8,13 +8,13 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::outcomes::Outcomes;
 use crate::permitted::unless_denied;
-use crate::replica_groups::is_ordered;
+use crate::queue_lists::ORDER_NAMESPACE;
 use crate::state::{Cluster, Goal, Goals, Key, Kind, Object, Plan, Step, hosts};
 use crate::targets::Broker;
-use crate::topic_settings::ORDER_NAMESPACE;
 use protocol::body::stats::KvTable;
 use protocol::body::topic::TopicConfig;
 use protocol::header::name_server::GetKvListByNamespaceRequest;
+use protocol::queue_list::QueueList;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use std::collections::BTreeSet;
@@ -40,7 +40,7 @@ pub(super) async fn plan(
     plan: &Plan,
     absent: &[&str],
 ) -> Result<(Plan, Outcomes<()>), Error> {
-    let may_have_list = |object: &Object| matches!(object, Object::Topic(topic) if is_ordered(topic));
+    let may_have_list = |object: &Object| matches!(object, Object::Topic(topic) if topic.is_ordered());
     let topics = goals
         .iter()
         .filter(|(key, goal)| needs_list(goal) || hosts(cluster, key).any(|(_host, old)| may_have_list(old)));
@@ -130,23 +130,23 @@ fn members<'a>(
 }
 
 fn without(list: &str, cluster: &Cluster) -> Option<String> {
-    let is_own = |name: &str| cluster.iter().any(|(broker, _state)| broker.name == name);
-    let others = list
-        .split(';')
-        .filter(|entry| entry.rsplit_once(':').is_some_and(|(name, _queues)| !is_own(name)));
-    Some(Vec::from_iter(others).join(";")).filter(|list| !list.is_empty())
+    let mut list = QueueList::parse(list);
+    cluster.iter().for_each(|(broker, _state)| list.remove(&broker.name));
+    list.text()
 }
 
-fn shrunk(list: &str, goal: &Goal, topic: &TopicConfig) -> String {
-    let entries = list.split(';').map(|entry| match entry.rsplit_once(':') {
-        Some((name, queues))
-            if goal.applies_to(name) && queues.parse().is_ok_and(|queues: i32| queues > topic.write_queue_nums) =>
-        {
-            format!("{name}:{}", topic.write_queue_nums)
+fn shrunk(text: &str, goal: &Goal, topic: &TopicConfig) -> String {
+    let (before, mut after) = (QueueList::parse(text), QueueList::parse(text));
+    for (name, count) in before.entries().flatten() {
+        if goal.applies_to(name) && count > topic.write_queue_nums {
+            after.set(name, topic.write_queue_nums);
         }
-        _ => entry.to_owned(),
-    });
-    Vec::from_iter(entries).join(";")
+    }
+    if after == before {
+        text.to_owned()
+    } else {
+        after.to_string()
+    }
 }
 
 async fn read(context: &Context, server: &Broker) -> Result<KvTable, client::Error> {
@@ -160,16 +160,11 @@ async fn read(context: &Context, server: &Broker) -> Result<KvTable, client::Err
 
 /// Keeps the order of an existing list, and its omissions: an operator removes a replica group before draining it.
 fn updated(list: Option<&String>, members: Vec<(&str, bool)>, topic: &TopicConfig) -> Option<String> {
-    let entries = list.iter().flat_map(|list| list.split(';'));
-    let mut entries: Vec<String> = entries.map(str::to_owned).collect();
+    let mut entries = QueueList::parse(list.map_or("", String::as_str));
     for (name, joins) in members {
-        let wanted = format!("{name}:{}", topic.write_queue_nums);
-        let is_own = |entry: &&mut String| entry.rsplit_once(':').is_some_and(|(own, _queues)| own == name);
-        match entries.iter_mut().find(is_own) {
-            Some(entry) => *entry = wanted,
-            None if joins || list.is_none() => entries.push(wanted),
-            None => {}
+        if joins || list.is_none() || entries.count_of(name).is_some() {
+            entries.set(name, topic.write_queue_nums);
         }
     }
-    Some(entries.join(";")).filter(|list| !list.is_empty())
+    entries.text()
 }

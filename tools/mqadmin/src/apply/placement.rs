@@ -6,11 +6,11 @@ use crate::drain::is_drained;
 use crate::error::Error;
 use crate::gaps::{Gap, Warning};
 use crate::permitted::unless_denied;
-use crate::replica_groups::{is_ordered, some_of};
+use crate::replica_groups::some_of;
 use crate::state::{Goal, Goals, Object, Plan, Step};
 
 fn creates_ordered(step: &Step) -> bool {
-    matches!((&step.before, &step.after), (None, Some(Object::Topic(topic))) if is_ordered(topic))
+    matches!((&step.before, &step.after), (None, Some(Object::Topic(topic))) if topic.is_ordered())
 }
 
 /// Removes the creations on drained groups. Producers would hash keys to their queues, or move keys after the drain.

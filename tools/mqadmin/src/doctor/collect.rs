@@ -10,7 +10,6 @@ use crate::error::Error;
 use crate::output::counted;
 use bytes::Bytes;
 use client::{Admin, Client, NoFields};
-use protocol::body::from_slice;
 use protocol::body::members::ExpectedBrokers;
 use protocol::body::offset::ConsumeStats;
 use protocol::body::route::ClusterInfo;
@@ -159,11 +158,7 @@ async fn wiped_groups(client: &Client, name_server: &str) -> Result<Vec<String>,
         Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => return Ok(Vec::new()),
         response => response?,
     };
-    let table: KvTable = from_slice(response.body()).map_err(|error| client::Error::BadBody {
-        request,
-        address: name_server.to_owned(),
-        error,
-    })?;
+    let table: KvTable = client::body_of(request, name_server, &response)?;
     Ok(table.table.into_keys().collect())
 }
 

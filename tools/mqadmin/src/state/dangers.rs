@@ -5,7 +5,6 @@ use crate::context::{Context, request_all};
 use crate::error::Error;
 use crate::gaps::{Gap, Warning};
 use crate::output::counted;
-use crate::replica_groups::is_ordered;
 use crate::targets::Broker;
 use crate::topic_groups::all_groups;
 use crate::topic_stats::TopicStats;
@@ -63,16 +62,16 @@ impl Plan {
     /// Sets the dangers of every step. It reads the backlog of the queues that a step makes unreadable.
     pub(crate) async fn judge(&mut self, context: &Context) {
         for (broker, steps) in &mut self.0 {
-            let hiding = steps
-                .iter()
-                .filter_map(|step| Some((step.key.name.clone(), hidden_queues(step)?)));
+            let hidden: Vec<_> = steps.iter().map(hidden_queues).collect();
+            let hiding = steps.iter().zip(&hidden);
+            let hiding = hiding.filter_map(|(step, queues)| Some((step.key.name.clone(), queues.clone()?)));
             let backlogs = request_all(hiding, |(topic, queues)| {
                 let (context, address) = (context.clone(), broker.address.clone());
                 async move { backlog(&context, &address, &topic, queues).await }
             });
             let mut backlogs = backlogs.await.into_iter();
-            for step in steps {
-                let backlog = hidden_queues(step).and_then(|_queues| backlogs.next());
+            for (step, queues) in steps.iter_mut().zip(hidden) {
+                let backlog = queues.and_then(|_queues| backlogs.next());
                 step.dangers = judge(
                     step,
                     backlog.map(|read| read.map_err(|error| error.summary())),
@@ -123,7 +122,7 @@ fn judge(step: &Step, backlog: Option<Result<i64, String>>, broker_name: &str) -
             Kind::User => "its clients are locked out",
             _ => "it no longer applies",
         })],
-        (None, Some(Object::Topic(topic))) if step.is_spread && is_ordered(topic) => {
+        (None, Some(Object::Topic(topic))) if step.is_spread && topic.is_ordered() => {
             vec![Reorders.because(KEYS_MOVE)]
         }
         (Some(Object::Topic(before)), Some(Object::Topic(after))) => of_topic(before, after),
@@ -164,9 +163,9 @@ fn of_topic(before: &TopicConfig, after: &TopicConfig) -> Vec<Danger> {
     }
     if is_lite(before) && !is_lite(after) {
         dangers.push(Strands.because("its lite topics can no longer be read"));
-    } else if is_ordered(before) && !is_ordered(after) {
+    } else if before.is_ordered() && !after.is_ordered() {
         dangers.push(Reorders.because("it is no longer ordered"));
-    } else if is_ordered(before) && is_resized {
+    } else if before.is_ordered() && is_resized {
         dangers.push(Reorders.because(KEYS_MOVE));
     }
     let limit = |attributes: &Attributes, key: &str| attributes.get(key)?.parse().ok().filter(|limit: &i64| *limit > 0);

@@ -54,6 +54,10 @@ impl Edit {
         Edit::new(request, given.keys())
     }
 
+    pub(crate) fn names(&self, field: &str) -> bool {
+        self.named.iter().any(|named| named == field)
+    }
+
     fn applied_to(&self, base: &Object) -> Object {
         let (mut fields, mut values) = (base.fields(), self.initial.fields());
         for name in &self.named {
