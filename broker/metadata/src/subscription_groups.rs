@@ -36,6 +36,12 @@ pub struct GroupSettings {
 }
 
 impl GroupSettings {
+    /// Whether a consumer's first use creates this group.
+    #[must_use]
+    pub fn creates(&self, consumer_group: &str) -> bool {
+        self.auto_create || (self.auto_create_system && consumer_group.starts_with(names::SYSTEM_GROUP_PREFIX))
+    }
+
     /// # Errors
     /// `added` more groups do not fit beside the `used` ones.
     pub fn check_room(&self, used: usize, added: usize) -> Result<(), Error> {
@@ -194,8 +200,7 @@ impl SubscriptionGroups {
     /// # Errors
     /// As for [`SubscriptionGroups::for_consumer`].
     pub fn check_creation(&self, consumer_group: &str) -> Result<(), Error> {
-        let system = self.settings.auto_create_system && consumer_group.starts_with(names::SYSTEM_GROUP_PREFIX);
-        if !self.settings.auto_create && !system {
+        if !self.settings.creates(consumer_group) {
             return Err(Error::SubscriptionGroupNotExist(consumer_group.to_owned()));
         }
         check_new_group(consumer_group)?;

@@ -347,7 +347,8 @@ impl Topics {
     }
 
     /// Returns a template topic. It must have the inherit permission, and TBW102 also requires autoCreateTopicEnable.
-    fn template(&self, default_topic: &str) -> Option<&TopicConfig> {
+    #[must_use]
+    pub fn template(&self, default_topic: &str) -> Option<&TopicConfig> {
         let template = self.table.get(default_topic)?;
         let switched_off = default_topic == names::AUTO_CREATE_TOPIC && !self.settings.auto_create;
         (template.perm & perm::INHERIT != 0 && !switched_off).then_some(template)

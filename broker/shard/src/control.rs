@@ -544,6 +544,9 @@ impl Control {
     /// # Errors
     /// The name is invalid, the topic may not be created, or the log rejects the record.
     pub(crate) async fn ensure_topic_of_send(&self, hint: SendHint<'_>) -> Result<(), Error> {
+        if self.topics.borrow().template(hint.default_topic).is_some() {
+            self.check_not_absent(hint.topic).await?;
+        }
         if self.topics.borrow().get(hint.topic).is_none() {
             self.check_writable()?;
             // A send that a full disk refuses must not leave its topic behind. A retry is not refused.
@@ -611,6 +614,9 @@ impl Feature for Control {
 
     fn on_master(self: Rc<Self>) {
         self.drain_changed.set(Instant::now());
+        if let Some(shard) = self.store.shard(ShardId::ZERO) {
+            shard.spawn_as_master(Rc::clone(&self).compare_groups());
+        }
     }
 
     /// No-op: the control tables apply a deletion record before they notify the features.

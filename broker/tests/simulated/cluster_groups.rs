@@ -198,6 +198,27 @@ fn the_defaults_last_only_as_long_as_the_fault() {
 }
 
 #[test]
+fn a_restart_during_the_fault_does_not_keep_the_defaults() {
+    let (cluster, other) = cluster("");
+    let (world, simulation) = (&cluster.world, &cluster.world.simulation);
+    create_on_other(world, "fifo", r#""consumeMessageOrderly":true"#);
+    assert_eq!(world.pull("local", "T", 0, 0).code(), ResponseCode::PULL_NOT_FOUND);
+    create_on_other(world, "local", r#""consumeEnable":false"#);
+    world.run_for(2);
+    simulation.kill(other);
+    assert_eq!(world.pull("fifo", "T", 0, 0).code(), ResponseCode::PULL_NOT_FOUND);
+    world.run_for(2);
+    world.restart();
+    world.run_for(20);
+    assert!(!stored(world, "fifo").consume_message_orderly);
+    simulation.restart(other);
+    world.await_that("the group is copied", |world| {
+        stored(world, "fifo").consume_message_orderly
+    });
+    assert!(stored(world, "local").consume_enable);
+}
+
+#[test]
 fn a_client_that_leaves_during_the_lookup_is_no_member() {
     let (Cluster { world, .. }, other) = &cluster("");
     world.simulation.pause(*other);

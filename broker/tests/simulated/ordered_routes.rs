@@ -6,6 +6,7 @@ use crate::world::{LIMIT, World};
 use protocol::body::from_slice;
 use protocol::body::route::TopicRouteData;
 use protocol::request_code::RequestCode as Code;
+use protocol::response_code::ResponseCode;
 use runtime::sim::NodeId;
 use std::path::Path;
 
@@ -111,6 +112,23 @@ fn the_hour_continues_through_a_restart_of_the_name_server_and_ignores_a_clock_s
     assert_list(world, "F", ALL);
     world.run_for(100);
     assert_list(world, "F", None);
+}
+
+#[test]
+fn a_send_does_not_create_a_topic_whose_groups_are_all_down() {
+    let (Cluster { world, .. }, [b, _c]) = &cluster("{}");
+    world.use_broker(B);
+    create_topic(world, "OnB", 2, FIFO);
+    world.run_for(2);
+    kill(world, *b);
+    world.use_master();
+    assert_eq!(
+        world.send("OnB", 0, b"body").code(),
+        ResponseCode::SERVICE_NOT_AVAILABLE
+    );
+    ok(world.send("New", 0, b"body"));
+    admin(world, "broker forget --brokerName broker-b").unwrap();
+    ok(world.send("OnB", 0, b"body"));
 }
 
 #[test]

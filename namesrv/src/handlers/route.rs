@@ -8,6 +8,7 @@ use crate::kv_config::{ORDER_TOPIC_CONFIG, wiped_groups};
 use crate::name_server::NameServer;
 use crate::route_table::keep_zone;
 use missing_queues::MissingQueues;
+use protocol::body::route::TopicRouteData;
 use protocol::body::to_standard_json;
 use protocol::frame::Frame;
 use protocol::header::Header;
@@ -25,7 +26,11 @@ pub(crate) fn get_route(server: &NameServer, connection: &Connection, request: &
     if !server.is_ready() {
         return Err(Refusal::rule(ResponseCode::SYSTEM_ERROR, "name server not ready"));
     }
-    let Some(mut route) = server.routes.borrow().route(&header.topic, server.rules()) else {
+    let route = server.routes.borrow().route(&header.topic, server.rules());
+    // Clients keep their last route while the topic is not found, but an empty one would take their queues.
+    let has_absent = || server.routes.borrow().layouts.of(&header.topic).next().is_some();
+    let empty = || (request.ext().get("withExpected").is_some() && has_absent()).then(TopicRouteData::default);
+    let Some(mut route) = route.or_else(empty) else {
         let remark = format!("No topic route info in name server for the topic: {}", header.topic);
         return Err(Refusal::rule(ResponseCode::TOPIC_NOT_EXIST, remark));
     };

@@ -2,8 +2,10 @@
 //! a group, and copies what it finds.
 //!
 //! A broker that does not respond must not stop a new group, which is the usual case. The group then gets the defaults,
-//! and the question is repeated until it is answered. Open questions are not stored, so a restart forgets them.
+//! and the question is repeated until it is answered. Open questions are not stored, so a new master compares its
+//! groups with those of the others once.
 
+mod absent_topics;
 mod peers;
 mod shared;
 
@@ -14,6 +16,7 @@ use peers::{NAME_SERVERS, Peers};
 use protocol::attributes::LITE_BIND_TOPIC;
 use protocol::body::group::SubscriptionGroupConfig;
 use protocol::broadcast_member::has_members;
+use protocol::model::names::PREDEFINED_GROUPS;
 use runtime::Instant;
 use runtime::sync::{Semaphore, join_all};
 use shared::Shared;
@@ -196,19 +199,53 @@ impl Control {
             let Ok(found) = peers.find(peer, &group, REPEAT_TIMEOUT).await else {
                 return;
             };
-            // An operator's update or deletion since the creation stays.
-            if let Some(found) = found.filter(|_found| self.subscription_groups.borrow().has_defaults(&group)) {
-                let broker = &peer.name;
-                match self.adopt(found) {
-                    Ok(()) => tracing::warn!(%group, broker, "replaced the default configuration of a consumer group"),
-                    Err(error) => tracing::warn!(%group, broker, %error, "failed to copy a consumer group"),
-                }
-            }
+            found.into_iter().for_each(|found| self.replace_defaults(found, peer));
             if let Some(groups) = unanswered.borrow_mut().get_mut(&peer.name) {
                 groups.remove(&group);
             }
         }
         unanswered.borrow_mut().remove(&peer.name);
+    }
+
+    /// Answers the open questions of an earlier master. Which groups had one is unknown, and an operator may have
+    /// configured a group on one broker only, so this copies only the kinds that must be the same everywhere.
+    pub(super) async fn compare_groups(self: Rc<Self>) {
+        let (peers, mut compared) = (&self.cluster_groups.peers, BTreeSet::new());
+        loop {
+            let settings = self.store.settings();
+            let may_have_created = settings.config.auto_create_subscription_group
+                && self.subscription_groups.borrow().len() > PREDEFINED_GROUPS.len();
+            if !may_have_created || settings.config.name_servers().is_empty() {
+                return;
+            }
+            runtime::sleep(REPEAT_INTERVAL).await;
+            let Ok(members) = peers.members(&settings, REPEAT_TIMEOUT).await else {
+                continue;
+            };
+            for peer in members.iter() {
+                if !compared.contains(&peer.name)
+                    && let Ok(groups) = peers.configured(peer).await
+                {
+                    let special = groups.values().filter(|config| has_special_kind(config));
+                    special.for_each(|found| self.replace_defaults(found.clone(), peer));
+                    compared.insert(peer.name.clone());
+                }
+            }
+            if members.iter().all(|peer| compared.contains(&peer.name)) {
+                return;
+            }
+        }
+    }
+
+    /// An operator's update or deletion since the creation stays.
+    fn replace_defaults(&self, found: SubscriptionGroupConfig, peer: &peers::Peer) {
+        let (group, broker) = (found.group_name.clone(), &peer.name);
+        if self.subscription_groups.borrow().has_defaults(&group) {
+            match self.adopt(found) {
+                Ok(()) => tracing::warn!(%group, broker, "replaced the default configuration of a consumer group"),
+                Err(error) => tracing::warn!(%group, broker, %error, "failed to copy a consumer group"),
+            }
+        }
     }
 }
 

@@ -21,9 +21,7 @@ impl MessageStore {
     }
 
     fn creates_group(&self, group: &str) -> bool {
-        let config = &self.settings().config;
-        config.auto_create_subscription_group
-            || (group.starts_with(topics::SYSTEM_GROUP_PREFIX) && config.enable_create_sys_group)
+        super::group_settings(&self.settings(), self).creates(group)
     }
 
     /// Copies a missing group from another broker of the cluster, if one has configured it.

@@ -1,4 +1,4 @@
-//! Lists the other replica groups of the cluster, and reads a consumer group from one without creating it there.
+//! Lists the other replica groups of the cluster, and reads their consumer groups without creating any there.
 //!
 //! An error is the text of its cause, because callers only log it and ask again.
 
@@ -9,8 +9,10 @@ use config::settings::Settings;
 use metadata::subscription_groups::is_default;
 use protocol::body::from_slice;
 use protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
-use protocol::body::route::ClusterInfo;
+use protocol::body::route::{AbsentGroup, ClusterInfo, TopicRouteData};
 use protocol::frame::Frame;
+use protocol::header::Header;
+use protocol::header::name_server::GetRouteInfoResponse;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
@@ -45,8 +47,15 @@ pub(super) struct Peer {
     pub(super) name: String,
     /// Its master, or else a slave. `None` if no broker is registered.
     address: Option<String>,
-    /// The groups of an Apache broker that differ from the defaults.
+    /// Its groups that differ from the defaults.
     listed: Shared<Rc<Groups>>,
+}
+
+impl Peer {
+    fn address(&self) -> Result<&str, String> {
+        let absent = || "no broker of the replica group is registered".to_owned();
+        self.address.as_deref().ok_or_else(absent)
+    }
 }
 
 /// The part of a RingMQ name server's response that includes the replica groups that are down.
@@ -110,6 +119,42 @@ impl Peers {
         Ok(peers.collect())
     }
 
+    /// The replica groups of an ordered topic, if none of them is registered. Apache's name servers know none.
+    pub(super) async fn absent_hosts(
+        &self,
+        settings: &Settings,
+        topic: &str,
+        limit: Duration,
+    ) -> Result<Vec<AbsentGroup>, String> {
+        let ask = async |name_server: &String| {
+            let fields = |out: &mut HeaderWriter<'_>| {
+                out.put("topic", topic);
+                out.put_bool("withExpected", true);
+            };
+            let response = self
+                .request(name_server, RequestCode::GET_ROUTEINFO_BY_TOPIC, fields)
+                .await?;
+            let header = GetRouteInfoResponse::decode(response.ext()).map_err(|error| error.to_string())?;
+            match header.absent_groups {
+                Some(groups) if body_of::<TopicRouteData>(&response)?.queue_datas.is_empty() => {
+                    from_slice(groups.as_bytes()).map_err(|error| error.to_string())
+                }
+                _ => Ok(Vec::new()),
+            }
+        };
+        let name_servers = settings.config.name_servers();
+        let first = async {
+            let answers = first_success(name_servers.iter().map(ask)).await;
+            answers.map_err(|causes| causes.join("; "))
+        };
+        self.within(NAME_SERVERS, limit, first).await
+    }
+
+    /// All groups of a peer that differ from the defaults.
+    pub(super) async fn configured(&self, peer: &Peer) -> Result<Rc<Groups>, String> {
+        peer.listed.get(async || self.list(peer.address()?).await).await
+    }
+
     /// Returns a group's configuration, unless the peer lacks the group or has the defaults.
     pub(super) async fn find(
         &self,
@@ -117,20 +162,14 @@ impl Peers {
         group: &str,
         limit: Duration,
     ) -> Result<Option<SubscriptionGroupConfig>, String> {
-        let address = peer
-            .address
-            .as_deref()
-            .ok_or("no broker of the replica group is registered")?;
+        let address = peer.address()?;
         let find = async {
             let code = RequestCode::FIND_SUBSCRIPTION_GROUP;
             let response = self.request(address, code, |out| out.put("group", group)).await?;
             match response.response_code() {
                 ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST => Ok(None),
                 // Apache's request for one group would create it.
-                ResponseCode::REQUEST_CODE_NOT_SUPPORTED => {
-                    let listed = peer.listed.get(async || self.list(address).await).await?;
-                    Ok(listed.get(group).cloned())
-                }
+                ResponseCode::REQUEST_CODE_NOT_SUPPORTED => Ok(self.configured(peer).await?.get(group).cloned()),
                 _ => body_of(&response).map(Some),
             }
         };
