@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"fmt"
 	"os"
+	"strconv"
 	"sync"
 	"sync/atomic"
 
@@ -11,25 +12,28 @@ import (
 	"github.com/apache/rocketmq-client-go/v2/primitive"
 )
 
-// delivery runs a push consumer until its input ends: ringmq-go-clients --delivery NAMESRV TOPIC.
+// delivery runs a push consumer until its input ends: ringmq-go-clients --delivery NAMESRV TOPIC [GROUP].
+// The default group is "go".
 // tests/deploy/delivery/consumers.py describes the input and output.
-func delivery(namesrv, topic string) {
+func delivery(namesrv, topic, group string) {
 	var running sync.Mutex
 	var fails atomic.Bool
 	listener := func(messages ...*primitive.MessageExt) consumer.ConsumeResult {
 		// By default, a batch has one message.
 		label := string(messages[0].Body)
-		fmt.Println("BEGAN go", label)
+		fmt.Println("BEGAN", group, label)
 		running.Lock()
 		defer running.Unlock()
 		if fails.Load() {
-			fmt.Println("FAILED go", label)
+			fmt.Println("FAILED", group, label)
 			return consumer.ConsumeRetryLater
 		}
-		fmt.Println("CONSUMED go", label)
+		fmt.Println("CONSUMED", group, label)
 		return consumer.ConsumeSuccess
 	}
-	_, err := startConsumer(world{namesrv: namesrv}, topic, consumer.MessageSelector{}, listener, consumer.WithGroupName("go"))
+	// As by default, the client's ID ends in its process ID.
+	instance := consumer.WithInstance(strconv.Itoa(os.Getpid()))
+	_, err := startConsumer(world{namesrv: namesrv}, topic, consumer.MessageSelector{}, listener, consumer.WithGroupName(group), instance)
 	if err != nil {
 		panic(err)
 	}

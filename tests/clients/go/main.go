@@ -58,8 +58,8 @@ var scenarios = []scenario{
 
 func main() {
 	rlog.SetLogLevel("fatal")
-	if len(os.Args) == 4 && os.Args[1] == "--delivery" {
-		delivery(os.Args[2], os.Args[3])
+	if len(os.Args) >= 4 && os.Args[1] == "--delivery" {
+		delivery(os.Args[2], os.Args[3], append(os.Args, "go")[4])
 		return
 	}
 	if len(os.Args) == 6 && os.Args[1] == "--member" {

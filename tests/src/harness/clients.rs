@@ -255,11 +255,7 @@ impl Client {
     /// A producer and a push consumer in each client, by name. The one for Java 4.9 uses the VIP channel.
     pub fn members() -> [(&'static str, Client); 4] {
         const CLASS: &str = "ringmq.interop.Member";
-        let mut old = Client::old_java("4.9.8").property("com.rocketmq.sendMessageWithVIPChannel", "true");
-        // The class path and the main class come last.
-        old.leading.pop();
-        *old.leading.last_mut().expect("a class path") += &format!(":{}/interop.jar", build_java().display());
-        old.leading.push(CLASS.to_owned());
+        let old = Client::java_4_program(CLASS).property("com.rocketmq.sendMessageWithVIPChannel", "true");
         let mut go = Client::go();
         go.leading.push("--member".to_owned());
         let out = build_maven("Java gRPC client", "tests/clients/grpc", "grpc", "grpc.jar");
@@ -269,6 +265,33 @@ impl Client {
             ("go", go),
             ("grpc", Client::java_class(&out, "grpc.jar", "ringmq.grpc.Member", &[])),
         ]
+    }
+
+    /// The push consumers that a [`super::Recorder`] runs, by name.
+    pub fn recorders() -> [(&'static str, Client); 4] {
+        const CLASS: &str = "ringmq.interop.Recorder";
+        let mut go = Client::go();
+        go.leading.push("--delivery".to_owned());
+        let out = build_maven("Java gRPC client", "tests/clients/grpc", "grpc", "grpc.jar");
+        [
+            ("java4", Client::java_4_program(CLASS)),
+            ("java5", Client::java_program(CLASS, &[])),
+            ("go", go),
+            (
+                "grpc",
+                Client::java_class(&out, "grpc.jar", "ringmq.grpc.Delivery", &[]),
+            ),
+        ]
+    }
+
+    /// A program of `tests/clients/java` with the libraries of 4.9.
+    fn java_4_program(class: &str) -> Client {
+        let mut old = Client::old_java("4.9.8");
+        // The class path and the main class come last.
+        old.leading.pop();
+        *old.leading.last_mut().expect("a class path") += &format!(":{}/interop.jar", build_java().display());
+        old.leading.push(class.to_owned());
+        old
     }
 
     /// Remoting producers that choose the queue by a key, by name.

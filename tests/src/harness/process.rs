@@ -120,6 +120,14 @@ impl Process {
         self.end();
     }
 
+    /// Sends SIGKILL, and returns the output that no wait has seen.
+    pub fn kill_and_read(&mut self) -> &[String] {
+        let seen = self.seen.len();
+        self.end();
+        self.drain();
+        &self.seen[seen..]
+    }
+
     /// Sends SIGSTOP, which pauses the process until [`Process::resume`].
     pub fn pause(&self) {
         self.signal(Signal::STOP);

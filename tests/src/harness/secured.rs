@@ -5,8 +5,8 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-const USER: &str = "application";
-const PASSWORD: &str = "application-secret";
+pub(super) const USER: &str = "application";
+pub(super) const PASSWORD: &str = "application-secret";
 const ADMIN_LIMIT: Duration = Duration::from_secs(30);
 
 const PLAIN_ACL: &str = "accounts:
@@ -18,7 +18,7 @@ const PLAIN_ACL: &str = "accounts:
   defaultTopicPerm: PUB|SUB
   defaultGroupPerm: SUB
 ";
-const USERS: &str = r#"authenticationEnabled=true
+pub(super) const USERS: &str = r#"authenticationEnabled=true
 authorizationEnabled=true
 initAuthenticationUser={"username":"root","password":"root-secret"}"#;
 

@@ -8,28 +8,28 @@ import org.apache.rocketmq.client.apis.consumer.ConsumeResult;
 import org.apache.rocketmq.client.apis.consumer.FilterExpression;
 
 /**
- * A push consumer of the group "grpc": {@code Delivery HOST:PORT TOPIC}. tests/deploy/delivery/consumers.py describes
- * the input and output.
+ * A push consumer: {@code Delivery HOST:PORT TOPIC [GROUP]}. The default group is "grpc".
+ * tests/deploy/delivery/consumers.py describes the input and output.
  */
 public final class Delivery {
     public static void main(String[] arguments) throws Exception {
         Semaphore running = new Semaphore(1, true);
-        ClientConfiguration configuration = ClientConfiguration.newBuilder().setEndpoints(arguments[0]).enableSsl(false)
-            .setRequestTimeout(java.time.Duration.ofSeconds(20)).build();
-        Scenarios.PROVIDER.newPushConsumerBuilder().setClientConfiguration(configuration).setConsumerGroup("grpc")
+        String group = arguments.length > 2 ? arguments[2] : "grpc";
+        ClientConfiguration configuration = Member.configuration(arguments[0]);
+        Scenarios.PROVIDER.newPushConsumerBuilder().setClientConfiguration(configuration).setConsumerGroup(group)
             .setSubscriptionExpressions(Map.of(arguments[1], FilterExpression.SUB_ALL)).setMessageListener(message -> {
                 String label = Scenarios.text(message);
-                System.out.println("BEGAN grpc " + label);
+                System.out.println("BEGAN " + group + " " + label);
                 running.acquireUninterruptibly();
                 running.release();
-                System.out.println("CONSUMED grpc " + label);
+                System.out.println("CONSUMED " + group + " " + label);
                 return ConsumeResult.SUCCESS;
             }).build();
         for (Scanner input = new Scanner(System.in); input.hasNextLine(); System.out.println("DONE")) {
-            if (input.nextLine().equals("pause")) {
-                running.acquire();
-            } else {
-                running.release();
+            switch (input.nextLine()) {
+                case "pause" -> running.acquire();
+                case "resume" -> running.release();
+                default -> { }
             }
         }
         // The client's threads would keep the JVM running.

@@ -16,11 +16,16 @@ import org.apache.rocketmq.client.apis.producer.Producer;
  * input and output.
  */
 public final class Member {
-    public static void main(String[] arguments) throws Exception {
+    /** Requests are signed if the environment has credentials. */
+    static ClientConfiguration configuration(String endpoints) {
         String user = System.getenv("RINGMQ_ACCESS_KEY");
-        Map<String, String> options = user == null ? Map.of("endpoints", arguments[0])
-            : Map.of("endpoints", arguments[0], "access-key", user, "secret-key", System.getenv("RINGMQ_SECRET_KEY"));
-        ClientConfiguration configuration = new Scenarios(options).configuration;
+        Map<String, String> options = user == null ? Map.of("endpoints", endpoints)
+            : Map.of("endpoints", endpoints, "access-key", user, "secret-key", System.getenv("RINGMQ_SECRET_KEY"));
+        return new Scenarios(options).configuration;
+    }
+
+    public static void main(String[] arguments) throws Exception {
+        ClientConfiguration configuration = configuration(arguments[0]);
         String topic = arguments[1];
         Scenarios.PROVIDER.newPushConsumerBuilder().setClientConfiguration(configuration).setConsumerGroup(arguments[2])
             .setSubscriptionExpressions(Map.of(topic, FilterExpression.SUB_ALL)).setMessageListener(message -> {

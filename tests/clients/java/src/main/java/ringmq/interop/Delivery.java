@@ -1,9 +1,6 @@
 package ringmq.interop;
 
-import java.nio.charset.StandardCharsets;
-import java.util.List;
 import java.util.Scanner;
-import java.util.concurrent.Semaphore;
 import org.apache.rocketmq.client.consumer.DefaultLitePullConsumer;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
@@ -12,7 +9,6 @@ import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerOrderly;
 import org.apache.rocketmq.client.exception.MQClientException;
 import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
-import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.remoting.protocol.heartbeat.MessageModel;
 import org.apache.rocketmq.tools.command.MQAdminStartup;
 
@@ -23,7 +19,6 @@ import org.apache.rocketmq.tools.command.MQAdminStartup;
 public final class Delivery {
     /** The first request of a JVM on a busy host takes longer than the default. */
     private static final int REQUEST_TIMEOUT_MS = 30_000;
-    private static final Semaphore RUNNING = new Semaphore(1, true);
     private static String namesrv;
     private static String topic;
 
@@ -40,8 +35,8 @@ public final class Delivery {
         for (Scanner input = new Scanner(System.in); input.hasNextLine(); System.out.println("DONE")) {
             String command = input.nextLine();
             switch (command) {
-                case "pause" -> RUNNING.acquire();
-                case "resume" -> RUNNING.release();
+                case "pause" -> Listeners.RUNNING.acquire();
+                case "resume" -> Listeners.RUNNING.release();
                 default -> MQAdminStartup.main0((command + " -n " + namesrv).split(" "), null);
             }
         }
@@ -62,7 +57,7 @@ public final class Delivery {
         DefaultMQPushConsumer consumer = push(group);
         consumer.setMessageModel(model);
         consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
-            consume(group, messages);
+            Listeners.consume(group, messages);
             return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
         });
         consumer.start();
@@ -71,7 +66,7 @@ public final class Delivery {
     private static void orderly(String group) throws MQClientException {
         DefaultMQPushConsumer consumer = push(group);
         consumer.registerMessageListener((MessageListenerOrderly) (messages, context) -> {
-            consume(group, messages);
+            Listeners.consume(group, messages);
             return ConsumeOrderlyStatus.SUCCESS;
         });
         consumer.start();
@@ -86,18 +81,8 @@ public final class Delivery {
         consumer.start();
         new Thread(() -> {
             while (true) {
-                consume(group, consumer.poll());
+                Listeners.consume(group, consumer.poll());
             }
         }).start();
-    }
-
-    private static void consume(String group, List<MessageExt> messages) {
-        for (MessageExt message : messages) {
-            String subject = group + " " + new String(message.getBody(), StandardCharsets.UTF_8);
-            System.out.println("BEGAN " + subject);
-            RUNNING.acquireUninterruptibly();
-            RUNNING.release();
-            System.out.println("CONSUMED " + subject);
-        }
     }
 }
