@@ -39,6 +39,7 @@ pub(crate) mod send;
 pub(crate) mod send_back;
 pub(crate) mod static_topics;
 pub(crate) mod story;
+pub(crate) mod suspension;
 pub(crate) mod tiered;
 pub(crate) mod timer;
 pub(crate) mod topic;

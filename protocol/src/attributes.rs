@@ -22,6 +22,8 @@ pub struct Attribute {
     /// Whether Apache RocketMQ lacks the attribute. Its broker would load it, but refuse every update that names it, so
     /// an export omits it.
     pub is_own: bool,
+    /// Whether operators set it during an incident. A cluster file then neither sets nor removes it.
+    pub is_temporary: bool,
 }
 
 /// The valid values of an attribute.
@@ -33,6 +35,8 @@ enum Values {
     Numbers(i64, i64),
     /// The name of a topic.
     Topic,
+    /// A list of client IDs, of at most this many bytes.
+    ClientIds(usize),
 }
 
 /// Whether an update of an existing topic or group can edit an attribute.
@@ -83,6 +87,10 @@ attributes! {
 attributes! {
     /// Attributes of subscription groups.
     GROUP_ATTRIBUTES:
+    /// The group is [paused](crate::suspension).
+    CONSUME_PAUSED = "consume.paused", BOOLEAN, is_own: true, is_temporary: true;
+    /// The IDs of the group's [excluded](crate::suspension) clients.
+    CONSUME_EXCLUDED = "consume.excluded", Values::ClientIds(8192), is_own: true, is_temporary: true;
     /// Percentage of pops on a priority topic that start with the highest priority.
     PRIORITY_FACTOR = "priority.factor", Values::Numbers(0, 100);
     /// The parent topic whose lite topics the group consumes.
@@ -112,6 +120,12 @@ pub fn own_keys() -> impl Iterator<Item = &'static str> {
     all.filter(|attribute| attribute.is_own).map(|attribute| attribute.key)
 }
 
+/// The keys of the [temporary](Attribute::is_temporary) attributes, which only groups have.
+pub fn temporary_keys() -> impl Iterator<Item = &'static str> {
+    let all = GROUP_ATTRIBUTES.iter().filter(|attribute| attribute.is_temporary);
+    all.map(|attribute| attribute.key)
+}
+
 /// The value to which `edits` set an attribute.
 #[must_use]
 pub fn added<'a>(edits: &'a Attributes, key: &str) -> Option<&'a str> {
@@ -127,6 +141,7 @@ impl Attribute {
             change: Change::Allowed,
             lowering_needs: None,
             is_own: false,
+            is_temporary: false,
         }
     }
 
@@ -145,6 +160,10 @@ impl Attribute {
                     self.unit
                 )),
             },
+            Values::ClientIds(max) => (value.len() > max).then(|| {
+                let size = value.len();
+                format!("has {size} bytes of client IDs, and may have {max}; remove some with mqadmin group include")
+            }),
             Values::Topic => check_new_topic(value)
                 .err()
                 .map(|error| format!("is not a valid topic name: {error}")),

@@ -26,5 +26,6 @@ pub mod request_code;
 pub mod response_code;
 mod search;
 pub mod static_topic;
+pub mod suspension;
 pub mod user_text;
 pub mod version;

@@ -213,6 +213,8 @@ codes! {
     FIND_SUBSCRIPTION_GROUP = 19_470;
     /// Returns the rates of one statistic over the last hour and day. Has the header of `VIEW_BROKER_STATS_DATA`.
     GET_RATE_HISTORY = 19_471;
+    /// Pauses or resumes a consumer group, or excludes or includes its clients.
+    SUSPEND_CONSUMPTION = 19_475;
     /// Acknowledges several popped messages, with a result for each. See [`crate::body::ack_receipts`].
     ACK_RECEIPTS = 19_480;
     /// Returns a group's clients and the state of its queues. Has the header of `GET_CONSUMER_CONNECTION_LIST`.

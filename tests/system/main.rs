@@ -7,6 +7,7 @@ mod clients;
 mod console;
 mod disk_full;
 mod docs;
+mod exclusions;
 mod golden;
 mod grpc;
 mod hosts;

@@ -20,8 +20,8 @@ function subscriptionList({ subscriptions }) {
   return lines.length ? el("div", {}, lines) : "–";
 }
 
-/** `selection` returns the options that narrow the list. */
-export const clientList = (selection) => commandList("clients", [
+/** `selection` returns the options that narrow the list. `more` has further columns. */
+export const clientList = (selection, more = []) => commandList("clients", [
   [t("Client"), (row) => row.clientId, "name", "client"],
   [t("Role"), (row) => (row.kind === "producer" ? t("producer") : t("consumer")), "word", "kind"],
   [t("Group"), (row) => (row.kind === "producer" ? row.group : el("a", { href: link("group", row.group) }, row.group)), "", "group"],
@@ -29,6 +29,7 @@ export const clientList = (selection) => commandList("clients", [
   [t("Language"), (row) => row.language, "word", "language"],
   [t("Version"), (row) => row.version, "word", "version"],
   [t("Subscriptions of the group"), subscriptionList],
+  ...more,
 ], async (page) => {
   const { clients: rows, clientCount: total, producersOmitted } = await runQuery("cluster-clients", { ...selection(), ...page });
   const notes = [producersOmitted && t("Only the consumers of your groups are listed. Producers need the Get permission on the cluster."), total > 0 && count(total, "client", "clients")];

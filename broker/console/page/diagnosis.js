@@ -18,6 +18,7 @@ const kinds = () => [
   ["slow", t("Slower than production"), "slow_consumption"],
   ["awaiting_retry", t("Awaiting retry"), "awaiting_retry"],
   ["forbidden", t("Consumption disabled"), "disabled"],
+  ["paused", t("Consumption paused"), "paused"],
   ["no_master", t("Master unavailable"), "no_master"],
   ["subscription_refused", t("Requests refused"), "refused"],
   ["denied", t("Access denied")],

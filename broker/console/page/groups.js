@@ -8,6 +8,7 @@ import { commandList } from "./lists.js";
 import { resetDialog } from "./reset.js";
 import { deadLetterCounts } from "./dead.js";
 import { clientList } from "./clients.js";
+import { suspension } from "./suspension.js";
 
 const REFRESH_MS = 5000;
 
@@ -56,11 +57,12 @@ export function group(name) {
   const load = () => fill(container, whenLoaded(loadSettings("group", name).then((settings) => {
     lag = diagnosis(name, [...new Set(settings.map(({ clusterName }) => clusterName))], (queue) => resetDialog(name, { queue }, refresh));
     refresh();
+    const suspended = suspension(name, settings, load);
     return [
-      el("div", { class: "bar" }, action(t("Reset offsets"), reset), action(t("Edit"), () => editDialog("group", name, load)),
+      el("div", { class: "bar" }, action(t("Reset offsets"), reset), action(t("Edit"), () => editDialog("group", name, load)), suspended.buttons,
         el("a", { href: link("dead", name) }, t("Dead letters"), deadCount), el("span", { class: "fill" }), action(t("Delete"), remove)),
       lag.node,
-      section(t("Consumers"), clientList(() => ({ group: name })).node),
+      section(t("Consumers"), clientList(() => ({ group: name }), [suspended.column]).node, suspended.node),
       section(t("Settings"), settingsView("group", settings)),
     ];
   })));

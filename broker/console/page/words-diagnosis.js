@@ -9,6 +9,7 @@ addWords({
   "Clients share an ID": "客户端 ID 重复",
   "Consuming client": "消费客户端",
   "Consumption disabled": "消费已禁用",
+  "Consumption paused": "消费已暂停",
   "Copied": "已复制",
   "Copy": "复制",
   "Failing FIFO head": "FIFO 队首消息失败",

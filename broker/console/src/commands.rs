@@ -122,6 +122,10 @@ const COMMANDS: &[Command] = &[
     mutating("topic-edit", SETTINGS),
     mutating("group-add", SETTINGS),
     mutating("group-edit", SETTINGS),
+    mutating("group-pause", &["groupName", "clusterName"]),
+    mutating("group-resume", &["groupName", "clusterName"]),
+    mutating("group-exclude", &["groupName", "clusterName", "client"]),
+    mutating("group-include", &["groupName", "clusterName", "client"]),
     mutating("createUser", &["clusterName", "username", "password", "userType"]),
     mutating(
         "updateUser",

@@ -35,6 +35,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/groups.js", SCRIPT, include_str!("../page/groups.js")),
     ("/words-admin.js", SCRIPT, include_str!("../page/words-admin.js")),
     ("/settings.js", SCRIPT, include_str!("../page/settings.js")),
+    ("/suspension.js", SCRIPT, include_str!("../page/suspension.js")),
     ("/rates.js", SCRIPT, include_str!("../page/rates.js")),
     ("/clients.js", SCRIPT, include_str!("../page/clients.js")),
     ("/replicas.js", SCRIPT, include_str!("../page/replicas.js")),

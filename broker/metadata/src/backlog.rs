@@ -6,6 +6,7 @@
 use protocol::body::subscription::{self, SubscriptionData};
 use protocol::model::names::RETRY_PREFIX;
 use protocol::quota::Quota;
+use protocol::suspension::Suspension;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -53,6 +54,9 @@ pub struct GroupBacklog {
     /// The memory share for which the broker is keeping consumers waiting.
     #[serde(default)]
     pub full_share: Option<String>,
+    /// `None` if the broker has no configuration of the group.
+    #[serde(default)]
+    pub suspension: Option<Suspension>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,6 +12,7 @@ use protocol::body::group::GroupRetryPolicy;
 use protocol::body::subscription::SubscriptionData;
 use protocol::message::sys_flag::perm;
 use protocol::model::{QueueId, check_topic, names};
+use protocol::suspension::Suspension;
 use protocol::{broadcast_member, lite_topic};
 use runtime::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -104,6 +105,8 @@ pub struct SubscriptionGroup {
     pub name: Arc<str>,
     /// Whether the group may consume.
     pub consume_enable: bool,
+    /// Set if the group is paused or has excluded clients.
+    pub suspension: Option<Arc<Suspension>>,
     /// Whether the group may consume in broadcasting mode.
     pub consume_broadcast_enable: bool,
     /// The brokerId that consumers are directed to.
@@ -135,6 +138,12 @@ pub struct ClientRetryLimit {
 }
 
 impl SubscriptionGroup {
+    #[must_use]
+    #[inline]
+    pub fn is_paused(&self) -> bool {
+        self.suspension.as_ref().is_some_and(|suspension| suspension.is_paused)
+    }
+
     /// The number of retries of a message whose remoting client may have requested a limit.
     #[must_use]
     pub fn retry_limit(&self, requested: Option<ClientRetryLimit>) -> i32 {
@@ -239,6 +248,8 @@ pub struct TableCopies {
     former_queues: HashMap<Arc<str>, u32>,
     static_topics: HashMap<Arc<str>, Arc<StaticTopic>>,
     groups: SplitMap<Arc<str>, Arc<SubscriptionGroup>>,
+    /// The number of groups with a suspension.
+    suspended_groups: usize,
     subscriptions: SplitMap<Arc<str>, Arc<Subscriptions>>,
     /// The topics that each group may not read.
     forbidden: HashMap<Arc<str>, HashSet<Arc<str>>>,
@@ -285,9 +296,14 @@ impl TableCopies {
                 let name = Arc::from(topic.mapping.topic.as_str());
                 self.static_topics.insert(name, Arc::new((*topic).clone()));
             }
-            TableUpdate::Group(group) => drop(self.groups.insert(Arc::clone(&group.name), Arc::new((*group).clone()))),
+            TableUpdate::Group(group) => {
+                let before = self.groups.insert(Arc::clone(&group.name), Arc::new((*group).clone()));
+                self.suspended_groups += usize::from(group.suspension.is_some());
+                self.suspended_groups -= usize::from(before.is_some_and(|before| before.suspension.is_some()));
+            }
             TableUpdate::GroupDeleted(group) => {
-                self.groups.remove(&group);
+                let before = self.groups.remove(&group);
+                self.suspended_groups -= usize::from(before.is_some_and(|before| before.suspension.is_some()));
                 self.cold_read_limits.remove(&group);
                 self.forbidden.remove(&group);
             }
@@ -378,6 +394,18 @@ impl TableCopies {
     #[must_use]
     pub fn group(&self, group: &str) -> Option<Arc<SubscriptionGroup>> {
         self.groups.get(group).cloned()
+    }
+
+    /// Whether any group is paused or has excluded clients. If not, a pop can skip the lookup of its group.
+    #[must_use]
+    #[inline]
+    pub fn has_suspended_groups(&self) -> bool {
+        self.suspended_groups > 0
+    }
+
+    #[must_use]
+    pub fn is_paused(&self, group: &str) -> bool {
+        self.has_suspended_groups() && self.groups.get(group).is_some_and(|group| group.is_paused())
     }
 
     /// The broadcasting group of which `member` is a member.

@@ -18,6 +18,7 @@ use protocol::body::topic::DataVersion;
 use protocol::broadcast_member::{BROADCASTING, CONSUME_MODEL, PARENT_LENGTH_MAX, has_members};
 use protocol::message::sys_flag::perm;
 use protocol::model::{check_group, check_new_group, check_topic, names};
+use protocol::suspension::Suspension;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -552,10 +553,19 @@ fn detail_bytes(config: &SubscriptionGroupConfig) -> usize {
         .map_or(0, |custom| size_of_val(&*custom.next));
     3 * config.group_name.len()
         + attribute_bytes(&config.attributes)
+        + suspension_bytes(config)
         + stored.sum::<usize>()
         + policy.kind.len()
         // The cores share a second copy of an enforced policy.
         + (1 + usize::from(config.enforces_retries())) * delays
+}
+
+/// The cores share a parsed copy of the excluded clients.
+fn suspension_bytes(config: &SubscriptionGroupConfig) -> usize {
+    let ids = config.attributes.get(attributes::CONSUME_EXCLUDED);
+    ids.map_or(0, |ids| {
+        bytes::TREE_NODE + ids.len() + ids.split(' ').count() * 2 * size_of::<String>()
+    })
 }
 
 fn forbidden_bytes(topic: &str) -> usize {
@@ -588,6 +598,9 @@ impl From<&SubscriptionGroupConfig> for SubscriptionGroup {
         SubscriptionGroup {
             name: Arc::from(config.group_name.as_str()),
             consume_enable: config.consume_enable,
+            suspension: Some(Suspension::of(&config.attributes))
+                .filter(|one| !one.is_empty())
+                .map(Arc::new),
             consume_broadcast_enable: config.consume_broadcast_enable,
             broker_id: config.broker_id,
             slow_broker_id: config.which_broker_when_consume_slowly,

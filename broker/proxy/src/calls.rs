@@ -1,6 +1,7 @@
 //! The handlers of the gRPC calls, and the periodic tasks that act for clients.
 
 pub(crate) mod dispatch;
+pub(crate) mod exclusions;
 pub(crate) mod lite;
 pub(crate) mod offsets;
 pub(crate) mod popping;

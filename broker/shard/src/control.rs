@@ -5,6 +5,7 @@
 //! once the record is committed and the topic is registered.
 
 mod cluster_groups;
+mod exclusions;
 mod lookups;
 pub mod routes;
 
@@ -362,6 +363,26 @@ impl Control {
     /// # Errors
     /// The log rejects the record. The change still takes effect, and is logged as soon as the log accepts it.
     pub fn record(&self, change: &Meta) -> Result<Option<BatchId>, Error> {
+        // A deletion can release the unread messages that fill the disk, so it may use the reserve.
+        let append: EngineAppend = match change {
+            Meta::TopicDeleted(_) | Meta::SubscriptionGroupDeleted(_) => engine::Shard::append_relocated,
+            _ => engine::Shard::append_together,
+        };
+        self.record_with(change, append)
+    }
+
+    /// Like [`Control::record_and_sync`], for a remedy that a full disk must accept.
+    ///
+    /// # Errors
+    /// Same as [`Control::record_and_sync`].
+    #[runtime::boxed(?Send)]
+    pub async fn record_in_reserve(&self, change: &Meta) -> Result<(), Error> {
+        let batch = self.record_with(change, engine::Shard::append_relocated)?;
+        self.await_recorded(batch).await?;
+        self.sync().await
+    }
+
+    fn record_with(&self, change: &Meta, append: EngineAppend) -> Result<Option<BatchId>, Error> {
         self.distribute(change);
         let shard = self.store.shard(ShardId::ZERO).ok_or_else(Error::stopping)?;
         // The log of an elected master stays in slave mode while its disk is failing.
@@ -369,11 +390,6 @@ impl Control {
             return Ok(None);
         }
         let record = change.to_record();
-        // A deletion can release the unread messages that fill the disk, so it may use the reserve.
-        let append: EngineAppend = match change {
-            Meta::TopicDeleted(_) | Meta::SubscriptionGroupDeleted(_) => engine::Shard::append_relocated,
-            _ => engine::Shard::append_together,
-        };
         let (log, kind, payload) = (shard.engine.unchecked(), record.kind, &*record.payload);
         let appended = self
             .append_unlogged_with(log, append)
@@ -399,7 +415,7 @@ impl Control {
         self.check_log(engine::Shard::append_together, engine::Shard::check_metadata_writable)
     }
 
-    /// Like [`Control::check_writable`], before the deletion of a topic or group, which a full disk accepts.
+    /// Like [`Control::check_writable`], before the deletion of a topic or group or another remedy, which a full disk accepts.
     ///
     /// # Errors
     /// The log is not writable.
@@ -509,6 +525,10 @@ impl Control {
     #[runtime::boxed(?Send)]
     pub async fn record_and_sync(&self, change: &Meta) -> Result<(), Error> {
         self.record_and_wait(change).await?;
+        self.sync().await
+    }
+
+    async fn sync(&self) -> Result<(), Error> {
         let log = &self.store.shard(ShardId::ZERO).ok_or_else(Error::stopping)?.engine;
         log.flush().await.map_err(not_durable)
     }

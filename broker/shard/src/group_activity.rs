@@ -77,11 +77,22 @@ impl CoreShard {
         // The last activity may be this much later than the recorded one.
         let limit =
             Duration::from_secs(hours.saturating_mul(3600)) + Duration::from_millis(RENEWAL_MS + 2 * PRECISION_MS);
-        let is_recent = |time| time != INACTIVE && self.engine.unchecked().age_of(time).is_none_or(|age| age < limit);
+        // A paused group cannot be active, and an operator expects to resume it.
+        let is_paused = self.context.tables.borrow().is_paused(group);
+        let is_recent = |time| {
+            time != INACTIVE && (is_paused || self.engine.unchecked().age_of(time).is_none_or(|age| age < limit))
+        };
         let recorded_ms = self.consumer_offsets.borrow().active_ms(topic, group);
         recorded_ms.is_some_and(is_recent)
             && may_hold(&self.context, topic, group)
             && !self.is_deleted_group(topic, group)
+    }
+
+    /// Call this before a pause ends. A group that holds messages then keeps them until its clients can return.
+    pub fn renew_hold(&self, topic: &str, group: &str) {
+        if self.holds_unread(topic, group) {
+            self.log_activity(&record_of(topic, group, runtime::wall_clock_ms()));
+        }
     }
 
     fn log_activity(&self, record: &GroupActivity) {

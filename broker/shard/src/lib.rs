@@ -49,3 +49,4 @@ mod slow_consumers;
 pub mod stale_positions;
 pub mod store;
 mod subscription_table;
+pub mod suspension;

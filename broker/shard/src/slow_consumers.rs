@@ -52,6 +52,7 @@ impl Context {
         if is_slow
             && self.settings().config.disable_consume_if_consumer_read_slowly
             && !self.is_slave()
+            && !self.tables.borrow().is_paused(&group)
             && let Err(error) = self.disable_group(Arc::clone(&group)).await
         {
             tracing::warn!(%group, %error, "failed to disable a slow consumer group; will retry if it stays slow");

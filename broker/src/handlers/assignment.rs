@@ -30,7 +30,11 @@ pub(crate) async fn query(
     let queues = queues_of(&core, &control, &query.topic).await;
     let is_divided =
         core.settings().config.server_load_balancer_enable && query.message_model != MessageModel::Broadcasting;
+    let (group, client_id) = (&query.consumer_group, &query.client_id);
+    let is_excluded = super::members::is_excluded(&core, &control, &call.request, group, client_id).await;
     let own = match queues {
+        // Without a list, the client would keep its queues.
+        _ if is_excluded => Some(Vec::new()),
         Some(queues) if is_divided => {
             let members = super::members::client_ids(&core, &control, &call.request, &query.consumer_group).await;
             members.and_then(|members| share_of(&members, &query, &mode, queues))

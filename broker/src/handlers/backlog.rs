@@ -17,6 +17,7 @@ use protocol::body::heartbeat::{ConsumeType, MessageModel};
 use protocol::header::group::GetConsumerConnectionListRequest;
 use protocol::lite_topic;
 use protocol::model::names::TOOLS_GROUP;
+use protocol::suspension::Suspension;
 use queues::{Found, Selection};
 use runtime::TimeSlice;
 use shard::admission;
@@ -61,6 +62,8 @@ pub(crate) async fn of_group(
             .values_mut()
             .for_each(|member| member.subscriptions = None);
     }
+    let config = control.subscription_groups.borrow().get(&group).cloned();
+    report.suspension = config.map(|config| Suspension::of(&config.attributes));
     report.shared_ids = control.consumer_groups.borrow().shared_ids(&group);
     let mut losses = losses::of_group(&core, Arc::clone(&group)).await;
     losses.retain(|topic, _loss| admission::allows(&core, &call.request.principal, Need::Topic(Action::Use, topic)));

@@ -26,6 +26,7 @@ use protocol::header::group::{
 use protocol::message::sys_flag::topic_flag;
 use protocol::model::{check_group, names as topics};
 use protocol::request_code::RequestCode;
+use protocol::suspension::ExcludedClients;
 use remoting::ConnectionId;
 use runtime::Instant;
 use shard::admission;
@@ -121,7 +122,9 @@ pub(crate) async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<H
         subscription_changed |= registered.subscription_changed;
         apply_changes(&core, registered.changes);
     }
+    let mut excluded = Vec::new();
     if let Some(page) = page {
+        excluded = excluded_in(&core, &control, &call.request, &page);
         failed = failed.or(store_report(&core, &control, &call.request, &client, page).await.err());
     }
     if core.settings().config.enable_register_producer {
@@ -140,10 +143,32 @@ pub(crate) async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<H
     if let Some(error) = failed {
         return Err(error);
     }
-    Ok(Response::success().with_fields(move |header| {
+    let response = if excluded.is_empty() {
+        Response::success()
+    } else {
+        Response::body(to_java_json(&ExcludedClients {
+            broker_name: core.settings().config.broker_name.clone(),
+            client_ids: excluded,
+        }))
+    };
+    Ok(response.with_fields(move |header| {
         header.put(heartbeat_response::SUPPORTS_V2, "true");
         header.put_bool(heartbeat_response::SUBSCRIPTION_CHANGED, subscription_changed);
     }))
+}
+
+/// The IDs of the clients in a proxy's page whose exclusion applies.
+fn excluded_in(core: &Core, control: &Control, request: &Request, page: &ClientPage) -> Vec<String> {
+    if !core.tables.borrow().has_suspended_groups() {
+        return Vec::new();
+    }
+    let excluded = page.clients.iter().filter_map(|client| {
+        let (group, client_id) = (&client.consumer.as_ref()?.group_name, &client.connection.client_id);
+        let is_excluded = control.excludes_proxied(group, client_id)
+            && admission::allows(core, &request.principal, Need::Group(Action::Sub, group));
+        is_excluded.then(|| client_id.clone())
+    });
+    excluded.collect()
 }
 
 async fn is_connected(core: &Core, channel: Channel) -> bool {
@@ -326,10 +351,15 @@ fn apply_changes(core: &Core, changes: Changes<Channel>) {
             deferred::notify_later(core, notice.consumer_group);
             continue;
         }
-        for channel in notice.channels {
-            let group = Arc::clone(&notice.consumer_group);
-            core.run_on(channel.core, move |core| notify(core, channel.connection, &group));
-        }
+        notify_all(core, &notice.consumer_group, notice.channels);
+    }
+}
+
+/// Sends NOTIFY_CONSUMER_IDS_CHANGED on these connections.
+pub(super) fn notify_all(core: &Core, group: &Arc<str>, channels: impl IntoIterator<Item = Channel>) {
+    for channel in channels {
+        let group = Arc::clone(group);
+        core.run_on(channel.core, move |core| notify(core, channel.connection, &group));
     }
 }
 

@@ -21,7 +21,12 @@ const NAME_MAX: usize = 512;
 pub(crate) async fn lock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<LockBatchRequestBody>>) -> Outcome {
     let Json(body) = call.parameters;
     check_replicable(&core, &body)?;
-    let (group, client_id, queues) = (&body.consumer_group, &body.client_id, checked(&core, body.mq_set)?);
+    let (group, client_id, mut queues) = (&body.consumer_group, &body.client_id, checked(&core, body.mq_set)?);
+    if super::members::is_excluded(&core, &control, &call.request, group, client_id).await {
+        // A client whose listener hangs cannot release its locks, and would renew them forever. They expire instead of
+        // ending now, because the client relies on them until then.
+        queues.clear();
+    }
     let granted = core.delivery.locks.lock(group, client_id, queues)?;
     replicate(
         &core,

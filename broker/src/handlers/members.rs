@@ -9,16 +9,48 @@ use bytes::Bytes;
 use protocol::body::group::GetConsumerListByGroupResponseBody;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
+use protocol::suspension::Suspension;
 use runtime::Instant;
 use shard::control::Control;
 use shard::requests::Request;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an unresponsive counterpart is skipped. A client rebalances its topics one by one, and each would wait.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// The sorted client IDs of a group, or `None` if it has no member.
+/// The sorted client IDs of a group without the excluded ones, or `None` if it has no member.
 pub(super) async fn client_ids(core: &Core, control: &Control, request: &Request, group: &str) -> Option<Vec<String>> {
+    let mut all = connected(core, control, request, group).await?;
+    if let Some(suspension) = suspension_of(core, control, group)
+        && suspension.has_substitute(all.iter().map(String::as_str))
+    {
+        all.retain(|client_id| !suspension.excluded.contains(client_id));
+    }
+    Some(all)
+}
+
+/// Whether a client must get no queue. It need not have registered with this broker.
+pub(super) async fn is_excluded(
+    core: &Core,
+    control: &Control,
+    request: &Request,
+    group: &str,
+    client_id: &str,
+) -> bool {
+    let Some(suspension) = suspension_of(core, control, group).filter(|one| one.excluded.contains(client_id)) else {
+        return false;
+    };
+    let all = connected(core, control, request, group).await;
+    suspension.has_substitute(all.iter().flatten().map(String::as_str))
+}
+
+fn suspension_of(core: &Core, control: &Control, group: &str) -> Option<Arc<Suspension>> {
+    let suspension = core.tables.borrow().group(group)?.suspension.clone();
+    suspension.filter(|_suspension| !super::is_broadcasting(core, control, group))
+}
+
+async fn connected(core: &Core, control: &Control, request: &Request, group: &str) -> Option<Vec<String>> {
     let others = of_counterpart(core, request, group).await;
     let own = control.consumer_groups.borrow().client_ids(group);
     let Some(mut all) = others.filter(|others| !others.is_empty()) else {

@@ -8,6 +8,7 @@ mod broadcast;
 mod copies;
 mod filters;
 mod gaps;
+mod pause;
 mod positions;
 mod quotas;
 
@@ -489,6 +490,9 @@ fn serve_checked(core: &Rc<Core>, accepted: Accepted) {
     }
     if let Some(result) = accepted.read_past_end() {
         return respond(core, accepted, result);
+    }
+    if accepted.group.is_paused() {
+        return pause::serve(core, accepted);
     }
     if core.quotas.in_use() {
         return quotas::serve(core, accepted);

@@ -384,6 +384,7 @@ pub const REQUESTS: &[Row] = &[
     row(Code::LIST_QUOTAS, Cluster(Get), CONTROL, control!(quotas::list)).or(permitted::OWN_ENTRIES).lists(Listing::Table),
     row(Code::FIND_SUBSCRIPTION_GROUP, Group(Get, "group"), CONTROL, control!(group::find)),
     row(Code::GET_RATE_HISTORY, Cluster(Get), CONTROL, control!(rate_history::get)).or(permitted::OWN_RATE),
+    row(Code::SUSPEND_CONSUMPTION, Group(Update, "group"), CONTROL, change!(crate::handlers::suspension::update, check_deletions_writable)).masters_only(),
     row(Code::ACK_RECEIPTS, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::Here, pop_task!(pop::acknowledge_list)).masters_only(),
     row(Code::GET_GROUP_BACKLOG, Group(Get, "consumerGroup"), CONTROL, control!(backlog::of_group)).lists(Listing::StoredTable),
     row(Code::GET_LMQ_LAG, Cluster(Get), CONTROL, control!(backlog::of_lmqs)).lists(Listing::StoredTable),

@@ -65,6 +65,23 @@ headers! {
         group "group": String,
     }
 
+    /// 19475: change a group's [suspension](crate::suspension). An absent field changes nothing.
+    SuspendConsumptionRequest {
+        group "group": String,
+        paused "paused": Option<bool>,
+        /// `false` without a client includes all.
+        excluded "excluded": Option<bool>,
+        client_id "clientId": Option<String>,
+    }
+
+    /// Response to request 19475.
+    SuspendConsumptionResponse {
+        /// Whether the named client is connected.
+        is_connected "connected": bool,
+        /// Whether a client that is not excluded is connected.
+        has_substitute "substitute": bool,
+    }
+
     /// 208: a consumer group's lag in each queue.
     GetConsumeStatsRequest {
         consumer_group "consumerGroup": String,

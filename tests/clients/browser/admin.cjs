@@ -91,6 +91,32 @@ async function groups_are_created_edited_and_deleted() {
   await seen.close();
 }
 
+async function a_group_is_paused_and_its_client_excluded() {
+  const client = `10.0.0.9@1, ${MARKUP}`, consumer = await Remoting.connect(options.broker);
+  await consumer.consume(client, 'incident', 'ledger');
+  const attributes = async () => Object.keys((await settings('group', 'incident'))[0].attributes);
+  for (const [width, language, titles] of [[1400, 'en', ['Pause consumption', 'Exclude', 'Resume consumption', 'Include']], [380, 'zh', ['暂停消费', '隔离', '恢复消费', '解除隔离']]]) {
+    const [page, seen] = await open(width, language);
+    const confirm = async (name) => {
+      await page.getByRole('button', { name, exact: true }).click();
+      await page.locator('dialog button[type=submit]').click();
+      await page.locator('dialog').waitFor({ state: 'detached' });
+    };
+    await go(page, 'group/incident');
+    await confirm(titles[0]);
+    await page.locator('[data-code=consumer_group_paused]').waitFor();
+    await confirm(`${titles[1]} ${client}`);
+    await page.locator('[data-code=consumer_group_clients_excluded]').waitFor();
+    checkSame([await attributes(), await page.locator('#excluded code').innerText()], [['consume.excluded', 'consume.paused'], client]);
+    await checkLayout(page, `incident-${language}`);
+    await confirm(titles[2]);
+    await page.getByRole('button', { name: titles[0] }).waitFor();
+    await confirm(`${titles[3]} ${client}`);
+    checkSame(await attributes(), []);
+    await seen.close();
+  }
+}
+
 async function quotas_are_created_and_deleted() {
   const [page, seen] = await open(1400, 'en');
   await go(page, 'quotas');
@@ -125,4 +151,4 @@ async function viewing_shows_clients_and_rates_and_writes_nothing() {
 
 module.exports = options.brief
   ? [forms_change_only_what_was_edited]
-  : [forms_change_only_what_was_edited, a_dangerous_edit_asks_first, groups_are_created_edited_and_deleted, quotas_are_created_and_deleted, viewing_shows_clients_and_rates_and_writes_nothing];
+  : [forms_change_only_what_was_edited, a_dangerous_edit_asks_first, groups_are_created_edited_and_deleted, a_group_is_paused_and_its_client_excluded, quotas_are_created_and_deleted, viewing_shows_clients_and_rates_and_writes_nothing];

@@ -16,6 +16,7 @@
 //! - Deleting everything returns tables and metric series to their initial size.
 //! - With [`tiered`] storage, no history is lost, no object is leaked, and the bucket alone restores every message.
 //! - Expiry and purges hide exactly the messages that they cover ([`expiry`]).
+//! - A paused group gets no message, and an excluded client no queue ([`suspension`]).
 //! - The loss of every copy is reported, and a failed sync fences the shard.
 //!
 //! A broker that refuses to continue is correct if it keeps all data and logs how to resolve the situation
@@ -40,6 +41,7 @@ mod producers;
 mod recovery;
 mod site;
 mod static_topic;
+mod suspension;
 mod tiered;
 mod topics;
 mod verify;

@@ -607,3 +607,63 @@ authorizationMetadataProvider=org.apache.rocketmq.auth.authorization.provider.Lo
         site.run_as("shop", "sendMessage -t events -p hello").0 == 0
     });
 }
+
+#[test]
+fn a_pause_and_an_exclusion_outlast_apply_and_name_the_master_that_they_miss() {
+    let site = Site::new();
+    let (_a, mut b) = (site.master("a"), site.master("b"));
+    site.file("shop.yaml", SHOP);
+    site.expect("apply -f shop.yaml", 0, &[]);
+    site.expect("group pause -g mistyped", 1, &["does not exist"]);
+    let (code, _out, denial) = site.run_as("shop", "group pause -g billing -c DefaultCluster");
+    assert!(code == 1 && denial.contains("Update"), "{denial}");
+    site.expect("createAcl -s User:shop -r Group:billing -a Sub,Update -d Allow", 0, &[]);
+    let (code, out, err) = site.run_as("shop", "group exclude -g billing --client a,b");
+    assert!(code == 0 && err.contains("no client with this ID"), "{out}{err}");
+
+    b.process.take().unwrap().stop_cleanly(LIMIT);
+    site.expect(
+        "group pause -g billing",
+        1,
+        &["a: group billing is paused", "failed on b"],
+    );
+    site.start(&mut b);
+    let doctor = || site.run("doctor --no-machine").1;
+    let found = doctor();
+    for text in ["it is paused on a,", "is missing on b", "has another one: a,b"] {
+        assert!(found.contains(text), "{text}: {found}");
+    }
+    site.expect("group pause -g billing", 0, &["a: group", "b: group"]);
+
+    site.file(
+        "shop.yaml",
+        &SHOP.replace(
+            "consumeMessageOrderly: true",
+            "consumeMessageOrderly: true, retryMaxTimes: 3",
+        ),
+    );
+    site.expect("apply -f shop.yaml", 0, &["retryMaxTimes 16 -> 3"]);
+    let _c = site.master("c");
+    site.expect("apply -f shop.yaml --force", 0, &[]);
+    site.expect("updateSubGroup -g billing -r 4", 0, &[]);
+    let attributes = json!({"consume.excluded": "a%2Cb", "consume.paused": "true"});
+    assert_eq!(
+        site.values("group", "billing", "attributes"),
+        json!([attributes, attributes, attributes])
+    );
+    assert!(
+        !site
+            .expect("export cluster", 0, &["are not exported"])
+            .contains("consume.")
+    );
+    site.file(
+        "paused.yaml",
+        "groups: {billing: {attributes: {consume.paused: false}}}",
+    );
+    site.expect("apply -f paused.yaml", 1, &["only for incidents"]);
+
+    site.expect("group resume -g billing", 0, &[]);
+    site.expect("group include -g billing --all", 0, &[]);
+    assert_eq!(site.values("group", "billing", "attributes"), json!([{}, {}, {}]));
+    assert!(!doctor().contains("consumer group billing"));
+}

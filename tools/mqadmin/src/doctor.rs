@@ -24,6 +24,7 @@ mod ordering;
 mod protections;
 mod quotas;
 mod settings;
+mod suspensions;
 mod tiered;
 
 pub use certificates::Certificate;

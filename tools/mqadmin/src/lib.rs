@@ -80,6 +80,7 @@ mod state;
 mod static_topics;
 mod stats;
 mod story;
+mod suspension;
 mod targets;
 pub mod terminal;
 mod time_text;

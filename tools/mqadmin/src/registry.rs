@@ -99,7 +99,7 @@ fn run<'a, T: Run>(matches: &'a ArgMatches, context: &'a Context, out: &'a mut d
 
 /// Returns all commands, grouped by family.
 pub(super) fn entries() -> impl Iterator<Item = &'static Entry> {
-    let families: [&'static [Entry]; 42] = [
+    let families: [&'static [Entry]; _] = [
         super::cluster::COMMANDS,
         super::rates::COMMANDS,
         super::client_list::COMMANDS,
@@ -120,6 +120,7 @@ pub(super) fn entries() -> impl Iterator<Item = &'static Entry> {
         super::consumer::COMMANDS,
         super::group_summary::COMMANDS,
         super::group::COMMANDS,
+        super::suspension::COMMANDS,
         super::lite::COMMANDS,
         super::clients::COMMANDS,
         super::message::COMMANDS,

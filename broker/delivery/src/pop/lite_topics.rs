@@ -387,6 +387,13 @@ impl LiteTopics {
         std::iter::from_fn(|| ready.pop_front(now)).find(|lmq| watched.contains(lmq))
     }
 
+    /// A subscriber's ready LMQs.
+    pub(crate) fn ready_of(&self, subscriber: &PopKey) -> Vec<Arc<str>> {
+        let states = self.states.get(subscriber).into_iter();
+        let ready = states.flat_map(|state| state.ready.now.values().filter(|lmq| state.watched.contains(*lmq)));
+        ready.cloned().collect()
+    }
+
     /// Whether a subscriber has a ready LMQ.
     #[must_use]
     pub(crate) fn has_next(&self, subscriber: &PopKey) -> bool {

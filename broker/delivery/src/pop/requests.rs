@@ -8,6 +8,7 @@ pub mod lite;
 mod queue_order;
 mod quotas;
 mod receipts;
+mod suspension;
 
 pub use receipts::{acknowledge, acknowledge_batch, acknowledge_list, change_invisible_time};
 
@@ -382,6 +383,13 @@ async fn run(pops: Rc<Pops>, mut pop: Pop) {
             // This pop may have used up a wake-up that the next one needs.
             wake_one(&pops, &pop.key);
             return pops.refuse(&pop.request.reply_to(), &error);
+        }
+        if pops.tables.borrow().has_suspended_groups()
+            && pop.poll.messages_max > 0
+            && Box::pin(suspension::applies(&pops, &pop)).await
+        {
+            drop(reader);
+            return Box::pin(suspension::withhold(pops, pop)).await;
         }
         let wakeups = pops.held_pops.borrow_mut().begin_poll(&pop.key);
         let must_visit_all = prepare_poll(&pops, &mut pop);

@@ -223,6 +223,22 @@ impl<C: ChannelName> ProxiedClients<C> {
         by_id(self.reports.values().map(|report| &report.consumers), consumer_group)
     }
 
+    /// The IDs of a group's consumers. One that is connected through several proxies is repeated.
+    pub fn consumer_ids(&self, consumer_group: &str) -> impl Iterator<Item = &str> {
+        let pages = self
+            .reports
+            .values()
+            .filter_map(|report| report.consumers.get(consumer_group));
+        let clients = pages.flat_map(BTreeMap::values).flatten();
+        clients.map(|client| client.connection.client_id.as_str())
+    }
+
+    /// The connections of the proxies that have a consumer of the group.
+    pub fn proxies_of(&self, consumer_group: &str) -> impl Iterator<Item = C> {
+        let reports = self.reports.iter();
+        reports.filter_map(|(channel, report)| report.consumers.contains_key(consumer_group).then_some(*channel))
+    }
+
     /// Adds a group's proxied consumers to the connection list in `members`. The settings in `members` take precedence.
     #[must_use]
     pub fn consumer_connection(

@@ -5,6 +5,7 @@
 //! ([`crate::clients::pages`]), so a change costs one page however many clients there are.
 
 use crate::api::refusal::Outcome;
+use crate::calls::exclusions;
 use crate::cluster::brokers::{REQUEST_TIMEOUT, check_success};
 use crate::cluster::topic_route::TopicRoute;
 use crate::service::Proxy;
@@ -74,7 +75,7 @@ pub(crate) async fn stay_registered(proxy: Rc<Proxy>) {
 }
 
 async fn report_page(
-    proxy: &Proxy,
+    proxy: &Rc<Proxy>,
     proxy_id: &str,
     page: usize,
     recipients: &mut BTreeSet<String>,
@@ -160,7 +161,7 @@ fn reports(proxy: &Proxy, page: usize, routes: &BTreeMap<String, Arc<TopicRoute>
 }
 
 /// Sends a report, and returns the broker's last response.
-async fn send(proxy: &Proxy, proxy_id: &str, address: &str, page: usize, report: Report) -> Outcome<Box<Frame>> {
+async fn send(proxy: &Rc<Proxy>, proxy_id: &str, address: &str, page: usize, report: Report) -> Outcome<Box<Frame>> {
     let mut groups = report
         .producer_groups
         .into_iter()
@@ -180,6 +181,7 @@ async fn send(proxy: &Proxy, proxy_id: &str, address: &str, page: usize, report:
             .brokers
             .invoke_with(address, code, fields, body, REQUEST_TIMEOUT)
             .await?;
+        exclusions::on_response(proxy, &response);
         if groups.len() == 0 {
             return Ok(response);
         }

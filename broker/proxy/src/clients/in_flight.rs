@@ -185,10 +185,20 @@ impl InFlight {
 
     /// Removes and returns all messages of a disconnected client.
     pub(crate) fn release(&mut self, client_id: &str) -> Vec<InFlightMessage> {
+        self.release_if(client_id, |_held| true)
+    }
+
+    /// Removes and returns the selected messages of a client.
+    pub(crate) fn release_if(
+        &mut self,
+        client_id: &str,
+        is_selected: impl Fn(&InFlightMessage) -> bool,
+    ) -> Vec<InFlightMessage> {
         let client_id: Arc<str> = client_id.into();
         let theirs = self
             .by_client
             .range((Arc::clone(&client_id), 0)..=(client_id, u64::MAX));
+        let theirs = theirs.filter(|(_client, original)| is_selected(&self.entries[*original].held));
         let theirs: Vec<Arc<Key>> = theirs.map(|(_client, original)| Arc::clone(original)).collect();
         theirs
             .iter()

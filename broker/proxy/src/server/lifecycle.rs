@@ -164,6 +164,7 @@ impl Handler for FromBrokers {
         if let Some(proxy) = self.0.upgrade() {
             match request.request_code() {
                 RequestCode::NOTIFY_UNSUBSCRIBE_LITE => lite::on_taken_over(&proxy, &request),
+                RequestCode::NOTIFY_CONSUMER_IDS_CHANGED => crate::calls::exclusions::on_change(&proxy),
                 RequestCode::CHECK_TRANSACTION_STATE => transactions::on_check(&proxy, connection, request),
                 _ => {}
             }

@@ -145,6 +145,7 @@ fn new_group(group: &str) -> Arc<SubscriptionGroup> {
     Arc::new(SubscriptionGroup {
         name: Arc::from(group),
         consume_enable: true,
+        suspension: None,
         consume_broadcast_enable: true,
         broker_id: 0,
         slow_broker_id: 1,

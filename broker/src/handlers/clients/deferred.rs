@@ -22,10 +22,5 @@ async fn notify(core: Rc<Core>, group: Arc<str>) {
     core.changed_groups.borrow_mut().remove(&group);
     let Some(control) = core.control() else { return };
     let groups = control.consumer_groups.borrow();
-    for channel in groups.clients(&group).map(|client| client.channel) {
-        let group = Arc::clone(&group);
-        core.run_on(channel.core, move |core| {
-            super::notify(core, channel.connection, &group)
-        });
-    }
+    super::notify_all(&core, &group, groups.clients(&group).map(|client| client.channel));
 }

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a pull without long polling may wait.
-const PATIENCE_MIN: Duration = Duration::from_secs(1);
+pub(super) const PATIENCE_MIN: Duration = Duration::from_secs(1);
 
 #[inline(never)]
 pub(super) fn serve(core: &Rc<Core>, mut accepted: Accepted) {
@@ -43,7 +43,7 @@ pub(super) fn serve(core: &Rc<Core>, mut accepted: Accepted) {
             Ok(accepted) if accepted.reset.is_some() || accepted.read_past_end().is_some() => {
                 super::serve(&core, accepted);
             }
-            Ok(accepted) if may_read => read_batch(&core, accepted, reader),
+            Ok(accepted) if may_read && !accepted.group.is_paused() => read_batch(&core, accepted, reader),
             Ok(accepted) => respond_empty(&core, accepted),
             Err(refused) => refuse(&core, &to, refused),
         }
@@ -56,7 +56,7 @@ fn read_batch(core: &Rc<Core>, mut accepted: Accepted, reader: Reader) {
 }
 
 /// Makes the client pull again at once, from the same offset. "Not found" would report the end of the queue.
-fn respond_empty(core: &Rc<Core>, accepted: Accepted) {
+pub(super) fn respond_empty(core: &Rc<Core>, accepted: Accepted) {
     let QueueBounds { min, max, .. } = accepted.shard.engine.queue_bounds(accepted.read.queue);
     let result = ReadResult {
         status: ReadStatus::NoMatchedMessage,

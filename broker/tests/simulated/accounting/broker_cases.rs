@@ -326,6 +326,7 @@ pub(super) const GROWING: &[Case] = &[
     case(Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST, "", r##"{"groupConfigList":[{"groupName":"g#","subscriptionDataSet":[<50,{"topic":"t^","expression":"*"}>]}]}"##).times(300).undone_by(&[DELETE_GROUPS]),
     case(Code::GET_SUBSCRIPTIONGROUP_CONFIG, "group=g#", "").undone_by(&[DELETE_GROUPS]),
     case(Code::UPDATE_AND_GET_GROUP_FORBIDDEN, "topic=t#-<10_0123456789> readable=false", "").times(3000).undone_by(&[DELETE_G]),
+    case(Code::SUSPEND_CONSUMPTION, "group=g excluded=true clientId=c#", "").times(500).undone_by(&[DELETE_G]),
     case(Code::SET_MESSAGE_REQUEST_MODE, "", r##"{"topic":"T","consumerGroup":"%LMQ%g#","mode":"POP"}"##).times(2000).undone_by(&[DELETE_T]),
     case(Code::UPDATE_COLD_DATA_FLOW_CTR_CONFIG, "", "g#-<20_0123456789>=1").times(2000)
         .undone_by(&[times(2000, Code::REMOVE_COLD_DATA_FLOW_CTR_CONFIG, "", "g#-<20_0123456789>")]),

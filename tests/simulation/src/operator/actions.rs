@@ -65,6 +65,8 @@ impl Site {
             Action::ObjectOutage => self.fail_object_store(),
             Action::ReserveTime => self.change_reserve_time()?,
             Action::BucketRetention => self.change_bucket_retention(),
+            Action::PauseGroup => self.pause_group()?,
+            Action::ExcludeClient => self.exclude_client()?,
             Action::Purge => self.purge()?,
             Action::SetExpiry => self.change_expiry()?,
         }
@@ -228,7 +230,7 @@ impl Site {
     }
 
     /// The controllers must refuse a broker that is not in sync.
-    fn elect(&mut self) {
+    pub(super) fn elect(&mut self) {
         let index = self.pick(&self.members()).unwrap_or(0);
         if let Some(id) = self.broker_id(index) {
             self.note(self.machines[index].name.clone());

@@ -130,6 +130,18 @@ impl Consumer {
         }
     }
 
+    fn receive(&self, stream: usize, message: &ReceivedMessage) -> Option<Id> {
+        if self.link.shared.paused.get() == Some(self.group) {
+            let violation = format!(
+                "{} is paused, but got a message of {}",
+                self.group.name(),
+                message.topic
+            );
+            self.link.ledger.borrow_mut().violations.push(violation);
+        }
+        self.link.receive(stream, message)
+    }
+
     async fn request(&self, master: &str, code: RequestCode, header: &dyn Header) -> Option<()> {
         let response = self.link.client.invoke(master, code, header, Bytes::new()).await;
         tracing::info!(group = self.group.name(), %code, succeeded = response.is_ok(), "request");
@@ -180,7 +192,7 @@ impl Consumer {
             .borrow_mut()
             .note_start(master, stream, (queue_id, min_offset));
         for message in messages {
-            let id = self.link.receive(stream, &message)?;
+            let id = self.receive(stream, &message)?;
             if !self.draining && message.reconsume_times == 0 && random_below(6) == 0 {
                 self.send_back(master, id, &message).await;
             }
@@ -252,7 +264,7 @@ impl Consumer {
         };
         let progress = !popped.is_empty();
         for (message, receipt) in popped {
-            let id = self.link.receive(stream, &message)?;
+            let id = self.receive(stream, &message)?;
             tracing::info!(id, group = self.group.name(), %receipt, "popped");
             if self.group == Group::Member {
                 runtime::mark::hit("broadcasting member popped");

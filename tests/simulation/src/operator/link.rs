@@ -2,7 +2,7 @@
 
 use super::ledger::{self, Id, Kind, Ledger};
 use super::machines::BROKER_NAME;
-use super::topics::{LMQ, STATIC};
+use super::topics::{Group, LMQ, STATIC};
 use bytes::Bytes;
 use client::{Admin, Client, Decision, Producer, PullConsumer, PullResult, ReceivedMessage};
 use protocol::ext::ExtFields;
@@ -45,6 +45,8 @@ pub(super) struct Shared {
     pub(super) deciding: Cell<bool>,
     /// The group's retry policy replaces the delay level of a send-back.
     pub(super) enforces_retries: Cell<bool>,
+    /// The group that must receive no message.
+    pub(super) paused: Cell<Option<Group>>,
 }
 
 impl Link {

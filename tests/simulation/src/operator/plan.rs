@@ -82,6 +82,10 @@ pub enum Action {
     Purge,
     /// Change the `message.ttl` of a topic (`--features`).
     SetExpiry,
+    /// Pause a group during a restart, a crash or an election (`--features`).
+    PauseGroup,
+    /// Exclude a client during one of these (`--features`).
+    ExcludeClient,
 }
 
 /// The actions that `--transient` mixes with its own when `--operator` is not given.
@@ -104,6 +108,8 @@ const WITH_TIERING: [Action; 8] = [
     Action::BucketRetention,
     Action::MisconfigureSlave,
 ];
+
+const SUSPENSIONS: [Action; 2] = [Action::PauseGroup, Action::ExcludeClient];
 
 const NEED_CONTROLLERS: [Action; 6] = [
     Action::ResizeControllers,
@@ -242,6 +248,7 @@ fn actions(draws: &mut Rng, options: &Options, controllers: u8, topics: &[&Topic
             Action::ObjectOutage | Action::ReserveTime | Action::BucketRetention | Action::Purge | Action::SetExpiry
         )
     });
+    actions.retain(|action| !SUSPENSIONS.contains(action));
     actions.retain(|action| controllers > 0 || !NEED_CONTROLLERS.contains(action));
     actions.retain(|action| {
         let drawn = draws.below(100) < percent;
@@ -261,6 +268,7 @@ fn actions(draws: &mut Rng, options: &Options, controllers: u8, topics: &[&Topic
     if options.features {
         let repeated = [Action::Purge, Action::SetExpiry].repeat(1 + actions.len() / 8);
         actions.extend(repeated);
+        actions.extend(SUSPENSIONS);
     }
     actions.retain(|action| !options.without.contains(action));
     actions

@@ -10,6 +10,7 @@ use crate::registry::{Entry, Run};
 use crate::replica_groups::some_of;
 use crate::state::{Cluster, Key, Kind, Object, Rules, Scope, State, User, hosts, is_system, user_state};
 use clap::Args;
+use protocol::attributes::temporary_keys;
 use protocol::body::topic::TopicConfig;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,7 +107,12 @@ pub(super) fn describe(cluster: &Cluster) -> (Value, BTreeMap<&'static str, Vec<
             }
             Object::User(user) => document["users"][name] = user_fields(name, user),
             Object::Group(group) => {
-                let mut fields = non_default(object, &Object::Group(Box::default()));
+                let mut lasting = group.attributes.clone();
+                lasting.retain(|key, _value| temporary_keys().all(|temporary| temporary != key));
+                if lasting != group.attributes {
+                    note("its pause and its excluded clients are not exported", key);
+                }
+                let mut fields = non_default(&object.clone().with_attributes(lasting), &Object::Group(Box::default()));
                 fields
                     .retain(|field, _value| !["groupName", "consumeEnable", "subscriptionDataSet"].contains(&&**field));
                 document["groups"][name] = fields.into();

@@ -416,6 +416,14 @@ impl QuotaFields {
 
 fn attributes(known: &[Attribute], entries: Entries<String>) -> Result<Attributes, Mistake> {
     let checked = entries.0.into_iter().map(|(key, value)| {
+        if known.iter().any(|one| one.is_temporary && one.key == key.value) {
+            let fix = "remove it, and use `mqadmin group pause` or `mqadmin group exclude`";
+            return Err(Mistake::new(
+                key.referenced,
+                format!("{} is only for incidents", key.value),
+                fix,
+            ));
+        }
         let edit = Attributes::from([(format!("+{}", key.value), value.clone())]);
         let checked = metadata::attributes::edited(known, None, &edit);
         checked.map_err(|error| Mistake::refused(key.referenced, &error))?;

@@ -25,6 +25,7 @@ pub(super) fn evaluate(snapshot: &Snapshot, limits: &Limits) -> Vec<Finding> {
     findings.extend(unreadable_queues(snapshot));
     findings.extend(ordering::findings(snapshot));
     findings.extend(broadcasting::findings(snapshot));
+    findings.extend(super::suspensions::findings(snapshot));
     findings.extend_from_slice(&snapshot.compared);
     findings.extend(consumer_groups(snapshot, limits));
     findings
@@ -665,8 +666,10 @@ fn consumer_group(snapshot: &Snapshot, name: &str, parts: &[(&BrokerState, &Grou
         _ => true,
     });
     let has_members = reports.iter().any(|report| !report.backlog.members.is_empty());
-    let is_unread =
-        disabled.is_some() || !has_members && causes.iter().any(|(cause, _finding)| *cause == Cause::NoConsumer);
+    let is_paused = reports.iter().any(|report| report.is_paused());
+    let is_unread = disabled.is_some()
+        || is_paused
+        || !has_members && causes.iter().any(|(cause, _finding)| *cause == Cause::NoConsumer);
     let mut findings: Vec<_> = causes
         .into_iter()
         .map(|(_cause, finding)| finding)

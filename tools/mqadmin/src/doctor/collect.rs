@@ -19,6 +19,7 @@ use protocol::broadcast_member::has_members;
 use protocol::header::name_server::GetKvListByNamespaceRequest;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
+use protocol::suspension::Suspension;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -57,8 +58,10 @@ pub(super) struct BrokerState {
     pub(super) is_fifo: BTreeMap<String, bool>,
     /// The groups with `consume.model=BROADCASTING`. Empty when `is_fifo` is.
     pub(super) broadcasting_groups: BTreeSet<String>,
-    /// The groups with `consumeEnable=false`. May be empty if no group has lag.
+    /// The groups with `consumeEnable=false`.
     pub(super) disabled_groups: BTreeSet<String>,
+    /// The groups that are paused or have excluded clients.
+    pub(super) suspensions: BTreeMap<String, Suspension>,
     /// Why some of a master's topics, groups or clients are missing.
     pub(super) incomplete: Option<Error>,
 }
@@ -377,17 +380,19 @@ async fn add_tables(admin: &Admin, brokers: &mut [Broker]) {
 
 async fn read_tables(admin: &Admin, master: &str, with_fifo: bool, state: &mut BrokerState) -> Result<(), Error> {
     state.topics = admin.all_topic_config(master).await?.topic_config_table;
-    if with_fifo || state.groups.values().any(|group| group.lag > 0) {
-        for (name, config) in admin.all_group_config(master).await?.subscription_group_table {
-            if !config.consume_enable {
-                state.disabled_groups.insert(name.clone());
+    for (name, config) in admin.all_group_config(master).await?.subscription_group_table {
+        if !config.consume_enable {
+            state.disabled_groups.insert(name.clone());
+        }
+        let suspension = Suspension::of(&config.attributes);
+        if !suspension.is_empty() {
+            state.suspensions.insert(name.clone(), suspension);
+        }
+        if with_fifo {
+            if has_members(&config) {
+                state.broadcasting_groups.insert(name.clone());
             }
-            if with_fifo {
-                if has_members(&config) {
-                    state.broadcasting_groups.insert(name.clone());
-                }
-                state.is_fifo.insert(name, config.consume_message_orderly);
-            }
+            state.is_fifo.insert(name, config.consume_message_orderly);
         }
     }
     Ok(())

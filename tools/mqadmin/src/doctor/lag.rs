@@ -7,10 +7,12 @@ mod held_queues;
 pub(super) mod reports;
 
 use super::finding::{Finding, info};
+use super::suspensions::{self, OnMaster};
 use crate::context::{Context, Target};
 use crate::error::Error;
 use crate::output::counted;
 use crate::registry::Run;
+use crate::targets::Broker;
 use causes::{Cause, Report, STUCK_AFTER_S, Verdict};
 use clap::Args;
 use protocol::user_text::one_line;
@@ -96,6 +98,7 @@ impl<'a> Row<'a> {
 fn label(cause: Cause) -> &'static str {
     match cause {
         Cause::Disabled => "consumption disabled",
+        Cause::Paused => "paused",
         Cause::Refused => "requests refused",
         Cause::NoMaster => "no master",
         Cause::NoConsumer => "no consumer",
@@ -111,7 +114,7 @@ fn label(cause: Cause) -> &'static str {
 }
 
 impl Diagnose {
-    async fn reports(&self, context: &Context) -> Result<Vec<Report>, Error> {
+    async fn reports(&self, context: &Context) -> Result<(Vec<Broker>, Vec<Report>), Error> {
         // A group of LMQs, or one that never had a consumer, has no retry topic whose route would list its brokers.
         let target = self.cluster.clone().map_or(Target::AllClusters, Target::Cluster);
         let targets = context.targets(&target).await?;
@@ -139,13 +142,22 @@ impl Diagnose {
             let cause = format!("no responding broker has the consumer group {}", self.group);
             return Err(Error::other(cause, "`mqadmin group summary` lists the groups"));
         }
-        Ok(reports.into_iter().map(|(_broker, report)| report).collect())
+        Ok(reports.into_iter().unzip())
     }
 }
 
 impl Run for Diagnose {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        let reports = self.reports(context).await?;
+        let (brokers, reports) = self.reports(context).await?;
+        let masters = brokers.iter().zip(&reports).filter_map(|(broker, report)| {
+            Some(OnMaster {
+                cluster: &broker.cluster,
+                name: &broker.name,
+                suspension: report.backlog.suspension.as_ref()?,
+            })
+        });
+        let suspensions = suspensions::of_group(&self.group, &Vec::from_iter(masters)).into_iter();
+        let (suspended, exclusions): (Vec<_>, Vec<_>) = suspensions.partition(Finding::is_problem);
         let diagnosis = causes::diagnose(&Vec::from_iter(&reports), self.stuck_after * 1000);
         let listed = diagnosis.queues.iter().map(|one| one.queue.lag);
         let omitted = reports.iter().map(|report| report.backlog.omitted_lag);
@@ -161,9 +173,10 @@ impl Run for Diagnose {
                 .sum(),
             causes: failures
                 .into_iter()
+                .chain(suspended)
                 .chain(findings.map(|(_cause, finding)| finding))
                 .collect(),
-            notices: notices(&format!("consumer group {}", self.group), &reports),
+            notices: [exclusions, notices(&format!("consumer group {}", self.group), &reports)].concat(),
             queues: diagnosis.queues.iter().map(Row::of).collect(),
         };
         if context.wants_document() {

@@ -1,7 +1,7 @@
 //! What a command wants of one object. It does no I/O.
 
 use super::{Key, Object};
-use protocol::attributes::Attributes;
+use protocol::attributes::{Attributes, temporary_keys};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
@@ -118,6 +118,9 @@ fn completed(mut listed: Object, base: Option<&Object>) -> Object {
     match (&mut listed, base) {
         (Object::Group(group), Some(Object::Group(base))) => {
             group.consume_enable = base.consume_enable;
+            let temporary =
+                temporary_keys().filter_map(|key| Some((key.to_owned(), base.attributes.get(key)?.clone())));
+            group.attributes.extend(temporary);
             group.subscription_data_set.clone_from(&base.subscription_data_set);
         }
         (Object::User(user), Some(Object::User(base))) => {

@@ -196,15 +196,7 @@ pub(super) async fn poll_ready(pops: &Rc<Pops>, pop: &Pop) -> Result<PollResult,
             ready_again.push(lmq);
             continue;
         }
-        let permit = pop.poll.topic.with_name(Arc::clone(&lmq));
-        let poll = PollRequest {
-            topic: permit.ok_or_else(|| Error::System(format!("{lmq} is not a lite topic of this topic")))?,
-            queues: [(PopTopic::Normal, QueueId::ZERO)].into(),
-            messages_max: pop.poll.messages_max - found.count,
-            bytes_max: pop.poll.bytes_max - found.size,
-            waits: Some((pops.index, interest_in(&lmq, &pop.poll.consumer_group))),
-            ..pop.poll.clone()
-        };
+        let poll = poll_of(pops, pop, &lmq, &found)?;
         let one = match poll_core(pops, home_of(pops, &lmq), poll, pop.request.read_memory()).await {
             Ok(one) => one,
             Err(error) => {
@@ -241,6 +233,31 @@ pub(super) async fn poll_ready(pops: &Rc<Pops>, pop: &Pop) -> Result<PollResult,
     found.rest = i64::from(lite_topics.has_next(subscriber));
     found.first_deadline_ms = lite_topics.first_deadline(subscriber).map(wall_clock_ms_of);
     Ok(found)
+}
+
+/// The poll of one LMQ, for a response that has the messages in `found`.
+#[inline]
+fn poll_of(pops: &Pops, pop: &Pop, lmq: &Arc<str>, found: &PollResult) -> Result<PollRequest, Error> {
+    let permit = pop.poll.topic.with_name(Arc::clone(lmq));
+    Ok(PollRequest {
+        topic: permit.ok_or_else(|| Error::System(format!("{lmq} is not a lite topic of this topic")))?,
+        queues: [(PopTopic::Normal, QueueId::ZERO)].into(),
+        messages_max: pop.poll.messages_max - found.count,
+        bytes_max: pop.poll.bytes_max - found.size,
+        waits: Some((pops.index, interest_in(lmq, &pop.poll.consumer_group))),
+        ..pop.poll.clone()
+    })
+}
+
+/// For a pop that takes no message: gives the group an offset in each ready LMQ. They stay ready.
+pub(super) async fn start_ready(pops: &Rc<Pops>, pop: &Pop) -> Result<(), Error> {
+    let (ready, mut slice) = (pops.lite_topics.borrow().ready_of(&pop.key), TimeSlice::start());
+    for lmq in ready {
+        let poll = poll_of(pops, pop, &lmq, &PollResult::default())?;
+        poll_core(pops, home_of(pops, &lmq), poll, pop.request.read_memory()).await?;
+        slice.step().await;
+    }
+    Ok(())
 }
 
 /// The key under which the home core of an LMQ reports new messages.

@@ -32,10 +32,18 @@ pub(in crate::doctor) struct Report {
     pub(in crate::doctor) failing: BTreeSet<(String, i32)>,
 }
 
+impl Report {
+    pub(in crate::doctor) fn is_paused(&self) -> bool {
+        self.backlog.suspension.as_ref().is_some_and(|one| one.is_paused)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(in crate::doctor) enum Cause {
     Disabled,
+    /// See [`crate::doctor::suspensions`].
+    Paused,
     /// See [`super::failures`].
     Refused,
     NoMaster,
@@ -251,6 +259,7 @@ impl<'a> Group<'a> {
         let cause = match is_read {
             _ if queue.lag <= 0 => None,
             _ if queue.is_disabled => Some(Cause::Disabled),
+            _ if report.is_paused() => Some(Cause::Paused),
             false if report.backlog.is_slave && !report.is_limited => Some(Cause::NoMaster),
             false if report.backlog.awaits_clients => None,
             false if !self.has_subscriber(queue) && !self.is_receiving => Some(Cause::NoConsumer),

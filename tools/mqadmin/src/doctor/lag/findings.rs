@@ -32,7 +32,7 @@ impl Diagnosis<'_> {
             };
             let finding = match cause {
                 Cause::Disabled => affected.disabled(),
-                Cause::Refused => return None,
+                Cause::Paused | Cause::Refused => return None,
                 Cause::NoMaster => affected.no_master(),
                 Cause::NoConsumer => affected.no_consumer(!self.members.is_empty()),
                 Cause::StuckClient => affected.stuck(),
@@ -170,20 +170,23 @@ impl Affected<'_> {
             "client {clients} is stuck: no progress for {seconds} s in {queues}, with a lag of {}",
             self.messages()
         );
+        let (group, client) = (shell_word(self.group), shell_word(first.client.unwrap_or_default()));
+        let exclude = format!("mqadmin group exclude -g {group} --client {client}");
         let command = if first.queue.activity.as_ref().is_some_and(|one| one.polled_ms.is_some()) {
             // A gRPC client cannot be queried through the broker.
             "jstack PID".to_owned()
         } else {
-            let (group, client) = (shell_word(self.group), shell_word(first.client.unwrap_or_default()));
             format!("mqadmin consumerStatus -g {group} -i {client} -s")
         };
         let fix = format!(
-            "check the client's log for denied requests, find the blocked listener in a thread dump (`{command}`), or restart the client"
+            "move its queues to the group's other clients with `{exclude}`; then check its log for denied requests, \
+             find the blocked listener in a thread dump (`{command}`), or restart it"
         );
         warning("consumer_group_stuck", self.about(), cause, fix)
             .with("clients", clients)
             .with("queues", queues)
             .with("seconds", seconds)
+            .with("exclude", exclude)
             .with("command", command)
     }
 
