@@ -46,6 +46,8 @@ pub(crate) struct Core {
     pub(crate) requesters: RefCell<ProducerGroups>,
     /// This core's connections that have requested a group's progress, as admin tools do before they change it.
     pub(crate) tool_connections: RefCell<BTreeSet<ConnectionId>>,
+    /// The topic, group and queue ID of each head that is being moved to the dead letters.
+    pub(crate) unblocking: RefCell<BTreeSet<(String, String, i32)>>,
     pub(crate) waiting_sends: WaitingSends,
     /// When the last send arrived at this core.
     pub(crate) last_send: std::cell::Cell<Option<runtime::Instant>>,
@@ -106,6 +108,7 @@ impl Core {
                 changed_groups: RefCell::default(),
                 requesters: RefCell::default(),
                 tool_connections: RefCell::default(),
+                unblocking: RefCell::default(),
                 last_send: std::cell::Cell::default(),
                 route,
             }

@@ -44,6 +44,7 @@ pub(crate) mod tiered;
 pub(crate) mod timer;
 pub(crate) mod topic;
 pub(crate) mod transaction;
+pub(crate) mod unblock;
 
 use crate::core::Core;
 use metadata::clients::{Channel, Client};

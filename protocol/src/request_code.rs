@@ -225,6 +225,10 @@ codes! {
     PURGE_TOPIC = 19_500;
     /// Returns what each consumer group has done with a message.
     GET_MESSAGE_STORY = 19_510;
+    /// Moves the head of a group's queue to its dead letters.
+    UNBLOCK_QUEUE = 19_570;
+    /// Counts the messages that an offset reset would repeat or skip.
+    PREVIEW_OFFSET_RESET = 19_571;
 }
 
 /// A group of request codes that a broker and a proxy treat alike.

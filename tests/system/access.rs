@@ -4,6 +4,7 @@ mod balancers;
 mod clients;
 mod clusters;
 mod expiry;
+mod incidents;
 mod limits;
 mod proxy_only;
 mod revocations;

@@ -2,6 +2,7 @@
 //! commands.
 
 mod arguments;
+mod blocked_queues;
 mod cluster_file;
 mod outages;
 mod renamed_hosts;

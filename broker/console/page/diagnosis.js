@@ -6,6 +6,7 @@ import { runQuery } from "./ask.js";
 import { findingNote } from "./findings.js";
 import { Plot } from "./plots.js";
 import { rateChart } from "./rates.js";
+import { unblockDialog } from "./unblock.js";
 
 /** Each entry has the end of a finding's code, its headline, and the cause that it marks in a queue. */
 const kinds = () => [
@@ -50,7 +51,9 @@ function merged(queues) {
   return [...rows.values()];
 }
 
-function queueList(reset) {
+const queueButton = (title, row, click) => el("button", { class: "plain", "aria-label": `${title} ${row.topic} ${row.brokerName} ${row.queueId}`, click: () => click(row) }, title);
+
+function queueList(reset, unblock) {
   let most = 1;
   const queues = list("group-queues", [
     [t("Topic"), (row) => (row.topic.startsWith("%LMQ%") ? row.topic : el("a", { href: link("topic", row.topic) }, row.topic)), "name", (row) => row.topic],
@@ -61,7 +64,9 @@ function queueList(reset) {
     [t("Age of oldest"), (row) => (row.oldestAgeMs === null ? "–" : span(row.oldestAgeMs)), "n", (row) => row.oldestAgeMs],
     [t("Consuming client"), (row) => row.clientId ?? "–", undefined, (row) => row.clientId],
     [t("Cause"), (row) => (row.cause ? el("b", { class: "warn", "data-cause": row.cause }, kinds().find((kind) => kind[2] === row.cause)[1]) : "–"), undefined, (row) => row.cause],
-    ["", (row) => row.consumerOffset !== null && el("button", { class: "plain", "aria-label": `${t("Reset queue")} ${row.topic} ${row.brokerName} ${row.queueId}`, click: () => reset(row) }, t("Reset queue")), "n"],
+    ["", (row) => el("span", {},
+      row.cause === "failing_fifo_head" && queueButton(t("Unblock queue"), row, unblock), " ",
+      row.consumerOffset !== null && queueButton(t("Reset queue"), row, reset)), "n"],
   ], { size: 32, column: 3, descending: true });
   const show = (rows) => {
     most = rows.reduce((highest, queue) => Math.max(highest, queue.diff), 1);
@@ -101,7 +106,7 @@ const tile = (value, name, kind) => el("div", { class: "tile" }, el("b", { class
 /** `clusters` are needed because a group that never had a consumer has no retry topic. `reset` receives a queue's row. */
 export function diagnosis(groupName, clusters, reset) {
   const tiles = el("div", { class: "tiles" }), notes = el("div", {}, el("p", { class: "soft" }, t("Loading…")));
-  const queues = queueList(reset), lag = new Plot([t("Lag")], (value) => number(value), { historyMs: 3600000 }), rates = rateChart({ group: groupName });
+  const queues = queueList(reset, (row) => unblockDialog(groupName, row, refresh)), lag = new Plot([t("Lag")], (value) => number(value), { historyMs: 3600000 }), rates = rateChart({ group: groupName });
   let isLoading = false, topics = [];
   const refresh = async () => {
     // An unresponsive broker can delay a result beyond the refresh interval.

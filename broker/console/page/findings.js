@@ -36,7 +36,7 @@ const CHINESE = {
   consumer_group_suspension_differs: ["{masters} 上缺少其他主节点已有的暂停或隔离", "重新执行最后一次 `mqadmin group pause`、resume、exclude 或 include"],
   consumer_group_model_differs: ["在 {dividing} 上缺少 consume.model=BROADCASTING，那里的每条消息只会投递给一个客户端", "停止其客户端，在那里删除该组，再带上该属性重新创建"],
   consumer_group_fifo_differs: ["在 {ordered} 上是 FIFO，在 {unordered} 上不是，那里的消息会乱序投递", "运行 updateSubGroup -o true，然后重启其 Push 消费者"],
-  consumer_group_fifo_head_failing: ["客户端 {clients} 未能处理 {queues} 的第一条 FIFO 消息，阻塞了 {lag} 条消息", "用 `{command}` 查看该消息，并查明监听器为何失败或不返回；调低重试上限可使这类消息更早成为死信"],
+  consumer_group_fifo_head_failing: ["客户端 {clients} 未能处理 {queues} 的第一条 FIFO 消息，阻塞了 {lag} 条消息", "用 `{command}` 查看该消息，并查明监听器为何失败或不返回；如需跳过它继续消费，可用 `{unblock}` 将其移入死信"],
   consumer_group_forbidden: ["在 {masters} 上不允许读取 {topics}，已积压 {lag} 条消息", "检查该组的 consumeEnable 和被禁止的主题、主题的 perm，以及 brokerPermission"],
   consumer_group_lag: ["已积压 {lag} 条消息（{topics}）", "在消费组页面或用 `mqadmin group diagnose` 找出积压的队列和客户端；增加消费者或提高其速度"],
   consumer_group_messages_failing: ["其客户端未能处理 {topics} 的大部分消息，已积压 {lag} 条消息", "在这些消息成为死信之前检查消费者日志；可用 `{command}` 查看其中一条"],

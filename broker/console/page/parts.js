@@ -136,6 +136,10 @@ export function action(title, work, kind) {
   return el("button", { class: kind, click }, title);
 }
 
+export function showNotice(title, text) {
+  const dialog = showModal(title, el("h2", {}, title), el("p", {}, text), el("div", { class: "bar" }, el("button", { click: () => dialog.close() }, t("Close"))));
+}
+
 function showModal(title, ...content) {
   const opener = document.activeElement;
   const close = () => {

@@ -1,16 +1,13 @@
 // The dialog that resets a group's offsets, in a whole topic or in one queue.
-import { el, fill, field, choice, pairs, number, openDialog, localNow } from "./parts.js";
+import { el, fill, field, choice, pairs, number, openDialog, localNow, errorNote } from "./parts.js";
 import { t } from "./words.js";
-import { runQuery, change } from "./ask.js";
+import { change } from "./ask.js";
 
 const DAY_MS = 86400000;
 
-/** Looks up the master on each use, because it can change while the dialog is open. */
-async function queueOptions({ topic, brokerName, queueId }) {
-  const { brokerDatas } = await runQuery("topicRoute", { topic });
-  const broker = brokerDatas.find((data) => data.brokerName === brokerName)?.brokerAddrs[0];
-  if (!broker) throw new Error(`${brokerName} ${t("has no master, so the queue was not reset.")}`);
-  return { topic, broker, queue: queueId };
+function effectText({ repeated, skipped }) {
+  if (repeated === null) return t("The group has no offset in some queues, so the effect is unknown.");
+  return `${t("Messages that would repeat")}: ${number(repeated)} · ${t("Messages that would be skipped")}: ${number(skipped)}`;
 }
 
 /** The scope is either `queue`, a row of the group's progress, or one of `topics`. */
@@ -29,18 +26,29 @@ export function resetDialog(group, { topics, queue }, done) {
       [t("Consumer offset"), number(queue.consumerOffset)], [t("Broker offset"), number(queue.brokerOffset)],
     ])
     : field(t("Topic"), el("select", { name: "topic", required: true }, topics.map((topic) => el("option", { value: topic }, topic))));
-  openDialog({
+  const run = ({ topic, at, offset }, more) => {
+    // mqadmin checks a date against the server's clock, but takes any number of milliseconds.
+    const timestamp = { time: at && new Date(at).toISOString(), offset: 0 }[to.value] ?? to.value;
+    const place = queue ? { topic: queue.topic, broker: queue.brokerName, queue: queue.queueId } : { topic };
+    return change("resetOffsetByTime", { group, timestamp, offset, ...place, ...more });
+  };
+  const effect = el("p", { role: "status" });
+  const preview = async () => {
+    const values = () => Object.fromEntries(new FormData(to.form)), asked = JSON.stringify(values());
+    if (!to.form.reportValidity()) return;
+    const shown = await run(values(), { "dry-run": true }).then((text) => effectText(JSON.parse(text)), errorNote);
+    // The counts of another target would mislead.
+    if (asked === JSON.stringify(values())) fill(effect, shown);
+  };
+  const dialog = openDialog({
     title: queue ? t("Reset queue") : t("Reset offsets"),
     text: queue
       ? t("Only this queue changes. Later messages are redelivered; earlier messages are skipped.")
       : t("All consumers of the group resume from this position. Later messages are redelivered; earlier messages are skipped."),
-    fields: [scope, field(t("Reset to"), to), detail],
+    fields: [scope, field(t("Reset to"), to), detail, el("button", { type: "button", click: preview }, t("Preview")), effect],
     danger: true,
-    act: async ({ topic, at, offset }) => {
-      // mqadmin checks a date against the server's clock, but takes any number of milliseconds.
-      const timestamp = { time: at && new Date(at).toISOString(), offset: 0 }[to.value] ?? to.value;
-      return change("resetOffsetByTime", { group, timestamp, offset, ...(queue ? await queueOptions(queue) : { topic }) });
-    },
+    act: (values) => run(values),
     done,
   });
+  dialog.addEventListener("input", () => fill(effect));
 }

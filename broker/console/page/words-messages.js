@@ -95,7 +95,6 @@ addWords({
   "half message": "事务半消息",
   "has more messages with this key in one millisecond than it returns.": "在同一毫秒内具有此 Key 的消息超过了返回上限。",
   "has no master that responds; a slave was read, which may lack the newest messages.": "的主节点没有响应，已改读从节点，可能缺少最新消息。",
-  "has no master, so the queue was not reset.": "没有主节点，队列未重置。",
   "invisible time changed": "修改不可见时间",
   "invisible until": "不可见至",
   "lost": "已丢失",

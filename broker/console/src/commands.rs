@@ -163,8 +163,9 @@ const COMMANDS: &[Command] = &[
     mutating("deleteSubGroup", &["clusterName", "groupName", "removeOffset"]),
     mutating(
         "resetOffsetByTime",
-        &["group", "topic", "timestamp", "broker", "queue", "offset"],
+        &["group", "topic", "timestamp", "broker", "queue", "offset", DRY_RUN],
     ),
+    mutating("group-unblock", &["group", "topic", "broker", "queue", "offset"]),
     mutating("skipAccumulatedMessage", &["group", "topic"]),
     mutating("sendMessage", &["topic", "body", "key", "tags"]),
     mutating(

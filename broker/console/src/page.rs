@@ -45,6 +45,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/words-lists.js", SCRIPT, include_str!("../page/words-lists.js")),
     ("/own.js", SCRIPT, include_str!("../page/own.js")),
     ("/reset.js", SCRIPT, include_str!("../page/reset.js")),
+    ("/unblock.js", SCRIPT, include_str!("../page/unblock.js")),
     ("/body-search.js", SCRIPT, include_str!("../page/body-search.js")),
     ("/redelivery.js", SCRIPT, include_str!("../page/redelivery.js")),
     ("/dead.js", SCRIPT, include_str!("../page/dead.js")),

@@ -8,6 +8,7 @@ mod expired_backlogs;
 mod holds;
 pub mod lag;
 mod repair;
+pub mod reset_effect;
 
 use crate::pop::{PopShard, Pops};
 use cached_backlog::CachedBacklog;

@@ -14,15 +14,16 @@ use crate::{admission, in_flight_copies};
 use auth::Permit;
 use bytes::Bytes;
 use engine::{
-    AppendError, Appended, KeyRequest, KeyResult, KeySelector, NewMessage, ReadError, ReadFailure, ReadRequest,
-    ReadResult,
+    AppendError, Appended, KeyRequest, KeyResult, KeySelector, NewMessage, QueueSlot, ReadError, ReadFailure,
+    ReadRequest, ReadResult,
 };
+use filter::Filter;
 use metadata::error::Error;
 use protocol::access::Action;
 use protocol::message::properties::names;
 use protocol::model::{PhysicalOffset, QueueId, QueueOffset, names as topics};
 use runtime::memory::attach;
-use std::ops::{ControlFlow, Deref};
+use std::ops::{ControlFlow, Deref, Range};
 use std::sync::Arc;
 
 /// The system topics in which messages wait for their delivery to `REAL_TOPIC`.
@@ -237,6 +238,41 @@ impl CheckedEngine {
         self.lock_record(read).await
     }
 
+    /// The first message at these queue offsets that matches the filter, with its offset.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub async fn first_record(
+        &self,
+        queue: QueueSlot,
+        offsets: Range<i64>,
+        filter: Option<Arc<Filter>>,
+    ) -> Result<Option<(i64, LockedRecord)>, Error> {
+        let read = async || {
+            let mut request = ReadRequest {
+                queue,
+                from: QueueOffset(offsets.start),
+                max_messages: 1,
+                max_bytes: None,
+                filter: filter.clone(),
+            };
+            loop {
+                let mut result = self.0.read(&request).await?;
+                let is_last = result.next <= request.from || result.next.0 >= offsets.end.min(result.max.0);
+                if result.count > 0 || is_last {
+                    return Ok(result.records.pop());
+                }
+                request.from = result.next;
+                runtime::yield_now().await;
+            }
+        };
+        let Some(found) = self.lock_record(read).await? else {
+            return Ok(None);
+        };
+        let queue_offset = decode(&found.record)?.queue_offset.0;
+        Ok(offsets.contains(&queue_offset).then_some((queue_offset, found)))
+    }
+
     async fn lock_record(
         &self,
         read: impl AsyncFn() -> Result<Option<Bytes>, ReadError>,
@@ -277,7 +313,9 @@ impl CheckedEngine {
 }
 
 impl LockedRecord {
-    fn new(record: Bytes) -> Result<LockedRecord, Error> {
+    /// # Errors
+    /// The record is corrupt.
+    pub fn new(record: Bytes) -> Result<LockedRecord, Error> {
         let topic = decode(&record)?.topic.to_owned();
         Ok(LockedRecord { record, topic })
     }

@@ -10,12 +10,13 @@
 use crate::core::Core;
 use bytes::Bytes;
 use delivery::pop::wake_group;
+use delivery::progress::reset_effect::ResetEffect;
 use engine::Boundary;
 use metadata::clients::{Channel, Client};
 use metadata::error::Error;
 use protocol::body::heartbeat::{ConsumeType, MessageModel};
 use protocol::body::json::to_java_json;
-use protocol::body::offset::{ResetOffsetBody, ResetOffsetBodyForC};
+use protocol::body::offset::{ResetOffsetBody, ResetOffsetBodyForC, ResetPreview};
 use protocol::header::Header;
 use protocol::header::offset::ResetOffsetRequest;
 use protocol::header_writer::HeaderWriter;
@@ -28,6 +29,7 @@ use shard::core_shard::CoreShard;
 use shard::map::QueueKey;
 use shard::requests::Call;
 use shard::response::{Outcome, Response};
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -43,8 +45,89 @@ enum Target {
 /// Resets a group's offset in one queue, or in all queues of the topic.
 pub(crate) async fn reset(core: Rc<Core>, control: Rc<Control>, call: Call<ResetOffsetRequest>) -> Outcome {
     let header = call.parameters;
-    let config = super::topic_or_lmq(&core, &control, &header.topic)?;
-    check_group(&core, &control, &header)?;
+    let (queues, count, target) = scope_of(&core, &control, &header)?;
+    let is_server_side = core.settings().config.use_server_side_reset_offset;
+    let mut members = broadcasting_members(&control, &header.group);
+    let is_client_side = members.is_empty() && !is_server_side;
+    if is_client_side {
+        members.extend(control.consumer_groups.borrow().clients(&header.group).cloned());
+        if members.is_empty() {
+            return Err(Error::ConsumerNotOnline(format!(
+                "Consumer not online, so can not reset offset: group {} has no members, and \
+                 useServerSideResetOffset=false",
+                header.group
+            )));
+        }
+    }
+    let (group, topic): (Arc<str>, Arc<str>) = (header.group.as_str().into(), header.topic.as_str().into());
+    let (mut body, mut skips_all) = (ResetOffsetBody::default(), count == queues.end - queues.start);
+    for queue_id in queues.filter_map(QueueId::from_wire) {
+        let key = (Arc::clone(&topic), Arc::clone(&group), queue_id);
+        let (mut offset, end) = reset_queue(&core, key, target, members.is_empty()).await?;
+        // Apache's clients never set the flag in a request with an offset.
+        if is_client_side && !header.is_force && !matches!(target, Target::Offset(_)) {
+            let committed = committed_offset(&core, Arc::clone(&group), Arc::clone(&topic), queue_id).await?;
+            offset = committed.map_or(offset, |committed| committed.min(offset));
+        }
+        skips_all &= offset >= end;
+        let queue = super::progress::wire_queue(&core.settings().config.broker_name, &topic, queue_id);
+        body.offset_table.insert(queue, offset);
+    }
+    if skips_all {
+        core.store.end_activity(&topic, &group);
+    }
+    let mut missed = Vec::new();
+    for member in &members {
+        if !notify(&core, member, header.clone(), &body).await {
+            missed.push(&*member.client_id);
+        }
+    }
+    if !missed.is_empty() {
+        return Err(Error::System(format!(
+            "failed to send the new offsets to the consumers [{}]; fix: reset the group again",
+            missed.join(", ")
+        )));
+    }
+    Ok(Response::body(encode(&body, call.request.frame.language())))
+}
+
+/// PREVIEW_OFFSET_RESET: counts what the same reset would repeat or skip, and changes nothing.
+pub(crate) async fn preview(core: Rc<Core>, control: Rc<Control>, call: Call<ResetOffsetRequest>) -> Outcome {
+    let header = Arc::new(call.parameters);
+    let (queue_ids, _count, target) = scope_of(&core, &control, &header)?;
+    let mut queues = Vec::new();
+    for queue_id in queue_ids.filter_map(QueueId::from_wire) {
+        let (home, header) = (core.map.home(&header.topic, queue_id), Arc::clone(&header));
+        let previewed = core.call(core.map.core_of(home), move |core| async move {
+            let shard = core.shard(home).cloned().ok_or_else(Error::stopping)?;
+            let names @ (topic, group) = (&*header.topic, &*header.group);
+            let (offset, _end) = resolve(&shard, (topic, queue_id), target).await?;
+            let progress = &core.delivery.of(&shard).progress;
+            let effect = match shard.engine.find_queue(topic, queue_id.get()) {
+                Some(slot) if shard.engine.queue_bounds(slot).max.0 > 0 => {
+                    progress.reset_effect(names, (queue_id, slot), offset).await
+                }
+                _ => Some(ResetEffect::default()),
+            };
+            Ok::<_, Error>(ResetPreview {
+                topic: topic.to_owned(),
+                broker_name: core.settings().config.broker_name.to_string(),
+                queue_id: queue_id.to_wire(),
+                consumer_offset: shard.consumer_offsets.borrow().offset(topic, group, queue_id),
+                offset,
+                repeated: effect.map(|effect| effect.repeated),
+                skipped: effect.map(|effect| effect.skipped),
+            })
+        });
+        queues.push(previewed.await.ok_or_else(Error::stopping)??);
+    }
+    Ok(Response::body(to_java_json(&queues)))
+}
+
+/// Validates a request. Returns the IDs of its queues, the topic's number of queues, and the target.
+fn scope_of(core: &Core, control: &Control, header: &ResetOffsetRequest) -> Result<(Range<i32>, i32, Target), Error> {
+    let config = super::topic_or_lmq(core, control, &header.topic)?;
+    check_group(core, control, header)?;
     let queues = match header.queue_id {
         -1 => 0..config.read_queue_nums,
         queue_id if (0..config.read_queue_nums).contains(&queue_id) => queue_id..queue_id + 1,
@@ -63,51 +146,7 @@ pub(crate) async fn reset(core: Rc<Core>, control: Rc<Control>, call: Call<Reset
         _ if header.timestamp == -1 || (header.timestamp < 0 && is_server_side) => Target::End,
         _ => Target::Time(header.timestamp),
     };
-    let mut members = broadcasting_members(&control, &header.group);
-    let is_client_side = members.is_empty() && !is_server_side;
-    if is_client_side {
-        members.extend(control.consumer_groups.borrow().clients(&header.group).cloned());
-        if members.is_empty() {
-            return Err(Error::ConsumerNotOnline(format!(
-                "Consumer not online, so can not reset offset: group {} has no members, and \
-                 useServerSideResetOffset=false",
-                header.group
-            )));
-        }
-    }
-    let (group, topic): (Arc<str>, Arc<str>) = (header.group.as_str().into(), header.topic.as_str().into());
-    let (mut body, mut skips_all) = (
-        ResetOffsetBody::default(),
-        config.read_queue_nums == queues.end - queues.start,
-    );
-    for queue_id in queues.filter_map(QueueId::from_wire) {
-        let key = (Arc::clone(&topic), Arc::clone(&group), queue_id);
-        let (mut offset, end) = reset_queue(&core, key, target, members.is_empty()).await?;
-        // Apache's clients never set the flag in a request with an offset.
-        if is_client_side && !header.is_force && !matches!(target, Target::Offset(_)) {
-            let committed = committed_offset(&core, Arc::clone(&group), Arc::clone(&topic), queue_id).await?;
-            offset = committed.map_or(offset, |committed| committed.min(offset));
-        }
-        skips_all &= offset >= end;
-        let queue = super::progress::wire_queue(&core.settings().config.broker_name, &topic, queue_id);
-        body.offset_table.insert(queue, offset);
-    }
-    if skips_all {
-        core.store.end_activity(&topic, &group);
-    }
-    let mut missed = Vec::new();
-    for member in &members {
-        if !notify(&core, member, header.clone(), encode(&body, member.language)).await {
-            missed.push(&*member.client_id);
-        }
-    }
-    if !missed.is_empty() {
-        return Err(Error::System(format!(
-            "failed to send the new offsets to the consumers [{}]; fix: reset the group again",
-            missed.join(", ")
-        )));
-    }
-    Ok(Response::body(encode(&body, call.request.frame.language())))
+    Ok((queues, config.read_queue_nums, target))
 }
 
 fn check_group(core: &Core, control: &Control, header: &ResetOffsetRequest) -> Result<(), Error> {
@@ -168,8 +207,13 @@ fn broadcasting_members(control: &Control, group: &str) -> Vec<Client<Channel>> 
 }
 
 /// Sends RESET_CONSUMER_CLIENT_OFFSET, which has no response. Returns false if it could not be sent.
-async fn notify(core: &Rc<Core>, member: &Client<Channel>, header: ResetOffsetRequest, body: Vec<u8>) -> bool {
-    let channel = member.channel;
+pub(super) async fn notify(
+    core: &Rc<Core>,
+    member: &Client<Channel>,
+    header: ResetOffsetRequest,
+    body: &ResetOffsetBody,
+) -> bool {
+    let (channel, body) = (member.channel, encode(body, member.language));
     let sent = core.call(channel.core, move |core| async move {
         let fill = |out: &mut HeaderWriter<'_>| header.encode(out);
         let code = RequestCode::RESET_CONSUMER_CLIENT_OFFSET;
@@ -190,28 +234,7 @@ async fn reset_queue(
     let home = core.map.home(&topic, queue_id);
     let done = core.call(core.map.core_of(home), move |core| async move {
         let shard = core.shard(home).cloned().ok_or_else(Error::stopping)?;
-        let queue = shard.engine.find_queue(&topic, queue_id.get());
-        let (min, max) = match queue {
-            Some(queue) => (
-                shard.engine.lowest_valid_offset(queue).await,
-                shard.engine.queue_bounds(queue).max.0,
-            ),
-            None => (0, 0),
-        };
-        let offset = match (target, queue) {
-            (Target::Offset(offset), _) if (min..=max + 1).contains(&offset) => offset,
-            (Target::Offset(offset), _) => {
-                let queue_number = queue_id.get();
-                return Err(Error::System(format!(
-                    "Target offset {offset} not in consume queue range [{min}-{max}] of queue {queue_number}"
-                )));
-            }
-            (Target::Time(time), Some(queue)) => {
-                let found = shard.engine.offset_by_time(queue, time, Boundary::Lower).await;
-                found.map_err(|error| Error::store("searching by time", &error))?.0
-            }
-            (Target::End | Target::Time(_), _) => max,
-        };
+        let (offset, max) = resolve(&shard, (&topic, queue_id), target).await?;
         if is_stored {
             store(&core, &shard, (&topic, queue_id), &group, offset).await?;
         } else {
@@ -220,6 +243,34 @@ async fn reset_queue(
         Ok((offset, max))
     });
     done.await.unwrap_or_else(|| Err(Error::stopping()))
+}
+
+/// The offset of `target` in a queue of this shard, and the queue's end.
+async fn resolve(shard: &CoreShard, (topic, queue_id): (&str, QueueId), target: Target) -> Result<(i64, i64), Error> {
+    let queue = shard.engine.find_queue(topic, queue_id.get());
+    let (min, max) = match queue {
+        Some(queue) => (
+            shard.engine.lowest_valid_offset(queue).await,
+            shard.engine.queue_bounds(queue).max.0,
+        ),
+        None => (0, 0),
+    };
+    let offset = match (target, queue) {
+        // Apache accepts the end plus one, where a group would miss the next message.
+        (Target::Offset(offset), _) if (min..=max + 1).contains(&offset) => offset.min(max),
+        (Target::Offset(offset), _) => {
+            let queue_number = queue_id.get();
+            return Err(Error::System(format!(
+                "Target offset {offset} not in consume queue range [{min}-{max}] of queue {queue_number}"
+            )));
+        }
+        (Target::Time(time), Some(queue)) => {
+            let found = shard.engine.offset_by_time(queue, time, Boundary::Lower).await;
+            found.map_err(|error| Error::store("searching by time", &error))?.0
+        }
+        (Target::End | Target::Time(_), _) => max,
+    };
+    Ok((offset, max))
 }
 
 /// Saves a reset on the queue's home shard. It stays pending until the group's next pull or pop.

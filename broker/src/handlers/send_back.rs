@@ -8,6 +8,7 @@
 //! loses the message, but would stall the consumer for ever if it were withheld.
 
 use crate::core::Core;
+use bytes::Bytes;
 use delivery::delayed_messages;
 use delivery::destination::{dead_letter, delay_retry};
 use metadata::backlog::RefusalKind;
@@ -23,6 +24,7 @@ use protocol::model::{PhysicalOffset, QueueId, names as topics};
 use protocol::version::Version;
 use shard::admission;
 use shard::context::PerCore;
+use shard::core_shard::CoreShard;
 use shard::message::{OwnedMessage, decode};
 use shard::requests::{Call, Request, can_pass};
 use shard::response::{Outcome, Response};
@@ -141,15 +143,7 @@ async fn store_copy(core: &Rc<Core>, call: &Call<SendBackRequest>, drops_message
     };
     let retries = message.reconsume_times;
     let max_retries = group.retry_limit(client_limit(&call.request, header.max_reconsume_times));
-    // A producer can set the property to any topic.
-    let is_permitted = |origin: &str| {
-        message.topic == topics::retry_topic(&header.group)
-            || admission::require_retry_origin(core, &call.request, &header.group, origin).is_ok()
-    };
-    if !message.property(names::RETRY_TOPIC).is_some_and(is_permitted) {
-        let topic = message.topic.clone();
-        message.set_property(names::RETRY_TOPIC, &topic);
-    }
+    set_retry_topic(core, &call.request, &header.group, &mut message);
     message.reconsume_times = retries.saturating_add(1);
     if retries >= max_retries || header.delay_level < 0 {
         let message = dead_letter(&core.store, &header.group, message).await?;
@@ -164,6 +158,19 @@ async fn store_copy(core: &Rc<Core>, call: &Call<SendBackRequest>, drops_message
     core.stats
         .sent_back(header.origin_topic.as_deref().unwrap_or_default(), &header.group);
     Ok(Response::success())
+}
+
+/// Names the topic that a retry or dead letter comes from.
+pub(super) fn set_retry_topic(core: &Core, request: &Request, group: &str, message: &mut OwnedMessage) {
+    // A producer can set the property to any topic.
+    let is_permitted = |origin: &str| {
+        message.topic == topics::retry_topic(group)
+            || admission::require_retry_origin(core, request, group, origin).is_ok()
+    };
+    if !message.property(names::RETRY_TOPIC).is_some_and(is_permitted) {
+        let topic = message.topic.clone();
+        message.set_property(names::RETRY_TOPIC, &topic);
+    }
 }
 
 /// `None` if the message has expired, was purged, or its topic was deleted.
@@ -186,12 +193,19 @@ async fn read_message(
     if core.is_removed(&record).await? {
         return Ok(None);
     }
-    let redelivered = core
-        .delivery
-        .of(&shard)
-        .pop
-        .as_redelivered(&decode(&record)?, &header.group);
-    let view = decode(redelivered.as_ref().unwrap_or(&record))?;
+    copy_for_group(core, request, &shard, &record, &header.group).map(Some)
+}
+
+/// Copies a record of `shard` in the form in which the group has received it.
+pub(super) fn copy_for_group(
+    core: &Core,
+    request: &Request,
+    shard: &CoreShard,
+    record: &Bytes,
+    group: &str,
+) -> Result<OwnedMessage, Error> {
+    let redelivered = core.delivery.of(shard).pop.as_redelivered(&decode(record)?, group);
+    let view = decode(redelivered.as_ref().unwrap_or(record))?;
     let mut message = OwnedMessage::of_record(&view);
     if let Some((parent, _lite_topic)) = lite_topic::of_light_queue(view.topic) {
         message.topic = parent.to_owned();
@@ -204,12 +218,12 @@ async fn read_message(
     if view.property(names::ORIGIN_MESSAGE_ID).is_none() {
         let id = OffsetMessageId {
             store_host: view.store_host,
-            physical_offset,
+            physical_offset: view.physical_offset,
         }
         .to_string();
         message.set_property(names::ORIGIN_MESSAGE_ID, &id);
     }
-    Ok(Some(message))
+    Ok(message)
 }
 
 /// Whether `origin_msg_id` identifies this record, by unique ID or by offset message ID. If this broker has replaced

@@ -7,6 +7,7 @@
 use crate::core::Core;
 use crate::core::listings::Listing;
 use crate::handlers::permitted::{self, Alternative};
+use crate::handlers::unblock::unblock;
 use crate::handlers::{
     access, admin, assignment, backlog, bucket_takeover, clients, cold_reads, connections, delete_lists, drain, epochs,
     expiry, group, ha, handover, lite_info, lock, offset, progress, pull, query, quotas, rate_history, reply, reset,
@@ -390,6 +391,8 @@ pub const REQUESTS: &[Row] = &[
     row(Code::GET_LMQ_LAG, Cluster(Get), CONTROL, control!(backlog::of_lmqs)).lists(Listing::StoredTable),
     row(Code::PURGE_TOPIC, Topic(Delete, "topic"), CONTROL, change!(expiry::purge)).masters_only().lists(Listing::StoredTopic),
     row(Code::GET_MESSAGE_STORY, Topic(Sub, "topic"), CONTROL, control!(story::get)).lists(Listing::StoredTopic),
+    row(Code::UNBLOCK_QUEUE, TopicAndGroup(Update, "topic", "group"), QUEUE, task!(unblock)).masters_only().reads(),
+    row(Code::PREVIEW_OFFSET_RESET, TopicAndGroup(Get, "topic", "group"), CONTROL, control!(reset::preview)).masters_only().lists(Listing::StoredTopic),
     row(Code::POP_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, POP).masters_only(),
     row(Code::ACK_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, pop_task!(pop::acknowledge)).masters_only(),
     row(Code::PEEK_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, pop_task!(pop::peek)).masters_only().polls().creates_group(),

@@ -31,6 +31,7 @@ mod grpc_consumers;
 mod grpc_retries;
 mod grpc_shutdown;
 mod imported_transactions;
+mod incidents;
 mod lite;
 mod live_records;
 mod loss_points;

@@ -647,6 +647,13 @@ impl World {
 
     /// Starts a request that may be held for up to an hour. The returned cell receives the response.
     pub(crate) fn start_request(&self, code: RequestCode, fields: &[(&str, &str)]) -> Rc<RefCell<Option<Response>>> {
+        let response = self.spawn_request(code, fields);
+        self.run_for(1);
+        response
+    }
+
+    /// Like [`World::start_request`], but lets no time pass.
+    pub(crate) fn spawn_request(&self, code: RequestCode, fields: &[(&str, &str)]) -> Rc<RefCell<Option<Response>>> {
         let response: Rc<RefCell<Option<Response>>> = Rc::default();
         let (rpc, kept) = (self.rpc.clone().unwrap().1, Rc::clone(&response));
         let fields: Vec<(String, String)> = fields.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
@@ -658,7 +665,6 @@ impl World {
                 *kept.borrow_mut() = response.await.ok().map(Response);
             }));
         });
-        self.run_for(1);
         response
     }
 

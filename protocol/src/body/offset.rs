@@ -55,6 +55,44 @@ pub struct ResetOffsetBody {
     pub offset_table: BTreeMap<WireQueue, i64>,
 }
 
+/// One queue in the response to request 19571. The counts are `None` if the broker has no offset of the group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ResetPreview {
+    pub topic: String,
+    pub broker_name: String,
+    pub queue_id: i32,
+    pub consumer_offset: Option<i64>,
+    /// The offset after the reset.
+    pub offset: i64,
+    pub repeated: Option<i64>,
+    pub skipped: Option<i64>,
+}
+
+/// Response to request 19570.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UnblockedQueue {
+    pub msg_id: Option<String>,
+    pub continuation: Continuation,
+}
+
+/// How a group continues after its head has become a dead letter.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub enum Continuation {
+    /// The holder of the queue's lock was sent the new offset.
+    Notified { client_id: String },
+    /// The holder of the queue's lock is not connected.
+    Unreachable { client_id: String },
+    /// No client holds the lock or the head. The next pull or pop gets the new offset.
+    NextPull,
+    /// The popped head is acknowledged, and this many later messages are still invisible.
+    NextPop { in_flight: i64 },
+    /// The group's offset changed while the dead letter was stored, and was kept.
+    OffsetChanged,
+}
+
 /// A queue and its offset, for clients that cannot parse JSON objects as map keys.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

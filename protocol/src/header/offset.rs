@@ -78,7 +78,7 @@ headers! {
         timestamp "timestamp": i64,
     }
 
-    /// 222 to the broker, 220 to the client: reset consumer offsets.
+    /// 222 to the broker, 220 to the client: reset consumer offsets. 19571 previews that.
     ResetOffsetRequest {
         group "group": String,
         topic "topic": String,
@@ -89,6 +89,15 @@ headers! {
         /// Milliseconds since 1970.
         timestamp "timestamp": i64,
         is_force "isForce": bool,
+    }
+
+    /// 19570: move the head of a group's queue to its dead letters.
+    UnblockQueueRequest {
+        group "group": String,
+        topic "topic": String,
+        queue_id "queueId": i32,
+        /// The queue offset that the head must have.
+        offset "offset": i64,
     }
 
     /// 223 to the broker, 221 to the client: get a client's current consumer offsets.

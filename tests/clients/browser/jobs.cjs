@@ -78,9 +78,12 @@ async function one_queue_is_reset() {
   // The refresh has kept the focus on the queue's button.
   await page.keyboard.press('Enter');
   await page.locator('[name=to]').selectOption('offset');
-  await page.locator('[name=offset]').fill('99');
+  await page.locator('[name=offset]').fill('5');
+  await button(page.locator('dialog'), 'Preview').click();
+  await page.locator('dialog [role=status]', { hasText: `would be skipped: ${options.brief ? 3 : 5}` }).waitFor();
+  await page.locator('[name=offset]').fill('6');
   await page.keyboard.press('Enter');
-  await page.locator('dialog [role=alert]', { hasText: '[0-5] of queue 2' }).waitFor();
+  await page.locator('dialog [role=alert]', { hasText: 'after the end of queue 2' }).waitFor();
   equal(seen.problems, []);
   await seen.close();
 }

@@ -29,7 +29,19 @@ async function checkGroups(language, width) {
   await seen.close();
 }
 
+async function a_failing_head_becomes_a_dead_letter() {
+  const [page, seen] = await open(1400, 'en');
+  await go(page, 'group/orderly_failing');
+  await page.getByRole('button', { name: /^Unblock queue/ }).first().click();
+  await page.locator('dialog').getByRole('button', { name: 'Unblock queue' }).click();
+  await page.locator('dialog', { hasText: 'The consumer was told to continue' }).getByRole('button', { name: 'Close' }).click();
+  await page.getByText('Dead letters: 1').waitFor();
+  check(seen.problems.length === 0, seen.problems.join('; '));
+  await seen.close();
+}
+
 module.exports = [
   function each_cause_is_named_in_english() { return checkGroups('en', 1400); },
   function each_cause_is_named_in_chinese() { return checkGroups('zh', 380); },
+  a_failing_head_becomes_a_dead_letter,
 ];

@@ -66,6 +66,10 @@ func main() {
 		member(os.Args[2], os.Args[3], os.Args[4], os.Args[5])
 		return
 	}
+	if len(os.Args) == 5 && os.Args[1] == "--blocked" {
+		blocked(os.Args[2], os.Args[3], os.Args[4])
+		return
+	}
 	if len(os.Args) == 4 && os.Args[1] == "--keyed" {
 		keyed(os.Args[2], os.Args[3])
 		return

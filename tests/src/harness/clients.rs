@@ -254,16 +254,25 @@ impl Client {
 
     /// A producer and a push consumer in each client, by name. The one for Java 4.9 uses the VIP channel.
     pub fn members() -> [(&'static str, Client); 4] {
-        const CLASS: &str = "ringmq.interop.Member";
-        let old = Client::java_4_program(CLASS).property("com.rocketmq.sendMessageWithVIPChannel", "true");
+        Client::in_each_language("Member")
+    }
+
+    /// An orderly consumer in each client, which fails one message for ever.
+    pub fn blocked() -> [(&'static str, Client); 4] {
+        Client::in_each_language("Blocked")
+    }
+
+    fn in_each_language(program: &str) -> [(&'static str, Client); 4] {
+        let [class, grpc_class] = ["interop", "grpc"].map(|package| format!("ringmq.{package}.{program}"));
+        let old = Client::java_4_program(&class).property("com.rocketmq.sendMessageWithVIPChannel", "true");
         let mut go = Client::go();
-        go.leading.push("--member".to_owned());
+        go.leading.push(format!("--{}", program.to_lowercase()));
         let out = build_maven("Java gRPC client", "tests/clients/grpc", "grpc", "grpc.jar");
         [
             ("java4", old),
-            ("java5", Client::java_program(CLASS, &[])),
+            ("java5", Client::java_program(&class, &[])),
             ("go", go),
-            ("grpc", Client::java_class(&out, "grpc.jar", "ringmq.grpc.Member", &[])),
+            ("grpc", Client::java_class(&out, "grpc.jar", &grpc_class, &[])),
         ]
     }
 

@@ -203,7 +203,7 @@ fn each_cause_is_named_for_real_consumers_and_a_healthy_group_has_none() {
         mqadmin.await_causes(&all);
         let groups = json!(IN_BROWSER.map(|(group, (cause, code), client)| [group, cause, code, client]));
         let url = format!("http://127.0.0.1:{port}");
-        super::browse(&["--url", &url, "--suite", "lag", "--groups", &groups.to_string()], 2);
+        super::browse(&["--url", &url, "--suite", "lag", "--groups", &groups.to_string()], 3);
         mqadmin.await_causes(&all);
 
         let groups = [

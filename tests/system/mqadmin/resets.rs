@@ -117,6 +117,10 @@ fn a_reset_acts_no_more_widely_than_its_arguments_say() {
         ("-s 9000000000000".to_owned(), [2, 2, 2, 2]),
         (format!("-s {}", local_time(23)), [2, 2, 2, 2]),
         (format!("-s {} -f false", local_time(25)), [1, 1, 1, 1]),
+        ("-s 1h".to_owned(), [0, 0, 0, 0]),
+        ("-s 1d -b broker-b".to_owned(), [1, 1, 0, 0]),
+        ("-s 0 -b broker-a -q 1 -o 2".to_owned(), [1, 2, 1, 1]),
+        ("-s now --dry-run".to_owned(), [1, 1, 1, 1]),
         ("-s now -q 1".to_owned(), [1, 2, 1, 2]),
         (format!("-s now -b {first}"), [2, 2, 1, 1]),
         (format!("-s 0 -b {second} -q -1"), [1, 1, 0, 0]),
@@ -144,6 +148,11 @@ fn a_reset_acts_no_more_widely_than_its_arguments_say() {
         format!("-s {}", local_time(25)),
         "-s 2999-01-31T08:00:00Z".to_owned(),
         "-s 20240131080000000".to_owned(),
+        "-s 1704067200000000".to_owned(),
+        "-s 1704067200000000000".to_owned(),
+        "-s now -b broker-z".to_owned(),
+        "-s 0 -b broker-a -q 0 -o 3".to_owned(),
+        "-s 0 -b broker-b -q 0 -o 3".to_owned(),
         "-s now DefaultCluster".to_owned(),
         "-s now false".to_owned(),
         format!("-s now -b {first} 1"),
@@ -209,5 +218,28 @@ fn an_lmq_is_rewound_without_force_in_both_modes() {
             [expected; 2],
             "{options}"
         );
+    }
+}
+
+#[test]
+fn a_dry_run_counts_the_messages_that_would_repeat_or_be_skipped() {
+    let masters = Masters::start();
+    let effect = |options: &str| {
+        let output = masters.mqadmin(&format!("group reset -g G -t T --dry-run --output json {options}"), &[]);
+        assert!(output.status.success(), "{options}: {output:?}");
+        let document: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        ["repeated", "skipped"].map(|count| document[count].as_i64())
+    };
+    assert_eq!(effect("-s 1h"), [None; 2]);
+    masters.must("group reset -g G -t T -s 1h");
+    masters.must("group reset -g G -t T -s now -b broker-b");
+    for (options, expected) in [
+        ("-s 1h", [4, 0]),
+        ("-s now", [0, 4]),
+        ("-s now -f false", [0, 0]),
+        ("-s now -q 1", [0, 2]),
+        ("-s 0 -b broker-b -q 0 -o 1", [1, 0]),
+    ] {
+        assert_eq!(effect(options), expected.map(Some), "{options}");
     }
 }

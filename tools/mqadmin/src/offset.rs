@@ -1,13 +1,14 @@
-//! Consumer offset commands: clone, reset and skip.
+//! Consumer offset commands: clone, reset, skip and unblock.
 
 mod reset;
+mod unblock;
 
-use super::context::Context;
+use super::context::{Context, Target};
 use super::error::Error;
 use super::flagged::Flagged;
 use super::gaps::{Gap, Warning};
 use super::registry::{Entry, Run};
-use super::targets::Broker;
+use super::targets::{Broker, Targets};
 use bytes::Bytes;
 use clap::{ArgAction, Args};
 use client::Client;
@@ -20,6 +21,7 @@ use reset::{ResetOffsetByTime, SkipAccumulatedMessage};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::Write;
+use unblock::Unblock;
 
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<CloneGroupOffset>(
@@ -34,9 +36,10 @@ pub(super) const COMMANDS: &[Entry] = &[
         ("resetOffsetByTime", "group reset"),
         "Reset a consumer group to a point in time, or one queue to an offset",
         &[
+            "-g Billing -t Orders -s 1h --dry-run",
             "-g Billing -t Orders -s 2026-01-31#08:00:00:000",
             "-g Billing -t Orders -s now",
-            "-g Billing -t Orders -s 0 -b 127.0.0.1:10911 -q 0 -o 42",
+            "-g Billing -t Orders -s 0 -b broker-a -q 0 -o 42",
         ],
     ),
     Entry::new::<SkipAccumulatedMessage>(
@@ -44,7 +47,23 @@ pub(super) const COMMANDS: &[Entry] = &[
         "Skip a consumer group to the end of a topic; skipped messages are never consumed",
         &["-g Billing -t Orders", "-g Billing -t Orders -o json"],
     ),
+    Entry::new::<Unblock>(
+        ("", "group unblock"),
+        "Move the first message of a blocked ordered queue to the group's dead letters",
+        &[
+            "-g Billing -t Orders -b broker-a -q 0 -o 42",
+            "-g Billing -t Orders -b broker-a -q 0 -o 42 --output json",
+        ],
+    ),
 ];
+
+/// The replica group with this name, or the broker at this address. An LMQ has no route, so all brokers are candidates.
+async fn broker_named(context: &Context, broker: &str) -> Result<Targets, Error> {
+    match broker.trim() {
+        address if address.contains(':') => context.targets(&Target::Broker(address.to_owned())).await,
+        name => context.targets(&Target::AllClusters).await?.named(Some(name)),
+    }
+}
 
 #[derive(Debug, Args)]
 pub(super) struct CloneGroupOffset {

@@ -2,7 +2,7 @@
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Span, Timestamp};
+use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
 use remoting::environment::{time_zone, time_zones};
 
 /// Formats as `yyyy-MM-dd HH:mm:ss`, or as the raw number if it is out of range.
@@ -44,15 +44,16 @@ pub(super) enum Doubt {
     Rival(i64, &'static str),
 }
 
-/// Parses ISO 8601 and Apache's forms: `now`, Unix milliseconds and `yyyy-MM-dd#HH:mm:ss:SSS`.
+/// Parses ISO 8601, an age such as `1h30m`, and Apache's forms: `now`, Unix milliseconds and `yyyy-MM-dd#HH:mm:ss:SSS`.
 pub(super) fn parse(text: &str) -> Result<i64, String> {
     read(text).map(|reading| reading.millis)
 }
 
 /// Like [`parse`], for commands that cannot be undone.
 pub(super) fn read(text: &str) -> Result<Reading, String> {
-    read_in(text.trim(), time_zone(), &time_zones().rival)
-        .ok_or_else(|| "expected now, Unix milliseconds, or a local time such as 2026-01-31#08:00:00:000".to_owned())
+    read_in(text.trim(), time_zone(), &time_zones().rival).ok_or_else(|| {
+        "expected now, an age such as 1h, Unix milliseconds, or a local time such as 2026-01-31#08:00:00:000".to_owned()
+    })
 }
 
 fn read_in(text: &str, zone: &TimeZone, rival_zone: &TimeZone) -> Option<Reading> {
@@ -79,7 +80,18 @@ fn read_in(text: &str, zone: &TimeZone, rival_zone: &TimeZone) -> Option<Reading
         let seconds = (1_000_000_000..10_000_000_000)
             .contains(&millis)
             .then(|| Doubt::Rival(millis * 1_000, "as Unix seconds instead of milliseconds"));
-        return reading(millis, date.or(seconds));
+        // The largest numbers stand for the end of a queue.
+        let finer = [
+            (1_000, "as microseconds instead of milliseconds"),
+            (1_000_000, "as nanoseconds instead of milliseconds"),
+        ]
+        .into_iter()
+        .find(|(unit, _how)| (1_000_000_000_000..5_000_000_000_000).contains(&(millis / unit)))
+        .map(|(unit, how)| Doubt::Rival(millis / unit, how));
+        return reading(millis, date.or(seconds).or(finer));
+    }
+    if let Some(age_ms) = age_ms(text) {
+        return reading(runtime::wall_clock_ms().saturating_sub(age_ms).max(0), None);
     }
     if let Ok(time) = text.parse::<Timestamp>() {
         return reading(time.as_millisecond(), None);
@@ -93,6 +105,16 @@ fn read_in(text: &str, zone: &TimeZone, rival_zone: &TimeZone) -> Option<Reading
     let rival = Doubt::Rival(of_rival, "in the time zone of `date` or of /etc/timezone");
     let doubt = is_carried.then_some(Doubt::Carried);
     reading(millis, doubt.or((of_rival != millis).then_some(rival)))
+}
+
+/// Parses a duration of days or smaller units. A sign is refused, because it could mean either direction.
+fn age_ms(text: &str) -> Option<i64> {
+    if !text.starts_with(|first: char| first.is_ascii_digit()) || !text.ends_with(['d', 'h', 'm', 's']) {
+        return None;
+    }
+    let age = text.parse::<Span>().ok()?;
+    let age = age.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    i64::try_from(age.as_millis()).ok()
 }
 
 /// Parses Apache's form like Java's `SimpleDateFormat`: a field that is out of range carries over, as in `24:00:00`,
@@ -142,6 +164,16 @@ mod tests {
     }
 
     #[test]
+    fn an_age_has_a_unit_and_no_sign() {
+        for (text, minutes) in [("60s", 1), ("5m", 5), ("1h", 60), ("1h30m", 90), ("2d", 2880)] {
+            assert_eq!(age_ms(text), Some(minutes * 60_000), "{text}");
+        }
+        for text in ["1", "-1h", "+1h", "h", "1h ago", "1months", "1x"] {
+            assert_eq!(age_ms(text), None, "{text}");
+        }
+    }
+
+    #[test]
     fn fields_carry_over_as_in_java() {
         for text in [
             "2023-12-31#24:00:00:000",
@@ -173,6 +205,8 @@ mod tests {
             "202401010000",
             "20240101000000000",
             "1704067200",
+            "1704067200000000",
+            "1704067200000000000",
         ] {
             assert!(
                 matches!(doubt(text, &east), Some(Doubt::Rival(1_704_067_200_000, _))),
@@ -182,7 +216,13 @@ mod tests {
         for text in ["2024-01-01#00:00:00:123456789", "2024-31-01#00:00:00:000"] {
             assert_eq!(doubt(text, &east), Some(Doubt::Carried), "{text}");
         }
-        for text in ["now", "1704061200000", "2024-01-01T00:00:00Z"] {
+        for text in [
+            "now",
+            "1h",
+            "9223372036854775807",
+            "1704061200000",
+            "2024-01-01T00:00:00Z",
+        ] {
             assert_eq!(doubt(text, &east), None, "{text}");
         }
         for text in ["2024-01-01#08:00:00:999", "2024-01-01#24:00:00:000"] {

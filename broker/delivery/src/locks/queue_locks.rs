@@ -11,7 +11,7 @@ use metadata::pair_map::{Pair, PairMap};
 use metadata::table_memory::{bytes, sum_up_to};
 use protocol::body::group::{LockBatchRequestBody, UnlockBatchRequestBody};
 use protocol::body::queue::WireQueue;
-use protocol::model::MessageQueue;
+use protocol::model::{MessageQueue, QueueId};
 use runtime::Instant;
 use runtime::collections::HashMap;
 use std::collections::BTreeMap;
@@ -176,6 +176,14 @@ impl QueueLocks {
             .flat_map(|(_topic, locks)| locks.values());
         let last = locks.map(|lock| lock.renewed).max()?;
         Some(last + self.hold_time)
+    }
+
+    /// The client that holds a group's unexpired lock of a queue.
+    #[must_use]
+    pub fn holder(&self, (topic, group): (&str, &str), queue_id: QueueId, now: Instant) -> Option<Arc<str>> {
+        let mut locks = self.pairs.get(topic, group)?.iter();
+        let held = locks.find(|(queue, lock)| queue.queue_id == queue_id && now <= lock.renewed + self.hold_time);
+        held.map(|(_queue, lock)| Arc::clone(&lock.client_id))
     }
 
     /// Whether the group holds an unexpired lock.

@@ -1,13 +1,18 @@
 //! A group's in-flight messages, as the code that follows its progress sees them.
 
-use crate::pop::PopShard;
 use crate::pop::changes::log_and_apply;
 use crate::pop::pop_ledger::QueueLedger;
+use crate::pop::relocation::GroupQueue;
+use crate::pop::{PopShard, wake_group};
+use bytes::Bytes;
+use engine::QueueSlot;
+use metadata::error::Error;
 use metadata::meta::pop::PopEvent;
 use metadata::pair_map::Pair;
 use metadata::walk::walk;
 use protocol::model::QueueId;
 use runtime::TimeSlice;
+use shard::map::QueueKey;
 
 const DROPPED_PER_RECORD: usize = 1024;
 
@@ -63,6 +68,61 @@ impl PopShard {
             // A delivery that was restored after a crash has no time.
             due_since_ms: queue.first_deadline_ms().filter(|at_ms| (1..=now_ms).contains(at_ms)),
         })
+    }
+
+    /// The part of [`PopProgress::unfinished`] that is before an offset.
+    pub(crate) fn unfinished_before(&self, (topic, group): (&str, &str), queue_id: QueueId, end: i64) -> i64 {
+        let ledger = self.pop_ledger.borrow();
+        let queue = ledger.queue(topic, group, queue_id);
+        i64::try_from(queue.map_or(0, |queue| queue.unfinished_count_before(end))).unwrap_or(i64::MAX)
+    }
+
+    /// Reads an in-flight message that has outlived its place in the queue. `None` if it has no intact copy.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub async fn read_relocated(
+        &self,
+        (topic, group): (&str, &str),
+        queue_id: QueueId,
+        queue_offset: i64,
+    ) -> Result<Option<Bytes>, Error> {
+        let copy =
+            (self.pop_ledger.borrow().queue(topic, group, queue_id)).and_then(|queue| queue.copy_of(queue_offset));
+        if copy.is_none() {
+            return Ok(None);
+        }
+        let queue = GroupQueue {
+            shard: self,
+            topic,
+            group,
+            queue_id,
+        };
+        queue.read(queue_offset, copy).await
+    }
+
+    /// Acknowledges a group's first in-flight message for an operator, and waits until that is durable. Returns the
+    /// number of messages that are still invisible.
+    ///
+    /// # Errors
+    /// The log rejects the record, or the slaves do not receive it.
+    pub async fn acknowledge_head(
+        &self,
+        names @ (topic, group): (&str, &str),
+        (queue_id, slot): (QueueId, QueueSlot),
+        head: i64,
+    ) -> Result<i64, Error> {
+        let queue_offsets = vec![head];
+        log_and_apply(self, (topic, group, queue_id), &[PopEvent::Acked { queue_offsets }])?;
+        let invisible = self.pop_progress(names, queue_id).map_or(0, |popped| popped.invisible);
+        if let Some(pops) = self.pops.upgrade() {
+            let (shard, slot) = (self.id, slot.index());
+            wake_group(&pops, QueueKey { shard, slot }, group);
+        }
+        let end = self.engine.end_position();
+        self.await_commit(self.pop_batch.get()).await?;
+        self.await_replicated(end).await?;
+        Ok(invisible)
     }
 
     /// Removes some in-flight messages below a queue's start from the ledger, so that they are no lag of a group without

@@ -18,7 +18,7 @@ use protocol::header::Header;
 use protocol::header::pop::{ChangeInvisibleTimeRequest, ChangeInvisibleTimeResponse};
 use protocol::header::query::ViewMessageRequest;
 use protocol::header::send::SendBackRequest;
-use protocol::message::receipt::ReceiptHandle;
+use protocol::message::receipt::{ORDER_REVIVE_QUEUE, ReceiptHandle};
 use protocol::message::record::RecordView;
 use protocol::request_code::RequestCode;
 use std::rc::Rc;
@@ -174,8 +174,22 @@ pub(crate) async fn forward_to_dead_letters(
         .master(&caller.scope, &source.topic, &receipt.broker_name)
         .await?;
     check_physical_offset(proxy, &address, &source, &receipt).await?;
-    to_dead_letters(proxy, &address, &source, &request.message_id, handle).await?;
+    if receipt.revive_queue_id == ORDER_REVIVE_QUEUE && !is_in_flight(proxy, &source, handle).await? {
+        // `group unblock`, or an earlier call, has stored the dead letter while the client kept its own copy.
+        acknowledge_one(proxy, &source, handle).await?;
+    } else {
+        to_dead_letters(proxy, &address, &source, &request.message_id, handle).await?;
+    }
     Ok(ForwardMessageToDeadLetterQueueResponse { status: ok() })
+}
+
+/// Whether an orderly delivery is still current. The test renews it, which keeps such a receipt handle valid.
+async fn is_in_flight(proxy: &Rc<Proxy>, source: &Source, handle: &str) -> Outcome<bool> {
+    let invisible_ms = i64::try_from(proxy.options.limits.invisible_default.as_millis()).unwrap_or(i64::MAX);
+    match change(proxy, source, handle, (invisible_ms, false)).await {
+        Err(refusal) if refusal.code == Code::InvalidReceiptHandle => Ok(false),
+        outcome => outcome.map(|_handle| true),
+    }
 }
 
 /// Copies a message to its group's dead-letter queue, then acknowledges it.

@@ -1,6 +1,7 @@
 //! Inspects a group's queues on their home cores. All queues are counted, but only those with the highest lag are read.
 
 use crate::core::Core;
+use crate::handlers::unblock::registered_filter;
 use auth::{Need, Principal};
 use delivery::progress::Progress;
 use engine::{QueueBounds, QueueSlot};
@@ -22,6 +23,10 @@ use std::sync::Arc;
 
 /// The maximum number of queues that a core reports. The age of each can take a disk read.
 const QUEUES_PER_CORE_MAX: usize = 512;
+/// Only after this time without progress is it worth a read to find a filtering consumer's head.
+const STALLED_MIN_MS: u64 = 1000;
+/// That search covers the pulled messages, and at least this many, because a new master has seen no pull.
+const SCANNED_MIN: i64 = 1024;
 
 pub(super) type Found = (QueueBacklog, Option<Reader>);
 
@@ -152,10 +157,31 @@ async fn inspect(core: &Core, shard: &Progress, names: (&str, &str), queue_id: Q
                 .backlog(slot, head..shard.engine.queue_bounds(slot).max.0)
                 .await
                 .count;
-        queue.head_offset = Some(head);
+        queue.head_offset = Some(first_wanted(core, shard, slot, &queue, (names, head)).await);
         queue.head_age_ms = age_ms(shard, slot, head).await?;
     }
     Ok((queue, reader))
+}
+
+/// A stalled pull consumer's offset stays before the messages that its filter has skipped, so its head can be later.
+async fn first_wanted(
+    core: &Core,
+    shard: &Progress,
+    slot: QueueSlot,
+    queue: &QueueBacklog,
+    (names, committed): ((&str, &str), i64),
+) -> i64 {
+    let is_stalled = (queue.activity.as_ref()).is_none_or(|one| !one.is_pop && one.stalled_ms >= STALLED_MIN_MS);
+    let Some(filter) = registered_filter(core, names).filter(|_filter| is_stalled && queue.popped_head.is_none())
+    else {
+        return committed;
+    };
+    let offsets = committed..committed.saturating_add(queue.in_flight.max(SCANNED_MIN));
+    // A report must not fail because of an unreadable message.
+    match shard.engine.first_record(slot, offsets, Some(filter)).await {
+        Ok(Some((head, _record))) => head,
+        Ok(None) | Err(_) => committed,
+    }
 }
 
 fn is_disabled(core: &Core, (topic, group): (&str, &str)) -> bool {

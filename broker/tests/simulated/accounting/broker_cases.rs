@@ -223,6 +223,8 @@ pub(super) const TRANSIENT: &[Case] = &[
     listing(Code::GET_DRAIN_REPORT, "").times(16),
     listing(Code::GET_GROUP_BACKLOG, ""),
     listing(Code::GET_LMQ_LAG, ""),
+    listing(Code::PREVIEW_OFFSET_RESET, "topic=Wide queueId=-1 isForce=true"),
+    case(Code::UNBLOCK_QUEUE, "group=g# queueId=2 offset=0", "").after(&[times(100, Code::POP_MESSAGE, "consumerGroup=g# queueId=2", "")]).times(100).uses(WRITES),
     case(Code::INVOKE_BROKER_TO_RESET_OFFSET, "topic=Wide queueId=-1 isForce=true", "").times(40).uses(LISTINGS),
     case(Code::CLONE_GROUP_OFFSET, "topic=Wide srcGroup=g destGroup=g2 offline=true", "").times(40),
     case(Code::QUERY_CORRECTION_OFFSET, "topic=Wide compareGroup=g", "").times(40),

@@ -1,8 +1,10 @@
 //! Resets a consumer group's offsets. Skipped messages are never consumed, so a reset affects only the brokers, queues
 //! and direction that its arguments name, even where Apache's mqadmin ignores them.
 
-use super::{committed, overwrite, rows};
-use crate::context::{Context, Target};
+mod preview;
+
+use super::{broker_named, committed, overwrite, rows};
+use crate::context::Context;
 use crate::error::Error;
 use crate::gaps::{Gap, Warning};
 use crate::registry::Run;
@@ -11,7 +13,7 @@ use crate::time_text::{Doubt, Reading, local_with_offset, read};
 use clap::{ArgAction, Args};
 use protocol::body::offset::ResetOffsetBody;
 use protocol::body::queue::WireQueue;
-use protocol::header::offset::ResetOffsetRequest;
+use protocol::header::offset::{GetMaxOffsetRequest, GetMaxOffsetResponse, ResetOffsetRequest};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use serde_json::json;
@@ -35,14 +37,14 @@ pub(super) struct ResetOffsetByTime {
     /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// Target time: now, Unix milliseconds, yyyy-MM-dd#HH:mm:ss:SSS, or -1 for the end
+    /// Target time: an age such as 1h, now, Unix milliseconds, yyyy-MM-dd#HH:mm:ss:SSS, or -1 for the end
     #[arg(short = 's', long, value_name = "TIME", value_parser = read, allow_negative_numbers = true)]
     timestamp: Reading,
     /// Also move offsets forward, which skips messages: true or false
     #[arg(short, long, value_name = "BOOL", action = ArgAction::Set, default_value_t = true)]
     force: bool,
-    /// Only the broker at this address
-    #[arg(short, long, value_name = "HOST:PORT")]
+    /// Only the broker with this name or address
+    #[arg(short, long, value_name = "NAME")]
     broker: Option<String>,
     /// Only the queue with this ID
     #[arg(short, long, value_name = "N", allow_negative_numbers = true, value_parser = clap::value_parser!(i32).range(-1..))]
@@ -53,6 +55,9 @@ pub(super) struct ResetOffsetByTime {
     /// Only the masters of this cluster; required for an LMQ
     #[arg(short, long, value_name = "NAME")]
     cluster: Option<String>,
+    /// Count the messages that would repeat or be skipped, and change nothing
+    #[arg(long)]
+    dry_run: bool,
     /// Has no effect: the broker detects C++ clients
     #[arg(long = "cplus", hide = true)]
     _cplus: bool,
@@ -78,17 +83,14 @@ impl Run for ResetOffsetByTime {
             (Some(_offset), _) => {}
             (None, _) => self.check_time(&reset)?,
         }
-        let offsets = match &self.broker {
-            Some(address) => {
-                let broker = context.targets(&Target::Broker(address.trim().to_owned())).await?;
-                reset.on(&broker).await?
-            }
-            None => {
-                reset
-                    .on(&masters(context, self.cluster.as_deref(), reset.topic).await?)
-                    .await?
-            }
+        let targets = match &self.broker {
+            Some(broker) => broker_named(context, broker).await?,
+            None => masters(context, self.cluster.as_deref(), reset.topic).await?,
         };
+        if self.dry_run {
+            return reset.preview(&targets, out).await;
+        }
+        let offsets = reset.on(&targets).await?;
         if !context.wants_document() {
             writeln!(
                 out,
@@ -211,11 +213,16 @@ struct Plan {
 }
 
 impl Reset<'_> {
-    async fn on(&self, targets: &Targets) -> Result<Offsets, Error> {
+    fn check_targets(&self, targets: &Targets) -> Result<(), Error> {
         if targets.is_empty() {
             let cause = format!("no broker of that cluster has topic {}", self.topic);
             return Err(Error::other(cause, "correct or omit -c"));
         }
+        Ok(())
+    }
+
+    async fn on(&self, targets: &Targets) -> Result<Offsets, Error> {
+        self.check_targets(targets)?;
         let done = targets.on_masters(async |master| self.on_master(master).await).await;
         Ok(done
             .complete()?
@@ -250,11 +257,17 @@ impl Reset<'_> {
     }
 
     async fn request(&self, address: &str) -> Result<Offsets, Error> {
+        let (header, request) = (self.header(address).await?, RequestCode::INVOKE_BROKER_TO_RESET_OFFSET);
+        let body: ResetOffsetBody = self.context.client.invoke_for_body(address, request, &header).await?;
+        Ok(body.offset_table)
+    }
+
+    async fn header(&self, address: &str) -> Result<ResetOffsetRequest, Error> {
         let offset = match self.queue_id {
             ALL_QUEUES => None,
             queue_id => Some(self.target_in(address, queue_id).await?),
         };
-        let header = ResetOffsetRequest {
+        Ok(ResetOffsetRequest {
             group: self.group.to_owned(),
             topic: self.topic.to_owned(),
             queue_id: self.queue_id,
@@ -262,21 +275,34 @@ impl Reset<'_> {
             // Apache's older mode ignores the queue and the offset, and must then not skip in the other queues.
             timestamp: if offset.is_some() { 0 } else { self.time },
             is_force: self.is_forced,
-        };
-        let (client, request) = (&self.context.client, RequestCode::INVOKE_BROKER_TO_RESET_OFFSET);
-        let body: ResetOffsetBody = client.invoke_for_body(address, request, &header).await?;
-        Ok(body.offset_table)
+        })
     }
 
     async fn target_in(&self, address: &str, queue_id: i32) -> Result<i64, Error> {
         match self.offset {
-            Some(offset) => Ok(offset),
+            Some(offset) => self.check_end(address, queue_id, offset).await.map(|()| offset),
             None => Ok(self
                 .context
                 .admin
                 .search_offset(address, self.topic, queue_id, self.time)
                 .await?),
         }
+    }
+
+    /// Brokers accept the end plus one. On Apache's, the group would then miss the next message.
+    async fn check_end(&self, address: &str, queue_id: i32, offset: i64) -> Result<(), Error> {
+        let header = GetMaxOffsetRequest {
+            topic: self.topic.to_owned(),
+            queue_id,
+            committed: true,
+        };
+        let (client, request) = (&self.context.client, RequestCode::GET_MAX_OFFSET);
+        let GetMaxOffsetResponse { offset: end } = client.invoke_for_header(address, request, &header).await?;
+        if offset > end {
+            let cause = format!("the offset {offset} is after the end of queue {queue_id}, which is {end}");
+            return Err(Error::other(cause, format!("pass an offset up to {end}")));
+        }
+        Ok(())
     }
 
     async fn plan(&self, address: &str) -> Result<Plan, Error> {
@@ -297,10 +323,6 @@ impl Reset<'_> {
                 continue;
             }
             let target = match (self.offset, self.time) {
-                (Some(offset), _) if offset > end + 1 => {
-                    let cause = format!("the offset {offset} is after the end of queue {}", queue.queue_id);
-                    return Err(Error::other(cause, format!("pass an offset up to {end}")));
-                }
                 (None, END) => end,
                 _ => self.target_in(address, queue.queue_id).await?,
             };

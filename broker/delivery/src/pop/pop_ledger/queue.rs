@@ -205,6 +205,11 @@ impl QueueLedger {
         self.messages.len() + self.acked_after_head.len()
     }
 
+    #[must_use]
+    pub(crate) fn unfinished_count_before(&self, queue_offset: i64) -> usize {
+        self.messages.range(..queue_offset).count() + self.acked_after_head.range(..queue_offset).count()
+    }
+
     /// Whether a message is part of an orderly redelivery.
     #[must_use]
     pub(crate) fn is_unfinished(&self, queue_offset: i64) -> bool {

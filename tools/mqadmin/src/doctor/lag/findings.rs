@@ -127,6 +127,14 @@ impl Affected<'_> {
         format!("mqadmin queryMsgByOffset -t {topic} -b {broker} -i {queue_id} -o {offset}")
     }
 
+    /// The command that moves the head of the first queue to the dead letters.
+    fn unblock_head(&self) -> String {
+        let Verdict { report, queue, .. } = self.queues[0];
+        let [group, topic, broker] = [self.group, &queue.topic, &report.broker_name].map(shell_word);
+        let (queue_id, offset) = (queue.queue_id, queue.head_offset.unwrap_or(0));
+        format!("mqadmin group unblock -g {group} -t {topic} -b {broker} -q {queue_id} -o {offset}")
+    }
+
     fn disabled(&self) -> Finding {
         let (topics, masters) = (self.topics(), self.brokers());
         let cause = format!(
@@ -196,14 +204,16 @@ impl Affected<'_> {
             "client {clients} fails to process the first FIFO message of {queues}, which blocks {}",
             self.messages()
         );
+        let unblock = self.unblock_head();
         let fix = format!(
             "print the message with `{command}`, and find why the listener fails or does not return; \
-             with a lower retry limit, such a message becomes a dead letter sooner"
+             to continue without it, move it to the dead letters with `{unblock}`"
         );
         warning("consumer_group_fifo_head_failing", self.about(), cause, fix)
             .with("clients", clients)
             .with("queues", queues)
             .with("command", command)
+            .with("unblock", unblock)
     }
 
     fn failing_messages(&self) -> Finding {
