@@ -9,11 +9,13 @@ pub const CONSUME_MODEL: &str = "consume.model";
 /// Its value for a group with members.
 pub const BROADCASTING: &str = "BROADCASTING";
 
-/// Header field of a member's pop: the milliseconds since its first receive. The member starts each queue at that time.
+/// Header field of a member's pop: the milliseconds since it started the topic. The member starts each queue at that time.
 pub const MEMBER_AGE_MS: &str = "memberAgeMs";
-/// Header field of a pop that only gives its member a start in each queue. Without [`MEMBER_AGE_MS`], the pop changes
+/// Header field of a pop that only logs its member's start and gives it offsets. Without [`MEMBER_AGE_MS`], the pop changes
 /// nothing, and its response has that field if the broker remembers the member.
 pub const JOIN_ONLY: &str = "joinOnly";
+/// Header field of an `UNREGISTER_CLIENT` that removes a member: the ID of the proxy at which its client has terminated.
+pub const LEAVING_PROXY: &str = "leavingProxy";
 
 /// `#` and 16 hexadecimal digits.
 const SUFFIX_LENGTH: usize = 17;
@@ -34,6 +36,12 @@ pub fn has_members(config: &SubscriptionGroupConfig) -> bool {
 #[must_use]
 pub fn name(parent: &str, hash: u64) -> String {
     format!("{parent}#{hash:016x}")
+}
+
+/// The range in which the names of a group's members sort.
+#[must_use]
+pub fn names_of(parent: &str) -> std::ops::Range<String> {
+    format!("{parent}#")..format!("{parent}$")
 }
 
 /// The parent group, if the name is that of a member.

@@ -35,6 +35,7 @@ const CHINESE = {
   consumer_group_clients_excluded: ["只要该组还有其他客户端，以下客户端就处于隔离状态：{clients}", "在它们恢复或重启之后，运行 `{command}`"],
   consumer_group_suspension_differs: ["{masters} 上缺少其他主节点已有的暂停或隔离", "重新执行最后一次 `mqadmin group pause`、resume、exclude 或 include"],
   consumer_group_model_differs: ["在 {dividing} 上缺少 consume.model=BROADCASTING，那里的每条消息只会投递给一个客户端", "停止其客户端，在那里删除该组，再带上该属性重新创建"],
+  client_id_shared: ["客户端 ID {clientId} 同时被 {addresses} 使用，每条消息只会到达其中一个客户端", "为每个客户端设置不同的主机名；若有客户端刚刚重连，请两分钟后再运行 doctor"],
   consumer_group_fifo_differs: ["在 {ordered} 上是 FIFO，在 {unordered} 上不是，那里的消息会乱序投递", "运行 updateSubGroup -o true，然后重启其 Push 消费者"],
   consumer_group_fifo_head_failing: ["客户端 {clients} 未能处理 {queues} 的第一条 FIFO 消息，阻塞了 {lag} 条消息", "用 `{command}` 查看该消息，并查明监听器为何失败或不返回；如需跳过它继续消费，可用 `{unblock}` 将其移入死信"],
   consumer_group_forbidden: ["在 {masters} 上不允许读取 {topics}，已积压 {lag} 条消息", "检查该组的 consumeEnable 和被禁止的主题、主题的 perm，以及 brokerPermission"],

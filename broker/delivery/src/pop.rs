@@ -13,7 +13,7 @@ pub mod in_flight;
 mod interests;
 mod lite_expiration;
 pub mod lite_topics;
-mod members;
+pub mod members;
 pub mod message_state;
 pub mod pop_ledger;
 mod popping;
@@ -33,6 +33,7 @@ use held_pops::HeldPops;
 use idle_queues::Watches;
 use interests::Interests;
 use lite_topics::LiteTopics;
+use members::starts::MemberStarts;
 use metadata::copies::TableUpdate;
 use metadata::error::Error;
 use metadata::meta::Meta;
@@ -103,7 +104,7 @@ impl Pops {
             reading: RefCell::new(hash_map()),
             lite_topics: RefCell::new(LiteTopics::new(store.memory.tables.clients.reservation())),
             lmq_count: LmqCount::new(store),
-            members: RefCell::default(),
+            members: RefCell::new(members::Members::new(store.memory.tables.all.reservation())),
             proxied_readers: RefCell::new(hash_map()),
         })
         .register()
@@ -117,6 +118,7 @@ impl Pops {
                 shard: Rc::clone(shard),
                 pops: Rc::downgrade(self),
                 pop_ledger: RefCell::new(ledger),
+                member_starts: RefCell::new(MemberStarts::new(self.memory.tables.for_objects())),
                 pop_batch: Cell::default(),
                 payload: RefCell::default(),
                 watermark: Watermark::new(HOLDER),
@@ -130,8 +132,8 @@ impl Pops {
         runtime::spawn(requests::evict_held_pops(Rc::clone(self)));
         runtime::spawn(requests::lite::remove_inactive_clients(Rc::clone(self)));
         runtime::spawn(lite_expiration::run(Rc::clone(self)));
-        runtime::spawn(members::run(Rc::clone(self)));
         if self.index == CONTROL_CORE {
+            runtime::spawn(members::run(Rc::clone(self)));
             runtime::spawn(Rc::clone(&self.lmq_count).keep_counting());
         }
     }
@@ -207,6 +209,7 @@ pub struct PopShard {
     shard: Rc<CoreShard>,
     pops: Weak<Pops>,
     pub pop_ledger: RefCell<PopLedger>,
+    member_starts: RefCell<MemberStarts>,
     /// The group commit batch that contains the ledger's latest record.
     pop_batch: Cell<BatchId>,
     /// The buffer in which the ledger's records are encoded.
@@ -268,15 +271,19 @@ impl Deref for PopShard {
 
 impl Feature for PopShard {
     fn apply(&self, record: &Meta, _source: Source) {
-        if let Meta::Pop(change) = record {
-            self.apply_change(change.view());
+        match record {
+            Meta::Pop(change) => self.apply_change(change.view()),
+            Meta::MemberStart(start) => self.member_starts.borrow_mut().apply(start),
+            _ => {}
         }
     }
 
     fn snapshot(&self, _records: &mut Vec<Meta>) {}
 
     fn snapshot_tables(self: Rc<Self>) -> Box<dyn Iterator<Item = Meta>> {
-        Box::new(walk(move |last| self.pop_ledger.borrow().changes_after(last)).map(Meta::Pop))
+        let starts = Rc::clone(&self).member_starts().map(Meta::MemberStart);
+        let changes = walk(move |last| self.pop_ledger.borrow().changes_after(last));
+        Box::new(changes.map(Meta::Pop).chain(starts))
     }
 
     fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>> {
@@ -301,6 +308,7 @@ impl Feature for PopShard {
             Deleted::Progress(removed) => {
                 let (topic, group) = (removed.topic.as_deref(), removed.consumer_group.as_deref());
                 self.pop_ledger.borrow_mut().remove(topic, group);
+                self.member_starts.borrow_mut().remove(topic, group);
             }
             Deleted::Topic(topic) => {
                 pops.lite_topics.borrow_mut().remove_parent(topic);

@@ -98,7 +98,7 @@ impl Restorability {
             // The restored log has other positions, and its queues continue after a gap.
             kind::LOSS_POINT | kind::LOSS_WINDOWS | kind::REDIRECTS | kind::EXPIRY_CLOCK => Restorability::Transient,
             // The restored broker may not have the offsets to which it belongs.
-            kind::GROUP_ACTIVITY => Restorability::Transient,
+            kind::GROUP_ACTIVITY | kind::MEMBER_START => Restorability::Transient,
             _ => Restorability::Table,
         }
     }
@@ -137,6 +137,7 @@ mod kind {
     pub(super) const QUEUE_START: u16 = LATER + 85;
     pub(super) const EXPIRY_CLOCK: u16 = LATER + 86;
     pub(super) const GROUP_ACTIVITY: u16 = LATER + 90;
+    pub(super) const MEMBER_START: u16 = LATER + 94;
 }
 
 /// One metadata record.
@@ -185,6 +186,17 @@ pub enum Meta {
     QueueStart(QueueStart),
     ExpiryClock(ClockReading),
     GroupActivity(GroupActivity),
+    MemberStart(MemberStart),
+}
+
+/// The [member](protocol::broadcast_member) of a broadcasting group receives a topic's messages from this time on. It is
+/// removed with the member's offsets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberStart {
+    pub topic: String,
+    pub member: String,
+    /// In Unix milliseconds.
+    pub since_ms: i64,
 }
 
 /// When a group's clients last committed, popped or acknowledged in a topic, to within an hour.
@@ -376,6 +388,7 @@ impl Meta {
             | Meta::QueueStart(_)
             | Meta::ExpiryClock(_)
             | Meta::GroupActivity(_)
+            | Meta::MemberStart(_)
             | Meta::Tiered(_) => false,
         }
     }
@@ -516,6 +529,12 @@ impl Meta {
                 writer.i64(activity.active_ms);
                 kind::GROUP_ACTIVITY
             }
+            Meta::MemberStart(start) => {
+                writer.text(&start.topic);
+                writer.text(&start.member);
+                writer.i64(start.since_ms);
+                kind::MEMBER_START
+            }
         }
     }
 
@@ -626,6 +645,11 @@ impl Meta {
                 topic: reader.text("topic")?,
                 consumer_group: reader.text("consumer group")?,
                 active_ms: reader.i64("time")?,
+            }),
+            kind::MEMBER_START => Meta::MemberStart(MemberStart {
+                topic: reader.text("topic")?,
+                member: reader.text("member")?,
+                since_ms: reader.i64("time")?,
             }),
             _ => return Err(MetaError::UnknownKind { kind }),
         };

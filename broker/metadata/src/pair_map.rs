@@ -5,6 +5,7 @@
 
 use crate::split_map::SplitMap;
 use hashbrown::Equivalent;
+use protocol::broadcast_member;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -58,12 +59,17 @@ impl<V> PairMap<V> {
     where
         V: Default,
     {
+        self.get_or_insert_with(topic, group, V::default)
+    }
+
+    #[inline]
+    pub fn get_or_insert_with(&mut self, topic: &str, group: &str, create: impl FnOnce() -> V) -> &mut V {
         self.values.get_or_insert_with(&Names(topic, group), || {
             self.name_bytes += topic.len() + group.len();
             let (topic, group) = (Arc::<str>::from(topic), Arc::<str>::from(group));
             self.by_topic.insert((Arc::clone(&topic), Arc::clone(&group)));
             self.by_group.insert((Arc::clone(&group), Arc::clone(&topic)));
-            ((topic, group), V::default())
+            ((topic, group), create())
         })
     }
 
@@ -98,6 +104,23 @@ impl<V> PairMap<V> {
     /// The topics of a group with their values, sorted by topic.
     pub fn of_group(&self, group: &str) -> impl Iterator<Item = (&str, &V)> + use<'_, V> {
         with_first(&self.by_group, group).map(|(group, topic)| (&**topic, self.indexed(topic, group)))
+    }
+
+    /// The entries of a broadcasting group's members, each with its member, sorted by member.
+    pub fn of_members(&self, parent: &str) -> impl Iterator<Item = (&str, &V)> + use<'_, V> {
+        let names = broadcast_member::names_of(parent);
+        let keys = (names.start.into(), Arc::default())..(names.end.into(), Arc::default());
+        let keys = self.by_group.range::<Pair, _>(keys);
+        keys.map(|(member, topic)| (&**member, self.indexed(topic, member)))
+    }
+
+    /// The values whose memory counts against a group. The members of a broadcasting group are one holder, because
+    /// nothing limits their number.
+    pub fn of_holder(&self, group: &str) -> impl Iterator<Item = &V> + use<'_, V> {
+        let of_members = broadcast_member::parent_of(group).map(|parent| self.of_members(parent));
+        let own = of_members.is_none().then(|| self.of_group(group));
+        let entries = of_members.into_iter().flatten().chain(own.into_iter().flatten());
+        entries.map(|(_name, value)| value)
     }
 
     /// The distinct topics that start with `prefix`, sorted.

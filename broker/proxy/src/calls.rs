@@ -1,5 +1,6 @@
 //! The handlers of the gRPC calls, and the periodic tasks that act for clients.
 
+pub(crate) mod broadcasting;
 pub(crate) mod dispatch;
 pub(crate) mod exclusions;
 pub(crate) mod lite;

@@ -3,6 +3,8 @@
 pub(crate) mod access;
 pub(crate) mod caller;
 pub(crate) mod in_flight;
+pub(crate) mod links;
 pub(crate) mod locks;
+pub(crate) mod membership;
 pub(crate) mod pages;
 pub(crate) mod registry;

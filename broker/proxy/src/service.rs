@@ -8,8 +8,8 @@ use crate::clients::locks::ClientLocks;
 use crate::clients::registry::Clients;
 use crate::cluster::acks::Acks;
 use crate::cluster::brokers::{Brokers, Caches};
+use crate::cluster::cache::Observed;
 use crate::cluster::group_configs::GroupConfigs;
-use crate::cluster::members::Members;
 use crate::cluster::name_servers::NameServers;
 use crate::cluster::scope::Scope;
 use crate::config::memory::Budget;
@@ -42,7 +42,10 @@ pub(crate) struct Shared {
     pub(crate) access: Access,
     pub(crate) caches: Arc<Caches>,
     pub(crate) group_configs: GroupConfigs,
-    pub(crate) members: Members,
+    /// The proxy's client ID at the brokers.
+    pub(crate) id: String,
+    /// The topic of the last route query of recent clients that had sent no settings, by client ID.
+    pub(crate) first_routes: Mutex<Observed<String, 1024>>,
     pub(crate) clients: Mutex<Clients>,
     pub(crate) in_flight: Mutex<InFlight>,
     /// Limits the number of transaction checks forwarded concurrently.

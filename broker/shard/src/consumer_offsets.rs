@@ -253,6 +253,11 @@ impl ConsumerOffsets {
         topics.filter_map(|(topic, progress)| progress.queues.first().map(|_queue| topic))
     }
 
+    /// The members of a broadcasting group that have offsets, once per topic.
+    pub fn members_of(&self, parent: &str) -> impl Iterator<Item = &str> + use<'_> {
+        self.pairs.of_members(parent).map(|(member, _progress)| member)
+    }
+
     /// The groups that have offsets in a topic.
     pub fn groups_of(&self, topic: &str) -> impl Iterator<Item = &str> + use<'_> {
         let groups = self.pairs.of_topic(topic);
@@ -277,12 +282,12 @@ impl ConsumerOffsets {
         self.pair_count() * bytes::OFFSET_PAIR + self.pairs.name_bytes() + self.queue_count * bytes::QUEUE
     }
 
-    /// The memory of a group's offsets, counted until it exceeds `max`.
+    /// The memory of a group's offsets, or of those of a member's whole group, counted until it exceeds `max`.
     pub(crate) fn bytes_of(&self, consumer_group: &str, max: usize) -> usize {
-        let pairs = self.pairs.of_group(consumer_group);
+        let pairs = self.pairs.of_holder(consumer_group);
         sum_up_to(
             max,
-            pairs.map(|(_topic, progress)| bytes::OFFSET_PAIR + progress.queues.len() * bytes::QUEUE),
+            pairs.map(|progress| bytes::OFFSET_PAIR + progress.queues.len() * bytes::QUEUE),
         )
     }
 

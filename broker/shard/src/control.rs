@@ -181,6 +181,7 @@ impl Control {
             | Meta::QueueStart(_)
             | Meta::ExpiryClock(_)
             | Meta::GroupActivity(_)
+            | Meta::MemberStart(_)
             | Meta::Tiered(_)
             | Meta::QueuesLocked(_)
             | Meta::QueuesUnlocked(_) => {}
@@ -729,6 +730,7 @@ fn update_of(change: &Meta) -> Option<TableUpdate> {
         | Meta::QueueStart(_)
         | Meta::ExpiryClock(_)
         | Meta::GroupActivity(_)
+        | Meta::MemberStart(_)
         | Meta::Tiered(_)
         | Meta::QueuesLocked(_)
         | Meta::QueuesUnlocked(_)

@@ -5,6 +5,7 @@ mod deferred;
 use crate::core::Core;
 use auth::Need;
 use delivery::filters::allowed;
+use delivery::pop;
 use filter::Filter;
 use metadata::backlog::RefusalKind;
 use metadata::clients::consumer_groups::{Changes, GroupHeartbeat};
@@ -19,6 +20,7 @@ use protocol::body::heartbeat::{CheckClientRequestBody, ConsumeType, ConsumerDat
 use protocol::body::json::to_java_json;
 use protocol::body::lenient;
 use protocol::body::proxied_clients::{PROXY_HEARTBEAT, ProxyHeartbeat};
+use protocol::broadcast_member::{LEAVING_PROXY, parent_of};
 use protocol::header::Header;
 use protocol::header::group::{
     GetConsumerListByGroupRequest, NotifyConsumerIdsChangedRequest, UnregisterClientRequest, heartbeat_response,
@@ -195,6 +197,7 @@ async fn store_report(
         let registers_producers = core.settings().config.enable_register_producer;
         let groups = &mut client.producer_groups;
         groups.retain(|group| registers_producers && check_group(group).is_ok());
+        let member = client.member.take();
         let Some(data) = &mut client.consumer else { continue };
         if super::has_members(core, &data.group_name) {
             data.message_model = MessageModel::Broadcasting;
@@ -210,6 +213,12 @@ async fn store_report(
         }
         if is_accepted.get(&data.group_name) != Some(&true) {
             client.consumer = None;
+        } else if let Some(member) = member.filter(|member| parent_of(member) == Some(&data.group_name))
+            && super::has_members(core, &data.group_name)
+        {
+            for subscription in &data.subscription_data_set {
+                pop::members::note_connected(&core.delivery.pops, &subscription.topic, &member);
+            }
         }
     }
     let mut table = control.proxied_clients.borrow_mut();
@@ -250,9 +259,26 @@ async fn prepare_group(core: &Rc<Core>, control: &Control, data: &ConsumerData) 
     Ok(config.notify_consumer_ids_changed_enable && core.settings().config.notify_consumer_ids_changed_enable)
 }
 
-/// UNREGISTER_CLIENT: removes a client from its groups.
+/// UNREGISTER_CLIENT: removes a client from its groups, or the member of a gRPC client that has terminated.
 pub(crate) async fn unregister(core: Rc<Core>, control: Rc<Control>, call: Call<UnregisterClientRequest>) -> Outcome {
     let header = call.parameters;
+    let leaving_proxy = call
+        .request
+        .frame
+        .ext()
+        .get(LEAVING_PROXY)
+        .map(|id| id.into_cow().into_owned());
+    if let Some((proxy_id, member)) = leaving_proxy.zip(header.consumer_group.as_ref()) {
+        let parent = core.tables.borrow().parent_of(member);
+        let is_last = parent.is_some_and(|parent| {
+            let mut clients = control.proxied_clients.borrow_mut();
+            clients.on_termination(&proxy_id, &parent.name, &header.client_id)
+        });
+        if is_last && !core.is_slave() {
+            pop::members::remove(&core.delivery.pops, [member.clone()].into()).await?;
+        }
+        return Ok(Response::success());
+    }
     let channel = Channel {
         core: call.request.origin.core,
         connection: call.request.origin.connection,

@@ -103,7 +103,7 @@ pub(super) async fn delete_one(
     let batch = deletion_record.map(|record| control.record(&Meta::SubscriptionGroupDeleted(record)));
     let batch = batch.transpose()?.flatten();
     // Do not wait for that record first: a group that is recreated meanwhile must keep its new offsets.
-    let name = name.to_owned();
+    let (parent, name) = (name, name.to_owned());
     let deleted = core.call_all(move |core| {
         // An LMQ group is in no table, so no record removes its state.
         core.own_shards()
@@ -121,6 +121,9 @@ pub(super) async fn delete_one(
         }
     });
     deleted.await.into_iter().collect::<Result<(), Error>>()?;
+    if clean_offsets {
+        delivery::pop::members::remove_all(&core.delivery.pops, parent).await?;
+    }
     control.await_recorded(batch).await?;
     Ok(())
 }

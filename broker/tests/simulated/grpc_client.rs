@@ -183,6 +183,7 @@ impl Cluster {
             address,
             credentials: None,
             library: ("GOLANG", "5.1.2"),
+            connection: None,
         }
     }
 }
@@ -237,10 +238,18 @@ pub(crate) struct Client<'a> {
     pub(crate) credentials: Option<auth::Credentials>,
     /// The language and version that it reports.
     pub(crate) library: (&'static str, &'static str),
+    /// If set, all calls share one connection, which closes once the client and its calls are dropped.
+    connection: Option<Rc<RefCell<Option<http2::SendRequest<Requests>>>>>,
 }
 
 impl Client<'_> {
-    /// Starts a call on a new connection.
+    /// Makes all calls on one connection, as the official clients do.
+    pub(crate) fn on_one_connection(mut self) -> Self {
+        self.connection = Some(Rc::default());
+        self
+    }
+
+    /// Starts a call, by default on a new connection.
     pub(crate) fn start(&self, method: &str, message: &Proto) -> Call {
         let (requests, body) = mpsc::channel(1);
         let size = u32::try_from(message.0.len()).unwrap().to_be_bytes();
@@ -265,10 +274,15 @@ impl Client<'_> {
             status: Rc::default(),
         };
         let (responses, status) = (Rc::clone(&call.responses), Rc::clone(&call.status));
+        let shared = self.connection.clone().unwrap_or_default();
         self.world.simulation.spawn(self.world.client, async move {
-            let stream = HttpStream::new(runtime::TcpStream::connect(address).await.unwrap());
-            let (mut connection, driver) = http2::handshake(HttpTasks, stream).await.unwrap();
-            runtime::spawn(driver);
+            if shared.borrow().is_none() {
+                let stream = HttpStream::new(runtime::TcpStream::connect(address).await.unwrap());
+                let (connection, driver) = http2::handshake(HttpTasks, stream).await.unwrap();
+                runtime::spawn(driver);
+                shared.replace(Some(connection));
+            }
+            let mut connection = shared.borrow().clone().unwrap();
             // The call never finishes if the connection is reset.
             let Ok(response) = connection.send_request(request).await else {
                 return;
@@ -314,7 +328,11 @@ impl Client<'_> {
     }
 
     pub(crate) fn open_producer(&self) -> Call {
-        let publishing = Proto::new().with(1, Proto::resource("T"));
+        self.open_producer_of("T")
+    }
+
+    pub(crate) fn open_producer_of(&self, topic: &str) -> Call {
+        let publishing = Proto::new().with(1, Proto::resource(topic));
         self.open(Proto::new().with_number(1, 1).with(5, publishing))
     }
 

@@ -193,7 +193,7 @@ fn a_padded_star_receives_every_tag() {
     }
 }
 
-fn consumers(world: &World) -> ConsumerConnection {
+pub(crate) fn consumers(world: &World) -> ConsumerConnection {
     let response = world.request(
         RequestCode::GET_CONSUMER_CONNECTION_LIST,
         &[("consumerGroup", "g")],

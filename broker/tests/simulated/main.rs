@@ -29,6 +29,7 @@ mod grpc_broadcast;
 mod grpc_client;
 mod grpc_consumers;
 mod grpc_retries;
+mod grpc_shared_ids;
 mod grpc_shutdown;
 mod imported_transactions;
 mod incidents;

@@ -8,11 +8,11 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use std::time::Duration;
 
-const CHECKS: &str = "transactionTimeOut=5000\ntransactionCheckInterval=5000\ntransactionCheckMax=2\n";
+pub(crate) const CHECKS: &str = "transactionTimeOut=5000\ntransactionCheckInterval=5000\ntransactionCheckMax=2\n";
 const ABANDONED: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 
 /// Sends a half message as a gRPC producer of `T` would.
-fn send_half(world: &World, body: &str) {
+pub(crate) fn send_half(world: &World, body: &str) {
     let sent = world.send_with("T", 0, "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}T\u{2}", body.as_bytes());
     assert_eq!(sent.code(), ResponseCode::SUCCESS);
 }

@@ -52,4 +52,14 @@ pub struct ProxiedClient {
     pub producer_groups: Vec<String>,
     /// When the proxy first saw the client, in milliseconds since 1970.
     pub since_ms: i64,
+    /// A consumer's [member](crate::broadcast_member), if its group broadcasts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub member: Option<String>,
+    /// The addresses of other clients that use the same ID at this proxy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub other_addrs: Vec<String>,
+    /// Whether this proxy has the client's only telemetry stream. The same ID with one at another proxy is then another
+    /// client.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_stream: bool,
 }

@@ -24,6 +24,7 @@ mod ordering;
 mod protections;
 mod quotas;
 mod settings;
+mod shared_ids;
 mod suspensions;
 mod tiered;
 

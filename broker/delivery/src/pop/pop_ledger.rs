@@ -63,14 +63,17 @@ impl PopLedger {
         }
     }
 
-    /// The memory of a group's in-flight messages, counted until it exceeds `max`.
+    /// The memory of the in-flight messages of a group, or of a member's whole group, counted until it exceeds `max`.
     pub(crate) fn bytes_of_group(&self, consumer_group: &str, max: usize) -> usize {
-        let queues = self
-            .pairs
-            .of_group(consumer_group)
-            .flat_map(|(_topic, queues)| queues.values());
+        let queues = self.pairs.of_holder(consumer_group).flat_map(Queues::values);
         let counts = queues.map(QueueLedger::in_flight_count).filter(|count| *count > 0);
         sum_up_to(max, counts.map(|count| bytes_of(1, count)))
+    }
+
+    /// Whether a group or member has a message of any topic in flight.
+    pub(crate) fn has_in_flight_for(&self, consumer_group: &str) -> bool {
+        let topics = self.pairs.of_group(consumer_group).map(|(_topic, queues)| queues);
+        topics.flat_map(Queues::values).any(|queue| queue.in_flight_count() > 0)
     }
 
     /// A group's in-flight messages in a queue; `None` if it has none.

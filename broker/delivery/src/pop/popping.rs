@@ -444,8 +444,8 @@ impl QueuePoll<'_> {
         Ok(())
     }
 
-    /// How many of `wanted` new messages the group may add to the ledger. A group with none in flight gets at least
-    /// one, so that other groups cannot stop it.
+    /// How many of `wanted` new messages the group may add to the ledger. A group or member with none in flight gets
+    /// at least one, so that others cannot stop it.
     fn room_in_ledger(&self, wanted: usize) -> usize {
         let held = |max| {
             self.shard
@@ -456,7 +456,13 @@ impl QueuePoll<'_> {
         if self.pops.memory.tables.admits_in_flight(bytes_of(1, wanted), held) {
             return wanted;
         }
-        usize::from(held(0) == 0)
+        usize::from(
+            !self
+                .shard
+                .pop_ledger
+                .borrow()
+                .has_in_flight_for(&self.poll.consumer_group),
+        )
     }
 
     /// Reads the preferred kind of message, or else redeliveries. If there is any, the other kind fills the remaining

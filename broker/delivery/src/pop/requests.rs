@@ -17,6 +17,7 @@ use crate::lmq;
 use crate::pop::Pops;
 use crate::pop::held_pops::{Due, Limits, NotHeld, PopKey, Times, WakeResult};
 use crate::pop::idle_queues::{PopQueues, Watcher};
+use crate::pop::members::starts;
 use crate::pop::popping::{self, PollRequest, PollResult};
 use crate::pop::start::Start;
 use auth::Permit;
@@ -81,6 +82,8 @@ pub(super) struct Pop {
     deadline: Instant,
     /// The queue at which the next poll begins, because the pop has waited for the memory of its message.
     first_queue: Option<QueueId>,
+    /// Whether this is a member's pop that has polled its queues.
+    has_member_polled: bool,
 }
 
 /// POP_MESSAGE: delivers messages and makes them invisible for a time.
@@ -99,8 +102,8 @@ fn begin(pops: &Rc<Pops>, request: Request, accept: fn(&Rc<Pops>, Request) -> Re
         Ok(pop) => pop,
         Err(error) => return pops.refuse(&to, &error),
     };
-    if pop.poll.messages_max == 0 && pop.poll.member_since_ms.is_none() {
-        return respond_member_age(pops, &pop);
+    if pop.poll.messages_max == 0 {
+        return begin_join(pops, pop);
     }
     if !pop.request.reserve_poll(STATE_BYTES) {
         return refuse_for_memory(pops, &pop);
@@ -176,12 +179,16 @@ fn accept_pop(pops: &Rc<Pops>, request: Request) -> Result<Pop, Error> {
     ))
 }
 
-/// The time of a broadcasting member's first receive. The proxy sends an age, because its clock may differ.
+/// The time at which a broadcasting member started the topic. The proxy sends an age, because its clock may differ.
 fn member_since_ms(request: &Request, only_joins: bool) -> Result<Option<i64>, Error> {
     let age = request.frame.ext().get(MEMBER_AGE_MS);
     match age.map(|age| age.into_cow().parse::<i64>()) {
         None if only_joins => Ok(None),
-        Some(Ok(age_ms @ 0..)) => Ok(Some(runtime::wall_clock_ms().saturating_sub(age_ms))),
+        Some(Ok(age_ms @ 0..)) => {
+            let waited_ms = i64::try_from(request.arrived.elapsed().as_millis()).unwrap_or(0);
+            let arrived_ms = runtime::wall_clock_ms().saturating_sub(waited_ms);
+            Ok(Some(arrived_ms.saturating_sub(age_ms)))
+        }
         _ => Err(Error::InvalidParameter(format!(
             "the pop of a broadcasting member needs a number in {MEMBER_AGE_MS}"
         ))),
@@ -189,8 +196,25 @@ fn member_since_ms(request: &Request, only_joins: bool) -> Result<Option<i64>, E
 }
 
 #[cold]
-fn respond_member_age(pops: &Pops, pop: &Pop) {
-    let since_ms = pops.members.borrow().since_ms(&pop.key);
+fn begin_join(pops: &Rc<Pops>, mut pop: Pop) {
+    if !pop.request.reserve_poll(TASK_STATE_BYTES) {
+        return refuse_for_memory(pops, &pop);
+    }
+    let pops = Rc::clone(pops);
+    runtime::spawn(async move {
+        let pair = (Arc::clone(&pop.key.topic), Arc::clone(&pop.key.consumer_group));
+        match starts::settle(&pops, pair, pop.poll.member_since_ms).await {
+            Ok(since_ms) if pop.poll.member_since_ms.is_none() => respond_member_age(&pops, &pop, since_ms),
+            Ok(since_ms) => {
+                pop.poll.member_since_ms = since_ms;
+                Box::pin(run(pops, pop)).await;
+            }
+            Err(error) => pops.refuse(&pop.request.reply_to(), &error),
+        }
+    });
+}
+
+fn respond_member_age(pops: &Pops, pop: &Pop, since_ms: Option<i64>) {
     let age_ms = since_ms.map(|since_ms| runtime::wall_clock_ms().saturating_sub(since_ms).max(0));
     Response::success()
         .with_fields(move |out| age_ms.into_iter().for_each(|age_ms| out.put_i64(MEMBER_AGE_MS, age_ms)))
@@ -283,6 +307,7 @@ fn new_pop(
         poll,
         deadline,
         first_queue: None,
+        has_member_polled: false,
     }
 }
 
@@ -384,6 +409,10 @@ async fn run(pops: Rc<Pops>, mut pop: Pop) {
             wake_one(&pops, &pop.key);
             return pops.refuse(&pop.request.reply_to(), &error);
         }
+        if pop.has_member_polled && pops.members.borrow().has_left(&pop.key) {
+            wake_one(&pops, &pop.key);
+            return respond_empty(&pops, &pop, ResponseCode::POLLING_TIMEOUT, 0);
+        }
         if pops.tables.borrow().has_suspended_groups()
             && pop.poll.messages_max > 0
             && Box::pin(suspension::applies(&pops, &pop)).await
@@ -398,8 +427,9 @@ async fn run(pops: Rc<Pops>, mut pop: Pop) {
         if let Some((reader, found)) = reader.zip(found.as_ref().ok()) {
             reader.charge(found.count, found.size);
         }
-        if let Some(since_ms) = pop.poll.member_since_ms.filter(|_since_ms| found.is_ok()) {
-            pops.members.borrow_mut().note_pop(&pop.key, since_ms);
+        if pop.poll.member_since_ms.is_some() && !pop.has_member_polled && found.is_ok() {
+            pop.has_member_polled = true;
+            pops.members.borrow_mut().note(&pop.key.topic, &pop.key.consumer_group);
         }
         let nothing = matches!(&found, Ok(found) if found.count == 0);
         pop.first_queue = found.as_ref().ok().and_then(|found| found.awaited);

@@ -7,7 +7,7 @@
 use crate::clients::{Channel, ChannelName, ClosedChannels, sent_bytes};
 use crate::error::Error;
 use crate::table_memory::{TableMemory, bytes};
-use protocol::body::group::{ConsumerConnection, ProducerConnection, ProducerInfo, ProducerTableInfo};
+use protocol::body::group::{Connection, ConsumerConnection, ProducerConnection, ProducerInfo, ProducerTableInfo};
 use protocol::body::proxied_clients::ProxiedClient;
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
@@ -50,6 +50,12 @@ impl ClientPage {
                 .chain(&client.producer_groups)
                 .map(|name| bytes::PAIR / 3 + 2 * name.len());
             let texts = client.connection.client_id.len() + client.connection.client_addr.len();
+            let texts = texts
+                + client
+                    .other_addrs
+                    .iter()
+                    .map(|addr| size_of::<String>() + addr.len())
+                    .sum::<usize>();
             bytes::MEMBER + texts + groups.chain(subscriptions.map(sent_bytes)).sum::<usize>()
         };
         bytes::PAIR + self.clients.iter().map(of_client).sum::<usize>()
@@ -190,6 +196,23 @@ impl<C: ChannelName> ProxiedClients<C> {
         self.bytes -= self.reports.remove(&channel).map_or(0, |report| report.bytes);
     }
 
+    /// Unlists a consumer that has terminated at one proxy. Returns false if another proxy lists its ID, which may be
+    /// that of another client.
+    pub fn on_termination(&mut self, proxy_id: &str, consumer_group: &str, client_id: &str) -> bool {
+        let mut is_last = true;
+        for report in self.reports.values_mut() {
+            let pages = report.consumers.get_mut(consumer_group).into_iter();
+            for clients in pages.flat_map(BTreeMap::values_mut) {
+                if report.proxy_id == proxy_id {
+                    clients.retain(|client| client.connection.client_id != client_id);
+                } else {
+                    is_last &= clients.iter().all(|client| client.connection.client_id != client_id);
+                }
+            }
+        }
+        is_last
+    }
+
     /// Removes the pages that are older than `limit`.
     pub fn expire(&mut self, now: Instant, limit: Duration) {
         self.reports.retain(|_channel, report| {
@@ -246,7 +269,7 @@ impl<C: ChannelName> ProxiedClients<C> {
         consumer_group: &str,
         mut members: Option<ConsumerConnection>,
     ) -> Option<ConsumerConnection> {
-        for client in self.consumers(consumer_group).into_values() {
+        for (client, connection) in connections(self.reports.values().map(|report| &report.consumers), consumer_group) {
             let Some(consumer) = &client.consumer else { continue };
             let all = members.get_or_insert_with(|| ConsumerConnection {
                 consume_from_where: consumer.consume_from_where,
@@ -254,7 +277,7 @@ impl<C: ChannelName> ProxiedClients<C> {
                 message_model: consumer.message_model,
                 ..ConsumerConnection::default()
             });
-            all.connection_set.push(client.connection.clone());
+            all.connection_set.push(connection);
             for data in &consumer.subscription_data_set {
                 let known = all.subscription_table.entry(data.topic.clone());
                 known.or_insert_with(|| data.clone());
@@ -272,9 +295,9 @@ impl<C: ChannelName> ProxiedClients<C> {
     ) -> Option<ProducerConnection> {
         let mut all = members.unwrap_or_default();
         all.connection_set.retain(|member| !self.has_proxy(&member.client_id));
-        let clients = by_id(self.reports.values().map(|report| &report.producers), producer_group);
-        let connections = clients.into_values().map(|client| client.connection.clone());
-        all.connection_set.extend(connections);
+        let clients = connections(self.reports.values().map(|report| &report.producers), producer_group);
+        all.connection_set
+            .extend(clients.map(|(_client, connection)| connection));
         (!all.connection_set.is_empty()).then_some(all)
     }
 
@@ -322,10 +345,41 @@ fn by_id<'a>(reports: impl Iterator<Item = &'a Groups>, group: &str) -> BTreeMap
         .collect()
 }
 
+/// Lists a group's clients in the order of their IDs. Clients that share an ID are listed once per telemetry stream.
+fn connections<'a>(
+    reports: impl Iterator<Item = &'a Groups>,
+    group: &str,
+) -> impl Iterator<Item = (&'a ProxiedClient, Connection)> {
+    let mut by_id: BTreeMap<&str, Vec<&ProxiedClient>> = BTreeMap::new();
+    let pages = reports
+        .filter_map(|groups| groups.get(group))
+        .flat_map(BTreeMap::values);
+    for client in pages.flatten() {
+        let same = by_id.entry(&client.connection.client_id).or_default();
+        // A report from before a proxy's restart or reconnection may list the same connection.
+        same.retain(|other| other.has_stream && other.connection.client_addr != client.connection.client_addr);
+        if client.has_stream || same.is_empty() {
+            same.push(client);
+        }
+    }
+    by_id.into_values().flatten().flat_map(|client| {
+        let addresses = std::iter::once(&client.connection.client_addr).chain(&client.other_addrs);
+        addresses.map(move |address| {
+            let client_addr = address.clone();
+            (
+                client,
+                Connection {
+                    client_addr,
+                    ..client.connection.clone()
+                },
+            )
+        })
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::body::group::Connection;
     use protocol::body::heartbeat::ConsumerData;
 
     fn consumer(client_id: &str) -> ProxiedClient {

@@ -204,6 +204,11 @@ fn meta() -> impl Strategy<Value = Meta> {
                 ranges: ranges.into_iter().map(range).collect(),
             })
         }),
+        (name(), name(), any::<i64>()).prop_map(|(topic, member, since_ms)| Meta::MemberStart(super::MemberStart {
+            topic,
+            member,
+            since_ms
+        })),
         (name(), name(), any::<i64>()).prop_map(|(topic, consumer_group, active_ms)| {
             Meta::GroupActivity(super::GroupActivity {
                 topic,

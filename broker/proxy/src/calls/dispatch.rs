@@ -41,6 +41,8 @@ pub(crate) struct Origin {
     pub(crate) long_polls: LongPolls,
     /// When the last response of at least [`DOWNLOAD_MIN`] bytes was queued.
     pub(crate) last_download: Cell<Option<Instant>>,
+    /// The target of [`Caller::connection`].
+    pub(crate) alive: Arc<()>,
 }
 
 /// A call whose request has not been read yet.
@@ -77,7 +79,7 @@ pub(crate) fn dispatch(proxy: &Rc<Proxy>, origin: &Rc<Origin>, headers: &Headers
             .min(options.limits.request_size_max),
     };
     let waits = matches!(method, "ReceiveMessage" | "PullMessage");
-    let call = Call {
+    let mut call = Call {
         proxy: Rc::clone(proxy),
         caller: Caller::of(headers.iter(), origin.peer),
         messages: Messages::new(body, size_max, origin.accounts.for_request(waits)),
@@ -85,6 +87,11 @@ pub(crate) fn dispatch(proxy: &Rc<Proxy>, origin: &Rc<Origin>, headers: &Headers
         is_send: method == "SendMessage",
         in_flight: proxy.shutdown.track(),
     };
+    if let Ok(caller) = &mut call.caller
+        && (caller.may_share_id() || method == "Telemetry")
+    {
+        caller.connection = Arc::downgrade(&origin.alive);
+    }
     let no_message = || Failure::Refused(Refusal::new(Code::MessageNotFound, "no new message"));
     let unavailable = || Failure::Transport(GrpcError::stopping());
     match method {

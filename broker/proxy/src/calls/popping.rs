@@ -46,7 +46,7 @@ pub(crate) struct PopRequest {
     pub(crate) user: Option<Arc<str>>,
     pub(crate) client_id: Arc<str>,
     pub(crate) digest_format: DigestFormat,
-    /// Set if `group` is the member of a broadcasting group: the time of its first receive.
+    /// Set if `group` is the member of a broadcasting group: the time at which it started the topic.
     pub(crate) member_since: Option<i64>,
 }
 

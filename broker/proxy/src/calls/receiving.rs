@@ -12,7 +12,7 @@ use crate::api::wire::{
 use crate::calls::popping::{PopHeader, PopRequest, PopResult, Popped, pop};
 use crate::calls::retry_delays::checked_time;
 use crate::calls::settings::{is_lite, is_push};
-use crate::calls::{lite, renewal};
+use crate::calls::{broadcasting, lite, renewal};
 use crate::clients::caller::Caller;
 use crate::clients::in_flight::InFlightMessage;
 use crate::clients::registry::Client;
@@ -74,6 +74,7 @@ pub(crate) async fn receive(
                 source: one.source.clone(),
                 handle: one.receipt_handle.clone(),
                 retries: one.retries,
+                connection: caller.may_share_id().then(|| caller.connection.clone()),
             };
             in_flight.add(
                 held,
@@ -225,7 +226,7 @@ async fn prepare(
     }
     let member = has_members(&config).then(|| member_of(group, &caller.client_id));
     let member_since = match &member {
-        Some(member) => Some(Box::pin(proxy.shared.members.join(&proxy.brokers, &caller.scope, member, topic)).await?),
+        Some(member) => Some(broadcasting::start_for_pop(proxy, caller, member, topic, &address).await?),
         None => None,
     };
     let group = member.as_deref().unwrap_or(group);

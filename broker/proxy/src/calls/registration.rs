@@ -53,7 +53,6 @@ struct Failures {
 /// Reports all pages periodically, and a page when it changes. Never returns.
 pub(crate) async fn stay_registered(proxy: Rc<Proxy>) {
     let on_change = proxy.clients().pages().on_change();
-    let proxy_id = format!("proxy@{:016x}", runtime::rng::random_below(u64::MAX));
     // By page: the brokers that were sent its clients.
     let mut recipients: BTreeMap<usize, BTreeSet<String>> = BTreeMap::new();
     let mut next_refresh = Instant::now();
@@ -66,7 +65,7 @@ pub(crate) async fn stay_registered(proxy: Rc<Proxy>) {
         let (mut failures, mut slice) = (Failures::default(), TimeSlice::start());
         for page in pages {
             let recipients = recipients.entry(page).or_default();
-            report_page(&proxy, &proxy_id, page, recipients, &mut failures).await;
+            report_page(&proxy, page, recipients, &mut failures).await;
             slice.step().await;
         }
         runtime::sleep(PAUSE).await;
@@ -74,13 +73,7 @@ pub(crate) async fn stay_registered(proxy: Rc<Proxy>) {
     }
 }
 
-async fn report_page(
-    proxy: &Rc<Proxy>,
-    proxy_id: &str,
-    page: usize,
-    recipients: &mut BTreeSet<String>,
-    failures: &mut Failures,
-) {
+async fn report_page(proxy: &Rc<Proxy>, page: usize, recipients: &mut BTreeSet<String>, failures: &mut Failures) {
     let mut reports = reports(proxy, page, &routes_by_topic(proxy, page).await);
     // An empty report removes the last clients from a broker that is no longer used. Without a connection, the broker
     // has removed them already.
@@ -91,7 +84,7 @@ async fn report_page(
     }
     reports.retain(|address, _report| !failures.unresponsive.contains(address));
     let sends = reports.into_iter().map(async |(address, report)| {
-        let response = send(proxy, proxy_id, &address, page, report).await;
+        let response = send(proxy, &address, page, report).await;
         (address, response)
     });
     for (address, response) in join_all(sends).await {
@@ -161,7 +154,7 @@ fn reports(proxy: &Proxy, page: usize, routes: &BTreeMap<String, Arc<TopicRoute>
 }
 
 /// Sends a report, and returns the broker's last response.
-async fn send(proxy: &Rc<Proxy>, proxy_id: &str, address: &str, page: usize, report: Report) -> Outcome<Box<Frame>> {
+async fn send(proxy: &Rc<Proxy>, address: &str, page: usize, report: Report) -> Outcome<Box<Frame>> {
     let mut groups = report
         .producer_groups
         .into_iter()
@@ -169,7 +162,7 @@ async fn send(proxy: &Rc<Proxy>, proxy_id: &str, address: &str, page: usize, rep
     let (mut clients, mut page) = (report.clients, Some(page));
     loop {
         let heartbeat = ProxyHeartbeat {
-            client_id: proxy_id.to_owned(),
+            client_id: proxy.shared.id.clone(),
             producer_data_set: groups.by_ref().take(PRODUCER_GROUPS_MAX).collect(),
             proxied_clients: std::mem::take(&mut clients),
         };

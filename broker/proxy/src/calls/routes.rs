@@ -6,6 +6,7 @@ use crate::api::wire::{
     Assignment, Broker, Code, Endpoints, MessageQueue, MessageType, Permission, QueryAssignmentRequest,
     QueryAssignmentResponse, QueryRouteRequest, QueryRouteResponse, Resource,
 };
+use crate::calls::broadcasting;
 use crate::clients::caller::Caller;
 use crate::cluster::brokers::{group_of, topic_of};
 use crate::cluster::topic_route::{Member, TopicRoute};
@@ -26,6 +27,7 @@ pub(crate) async fn query_route(
 ) -> Outcome<QueryRouteResponse> {
     let topic = topic_of(request.topic.as_ref())?;
     let route = caller.scope.restrict(proxy.brokers.cluster().route(topic).await?)?;
+    broadcasting::on_route_query(proxy, caller, topic).await;
     let accepted = accepted_types(&*proxy.brokers.topic(topic, &caller.scope).await?);
     let types = advertised_types(accepted, caller.version);
     let message_queues = in_polling_order(&route, accepted)

@@ -5,9 +5,12 @@ use crate::api::wire::{
     Code, Command, HeartbeatRequest, HeartbeatResponse, NotifyClientTerminationRequest,
     NotifyClientTerminationResponse, PubSub, Settings, TelemetryCommand,
 };
-use crate::calls::{lite, renewal, settings};
+use crate::calls::{broadcasting, lite, renewal, settings};
 use crate::clients::caller::Caller;
-use crate::clients::registry::{Client, Stream};
+use crate::clients::links::Stream;
+use crate::clients::registry::Client;
+use crate::cluster::brokers::group_of;
+use crate::cluster::members::member_of;
 use crate::service::Proxy;
 use crate::transport::grpc::{Messages, Responder, framed};
 use crate::transport::grpc_error::{GrpcError, GrpcStatus};
@@ -104,10 +107,17 @@ async fn negotiate(
     let mut caller = caller.clone();
     caller.scope = admitted?;
     let consumer = settings::consumer_of(&requested)?;
-    let settings = settings::effective(proxy, &caller, requested).await?;
+    let (settings, broadcasts) = settings::effective(proxy, &caller, requested).await?;
+    let broadcasting_group = consumer
+        .as_ref()
+        .filter(|_consumer| broadcasts)
+        .map(|data| data.group_name.clone());
     let reserved = unread.try_reserve(prost::Message::encoded_len(&settings))?;
     proxy.clients().check_memory(&caller.client_id, &settings)?;
     proxy.clients().set(&caller, settings.clone(), consumer, stream);
+    if let Some(group) = broadcasting_group {
+        broadcasting::start_all(proxy, &caller, &group).await;
+    }
     let command = TelemetryCommand {
         status: ok(),
         command: Some(Command::Settings(settings)),
@@ -185,16 +195,38 @@ pub(crate) async fn heartbeat(
     Ok(HeartbeatResponse { status: ok() })
 }
 
-/// Handles `NotifyClientTermination`: removes the client and releases its in-flight messages immediately.
+/// Handles `NotifyClientTermination`: removes the client and its member, and releases its in-flight messages immediately.
+/// All of them stay while another client with its ID is running.
 pub(crate) async fn terminate(
     proxy: &Rc<Proxy>,
     caller: &Caller,
-    _request: NotifyClientTerminationRequest,
+    request: NotifyClientTerminationRequest,
 ) -> Outcome<NotifyClientTerminationResponse> {
-    let mut clients = proxy.clients();
-    let known = clients.remove(&caller.client_id);
-    on_removed(proxy, &caller.client_id, known.ok_or_else(unknown_client)?);
-    Ok(NotifyClientTerminationResponse { status: ok() })
+    let (outcome, member) = {
+        let mut clients = proxy.clients();
+        if clients.on_termination(caller) {
+            return Ok(NotifyClientTerminationResponse { status: ok() });
+        }
+        if let Some(mut client) = clients.remove(&caller.client_id) {
+            let member = client
+                .membership
+                .take()
+                .map(|membership| (client.scope.clone(), membership.member));
+            on_removed(proxy, &caller.client_id, client);
+            (Ok(NotifyClientTerminationResponse { status: ok() }), member)
+        } else {
+            // The client may have a member from another proxy, or from before a restart.
+            let member = group_of(request.group.as_ref()).map(|group| member_of(group, &caller.client_id));
+            (
+                Err(unknown_client()),
+                member.ok().map(|member| (caller.scope.clone(), member)),
+            )
+        }
+    };
+    if let Some((scope, member)) = member {
+        Box::pin(broadcasting::leave(proxy, caller, scope, member)).await;
+    }
+    outcome
 }
 
 fn unknown_client() -> Refusal {

@@ -10,6 +10,7 @@ use crate::service::Proxy;
 use protocol::attributes::LITE_CLIENT_QUOTA;
 use protocol::body::group::SubscriptionGroupConfig;
 use protocol::body::heartbeat::{ConsumeType, ConsumerData, MessageModel};
+use protocol::broadcast_member::has_members;
 use std::time::Duration;
 
 const PUSH: i32 = ClientType::PushConsumer as i32;
@@ -17,8 +18,9 @@ const LITE_PUSH: i32 = ClientType::LitePushConsumer as i32;
 const LITE_SIMPLE: i32 = ClientType::LiteSimpleConsumer as i32;
 const LITE_QUOTA_DEFAULT: i32 = 2000;
 
-/// Validates the settings that a client requests, and returns the effective ones.
-pub(crate) async fn effective(proxy: &Proxy, caller: &Caller, mut settings: Settings) -> Outcome<Settings> {
+/// Validates the settings that a client requests, and returns the effective ones. Also returns whether its group broadcasts.
+pub(crate) async fn effective(proxy: &Proxy, caller: &Caller, mut settings: Settings) -> Outcome<(Settings, bool)> {
+    let mut broadcasts = false;
     let limits = &proxy.options.limits;
     settings.metric = Some(limits.metric());
     match &mut settings.pub_sub {
@@ -43,13 +45,14 @@ pub(crate) async fn effective(proxy: &Proxy, caller: &Caller, mut settings: Sett
             let config = config.unwrap_or_default();
             settings.backoff_policy = Some(caller.backoff_format.policy(&config));
             apply_group_config(subscription, &config, limits);
+            broadcasts = has_members(&config);
         }
         None => {
             let text = "there is no publishing or subscription data in settings";
             return Err(Refusal::new(Code::BadRequest, text));
         }
     }
-    Ok(settings)
+    Ok((settings, broadcasts))
 }
 
 /// Builds the consumer description for admin tools from a client's settings. Returns `None` for a producer.

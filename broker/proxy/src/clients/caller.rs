@@ -6,9 +6,10 @@ use crate::api::digest::DigestFormat;
 use crate::api::refusal::{Outcome, Refusal};
 use crate::api::wire::Code;
 use crate::cluster::scope::Scope;
+use protocol::language::Language;
 use runtime::Instant;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// Deadline of a call that has no `grpc-timeout` header.
@@ -20,6 +21,8 @@ pub(crate) struct Caller {
     /// The client's own ID, prefixed with its user name so that no user can impersonate another user's client.
     pub(crate) client_id: Arc<str>,
     pub(crate) peer: SocketAddr,
+    /// Lives as long as the connection. Set only for a telemetry stream, or if the caller [may share its ID](Caller::may_share_id).
+    pub(crate) connection: Weak<()>,
     pub(crate) deadline: Instant,
     pub(crate) version: ClientVersion,
     pub(crate) library: Library,
@@ -63,6 +66,7 @@ impl Caller {
         let mut caller = Caller {
             client_id: client_id.into(),
             peer,
+            connection: Weak::new(),
             deadline: Instant::now() + printable(timeout).and_then(timeout_of).unwrap_or(DEADLINE),
             version: ClientVersion::of(language, release),
             library: Library::of(language, release),
@@ -76,6 +80,12 @@ impl Caller {
             caller.client_id = format!("{username}/{client_id}").into();
         }
         Ok(caller)
+    }
+
+    /// The official Rust client's ID is `HOST@PID#COUNTER`, which other containers and the next process can have too. The
+    /// other clients add their start time.
+    pub(crate) fn may_share_id(&self) -> bool {
+        self.library.language == Language::Rust
     }
 
     pub(crate) fn signed(&self) -> auth::Caller<'_> {

@@ -5,7 +5,8 @@
 //! yields a new receipt handle; the table maps the handle that the client received to the latest one.
 //!
 //! Only messages whose response is known to have arrived are renewed. The others run out their invisible time, because
-//! a listener may still have them.
+//! a listener may still have them. The same holds once the connection of a client that may share its ID has closed: the
+//! calls that keep the ID alive may come from another process.
 
 use crate::cluster::receipt::Source;
 use crate::transport::http2::Arrival;
@@ -14,7 +15,7 @@ use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use runtime::memory::{Reservation, Share, admits};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The memory of a tracked message.
@@ -23,7 +24,7 @@ const ENTRY_BYTES: usize = 512;
 const KEPT_ENTRIES: usize = 256;
 
 /// An in-flight message's owning client and the data needed to renew its invisible time.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct InFlightMessage {
     pub(crate) client_id: Arc<str>,
     pub(crate) source: Source,
@@ -31,6 +32,8 @@ pub(crate) struct InFlightMessage {
     pub(crate) handle: String,
     /// The number of earlier deliveries.
     pub(crate) retries: u32,
+    /// If set, renewal ends with this connection.
+    pub(crate) connection: Option<Weak<()>>,
 }
 
 /// The group, the topic, and the handle that the client received. Handles of different groups can be equal.
@@ -156,10 +159,15 @@ impl InFlight {
         for (_expiry, original) in due {
             work::visit();
             let entry = &self.entries[original];
-            let has_arrived = entry.arrival.is_confirmed();
-            if now - entry.since >= age_max || !has_arrived && entry.until <= now {
+            let is_connected = entry
+                .held
+                .connection
+                .as_ref()
+                .is_none_or(|open| open.strong_count() > 0);
+            let has_receiver = entry.arrival.is_confirmed() && is_connected;
+            if now - entry.since >= age_max || !has_receiver && entry.until <= now {
                 ended.push(Arc::clone(original));
-            } else if has_arrived {
+            } else if has_receiver {
                 renewed.push(Arc::clone(original));
             }
         }
@@ -229,6 +237,7 @@ mod tests {
             source: source(),
             handle: handle.to_owned(),
             retries: 0,
+            connection: None,
         }
     }
 
@@ -306,7 +315,8 @@ mod tests {
         let (mut in_flight, now) = (InFlight::new(&Share::new(1 << 30)), Instant::now());
         in_flight.add(held("a", "1"), arrived(), now, now + INVISIBLE_TIME);
         in_flight.add(held("b", "2"), arrived(), now, now + INVISIBLE_TIME);
-        assert_eq!(in_flight.release("a"), [held("a", "1")]);
+        let released = in_flight.release("a").into_iter().map(|held| held.handle);
+        assert_eq!(Vec::from_iter(released), ["1"]);
         assert_eq!(in_flight.take(&source(), "2").as_deref(), Some("2"));
     }
 }

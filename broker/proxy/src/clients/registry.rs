@@ -2,11 +2,13 @@
 //!
 //! A client can be live without a stream or settings. Load balancers close streams, and some clients do not send their
 //! settings again after a proxy restart. Every client whose messages are renewed has an entry, which expires when its
-//! calls stop.
+//! calls stop. Clients that [share an ID](crate::clients::links) share an entry.
 
 use crate::api::refusal::{Outcome, Refusal};
 use crate::api::wire::{Code, PubSub, Settings, TelemetryCommand};
 use crate::clients::caller::Caller;
+use crate::clients::links::{Links, Session, Stream};
+use crate::clients::membership::Membership;
 use crate::clients::pages::Pages;
 use crate::cluster::scope::Scope;
 use crate::work;
@@ -15,9 +17,10 @@ use protocol::body::group::Connection;
 use protocol::body::heartbeat::{ConsumeType, ConsumerData};
 use protocol::body::proxied_clients::ProxiedClient;
 use protocol::body::subscription::SubscriptionData;
+use protocol::language::Language;
 use runtime::Instant;
 use runtime::memory::{Reservation, Share};
-use runtime::sync::{Notify, mpsc};
+use runtime::sync::mpsc;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
@@ -76,7 +79,10 @@ pub(crate) struct Client {
     /// The client description shown by admin tools.
     description: ProxiedClient,
     lite_topics: Option<LiteTopics>,
+    pub(crate) membership: Option<Membership>,
+    /// The stream of `settings`, while it is open.
     stream: Option<Stream>,
+    links: Links,
     /// The caller of the latest settings or heartbeat. Transaction checks are authorized with its signature.
     caller: Caller,
     /// Whether the stream has closed and no call has arrived since.
@@ -85,17 +91,10 @@ pub(crate) struct Client {
     /// The client's time in [`Clients::expiries`].
     expiry_check: Instant,
     page: usize,
-    /// The memory of its settings and subscriptions, and of the rest.
+    /// The memory of its links with the settings of other streams, of its settings and subscriptions, and of the rest.
+    links_memory: Reservation,
     topics_memory: Reservation,
     memory: Reservation,
-}
-
-/// The proxy's side of a telemetry stream.
-#[derive(Clone)]
-pub(crate) struct Stream {
-    pub(crate) commands: mpsc::Sender<Bytes>,
-    /// Notified to end the stream.
-    pub(crate) close: Arc<Notify>,
 }
 
 /// A client's lite topic subscriptions, which must be kept in sync with the brokers.
@@ -144,7 +143,6 @@ impl Clients {
         stream: &Stream,
     ) {
         let id = &caller.client_id;
-        self.stop_checks(id);
         if !self.by_id.contains_key(id) {
             self.add(caller);
         }
@@ -159,24 +157,102 @@ impl Clients {
         }
         client.description.connection = connection_of(caller);
         client.description.consumer = consumer;
-        client.description.producer_groups.clear();
-        match &settings.pub_sub {
-            Some(PubSub::Publishing(publishing)) => {
-                for topic in &publishing.topics {
-                    let producers = self.producers.entry(topic.name.clone()).or_default();
-                    if producers.ids.insert(Arc::clone(id)) {
-                        client.description.producer_groups.push(topic.name.clone());
-                    }
-                }
-            }
-            Some(PubSub::Subscription(subscription)) => client.began_unordered |= subscription.fifo != Some(true),
-            None => {}
+        if let Some(PubSub::Subscription(subscription)) = &settings.pub_sub {
+            client.began_unordered |= subscription.fifo != Some(true);
         }
         client.topics_memory.set(settings_bytes(&settings));
-        (client.settings, client.stream) = (Some(Arc::new(settings)), Some(stream.clone()));
-        if !had_stream || before != client.description {
+        let (peer, stream, settings) = (caller.peer, stream.clone(), Arc::new(settings));
+        let session = Session { peer, stream, settings };
+        client.links.on_settings(caller, session.clone());
+        client.adopt(session);
+        let is_changed = !had_stream || before != client.description;
+        self.on_sessions_changed(id, is_changed);
+    }
+
+    /// Gives an ID the transaction checks of all its open streams, and updates its description.
+    fn on_sessions_changed(&mut self, id: &Arc<str>, is_changed: bool) {
+        self.stop_checks(id);
+        let Some(client) = self.by_id.get_mut(id) else { return };
+        // Some producers continue without a stream, and stay listed.
+        let before = client
+            .stream
+            .is_some()
+            .then(|| std::mem::take(&mut client.description.producer_groups));
+        for topic in client
+            .links
+            .sessions()
+            .filter(|_session| before.is_some())
+            .flat_map(Session::topics)
+        {
+            if self
+                .producers
+                .entry(topic.clone())
+                .or_default()
+                .ids
+                .insert(Arc::clone(id))
+            {
+                client.description.producer_groups.push(topic.clone());
+            }
+        }
+        let has_other_topics = before.is_some_and(|before| before != client.description.producer_groups);
+        if client.describe_links() || has_other_topics || is_changed {
             self.pages.mark_changed(client.page);
         }
+    }
+
+    /// Records the connection of a known client's heartbeat or receive.
+    fn note_link(&mut self, caller: &Caller) {
+        let id = &caller.client_id;
+        let Some(client) = self.by_id.get_mut(id) else { return };
+        if !client.on_call(caller) {
+            return;
+        }
+        // A stream that was taken for left over belongs to a client that has outlived another with its ID.
+        let own = client.links.sessions().find(|session| session.peer == caller.peer);
+        if let Some(own) = own.filter(|_own| client.stream.is_none()).cloned() {
+            client.adopt(own);
+            self.on_sessions_changed(id, true);
+        } else if client.describe_links() {
+            self.pages.mark_changed(client.page);
+        }
+    }
+
+    /// Handles a termination. Returns true if the entry must stay, because another client with that ID may be running.
+    pub(crate) fn on_termination(&mut self, caller: &Caller) -> bool {
+        let id = &caller.client_id;
+        let Some(client) = self.by_id.get_mut(id) else {
+            return false;
+        };
+        if !client.links.on_termination(caller) {
+            return false;
+        }
+        let other = client.links.sessions().next().cloned();
+        client.stream = None;
+        other.into_iter().for_each(|other| client.adopt(other));
+        self.on_sessions_changed(id, true);
+        self.schedule_expiry(id);
+        true
+    }
+
+    /// The state of a known client's member, which replaces that of another group.
+    pub(crate) fn membership(&mut self, id: &str, member: &str) -> Option<&mut Membership> {
+        let client = self.by_id.get_mut(id)?;
+        if client.membership.as_ref().is_none_or(|known| known.member != member) {
+            client.membership = Some(Membership::new(member, &self.memory));
+            client.description.member = Some(member.to_owned());
+            self.pages.mark_changed(client.page);
+        }
+        client.membership.as_mut()
+    }
+
+    /// The topics to which a consumer is known to subscribe.
+    pub(crate) fn topics_of(&self, id: &str) -> Vec<String> {
+        let consumer = self
+            .by_id
+            .get(id)
+            .and_then(|client| client.description.consumer.as_ref());
+        let subscriptions = consumer.into_iter().flat_map(|data| &data.subscription_data_set);
+        subscriptions.map(|data| data.topic.clone()).collect()
     }
 
     fn add(&mut self, caller: &Caller) {
@@ -207,7 +283,9 @@ impl Clients {
     /// Like [`Clients::touch`], and keeps the caller's signature, which changes when its password is rotated.
     pub(crate) fn renew(&mut self, caller: &Caller) -> Option<&Client> {
         self.by_id.get_mut(&caller.client_id)?.caller = caller.clone();
-        self.touch(&caller.client_id)
+        self.touch(&caller.client_id);
+        self.note_link(caller);
+        self.get(&caller.client_id)
     }
 
     /// Records a client's activity. Adds an unknown client if the limits allow it.
@@ -233,9 +311,16 @@ impl Clients {
         consume_type: ConsumeType,
         subscription: &SubscriptionData,
     ) {
-        let Some(client) = self.touch_or_add(caller) else {
+        let Some(mut client) = self.touch_or_add(caller) else {
             return;
         };
+        if client.on_call(caller) {
+            self.note_link(caller);
+            client = self
+                .by_id
+                .get_mut(&caller.client_id)
+                .expect("noting a link removes no client");
+        }
         let (consumer, page) = (&mut client.description.consumer, client.page);
         if consumer.take_if(|consumer| consumer.group_name != group).is_some() {
             client
@@ -336,21 +421,29 @@ impl Clients {
         Some(client)
     }
 
-    /// Detaches a closed stream from its client. Returns false if the client is gone or has a newer stream.
+    /// Detaches a closed stream from its client. Returns false if the client is gone, or its ID has another stream in use.
     pub(crate) fn stream_ended(&mut self, id: &Arc<str>, stream: &Stream) -> bool {
         let Some(client) = self.by_id.get_mut(id) else {
             return false;
         };
-        let ended = client
-            .stream
-            .take_if(|known| known.commands.same_channel(&stream.commands));
-        if ended.is_some() {
+        let Some(began) = client.links.on_stream_end(stream) else {
+            return false;
+        };
+        let was_current = client.stream.take_if(|known| known.is(stream)).is_some();
+        let other = client
+            .links
+            .active_after(began)
+            .next()
+            .filter(|_other| was_current)
+            .cloned();
+        let is_last = was_current && other.is_none();
+        other.into_iter().for_each(|other| client.adopt(other));
+        if is_last {
             (client.is_disconnected, client.last_seen) = (true, Instant::now());
-            self.pages.mark_changed(client.page);
-            self.stop_checks(id);
             self.schedule_expiry(id);
         }
-        ended.is_some()
+        self.on_sessions_changed(id, was_current);
+        is_last
     }
 
     fn schedule_expiry(&mut self, id: &Arc<str>) {
@@ -374,8 +467,8 @@ impl Clients {
             return None;
         }
         let client = self.remove(&id)?;
-        if let Some(stream) = &client.stream {
-            stream.close.notify_one();
+        for session in client.links.sessions() {
+            session.stream.close.notify_one();
         }
         Some((id, client))
     }
@@ -428,17 +521,29 @@ impl Clients {
             .map(|client| &client.description)
     }
 
-    /// Sends a command to a client, if it has a stream.
+    /// Sends a command on each stream of a client ID.
     pub(crate) fn send_command(&self, id: &str, command: &TelemetryCommand) {
-        if let Some(commands) = self.commands_of(id) {
+        for session in self
+            .by_id
+            .get(id)
+            .into_iter()
+            .flat_map(|client| client.links.sessions())
+        {
             // A client that is not reading its stream finds out on its next call.
-            let _dropped = commands.try_send(crate::transport::grpc::framed(command));
+            let _dropped = session
+                .stream
+                .commands
+                .try_send(crate::transport::grpc::framed(command));
         }
     }
 
-    fn commands_of(&self, id: &str) -> Option<&mpsc::Sender<Bytes>> {
+    /// The stream of a topic's producer. Producers that share an ID can have different topics.
+    fn commands_of(&self, id: &str, topic: &str) -> Option<&mpsc::Sender<Bytes>> {
         work::visit();
-        Some(&self.by_id.get(id)?.stream.as_ref()?.commands)
+        let mut sessions = self.by_id.get(id)?.links.sessions();
+        let is_only = sessions.clone().count() == 1;
+        let session = sessions.find(|session| is_only || session.topics().any(|name| name == topic))?;
+        Some(&session.stream.commands)
     }
 
     /// Returns the topic's next producer and its stream, preferring a stream whose buffer is not full.
@@ -447,7 +552,7 @@ impl Clients {
         let rotated = ids.range::<str, _>((Excluded(&**last), Unbounded)).chain(ids);
         let mut streams = rotated
             .take(CANDIDATES_MAX)
-            .filter_map(|id| Some((id, self.commands_of(id)?)));
+            .filter_map(|id| Some((id, self.commands_of(id, topic)?)));
         let with_room = streams.clone().find(|(_id, commands)| commands.capacity() > 0);
         let (id, commands) = with_room.or_else(|| streams.next())?;
         let (id, commands) = (Arc::clone(id), commands.clone());
@@ -472,7 +577,10 @@ impl Client {
                 ..ProxiedClient::default()
             },
             lite_topics: None,
+            membership: None,
             stream: None,
+            links: Links::default(),
+            links_memory: account.reservation(),
             caller: caller.clone(),
             is_disconnected: false,
             last_seen: Instant::now(),
@@ -481,6 +589,38 @@ impl Client {
             topics_memory: account.reservation(),
             memory,
         }
+    }
+
+    /// Makes this the stream and the settings that stand for the ID.
+    fn adopt(&mut self, session: Session) {
+        self.description.connection.client_addr = session.peer.to_string();
+        (self.settings, self.stream) = (Some(session.settings), Some(session.stream));
+    }
+
+    /// Returns whether the ID has several links, or had them at its last description.
+    fn on_call(&mut self, caller: &Caller) -> bool {
+        self.links.on_call(caller, self.last_seen) || !self.description.other_addrs.is_empty()
+    }
+
+    /// Returns whether the description has changed.
+    fn describe_links(&mut self) -> bool {
+        let is_current = |session: &&Session| self.stream.as_ref().is_some_and(|own| own.is(&session.stream));
+        let others = self.links.sessions().filter(|session| !is_current(session));
+        let of_others: usize = others.map(|session| settings_bytes(&session.settings)).sum();
+        self.links_memory.set(self.links.bytes() + of_others);
+        // The C++ client opens a stream to each address of its endpoint.
+        let only = self
+            .stream
+            .as_ref()
+            .filter(|_stream| self.description.connection.language != Language::Cpp);
+        let described = (
+            only.is_some(),
+            only.map_or_default(|own| self.links.addresses_beside(own)),
+        );
+        let description = &mut self.description;
+        let is_changed = (description.has_stream, &description.other_addrs) != (described.0, &described.1);
+        (description.has_stream, description.other_addrs) = described;
+        is_changed
     }
 
     fn expires_at(&self, idle_max: Duration) -> Instant {

@@ -1,96 +1,117 @@
 //! Maps the clients of a broadcasting group to its [members](protocol::broadcast_member).
 //!
-//! A member starts every queue at its first receive, although it polls one broker at a time and may continue at another
-//! proxy. That receive therefore joins all brokers of the topic. Pops state its age too, for a broker that has missed that.
-//! Another proxy learns that age from the brokers.
+//! A member starts all queues of a topic at one time, although it polls one broker at a time and may continue at another
+//! proxy. It therefore joins all masters of the topic, which log that time. Pops state its age too, for a broker that has
+//! missed the join.
 
 use crate::api::refusal::Outcome;
 use crate::cluster::brokers::{Brokers, request};
-use crate::cluster::cache::Cache;
+use crate::cluster::routing::Cluster;
 use crate::cluster::scope::Scope;
 use bytes::Bytes;
 use md5::{Digest as _, Md5};
-use protocol::broadcast_member::{self, JOIN_ONLY, MEMBER_AGE_MS};
+use protocol::broadcast_member::{self, JOIN_ONLY, LEAVING_PROXY, MEMBER_AGE_MS};
 use protocol::header::Header as _;
+use protocol::header::group::UnregisterClientRequest;
 use protocol::header::pop::PopMessageRequest;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
-use runtime::memory::Share;
+use protocol::response_code::ResponseCode;
+use runtime::sync::join_all;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
-/// A member then joins again. This is shorter than the idle time after which brokers forget it, or it would receive its
-/// messages since the first receive once more.
-const JOIN_LIFETIME: Duration = Duration::from_secs(1800);
-/// A broker that does not respond delays the first receive by twice this time. It is too short to make the broker
-/// suspect.
-const JOIN_TIMEOUT: Duration = Duration::from_millis(900);
-const ENTRY_BYTES: usize = 400;
+/// A broker that does not respond delays a join by this time. It is too short to make the broker suspect.
+const TIMEOUT: Duration = Duration::from_millis(900);
 
 /// Marks the receipt handle that a member's client gets, so that its acknowledgement needs no lookup of the group.
 pub(crate) const HANDLE_PREFIX: char = '#';
 
-/// When each member first received from a topic, in Unix milliseconds.
-pub(crate) struct Members(Cache<i64>);
-
-impl Members {
-    pub(crate) fn new(entries_max: usize, memory: &Arc<Share>) -> Members {
-        Members(Cache::new(entries_max, memory, |_since| ENTRY_BYTES))
-    }
-
-    /// Returns the time of the member's first receive. That receive joins the masters of the topic.
-    pub(crate) async fn join(&self, brokers: &Brokers, scope: &Scope, member: &str, topic: &str) -> Outcome<i64> {
-        let fetch = || {
-            let (cluster, scope, now_ms) = (Rc::clone(brokers.cluster()), scope.clone(), runtime::wall_clock_ms());
-            let header = PopMessageRequest {
-                consumer_group: member.to_owned(),
-                topic: topic.to_owned(),
-                queue_id: -1,
-                max_msg_nums: 1,
-                invisible_time: 0,
-                poll_time: 0,
-                born_time: now_ms,
-                init_mode: 1,
-                expression_type: None,
-                expression: None,
-                order: false,
-                attempt_id: None,
-            };
-            async move {
-                let masters = cluster.masters_of(&scope, &header.topic).await?;
-                let join_all = async |since_ms: Option<i64>| {
-                    let write = |out: &mut HeaderWriter<'_>| {
-                        header.encode(out);
-                        since_ms.into_iter().for_each(|since_ms| put_age(out, since_ms));
-                        out.put(JOIN_ONLY, "true");
-                    };
-                    let joins = masters.iter().map(|address| {
-                        request(
-                            &cluster,
-                            address,
-                            RequestCode::POP_MESSAGE,
-                            write,
-                            Bytes::new(),
-                            JOIN_TIMEOUT,
-                        )
-                    });
-                    runtime::sync::join_all(joins).await
-                };
-                let ages = join_all(None).await.into_iter().flatten();
-                let ages =
-                    ages.filter_map(|response| response.ext().get(MEMBER_AGE_MS)?.into_cow().parse::<i64>().ok());
-                let since_ms = now_ms.saturating_sub(ages.max().unwrap_or(0));
-                // The member's pop at a broker that has failed here makes up for it, or reports the error.
-                join_all(Some(since_ms)).await;
-                Ok(since_ms)
-            }
+/// Joins the masters of a topic. Returns the member's start, which is `since_ms` unless a broker has logged an earlier
+/// one, and the masters that have it now.
+pub(crate) async fn join(
+    cluster: &Rc<Cluster>,
+    scope: &Scope,
+    (member, topic): (&str, &str),
+    mut since_ms: i64,
+) -> Outcome<(i64, Vec<String>)> {
+    let header = PopMessageRequest {
+        consumer_group: member.to_owned(),
+        topic: topic.to_owned(),
+        queue_id: -1,
+        max_msg_nums: 1,
+        invisible_time: 0,
+        poll_time: 0,
+        born_time: runtime::wall_clock_ms(),
+        init_mode: 1,
+        expression_type: None,
+        expression: None,
+        order: false,
+        attempt_id: None,
+    };
+    let send = async |address: String, since_ms: Option<i64>| {
+        let write = |out: &mut HeaderWriter<'_>| {
+            header.encode(out);
+            since_ms.into_iter().for_each(|since_ms| put_age(out, since_ms));
+            out.put(JOIN_ONLY, "true");
         };
-        Ok(*self
-            .0
-            .get_current(&format!("{member} {topic}"), JOIN_LIFETIME, fetch)
-            .await?)
+        let response = request(
+            cluster,
+            &address,
+            RequestCode::POP_MESSAGE,
+            write,
+            Bytes::new(),
+            TIMEOUT,
+        )
+        .await
+        .ok()?;
+        let age_ms = response
+            .ext()
+            .get(MEMBER_AGE_MS)
+            .and_then(|age| age.into_cow().parse::<i64>().ok());
+        let is_accepted = matches!(
+            response.response_code(),
+            ResponseCode::SUCCESS | ResponseCode::POLLING_TIMEOUT
+        );
+        is_accepted.then_some((address, age_ms))
+    };
+    let (masters, requested_ms) = (cluster.masters_of(scope, topic).await?, runtime::wall_clock_ms());
+    let mut responding = Vec::new();
+    for (address, age_ms) in join_all(masters.into_iter().map(|address| send(address, None)))
+        .await
+        .into_iter()
+        .flatten()
+    {
+        since_ms = age_ms.map_or(since_ms, |age_ms| since_ms.min(requested_ms.saturating_sub(age_ms)));
+        responding.push(address);
     }
+    // The member's next receive at a broker that fails here joins again, or reports the error.
+    let joined = join_all(responding.into_iter().map(|address| send(address, Some(since_ms)))).await;
+    Ok((
+        since_ms,
+        joined.into_iter().flatten().map(|(address, _age_ms)| address).collect(),
+    ))
+}
+
+/// Removes a member from all masters. One that misses this expires the member later.
+pub(crate) async fn leave(brokers: &Brokers, scope: &Scope, proxy_id: &str, client_id: &str, member: &str) {
+    let header = UnregisterClientRequest {
+        client_id: client_id.to_owned(),
+        producer_group: None,
+        consumer_group: Some(member.to_owned()),
+    };
+    let write = |out: &mut HeaderWriter<'_>| {
+        header.encode(out);
+        out.put(LEAVING_PROXY, proxy_id);
+    };
+    let masters = brokers.masters(scope).await.unwrap_or_default();
+    let code = RequestCode::UNREGISTER_CLIENT;
+    join_all(
+        masters
+            .values()
+            .map(|address| request(brokers.cluster(), address, code, write, Bytes::new(), TIMEOUT)),
+    )
+    .await;
 }
 
 /// The member of a client, whose ID includes its user. All proxies must compute the same name.

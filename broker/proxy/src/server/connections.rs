@@ -190,6 +190,7 @@ async fn serve_calls(proxy: Rc<Proxy>, stream: TcpStream, opening: Opening, firs
         unread: Unread::new(&memory.clients.responses),
         long_polls: LongPolls::new(&memory.receives, &proxy.options.limits, peer),
         last_download: Cell::default(),
+        alive: Arc::default(),
     });
     let first_call = OnceCell::new();
     let (limits, downloading) = (&proxy.options.limits, Cell::new(None));

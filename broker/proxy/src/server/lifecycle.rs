@@ -8,7 +8,6 @@ use crate::clients::registry::Clients;
 use crate::cluster::acks::Acks;
 use crate::cluster::brokers::{Brokers, Caches};
 use crate::cluster::group_configs::GroupConfigs;
-use crate::cluster::members::Members;
 use crate::cluster::name_servers::NameServers;
 use crate::cluster::routing::OtherThreads;
 use crate::config::error::Error;
@@ -58,7 +57,8 @@ impl Proxy {
             access: Access::new(options.guard.clone()),
             caches: Arc::new(Caches::new(&options.limits, &memory.tables)),
             group_configs: GroupConfigs::new(options.limits.groups.entries_max, &memory.tables),
-            members: Members::new(options.limits.groups.entries_max, &memory.tables),
+            id: format!("proxy@{:016x}", runtime::rng::random_below(u64::MAX)),
+            first_routes: Mutex::default(),
             clients: Mutex::new(Clients::new(options.limits.client_idle, &memory.tables)),
             in_flight: Mutex::new(InFlight::new(&memory.renewals)),
             check_slots: Semaphore::new(transactions::CHECKS_MAX),

@@ -3,7 +3,8 @@
 use super::world::World;
 use crate::api::wire::{PubSub, Publishing, Resource, Settings};
 use crate::clients::caller::Caller;
-use crate::clients::registry::{Clients, Stream};
+use crate::clients::links::Stream;
+use crate::clients::registry::Clients;
 use crate::config::File;
 use crate::{Options, Proxy, work};
 use runtime::Instant;

@@ -8,7 +8,6 @@ use engine::{AppendError, BatchId, NewMetadata, QueueBounds, QueueSlot};
 use metadata::error::Error;
 use metadata::meta::Meta;
 use metadata::table_memory::bytes;
-use protocol::broadcast_member;
 use protocol::model::QueueId;
 use protocol::model::names::LMQ_PREFIX;
 use runtime::sync::race;
@@ -98,7 +97,7 @@ impl CoreShard {
         }
         let added = bytes::OFFSET_PAIR + bytes::QUEUE + topic.len() + group.len();
         // A group without an offset cannot consume, so offsets are never among the largest holders.
-        let held = |max: usize| match group.starts_with(LMQ_PREFIX) || broadcast_member::parent_of(group).is_some() {
+        let held = |max: usize| match group.starts_with(LMQ_PREFIX) {
             // Nothing else limits the number of these groups, so they are one holder.
             true => max / 2,
             false => offsets.bytes_of(group, max / 16).min(max / 2),

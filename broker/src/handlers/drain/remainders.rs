@@ -1,13 +1,16 @@
 //! Counts the messages that would be lost with this broker's store.
 //!
 //! The counts are upper bounds. They ignore subscription filters, and a group without an offset in a queue has all of
-//! that queue's messages as backlog. A deleted group has none.
+//! that queue's messages as backlog. A deleted group has none, and a broadcasting gRPC group has that of its slowest
+//! client that is present.
 
 use crate::core::Core;
 use crate::handlers::has_members;
 use crate::handlers::progress::{broadcasting_groups, existing_groups};
+use delivery::pop::members;
 use metadata::drain::{GroupsByTopic, Kind, Remainder};
 use metadata::error::Error;
+use protocol::broadcast_member::parent_of;
 use protocol::model::{QueueId, names};
 use runtime::TimeSlice;
 use shard::context::PerCore;
@@ -16,6 +19,7 @@ use shard::core_shard::CoreShard;
 use shard::{deletion, queue_scan};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// The stored messages of a topic, and how many of them each group has consumed.
 #[derive(Debug, Default)]
@@ -24,6 +28,8 @@ struct Progress {
     consumed: BTreeMap<String, u64>,
     /// The groups that are expected to consume the rest.
     groups: BTreeSet<String>,
+    /// The members of broadcasting groups whose clients are present.
+    members: Vec<Arc<str>>,
 }
 
 type Topics = BTreeMap<String, Progress>;
@@ -49,7 +55,9 @@ pub(super) async fn gather(
         }
     }
     let mut found: BTreeMap<Kind, Remainder> = BTreeMap::new();
+    let mut members = members::present(&core.delivery.pops).await;
     for (topic, mut progress) in topics {
+        progress.members = members.remove(topic.as_str()).unwrap_or_default();
         let groups = &mut progress.groups;
         groups.extend(elsewhere.remove(&topic).unwrap_or_default());
         // An LMQ has one queue, so the scan has seen all its groups.
@@ -80,14 +88,14 @@ pub(super) async fn gather(
 
 fn classify(core: &Core, topic: &str, progress: &Progress, mut add: impl FnMut(Kind, &str, u64)) {
     let (tables, stored) = (core.tables.borrow(), progress.stored);
-    let backlog = |group: &String| stored - progress.consumed.get(group).copied().unwrap_or(0);
+    let backlog = |group: &str| stored - progress.consumed.get(group).copied().unwrap_or(0);
     // The deletion of a group does not make the messages that it has consumed remain again.
     let never_consumed = stored - progress.consumed.values().max().copied().unwrap_or(0);
     if tables.static_topic(topic).is_some() {
         // Its consumer offsets are logical, and may be on other brokers.
         add(Kind::Static, topic, stored);
     } else if topic.starts_with(names::DLQ_PREFIX) || topic == names::TRANS_CHECK_MAX_TIME_TOPIC {
-        let highest = progress.groups.iter().map(backlog).max();
+        let highest = progress.groups.iter().map(|group| backlog(group)).max();
         add(Kind::DeadLetters, topic, highest.unwrap_or(never_consumed));
     } else {
         if tables.topic(topic).is_some_and(|topic| topic.is_compacted) {
@@ -100,6 +108,16 @@ fn classify(core: &Core, topic: &str, progress: &Progress, mut add: impl FnMut(K
         }
         for group in progress.groups.iter().filter(|group| !has_members(core, group)) {
             add(Kind::Backlog, &format!("{topic}@{group}"), backlog(group));
+        }
+        let mut slowest = BTreeMap::<&str, u64>::new();
+        for member in &progress.members {
+            if let Some(group) = parent_of(member).filter(|group| has_members(core, group)) {
+                let highest = slowest.entry(group).or_default();
+                *highest = backlog(member).max(*highest);
+            }
+        }
+        for (group, count) in slowest {
+            add(Kind::Backlog, &format!("{topic}@{group}"), count);
         }
     }
 }

@@ -43,6 +43,7 @@ pub(super) fn servers(snapshot: &Snapshot, limits: &ServerLimits) -> Vec<Finding
     }
     findings.extend(broker_groups(snapshot, limits));
     findings.extend(members::findings(snapshot));
+    findings.extend(super::shared_ids::findings(snapshot));
     findings.extend(snapshot.controllers.iter().flat_map(controllers::findings));
     findings.extend(certificates::findings(snapshot));
     findings.extend(listeners::findings(snapshot));

@@ -58,6 +58,8 @@ pub(super) struct BrokerState {
     pub(super) is_fifo: BTreeMap<String, bool>,
     /// The groups with `consume.model=BROADCASTING`. Empty when `is_fifo` is.
     pub(super) broadcasting_groups: BTreeSet<String>,
+    /// The addresses of the gRPC clients that share an ID, by group and ID. Covers broadcasting and lite groups.
+    pub(super) shared_ids: BTreeMap<(String, String), BTreeSet<String>>,
     /// The groups with `consumeEnable=false`.
     pub(super) disabled_groups: BTreeSet<String>,
     /// The groups that are paused or have excluded clients.
@@ -380,6 +382,7 @@ async fn add_tables(admin: &Admin, brokers: &mut [Broker]) {
 
 async fn read_tables(admin: &Admin, master: &str, with_fifo: bool, state: &mut BrokerState) -> Result<(), Error> {
     state.topics = admin.all_topic_config(master).await?.topic_config_table;
+    let mut by_client_id = Vec::new();
     for (name, config) in admin.all_group_config(master).await?.subscription_group_table {
         if !config.consume_enable {
             state.disabled_groups.insert(name.clone());
@@ -388,6 +391,9 @@ async fn read_tables(admin: &Admin, master: &str, with_fifo: bool, state: &mut B
         if !suspension.is_empty() {
             state.suspensions.insert(name.clone(), suspension);
         }
+        if has_members(&config) || config.attributes.contains_key(protocol::attributes::LITE_BIND_TOPIC) {
+            by_client_id.push(name.clone());
+        }
         if with_fifo {
             if has_members(&config) {
                 state.broadcasting_groups.insert(name.clone());
@@ -395,6 +401,7 @@ async fn read_tables(admin: &Admin, master: &str, with_fifo: bool, state: &mut B
             state.is_fifo.insert(name, config.consume_message_orderly);
         }
     }
+    state.shared_ids = super::shared_ids::query(admin, master, by_client_id).await?;
     Ok(())
 }
 

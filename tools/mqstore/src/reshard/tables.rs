@@ -9,8 +9,8 @@ use super::waiting_groups::WaitingGroups;
 use engine::MetaRecord;
 use metadata::meta::pop::{PopChange, PopEvent};
 use metadata::meta::{
-    DelayProgress, GroupActivity, GroupOffsets, Meta, OffsetChanges, OffsetsRemoved, QueueStart, TopicChange,
-    UnreadLoss,
+    DelayProgress, GroupActivity, GroupOffsets, MemberStart, Meta, OffsetChanges, OffsetsRemoved, QueueStart,
+    TopicChange, UnreadLoss,
 };
 use protocol::message::waiting::{Done, Progress, TRANSACTIONS_GROUP};
 use protocol::model::{QueueId, ShardCount, ShardId, names as topics};
@@ -33,6 +33,7 @@ pub(super) struct Tables {
     queue_counts: BTreeMap<String, u32>,
     /// The last record of each topic and group.
     activity: BTreeMap<(String, String), GroupActivity>,
+    member_starts: BTreeMap<(String, String), MemberStart>,
     /// The last start offset of each queue that has one, by topic.
     starts: BTreeMap<String, BTreeMap<QueueId, i64>>,
     progress: Progress,
@@ -91,6 +92,7 @@ impl Tables {
             waiting: WaitingGroups::default(),
             queue_counts: BTreeMap::new(),
             activity: BTreeMap::new(),
+            member_starts: BTreeMap::new(),
             starts: BTreeMap::new(),
             progress: Progress::default(),
             levels: BTreeSet::new(),
@@ -143,6 +145,11 @@ impl Tables {
                 Meta::GroupActivity(one) => {
                     let pair = (one.topic.clone(), one.consumer_group.clone());
                     tables.activity.entry(pair).or_insert(one);
+                }
+                Meta::MemberStart(one) if removals.cover(&one.topic, &one.member) => {}
+                Meta::MemberStart(one) => {
+                    let pair = (one.topic.clone(), one.member.clone());
+                    tables.member_starts.entry(pair).or_insert(one);
                 }
                 Meta::QueueStart(start) if removals.topics.contains(&start.topic) => {}
                 Meta::QueueStart(start) => {
@@ -242,6 +249,9 @@ impl Tables {
                 home_of(&loss.topic, loss.queue_id.get(), shards),
                 Meta::UnreadLoss(loss.clone()),
             );
+        }
+        for start in self.member_starts.values() {
+            push(home_of(&start.topic, 0, shards), Meta::MemberStart(start.clone()));
         }
         for (topic, queues) in &self.starts {
             for (&queue_id, &queue_offset) in queues {

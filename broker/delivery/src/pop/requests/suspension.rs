@@ -60,8 +60,8 @@ async fn start_queues(pops: &Rc<Pops>, pop: &mut Pop) -> Result<(), Error> {
         return lite::start_ready(pops, pop).await;
     }
     poll_queues(pops, pop, true).await?;
-    if let Some(since_ms) = pop.poll.member_since_ms {
-        pops.members.borrow_mut().note_pop(&pop.key, since_ms);
+    if pop.poll.member_since_ms.is_some() {
+        pops.members.borrow_mut().note(&pop.key.topic, &pop.key.consumer_group);
     }
     Ok(())
 }
