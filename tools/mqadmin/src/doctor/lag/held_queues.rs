@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 const ATTEMPT_INTERVAL_MAX_MS: i64 = 31_000;
 /// The most clients that are queried to find the owner of a queue that none has read.
 const CANDIDATES_MAX: usize = 64;
+const POOL_SIZE: &str = "PROP_THREADPOOL_CORE_SIZE";
 
 fn is_stalled(queue: &QueueBacklog, stuck_ms: u64) -> bool {
     let has_stalled = |one: &Activity| !one.is_pop && one.stalled_ms >= stuck_ms;
@@ -63,10 +64,14 @@ pub(super) fn add(report: &mut Report, infos: &[(String, ConsumerRunningInfo)], 
         queue.in_flight = queue.in_flight.max(i64::from(state.cached_msg_count).min(queue.lag));
         let since_attempt_ms = state.last_pull_timestamp.saturating_sub(state.last_consume_timestamp);
         let status = info.status_table.get(&queue.topic);
-        if state.locked
-            && since_attempt_ms < ATTEMPT_INTERVAL_MAX_MS
-            && status.is_some_and(|status| status.consume_failed_tps > 0.0)
-        {
+        let has_failures =
+            since_attempt_ms < ATTEMPT_INTERVAL_MAX_MS && status.is_some_and(|status| status.consume_failed_tps > 0.0);
+        // The Go client counts no orderly failures. It has no thread pool to wait for, so a cached head that no listener
+        // has is between two attempts.
+        let has_no_pool = info.properties.get(POOL_SIZE).is_some_and(|size| size == "-1");
+        let is_between_attempts =
+            has_no_pool && state.cached_msg_count > 0 && queue.head_offset == Some(state.cached_msg_min_offset);
+        if state.locked && (has_failures || is_between_attempts) {
             report.failing.insert((name.topic, name.queue_id));
         }
     }
@@ -112,5 +117,29 @@ mod tests {
             (verdict.client, verdict.cause, verdict.queue.in_flight),
             (Some("one"), Some(Cause::FailingFifoHead), 1001)
         );
+    }
+
+    #[test]
+    fn a_go_clients_head_is_failing_while_no_listener_has_it() {
+        for (pool_size, in_listener, is_failing) in [("-1", 0, true), ("-1", 1, false), ("20", 0, false)] {
+            let mut report = Report::default();
+            report.backlog.queues.push(QueueBacklog {
+                lag: 3,
+                head_offset: Some(0),
+                head_age_ms: Some(200_000),
+                ..QueueBacklog::default()
+            });
+            let state = ProcessQueueInfo {
+                cached_msg_count: 2,
+                cached_msg_min_offset: in_listener,
+                locked: true,
+                ..ProcessQueueInfo::default()
+            };
+            let mut info = ConsumerRunningInfo::default();
+            info.properties.insert(POOL_SIZE.to_owned(), pool_size.to_owned());
+            info.mq_table.insert(WireQueue::default(), state);
+            add(&mut report, &[("one".to_owned(), info)], 30_000);
+            assert_eq!(!report.failing.is_empty(), is_failing, "{pool_size} {in_listener}");
+        }
     }
 }
