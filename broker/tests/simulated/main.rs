@@ -59,6 +59,7 @@ mod slave_retention;
 mod static_topics;
 mod store_editor;
 mod story;
+mod suspension;
 mod table_files;
 mod tiered;
 mod topic_types;

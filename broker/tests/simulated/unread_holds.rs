@@ -217,6 +217,22 @@ fn a_group_holds_nothing_after_the_retention_time_unless_it_commits_in_any_shard
 }
 
 #[test]
+fn a_paused_group_holds_after_the_retention_time_and_resumes_on_a_full_disk() {
+    let lines = lines("fileReservedTime=1\ncleanResourceInterval=10000\n");
+    let world = subscribe(World::new(&lines, &[]));
+    ok(crate::suspension::set_paused(&world, true));
+    world.run_for(2 * 3600 + 120);
+    send_backlog(&world, "T", 0);
+    assert_held(&world, 0);
+    fill_to(&world, world.broker, 99);
+    ok(crate::suspension::set_paused(&world, false));
+    // Its clients have had no time to return.
+    world.run_for(60);
+    assert_eq!(min_offset(&world, "T", 0), 0);
+    ok(world.pull("g", "T", 0, 0));
+}
+
+#[test]
 fn retention_by_age_ignores_a_hold() {
     let world = with_backlog("fileReservedTime=1\ncleanResourceInterval=10000\n");
     assert_held(&world, 0);

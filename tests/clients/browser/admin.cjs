@@ -149,6 +149,7 @@ async function viewing_shows_clients_and_rates_and_writes_nothing() {
   check(missingBrokers.length === 0 && points.length === 61 && points.at(-1).inTps !== null, `no rate history: ${JSON.stringify(points.at(-1))}`);
 }
 
+// Viewing comes before the first `message.ttl`, with which a broker logs its clock every 30 s.
 module.exports = options.brief
   ? [forms_change_only_what_was_edited]
-  : [forms_change_only_what_was_edited, a_dangerous_edit_asks_first, groups_are_created_edited_and_deleted, a_group_is_paused_and_its_client_excluded, quotas_are_created_and_deleted, viewing_shows_clients_and_rates_and_writes_nothing];
+  : [forms_change_only_what_was_edited, viewing_shows_clients_and_rates_and_writes_nothing, a_dangerous_edit_asks_first, groups_are_created_edited_and_deleted, a_group_is_paused_and_its_client_excluded, quotas_are_created_and_deleted];

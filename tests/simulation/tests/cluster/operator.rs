@@ -67,6 +67,23 @@ fn only_expired_and_purged_messages_are_hidden_whatever_the_operator_does() {
 }
 
 #[test]
+fn pauses_and_exclusions_hold_through_restarts_and_failovers() {
+    let options = Options {
+        features: true,
+        ..options(true, false)
+    };
+    let seeds = 10..skip::sample_or_full(16, 110);
+    let outcomes: Vec<Outcome> = seeds.map(|seed| run_passing(seed, &options)).collect();
+    for mark in [
+        "group paused through an interruption",
+        "client excluded through an interruption",
+    ] {
+        let was_hit = |outcome: &Outcome| outcome.world.marks.contains_key(mark);
+        assert!(outcomes.iter().any(was_hit), "{mark}");
+    }
+}
+
+#[test]
 fn a_seed_repeats() {
     for seed in 0..skip::sample_or_full(1, 6) {
         let hash = || run(seed, &options(true, true)).trace_hash;

@@ -95,8 +95,10 @@ impl Scan<'_> {
             if began.elapsed() >= patience {
                 let (unread, seconds) = (self.describe_rest(), patience.as_secs());
                 return Err(Error::other(
-                    format!("{unread}: the broker returned nothing for {seconds} s, as it does at a quota"),
-                    "check `mqadmin quota list` and `mqadmin broker cold-reads`, then repeat the command",
+                    format!(
+                        "{unread}: the broker returned nothing for {seconds} s, as it does at a quota or for a paused group"
+                    ),
+                    "check `mqadmin doctor`, `mqadmin quota list` and `mqadmin broker cold-reads`, then repeat the command",
                 ));
             }
             runtime::sleep(RETRY_PAUSE).await;
