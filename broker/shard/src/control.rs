@@ -372,15 +372,12 @@ impl Control {
         self.record_with(change, append)
     }
 
-    /// Like [`Control::record_and_sync`], for a remedy that a full disk must accept.
+    /// Like [`Control::record`], for a remedy that a full disk must accept.
     ///
     /// # Errors
-    /// Same as [`Control::record_and_sync`].
-    #[runtime::boxed(?Send)]
-    pub async fn record_in_reserve(&self, change: &Meta) -> Result<(), Error> {
-        let batch = self.record_with(change, engine::Shard::append_relocated)?;
-        self.await_recorded(batch).await?;
-        self.sync().await
+    /// Same as [`Control::record`].
+    pub fn record_in_reserve(&self, change: &Meta) -> Result<Option<BatchId>, Error> {
+        self.record_with(change, engine::Shard::append_relocated)
     }
 
     fn record_with(&self, change: &Meta, append: EngineAppend) -> Result<Option<BatchId>, Error> {
@@ -529,7 +526,12 @@ impl Control {
         self.sync().await
     }
 
-    async fn sync(&self) -> Result<(), Error> {
+    /// Syncs the log of the changes.
+    ///
+    /// # Errors
+    /// The sync fails.
+    #[runtime::boxed(?Send)]
+    pub async fn sync(&self) -> Result<(), Error> {
         let log = &self.store.shard(ShardId::ZERO).ok_or_else(Error::stopping)?.engine;
         log.flush().await.map_err(not_durable)
     }

@@ -3,6 +3,7 @@
 //! An update of the whole group could undo another operator's change, and would need the permission to create groups.
 
 use crate::core::Core;
+use engine::BatchId;
 use metadata::error::Error;
 use metadata::meta::Meta;
 use protocol::body::group::SubscriptionGroupConfig;
@@ -18,37 +19,49 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 pub(crate) async fn update(core: Rc<Core>, control: Rc<Control>, call: Call<SuspendConsumptionRequest>) -> Outcome {
-    let (header, now_ms) = (call.parameters, runtime::wall_clock_ms());
-    let group = header.group.as_str();
-    if header.paused == Some(false) && core.tables.borrow().is_paused(group) {
-        renew_holds(&core, group.into()).await;
+    let header = call.parameters;
+    if header.paused == Some(false) && core.tables.borrow().is_paused(&header.group) {
+        renew_holds(&core, header.group.as_str().into()).await;
     }
+    // The waits keep no copy of the group, whose list of clients can be long.
+    let (batch, response) = apply(&core, &control, &header)?;
+    control.await_recorded(batch).await?;
+    // A power failure must not resume a group.
+    control.sync().await?;
+    Ok(Response::header(response))
+}
+
+fn apply(
+    core: &Core,
+    control: &Control,
+    header: &SuspendConsumptionRequest,
+) -> Result<(Option<BatchId>, SuspendConsumptionResponse), Error> {
+    let (group, now_ms) = (header.group.as_str(), runtime::wall_clock_ms());
     let config = control.subscription_groups.borrow().get(group).cloned();
     let config = config.ok_or_else(|| Error::SubscriptionGroupNotExist(group.to_owned()))?;
-    let suspension = changed(&core, &control, &header, Suspension::of(&config.attributes))?;
+    let suspension = changed(core, control, header, Suspension::of(&config.attributes))?;
     let wanted = SubscriptionGroupConfig {
         attributes: suspension.edits(&config.attributes),
         ..Arc::unwrap_or_clone(config)
     };
     let change = control.subscription_groups.borrow_mut().update(wanted, now_ms)?;
-    if let Some(change) = change {
-        // The backlog of a paused group or a hung client may be what fills the disk.
-        control.record_in_reserve(&Meta::SubscriptionGroup(change)).await?;
-    }
+    // The backlog of a paused group or a hung client may be what fills the disk.
+    let batch = change.map(|change| control.record_in_reserve(&Meta::SubscriptionGroup(change)));
     let (members, proxied) = (control.consumer_groups.borrow(), control.proxied_clients.borrow());
     if header.excluded.is_some() {
         // A member then divides the queues again, and a proxy reports its clients.
         let channels = members.clients(group).map(|client| client.channel);
-        super::clients::notify_all(&core, &group.into(), channels.chain(proxied.proxies_of(group)));
+        super::clients::notify_all(core, &group.into(), channels.chain(proxied.proxies_of(group)));
     }
     let ids = || {
         let direct = members.clients(group).map(|client| &*client.client_id);
         direct.chain(proxied.consumer_ids(group))
     };
-    Ok(Response::header(SuspendConsumptionResponse {
+    let response = SuspendConsumptionResponse {
         is_connected: ids().any(|id| Some(id) == header.client_id.as_deref()),
         has_substitute: suspension.has_substitute(ids()),
-    }))
+    };
+    Ok((batch.transpose()?.flatten(), response))
 }
 
 async fn renew_holds(core: &Rc<Core>, group: Arc<str>) {
