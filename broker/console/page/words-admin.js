@@ -2,6 +2,15 @@
 import { addWords } from "./words.js";
 
 addWords({
+  "Exclude": "隔离",
+  "Excluded clients": "已隔离的客户端",
+  "Include": "解除隔离",
+  "Its queues and messages move to the other clients of the group, and some messages can repeat. It keeps consuming while no other client is connected.": "其队列和消息将转给该组的其他客户端，部分消息可能重复。没有其他客户端在线时，它会继续消费。",
+  "It consumes again, if it is still connected.": "如果它仍在线，将重新开始消费。",
+  "Pause consumption": "暂停消费",
+  "Resume consumption": "恢复消费",
+  "Its clients finish the messages that they have, and get no others. Messages can still expire, or fill the disk.": "其客户端会处理完已收到的消息，之后不再收到新消息。消息仍可能过期或写满磁盘。",
+  "Its clients continue where they stopped.": "其客户端将从停止的位置继续消费。",
   "ACL rules": "ACL 规则",
   "Actions": "操作",
   "Attributes": "属性",
