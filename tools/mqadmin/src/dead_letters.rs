@@ -65,7 +65,7 @@ pub(super) struct Redeliver {
     /// With --all, omit the dead letters that arrived after the run that returned this `until` in its JSON output
     #[arg(long, conflicts_with = "ids", value_name = "ENDS", value_delimiter = ',', value_parser = parse_end)]
     until: Vec<(String, i64)>,
-    /// Resend to the original topic, where all its groups receive them; needed for orderly, FIFO and lite groups
+    /// Resend to the original topic, where all its groups receive them; needed for orderly, FIFO, lite, lite pull and broadcasting groups
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = false, action = ArgAction::Set)]
     to_topic: bool,
 }

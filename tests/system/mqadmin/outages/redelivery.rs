@@ -1,9 +1,15 @@
 //! A redelivery reports what it has sent, so that repeating it neither loses nor duplicates dead letters.
 
 use super::{Servers, block_on};
+use crate::mqadmin::Consumer;
 use client::{Client, NoFields};
+use protocol::body::queue::WireQueue;
+use protocol::body::running_info::{ConsumerRunningInfo, ProcessQueueInfo};
+use protocol::body::subscription::SubscriptionData;
+use protocol::body::to_java_json;
 use protocol::request_code::RequestCode;
 use serde_json::{Value, json};
+use std::rc::Rc;
 
 #[test]
 fn the_console_fails_a_redelivery_that_skips_dead_letters() {
@@ -58,4 +64,91 @@ fn a_redelivery_succeeds_while_an_unrelated_group_hangs() {
         reply.is_ok && reply.output.contains("%RETRY%billing+spare"),
         "{reply:?}"
     );
+}
+
+#[test]
+fn dead_letters_stay_pending_for_consumers_that_would_not_read_them() {
+    const RETRY: &str = "%RETRY%billing";
+    let mut servers = Servers::start();
+    let (first, namesrv) = (
+        servers.first.ports.broker_address(),
+        servers.first.ports.namesrv_address(),
+    );
+    let brokers = [first, servers.second[0].1.clone()];
+    block_on(async move {
+        let handler = Rc::new(Consumer::default());
+        let consumer = Client::with_handler(&namesrv, Rc::<Consumer>::clone(&handler)).unwrap();
+        for (kind, consume_type, subscribed, assigned, refusal) in [
+            (
+                "Java lite pull",
+                "CONSUME_ACTIVELY",
+                &["spare"][..],
+                "spare",
+                Some("do not read its retry topic"),
+            ),
+            (
+                "broadcasting",
+                "CONSUME_PASSIVELY",
+                &["spare"],
+                "spare",
+                Some("do not read its retry topic"),
+            ),
+            (
+                "Go pull with its own queues",
+                "CONSUME_ACTIVELY",
+                &["spare", RETRY],
+                "spare",
+                Some("do not read its retry topic"),
+            ),
+            (
+                "pop of another topic",
+                "CONSUME_POP",
+                &["other"],
+                "other",
+                Some("subscribes to topic spare"),
+            ),
+            ("Go pull", "CONSUME_ACTIVELY", &["spare", RETRY], RETRY, None),
+        ] {
+            let subscription = |topic: &&str| SubscriptionData {
+                topic: (*topic).to_owned(),
+                ..SubscriptionData::default()
+            };
+            let queue = WireQueue {
+                topic: assigned.to_owned(),
+                ..WireQueue::default()
+            };
+            let info = ConsumerRunningInfo {
+                subscription_set: subscribed.iter().map(subscription).collect(),
+                mq_table: [(queue, ProcessQueueInfo::default())].into(),
+                ..ConsumerRunningInfo::default()
+            };
+            handler.info.replace(to_java_json(&info).into());
+            let data = json!({"groupName": "billing", "consumeType": consume_type, "subscriptionDataSet": info.subscription_set});
+            for broker in &brokers {
+                let beat = json!({"clientID": "one", "consumerDataSet": [data]}).to_string();
+                consumer
+                    .invoke(broker, RequestCode::HEART_BEAT, &NoFields, beat.into())
+                    .await
+                    .unwrap();
+            }
+            let run = move || {
+                servers.until("topicRoute -t %RETRY%billing", |route| route.contains("broker-a"));
+                (
+                    servers.mqadmin("redeliver -g billing --all"),
+                    servers.must("group dlq -g billing"),
+                    servers,
+                )
+            };
+            let (reply, counts);
+            (reply, counts, servers) = runtime::task::blocking(run).await;
+            assert_eq!(reply.is_ok, refusal.is_none(), "{kind}: {reply:?}");
+            assert!(reply.notes.contains(refusal.unwrap_or_default()), "{kind}: {reply:?}");
+            let pending = if refusal.is_some() {
+                r#""pending":4"#
+            } else {
+                r#""pending":0"#
+            };
+            assert!(counts.contains(pending), "{kind}: {counts}");
+        }
+    });
 }

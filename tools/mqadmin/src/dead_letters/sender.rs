@@ -1,7 +1,7 @@
 //! Sends a dead letter to a topic that its group reads.
 //!
-//! Pull-based consumers read the group's retry topic. Pop and gRPC consumers do not, but a broker serves their pops of a
-//! topic from the pop retry topic `%RETRY%group+topic` too. Ordered consumers read neither.
+//! Push consumers that pull read the group's retry topic. Pop and gRPC consumers do not, but a broker serves their pops of
+//! a topic from the pop retry topic `%RETRY%group+topic` too. Ordered, broadcasting and most pull consumers read neither.
 
 use crate::clients::any_online;
 use crate::context::{Context, Target};
@@ -11,7 +11,9 @@ use crate::message_text::offset_id;
 use crate::topic::has_route;
 use client::{Producer, ReceivedMessage, SendResult, SendStatus};
 use protocol::attributes::LITE_BIND_TOPIC;
-use protocol::body::heartbeat::ConsumeType;
+use protocol::body::group::ConsumerConnection;
+use protocol::body::heartbeat::{ConsumeType, MessageModel};
+use protocol::body::running_info::ConsumerRunningInfo;
 use protocol::body::topic::TopicConfig;
 use protocol::broadcast_member::has_members;
 use protocol::message::properties::names;
@@ -43,12 +45,14 @@ pub(super) struct Sender<'a> {
     producer: Producer,
     /// The original topics whose destination is known to exist.
     prepared: BTreeSet<String>,
+    /// The topics that the group's consumers have reported.
+    subscribed: BTreeSet<String>,
 }
 
 impl<'a> Sender<'a> {
     pub(super) async fn new(context: &'a Context, group: &'a str, to_topic: bool) -> Result<Sender<'a>, Error> {
-        let destination = match to_topic {
-            true => Destination::Original,
+        let (destination, subscribed) = match to_topic {
+            true => (Destination::Original, BTreeSet::new()),
             false => destination_of(context, group).await?,
         };
         Ok(Sender {
@@ -57,6 +61,7 @@ impl<'a> Sender<'a> {
             destination,
             producer: Producer::new(&context.client, TOOLS_GROUP),
             prepared: BTreeSet::new(),
+            subscribed,
         })
     }
 
@@ -97,6 +102,14 @@ impl<'a> Sender<'a> {
             return require_deleted(self.context, origin).await.map(|()| false);
         }
         if self.destination == Destination::PopRetry {
+            // Only the pops of a topic read its pop retry topic.
+            if !self.subscribed.is_empty() && !self.subscribed.contains(origin) {
+                let cause = format!("no consumer of group {} subscribes to topic {origin}", self.group);
+                return Err(Error::other(
+                    cause,
+                    "start one that does, or redeliver other dead letters with --msgId",
+                ));
+            }
             prepare_pop_retry_topic(self.context, self.group, origin).await?;
         }
         self.prepared.insert(origin.to_owned());
@@ -125,37 +138,56 @@ fn ordered(group: &str) -> Error {
     Error::other(cause, USE_TO_TOPIC)
 }
 
-/// Finds out which retry topic the group's consumers read. Orderly consumers would immediately send its messages to the
-/// dead letter queue.
-async fn destination_of(context: &Context, group: &str) -> Result<Destination, Error> {
+/// Finds out which retry topic the group's consumers read, and the topics to which they subscribe. Orderly consumers would
+/// immediately send its messages to the dead letter queue.
+async fn destination_of(context: &Context, group: &str) -> Result<(Destination, BTreeSet<String>), Error> {
     let (master, consumers) = any_online(context, group).await?;
-    let (mut pulls, mut pops) = (false, consumers.consume_type == ConsumeType::Pop);
+    let mut infos = Vec::new();
     for client in &consumers.connection_set {
-        let Ok(info) = context
-            .admin
-            .running_info(&master, group, &client.client_id, false)
-            .await
-        else {
-            continue;
-        };
-        let has = |name: &str, wanted: &str| info.properties.get(name).is_some_and(|value| value == wanted);
-        if has("PROP_CONSUMEORDERLY", "true") {
-            return Err(ordered(group));
-        }
-        // The broker responds on behalf of a gRPC consumer, and marks the response.
-        match has("PROP_PROTOCOL", "grpc") {
-            true => pops = true,
-            false => pulls = true,
-        }
+        let info = context.admin.running_info(&master, group, &client.client_id, false);
+        infos.extend(info.await.ok());
     }
-    match (pops, pulls) {
-        (true, _) => Ok(Destination::PopRetry),
-        (false, true) => Ok(Destination::Retry),
-        (false, false) => {
-            let cause = format!("no consumer of group {group} confirmed that it reads the retry topic");
-            Err(Error::other(cause, USE_TO_TOPIC))
-        }
+    let reported = infos.iter().flat_map(|info| &info.subscription_set);
+    let subscribed = reported
+        .map(|data| &data.topic)
+        .chain(consumers.subscription_table.keys());
+    Ok((choose(group, &consumers, &infos)?, subscribed.cloned().collect()))
+}
+
+/// `infos` are the reports of the consumers that have responded.
+fn choose(group: &str, consumers: &ConsumerConnection, infos: &[ConsumerRunningInfo]) -> Result<Destination, Error> {
+    let any_has = |name: &str, wanted: &str| {
+        let mut values = infos.iter().filter_map(|info| info.properties.get(name));
+        values.any(|value| value == wanted)
+    };
+    if any_has("PROP_CONSUMEORDERLY", "true") {
+        return Err(ordered(group));
     }
+    // The broker responds on behalf of a gRPC consumer, and marks the response.
+    if consumers.consume_type == ConsumeType::Pop || any_has("PROP_PROTOCOL", "grpc") {
+        return Ok(Destination::PopRetry);
+    }
+    let cause = if infos.is_empty() {
+        format!("no consumer of group {group} confirmed that it reads the retry topic")
+    } else if reads(&retry_topic(group), consumers, infos) {
+        return Ok(Destination::Retry);
+    } else {
+        format!("group {group} has consumers that do not read its retry topic, such as lite pull or broadcasting ones")
+    };
+    Err(Error::other(cause, USE_TO_TOPIC))
+}
+
+/// Whether pulling consumers read a topic. Its queue may be assigned to any of them, so all must subscribe.
+fn reads(topic: &str, consumers: &ConsumerConnection, infos: &[ConsumerRunningInfo]) -> bool {
+    let is_push = consumers.consume_type == ConsumeType::Passively;
+    let retries = is_push && consumers.message_model == MessageModel::Clustering;
+    let subscribes = |info: &ConsumerRunningInfo| match info.subscription_set.as_slice() {
+        [] => retries || consumers.subscription_table.contains_key(topic),
+        reported => reported.iter().any(|data| data.topic == topic),
+    };
+    // Go's pull consumer subscribes to the retry topic even if the application assigns its queues.
+    let is_assigned = |info: &ConsumerRunningInfo| info.mq_table.keys().any(|queue| queue.topic == topic);
+    infos.iter().all(subscribes) && (is_push || infos.iter().any(is_assigned))
 }
 
 /// Checks that the group's pops of `topic` read its pop retry topic, and creates that on the masters of `topic`.
