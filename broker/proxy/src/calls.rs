@@ -4,6 +4,7 @@ pub(crate) mod broadcasting;
 pub(crate) mod dispatch;
 pub(crate) mod exclusions;
 pub(crate) mod lite;
+pub(crate) mod lite_polling;
 pub(crate) mod offsets;
 pub(crate) mod popping;
 pub(crate) mod receipts;

@@ -4,6 +4,7 @@ use crate::api::refusal::Outcome;
 use crate::clients::access::{Access, Needs};
 use crate::clients::caller::Caller;
 use crate::clients::in_flight::InFlight;
+use crate::clients::lite_watches::LiteWatches;
 use crate::clients::locks::ClientLocks;
 use crate::clients::registry::Clients;
 use crate::cluster::acks::Acks;
@@ -32,6 +33,7 @@ pub struct Proxy {
     pub(crate) options: Arc<Options>,
     pub(crate) brokers: Rc<Brokers>,
     pub(crate) acks: Rc<Acks>,
+    pub(crate) lite_watches: LiteWatches,
     pub(crate) shutdown: Shutdown,
     pub(crate) main: Option<MainThread>,
 }

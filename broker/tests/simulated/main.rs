@@ -28,6 +28,7 @@ mod grpc_acks;
 mod grpc_broadcast;
 mod grpc_client;
 mod grpc_consumers;
+mod grpc_lite;
 mod grpc_retries;
 mod grpc_shared_ids;
 mod grpc_shutdown;

@@ -806,13 +806,7 @@ pub(super) fn wake_one(pops: &Rc<Pops>, key: &PopKey) -> bool {
         return lite::wake_subscribers(pops, key);
     }
     if key.lite_client.is_some() && !key.is_notification {
-        wake_one(
-            pops,
-            &PopKey {
-                is_notification: true,
-                ..key.clone()
-            },
-        );
+        wake_lite_notifications(pops, key);
     }
     let woken = pops.held_pops.borrow_mut().wake(key);
     match woken {
@@ -822,6 +816,22 @@ pub(super) fn wake_one(pops: &Rc<Pops>, key: &PopKey) -> bool {
         }
         WakeResult::Polling => true,
         WakeResult::NoWaiters => false,
+    }
+}
+
+/// Wakes all notifications of a lite client, because a proxy cannot withdraw those whose receive has ended. The clients of
+/// a wildcard group share their key, and one message needs only one of them.
+fn wake_lite_notifications(pops: &Rc<Pops>, subscriber: &PopKey) {
+    let key = PopKey {
+        is_notification: true,
+        ..subscriber.clone()
+    };
+    let wake = || pops.held_pops.borrow_mut().wake(&key);
+    while let WakeResult::Poll(pop) = wake() {
+        spawn_resumed(pops, pop);
+        if key.lite_client.as_deref() == Some("") {
+            break;
+        }
     }
 }
 

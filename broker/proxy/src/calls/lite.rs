@@ -73,7 +73,7 @@ async fn synchronize_on_main(
         LiteAction::CompleteAdd | LiteAction::CompleteRemove => *known = names,
     };
     let apply = async {
-        sync_to_brokers(proxy, &caller.scope, subscription).await?;
+        sync_to_brokers(proxy, &caller.scope, subscription, |_all| true).await?;
         let mut clients = proxy.clients();
         clients.change_lite_topics(caller, (group, topic), change);
         Ok(SyncLiteSubscriptionResponse { status: ok() })
@@ -92,8 +92,13 @@ fn offset_option(from: OffsetType) -> OffsetOption {
 }
 
 /// Sends the subscription to all brokers of the parent topic, because a lite topic may be on any one of them and the
-/// broker set can change.
-async fn sync_to_brokers(proxy: &Proxy, scope: &Scope, subscription: LiteSubscription) -> Outcome<()> {
+/// broker set can change. Returns false if `is_wanted` has excluded the address of one.
+async fn sync_to_brokers(
+    proxy: &Proxy,
+    scope: &Scope,
+    subscription: LiteSubscription,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Outcome<bool> {
     let route = scope.restrict(proxy.brokers.cluster().route(&subscription.topic).await?)?;
     let body = to_standard_json(&LiteSubscriptionCtlRequestBody {
         subscription_set: vec![subscription],
@@ -106,23 +111,25 @@ async fn sync_to_brokers(proxy: &Proxy, scope: &Scope, subscription: LiteSubscri
         check_success(pending.await?).map(drop)
     };
     let masters = route.masters().filter(|(member, _address)| member.is_readable());
-    join_all(masters.map(|(_member, address)| send(address)))
-        .await
-        .into_iter()
-        .collect()
+    let addresses = masters.map(|(_member, address)| address);
+    let (wanted, others): (Vec<_>, Vec<_>) = addresses.partition(|address| is_wanted(address));
+    let results = join_all(wanted.into_iter().map(send)).await;
+    results.into_iter().collect::<Outcome<()>>()?;
+    Ok(others.is_empty())
 }
 
-/// Before a pop, sends the client's subscriptions again if a broker may have lost them.
-pub(crate) async fn renew(proxy: &Proxy, client_id: &Arc<str>) -> Outcome<()> {
+/// Sends the client's subscriptions again if a broker may have lost them. Before a pop at the address `popped`, other
+/// brokers that seem to be down are left for later, so that they do not block it.
+pub(crate) async fn renew(proxy: &Proxy, client_id: &Arc<str>, popped: Option<&str>) -> Outcome<()> {
     if !proxy.clients().needs_resync(client_id) {
         return Ok(());
     }
-    let client_id = Arc::clone(client_id);
+    let (client_id, popped) = (Arc::clone(client_id), popped.map(str::to_owned));
     let renewed = proxy.shared.threads.call_main(|proxy| async move {
         proxy
             .main()
             .lite_changes
-            .run(&client_id, resync(&proxy, &client_id))
+            .run(&client_id, resync(&proxy, &client_id, popped.as_deref()))
             .await
     });
     renewed.await.ok_or_else(Refusal::stopping)?
@@ -141,13 +148,13 @@ pub(crate) fn renew_all(proxy: &Rc<Proxy>) {
                 !clients.needs_resync(id) && clients.mark_for_resync(id).is_some()
             });
             // After a failure the client stays marked, and its next pop tries again.
-            join_all(ids.iter().map(|id| renew(&proxy, id))).await;
+            join_all(ids.iter().map(|id| renew(&proxy, id, None))).await;
             runtime::yield_now().await;
         }
     });
 }
 
-async fn resync(proxy: &Proxy, client_id: &str) -> Outcome<()> {
+async fn resync(proxy: &Proxy, client_id: &str, popped: Option<&str>) -> Outcome<()> {
     let marked = proxy.clients().take_for_resync(client_id);
     let Some(lite_topics) = marked else { return Ok(()) };
     let synced = sync_to_brokers(
@@ -161,12 +168,13 @@ async fn resync(proxy: &Proxy, client_id: &str) -> Outcome<()> {
             topic: lite_topics.topic,
             ..LiteSubscription::default()
         },
+        |address| popped.is_none_or(|popped| popped == address || !proxy.brokers.is_suspect(address)),
     );
     let synced = synced.await;
-    if synced.is_err() {
+    if !matches!(synced, Ok(true)) {
         proxy.clients().mark_for_resync(client_id);
     }
-    synced
+    synced.map(drop)
 }
 
 /// Unsubscribes a disconnected client, so that its messages go to other members of its group.
@@ -195,7 +203,7 @@ async fn leave_on_main(proxy: Rc<Proxy>, scope: Scope, subscription: LiteSubscri
     let unsubscribe = async {
         // The client may be back, and have had its subscriptions renewed while this waited for the lock.
         proxy.clients().mark_for_resync(&client_id);
-        sync_to_brokers(&proxy, &scope, subscription).await
+        sync_to_brokers(&proxy, &scope, subscription, |_all| true).await
     };
     if let Err(refusal) = proxy.main().lite_changes.run(&client_id, unsubscribe).await {
         tracing::debug!(

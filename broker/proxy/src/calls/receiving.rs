@@ -12,7 +12,7 @@ use crate::api::wire::{
 use crate::calls::popping::{PopHeader, PopRequest, PopResult, Popped, pop};
 use crate::calls::retry_delays::checked_time;
 use crate::calls::settings::{is_lite, is_push};
-use crate::calls::{broadcasting, lite, renewal};
+use crate::calls::{broadcasting, lite, lite_polling, renewal};
 use crate::clients::caller::Caller;
 use crate::clients::in_flight::InFlightMessage;
 use crate::clients::registry::Client;
@@ -123,7 +123,13 @@ async fn pop_across_failovers(
         let attempt = async {
             let pop_request = prepare(proxy, &receive, broker?).await?;
             let was_known = proxy.clients().get(&caller.client_id).is_some();
-            Ok::<_, Refusal>((pop_or_release(proxy, poll, pop_request).await?, was_known))
+            let batch = match pop_request.header {
+                PopHeader::Lite(_) if !request.auto_renew => {
+                    Box::pin(pop_lite(proxy, &receive, poll, pop_request)).await
+                }
+                _ => pop_or_release(proxy, poll, pop_request).await,
+            };
+            Ok::<_, Refusal>((batch?, was_known))
         };
         let refusal = match attempt.await {
             Err(refusal) if refusal.code >= Code::InternalError && request.auto_renew => refusal,
@@ -140,6 +146,20 @@ async fn pop_across_failovers(
             return Err(refusal);
         }
     }
+}
+
+/// Pops for a lite simple consumer, from any broker of its parent topic.
+async fn pop_lite(proxy: &Rc<Proxy>, receive: &Receive<'_>, poll: &Poll, first: PopRequest) -> Outcome<Batch> {
+    let masters = readable_masters(proxy, &receive.caller.scope, receive.topic).await?;
+    if masters.iter().all(|(_name, address)| *address == first.address) {
+        return pop_or_release(proxy, poll, first).await;
+    }
+    let pop_at = async |master| {
+        let mut request = prepare(proxy, receive, master).await?;
+        request.stop_polling();
+        pop_or_release(proxy, poll, request).await
+    };
+    lite_polling::pop_from_any(proxy, poll, &first, masters, pop_at).await
 }
 
 /// Pops in a separate task. If the client cancels its call while the broker holds the pop, that task releases the
@@ -219,7 +239,7 @@ async fn prepare(
     };
     let is_lite = settings.as_deref().map_or_else(is_bound, is_lite);
     if is_lite {
-        lite::renew(proxy, &caller.client_id).await?;
+        lite::renew(proxy, &caller.client_id, Some(&address)).await?;
     }
     if is_renewed && config.consume_message_orderly {
         proxy.clients().note_fifo(&caller.client_id);
@@ -423,16 +443,24 @@ async fn broker_of(proxy: &Proxy, scope: &Scope, topic: &str, named: &str, is_pu
             return fallback;
         }
     }
+    let masters = readable_masters(proxy, scope, topic).await?;
+    let count = u64::try_from(masters.len()).unwrap_or(0);
+    let chosen = usize::try_from(runtime::rng::random_below(count.max(1))).unwrap_or(0);
+    masters.into_iter().nth(chosen).map_or(fallback, Ok)
+}
+
+/// The names and addresses of the masters with readable queues. Those that seem to be down are omitted, unless all do.
+async fn readable_masters(proxy: &Proxy, scope: &Scope, topic: &str) -> Outcome<Vec<(String, String)>> {
+    let brokers = &proxy.brokers;
     let route = scope.restrict(brokers.cluster().route(topic).await?)?;
     let readable = route.masters().filter(|(member, _address)| member.is_readable());
-    let mut masters: Vec<(&str, &str)> = readable.map(|(member, address)| (member.name(), address)).collect();
+    let mut masters: Vec<_> = readable
+        .map(|(member, address)| (member.name().to_owned(), address.to_owned()))
+        .collect();
     if masters.iter().any(|(_name, address)| !brokers.is_suspect(address)) {
         masters.retain(|(_name, address)| !brokers.is_suspect(address));
     }
-    let count = u64::try_from(masters.len()).unwrap_or(0);
-    let chosen = usize::try_from(runtime::rng::random_below(count.max(1))).unwrap_or(0);
-    let chosen = masters.get(chosen);
-    chosen.map_or(fallback, |&(name, address)| Ok((name.to_owned(), address.to_owned())))
+    Ok(masters)
 }
 
 #[cfg(test)]

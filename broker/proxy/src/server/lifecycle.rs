@@ -3,6 +3,7 @@
 use crate::calls::{lite, registration, renewal, sessions, transactions};
 use crate::clients::access::Access;
 use crate::clients::in_flight::InFlight;
+use crate::clients::lite_watches::LiteWatches;
 use crate::clients::locks::ClientLocks;
 use crate::clients::registry::Clients;
 use crate::cluster::acks::Acks;
@@ -99,6 +100,7 @@ impl Proxy {
                 shared,
                 options,
                 acks: Acks::new(&brokers),
+                lite_watches: LiteWatches::default(),
                 brokers,
                 main,
             }
