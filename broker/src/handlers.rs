@@ -17,6 +17,7 @@ pub(crate) mod group;
 pub(crate) mod ha;
 pub(crate) mod handover;
 pub(crate) mod limits;
+mod listeners;
 mod listing;
 pub(crate) mod lite_info;
 pub(crate) mod lock;

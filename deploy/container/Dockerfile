@@ -50,5 +50,5 @@ ENV ROCKETMQ_HOME=/home/rocketmq/ringmq \
 USER 3000
 WORKDIR /home/rocketmq/ringmq/bin
 VOLUME ["/home/rocketmq/store", "/home/rocketmq/logs", "/home/rocketmq/conf"]
-EXPOSE 5557 8080 8081 9876 9878 10909 10911 10912
+EXPOSE 5557 8080 8081 9876 9878 10909 10910 10911 10912
 ENTRYPOINT ["/home/rocketmq/ringmq/container/entrypoint"]

@@ -1,7 +1,8 @@
 # Two broker groups of a master and a slave, with automatic failover and without authentication.
 #   docker compose -f compose-2m2s.yaml up -d --wait
 # Clients in this network use port 9876 of the name servers. The host reaches their port 9877, where routes have the
-# brokers' published ports. A broker also publishes the port 2 below, for the VIP channel.
+# brokers' published ports. Those lead to port 10910, where messages have them too. A broker also publishes the port 2
+# below, for the VIP channel.
 name: ringmq-2m2s
 
 x-server: &server
@@ -51,7 +52,7 @@ services:
     configs: [broker-a-0]
     volumes: [broker-a-0:/home/rocketmq/store]
     ports:
-      - 127.0.0.1:10911:10911
+      - 127.0.0.1:10911:10910
       - 127.0.0.1:10909:10909
       - 127.0.0.1:5557:5557 # console
   broker-a-1:
@@ -60,7 +61,7 @@ services:
     configs: [broker-a-1]
     volumes: [broker-a-1:/home/rocketmq/store]
     ports:
-      - 127.0.0.1:10931:10911
+      - 127.0.0.1:10931:10910
       - 127.0.0.1:10929:10909
   broker-b-0:
     <<: *broker
@@ -68,7 +69,7 @@ services:
     configs: [broker-b-0]
     volumes: [broker-b-0:/home/rocketmq/store]
     ports:
-      - 127.0.0.1:10951:10911
+      - 127.0.0.1:10951:10910
       - 127.0.0.1:10949:10909
   broker-b-1:
     <<: *broker
@@ -76,7 +77,7 @@ services:
     configs: [broker-b-1]
     volumes: [broker-b-1:/home/rocketmq/store]
     ports:
-      - 127.0.0.1:10971:10911
+      - 127.0.0.1:10971:10910
       - 127.0.0.1:10969:10909
   proxy:
     <<: *server
@@ -133,6 +134,7 @@ configs:
     content: |
       brokerName=broker-a
       brokerIP1=broker-a-0
+      listeners=external:10910
       advertisedListeners=external:127.0.0.1:10911
       consoleAccess=all
       mappedFileSizeCommitLog=134217728
@@ -143,6 +145,7 @@ configs:
     content: |
       brokerName=broker-a
       brokerIP1=broker-a-1
+      listeners=external:10910
       advertisedListeners=external:127.0.0.1:10931
       mappedFileSizeCommitLog=134217728
       enableControllerMode=true
@@ -152,6 +155,7 @@ configs:
     content: |
       brokerName=broker-b
       brokerIP1=broker-b-0
+      listeners=external:10910
       advertisedListeners=external:127.0.0.1:10951
       mappedFileSizeCommitLog=134217728
       enableControllerMode=true
@@ -161,6 +165,7 @@ configs:
     content: |
       brokerName=broker-b
       brokerIP1=broker-b-1
+      listeners=external:10910
       advertisedListeners=external:127.0.0.1:10971
       mappedFileSizeCommitLog=134217728
       enableControllerMode=true

@@ -16,7 +16,7 @@ services:
     mem_limit: ${RINGMQ_MEMORY:-4g}
     ports:
       - 127.0.0.1:9876:9877 # name server
-      - 127.0.0.1:10911:10911 # broker
+      - 127.0.0.1:10911:10910 # broker, on its port for external clients
       - 127.0.0.1:10909:10909 # broker, VIP channel
       - 127.0.0.1:8081:8081 # gRPC
       - 127.0.0.1:5557:5557 # console and metrics

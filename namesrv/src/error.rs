@@ -38,8 +38,12 @@ pub enum Error {
     /// `bindAddress` is not an IP address.
     #[error("bindAddress={value} is not an IP address")]
     BindAddress { value: String },
-    #[error("listeners={value} {problem}")]
-    Listeners { value: String, problem: &'static str },
+    #[error("listeners={value} {problem}; fix: {fix}")]
+    Listeners {
+        value: String,
+        problem: &'static str,
+        fix: &'static str,
+    },
     /// A configured account cannot be parsed.
     #[error("invalid {key}: {source}")]
     Credentials {

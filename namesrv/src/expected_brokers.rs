@@ -153,6 +153,11 @@ impl BrokerList {
         found.cloned().unwrap_or_default()
     }
 
+    /// The addresses of all expected brokers of a group, by internal address.
+    pub(crate) fn advertised_by_group(&self, broker_name: &str) -> Option<BTreeMap<String, Advertised>> {
+        self.advertised.borrow().get(broker_name).cloned()
+    }
+
     /// Records the addresses of a broker that has just registered, and drops those of the brokers that it has replaced.
     pub(crate) fn record_advertised(&self, broker_name: &str, address: &str, advertised: Advertised) {
         let (groups, mut all) = (self.groups.borrow(), self.advertised.borrow_mut());

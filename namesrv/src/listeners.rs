@@ -7,7 +7,7 @@ use crate::route_table::check_name;
 use protocol::body::route::BrokerData;
 use protocol::frame::Frame;
 use remoting::Connection;
-use remoting::address::{is_listener_name, split_listeners};
+use remoting::address::{parse_listeners, split_listeners};
 use remoting::config_table::Settings;
 use std::collections::BTreeMap;
 
@@ -25,23 +25,15 @@ pub(crate) struct View<'a> {
 
 impl Listeners {
     pub(crate) fn configured(settings: &Settings) -> Result<Listeners, Error> {
-        let (value, mut listeners) = (settings.text("listeners"), BTreeMap::new());
-        for (name, port) in split_listeners(value) {
-            let problem = match port.parse::<u16>() {
-                Ok(port @ 1..) if is_listener_name(name) => {
-                    if port == settings.number::<u16>("listenPort") {
-                        "uses listenPort; fix: choose another port"
-                    } else if listeners.values().any(|known| known == name) || listeners.contains_key(&port) {
-                        "repeats a name or a port; fix: give each listener its own"
-                    } else {
-                        listeners.insert(port, name.to_owned());
-                        continue;
-                    }
-                }
-                _ => "is not a list of NAME:PORT; fix: use a value such as external:9877",
-            };
-            let value = value.to_owned();
-            return Err(Error::Listeners { value, problem });
+        let value = settings.text("listeners");
+        let invalid = |(problem, fix)| Error::Listeners {
+            value: value.to_owned(),
+            problem,
+            fix,
+        };
+        let listeners = parse_listeners(value).map_err(invalid)?;
+        if listeners.contains_key(&settings.number::<u16>("listenPort")) {
+            return Err(invalid(("uses listenPort", "choose another port")));
         }
         Ok(Listeners(listeners))
     }

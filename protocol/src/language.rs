@@ -56,3 +56,11 @@ languages! {
     Rust "RUST" 12;
     NodeJs "NODE_JS" 13;
 }
+
+impl Language {
+    /// Whether some releases of this client send a failed message back to its store host. Python's client wraps C++'s.
+    #[must_use]
+    pub fn uses_store_host(self) -> bool {
+        matches!(self, Language::Cpp | Language::Python | Language::Go)
+    }
+}

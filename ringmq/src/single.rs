@@ -102,6 +102,8 @@ fn port_conflict(options: &Options) -> Option<String> {
     ];
     let external = options.external_namesrv_port();
     all.extend(external.map(|port| (port, "--external (uses --namesrv-port + 1)".to_owned())));
+    let external = options.external_broker_port();
+    all.extend(external.map(|port| (port, "--external (uses --port - 1)".to_owned())));
     let pairs = all
         .iter()
         .enumerate()
@@ -149,6 +151,8 @@ fn broker_config(options: &Options, accounts: Option<&Accounts>) -> Result<Broke
             .as_deref()
             .map(|value| ("--external", "advertisedListeners", value)),
     );
+    let listener = options.external_broker_port().map(|port| format!("external:{port}"));
+    settings.extend(listener.as_deref().map(|value| ("--external", "listeners", value)));
     settings.extend(access.iter().map(|(key, value)| ("--secure", *key, value.as_str())));
     let file = Some(options.data.join(BROKER_FILE)).filter(|file| file.is_file());
     match program::configure(file.as_deref(), &settings, &Machine::detect(), Preflight::Wait) {
@@ -399,6 +403,7 @@ mod tests {
         assert!(problem(&["--http-port", "8081"]).is_some());
         assert_eq!(problem(&["--http-port", "9877"]), None);
         assert!(problem(&["--http-port", "9877", "--external", "localhost"]).is_some());
+        assert!(problem(&["--http-port", "10910", "--external", "localhost"]).is_some());
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub(crate) struct Options {
     /// Broker address in routes, for a container with mapped ports; listens on all interfaces [default port: --port]
     #[arg(long, value_name = "HOST[:PORT]", conflicts_with_all = ["layout", "host", "systemd", "compose"], value_parser = advertised)]
     pub(crate) advertise: Option<(String, Option<u16>)>,
-    /// Broker address for clients outside a NAT, which use --namesrv-port + 1 as their name server; a NAT to this machine also needs --host or --advertise [default port: --port]
+    /// Broker address for clients outside a NAT, which use --namesrv-port + 1 as their name server; forward it to --port - 1; a NAT to this machine also needs --host or --advertise [default port: --port]
     #[arg(long, value_name = "HOST[:PORT]", conflicts_with_all = ["layout", "name_servers", "detach", "systemd", "compose"], value_parser = advertised)]
     pub(crate) external: Option<(String, Option<u16>)>,
     /// Require authentication and create an admin user, saved in conf/tools.yml under --data; later runs stay secured
@@ -71,6 +71,11 @@ impl Options {
         self.external
             .as_ref()
             .map(|_address| self.namesrv_port.saturating_add(1))
+    }
+
+    /// The broker's port for the clients of `--external`. It lies between its other ports, so no other broker has it.
+    pub(crate) fn external_broker_port(&self) -> Option<u16> {
+        self.external.as_ref().map(|_address| self.port - 1)
     }
 
     pub(crate) fn note_explicit(&mut self, matches: &clap::ArgMatches) {

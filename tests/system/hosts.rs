@@ -4,6 +4,7 @@ mod addresses;
 mod arm64;
 mod container;
 mod kubernetes;
+mod listeners;
 mod mapped_ports;
 mod mounts;
 mod scripts;

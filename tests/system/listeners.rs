@@ -2,6 +2,8 @@
 //! the external name of 127.0.0.1.
 
 use serde_json::Value;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 use tests::harness::{Config, PortBlock, Process, Server, await_that, binary};
@@ -206,4 +208,28 @@ fn the_check_finds_a_shared_address_and_rules_that_trust_addresses() {
     ] {
         assert!(text.contains(finding), "{text}");
     }
+}
+
+#[test]
+fn doctor_asks_for_a_port_only_while_a_consumer_needs_it() {
+    let cluster = Cluster::start();
+    let [first, second] = [0, 1].map(|index| cluster.brokers[index].1);
+    cluster.advertise(1, &format!("external:{}", external(second)));
+    let mut connections = Vec::new();
+    let missing = format!("external_port_missing broker-a broker {}", first.broker_address());
+    for (language, expected) in [("JAVA", vec![]), ("CPP", vec![missing])] {
+        let header = format!(r#"{{"code":34,"language":"{language}","version":63,"opaque":1,"flag":0}}"#);
+        let body = format!(r#"{{"clientID":"{language}","consumerDataSet":[{{"groupName":"{language}"}}]}}"#);
+        let sizes =
+            [4 + header.len() + body.len(), header.len()].map(|size| u32::try_from(size).unwrap().to_be_bytes());
+        let mut connection = TcpStream::connect(first.broker_address()).unwrap();
+        connection
+            .write_all(&[sizes.as_flattened(), header.as_bytes(), body.as_bytes()].concat())
+            .unwrap();
+        connection.read_exact(&mut [0; 4]).unwrap();
+        connections.push(connection);
+        cluster.await_findings(&cluster.inside, &expected);
+    }
+    drop(connections);
+    cluster.await_findings(&cluster.inside, &[]);
 }

@@ -97,6 +97,12 @@ impl BrokerConfig {
         self.listen_port.saturating_sub(2)
     }
 
+    /// The name of each port in `listeners`. Loading rejects an invalid value.
+    #[must_use]
+    pub fn listener_ports(&self) -> std::collections::BTreeMap<u16, String> {
+        remoting::address::parse_listeners(&self.listeners).unwrap_or_default()
+    }
+
     /// The `host:port` address advertised in routes.
     #[must_use]
     pub fn broker_address(&self) -> String {

@@ -92,6 +92,7 @@ async fn probe_ports(config: &BrokerConfig, port_wait: Duration) -> Vec<(&'stati
     if config.broker_role != BrokerRole::Slave || config.enable_controller_mode {
         ports.push(("haListenPort", config.ha_listen_port));
     }
+    ports.extend(config.listener_ports().into_keys().map(|port| ("listeners", port)));
     let deadline = runtime::Instant::now() + port_wait;
     let mut outcomes = Vec::new();
     for (key, port) in ports {
@@ -154,6 +155,10 @@ fn check_ports(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>) {
             String::new()
         };
         let finding = match error.kind() {
+            io::ErrorKind::AddrInUse | io::ErrorKind::PermissionDenied if *key == "listeners" => {
+                let what = format_args!("has the port {port}, which cannot be bound: {error}");
+                about(config, Severity::Stop, key, what, "choose a free port above 1023")
+            }
             io::ErrorKind::AddrInUse => about(
                 config,
                 Severity::Stop,

@@ -8,7 +8,7 @@ use crate::{access, dledger};
 use engine::store_files::{LOCK, SHARD_PREFIX, STORE_JSON};
 use protocol::message::delay_levels::DelayLevels;
 use protocol::model::{GROUP_LENGTH_MAX, check_new_topic};
-use remoting::address::{is_listener_name, split_listeners};
+use remoting::address::{is_listener_name, parse_listeners, split_listeners};
 use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
 
@@ -30,6 +30,7 @@ pub(super) fn check(config: &BrokerConfig) -> Vec<Finding> {
     findings.names();
     findings.ports();
     findings.addresses();
+    findings.listeners();
     findings.advertised_listeners();
     findings.paths();
     findings.sizes();
@@ -284,6 +285,27 @@ impl Findings<'_> {
                 &what,
                 &format!("set haListenPort={}, or remove the line", port.saturating_add(1)),
             );
+        }
+    }
+
+    fn listeners(&mut self) {
+        let config = self.config;
+        let fix = "give each listener a name and a port of its own, such as external:10910";
+        let listeners = match parse_listeners(&config.listeners) {
+            Ok(listeners) => listeners,
+            Err((what, _fix)) => return self.stop("listeners", what, fix),
+        };
+        let serves_metrics = config.metrics_exporter_type == ExporterType::Prom;
+        let taken = [
+            (config.listen_port, "listenPort"),
+            (config.vip_port(), "listenPort - 2"),
+            (config.ha_listen_port, "haListenPort"),
+        ];
+        let metrics = serves_metrics.then_some((config.metrics_prom_exporter_port, "metricsPromExporterPort"));
+        for (port, key) in taken.into_iter().chain(metrics) {
+            if listeners.contains_key(&port) {
+                self.stop("listeners", &format!("has the port {port}, which is {key}"), fix);
+            }
         }
     }
 

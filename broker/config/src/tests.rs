@@ -321,6 +321,11 @@ fn a_value_that_does_not_parse_stops_the_start_with_file_and_line() {
     for invalid in ["mq1:30911", "10.0.0.1:30911", "external://mq1:30911", "external:mq1:0"] {
         stops_once(&format!("advertisedListeners={invalid}"), &["NAME:HOST:PORT"]);
     }
+    for invalid in ["10910", "external:0", "external:mq:10910"] {
+        stops_once(&format!("listeners={invalid}"), &["NAME:PORT"]);
+    }
+    stops_once("listeners=a:1,a:2", &["repeats"]);
+    stops_once("listeners=external:10909", &["listenPort - 2"]);
     stops_once("advertisedListeners=external:0.0.0.0:1", &["cannot connect"]);
     stops_once(
         "advertisedListeners=a:mq1:1, b:[fd00::1]:2,a:mq2:1",

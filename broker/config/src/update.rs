@@ -110,7 +110,7 @@ impl BrokerConfig {
     }
 
     /// Adapts the configuration of the next start to the running broker. As in RocketMQ, the sockets and the address in
-    /// message IDs stay.
+    /// stored messages stay.
     fn successor(&self, next: BrokerConfig) -> BrokerConfig {
         let has_moved = CLIENT_ADDRESS_KEYS
             .iter()

@@ -88,20 +88,24 @@ used_keys! {
     /// With fetchNameSrvAddrByDnsLookup: interval between lookups, in milliseconds. It is at least 1000.
     update_name_server_addr_period_ms: i64 = "updateNameServerAddrPeriod", I32, "120000", updatable;
     /// Port for clients. The broker also listens on listenPort - 2, for clients that use the VIP channel.
-    /// A runtime update changes only the port in routes, until the next start.
+    /// A runtime update changes only the port that clients are given, until the next start.
     listen_port: u16 = "listenPort", PORT, "10911", important, updatable;
     /// Port that slaves connect to for replication. 0 means listenPort + 1.
     ha_listen_port: u16 = "haListenPort", PORT_OR_ZERO, "0";
     /// Address that the broker listens on. Both 0.0.0.0 and :: accept IPv4 and IPv6.
     bind_address: String = "bindAddress", Kind::Text, "0.0.0.0", loopback_if_empty;
     /// Address advertised in routes and message IDs. Clients must be able to reach the broker at this address.
-    /// A runtime update changes only the routes, until the next start.
+    /// A runtime update changes only the address that clients are given, until the next start.
     broker_ip1: String = "brokerIP1", Kind::Text, "", important, updatable, default_if_empty;
     /// Address advertised to slaves. If it is not set and they cannot connect, they use the host's own address.
     broker_ip2: String = "brokerIP2", Kind::Text, "", important, updatable;
     /// RingMQ only. Addresses for clients in other networks, as NAME:HOST:PORT separated by commas. The name selects a
-    /// port in the name servers' listeners. A NAT or load balancer must forward each address to listenPort.
+    /// port in the name servers' listeners. A NAT or load balancer must forward each address to the port of that name
+    /// in listeners.
     advertised_listeners: String = "advertisedListeners", Kind::Text, "", updatable;
+    /// RingMQ only. Further ports for clients in other networks, as NAME:PORT separated by commas. Messages and their IDs
+    /// on such a port have the address with that name in advertisedListeners.
+    listeners: String = "listeners", Kind::Text, "";
     /// Upper limit on the permissions of all queues on this broker: 2 for write, 4 for read, 6 for both.
     broker_permission: u32 = "brokerPermission", Kind::Int { min: 0, max: 7 }, "6", important, updatable, strict;
     /// File that runtime updates are saved to. It is always the file passed with -c.

@@ -1,13 +1,14 @@
 //! The port for remoting clients, to which the proxy acts as both name server and broker.
 //!
 //! Routes returned to these clients point to the proxy. Each client connection has its own broker connections, over
-//! which frames are relayed unchanged. Brokers therefore see each client separately, signatures stay valid, and a
+//! which requests are relayed unchanged. Brokers therefore see each client separately, signatures stay valid, and a
 //! broker's requests reach the right client. Long polling, authentication and authorization are left to the brokers
 //! ([`announcement`]); the proxy only selects the broker for each request ([`destination`]).
 
 mod announcement;
 pub(crate) mod destination;
 mod key_lookups;
+mod store_host;
 
 use crate::api::refusal::Refusal;
 use crate::cluster::brokers::Brokers;
@@ -35,6 +36,7 @@ use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
+use store_host::StoreHost;
 
 /// Timeout for a client's response to a broker's request.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -117,6 +119,7 @@ impl Handler for RemotingPort {
             return refuse(client, &request, code, "the proxy is stopping");
         }
         let address = own_address(proxy.options.remoting_name.as_deref(), client);
+        peer.store_host.prepare(&request, &address);
         let destination = destination::of(&request, &self.known.borrow(), &peer.groups.borrow());
         match destination {
             Destination::Route => drop(runtime::spawn(serve_route(proxy, peer, request, address))),
@@ -174,6 +177,8 @@ struct PendingRequest {
     held: bool,
     /// See [`Frame::takes_errors_for_success`]. The client has stopped waiting by this time.
     times_out_at: Option<Instant>,
+    /// See [`store_host`].
+    names_proxy: bool,
 }
 
 /// One client, and its connections to brokers.
@@ -189,6 +194,7 @@ struct Peer {
     /// Pending requests, keyed by the client's `opaque` (request ID).
     in_flight: RefCell<HashMap<i32, PendingRequest>>,
     key_lookups: RefCell<KeyLookups>,
+    store_host: StoreHost,
 }
 
 impl Peer {
@@ -202,6 +208,7 @@ impl Peer {
             upstreams: RefCell::default(),
             in_flight: RefCell::new(hash_map()),
             key_lookups: RefCell::default(),
+            store_host: StoreHost::default(),
         })
     }
 
@@ -361,6 +368,7 @@ impl Peer {
                 upstream: upstream.id(),
                 held,
                 times_out_at,
+                names_proxy: store_host::is_needed_by(request),
             };
             let before = self.in_flight.borrow_mut().insert(request.opaque(), entry);
             if before.is_some_and(|before| !before.held) {
@@ -428,8 +436,11 @@ impl Peer {
         if !in_flight.held {
             self.client.finish_request();
         }
-        self.client
-            .send_parts(|out| response.put_head(out), [response.body().clone()]);
+        let body = match in_flight.names_proxy {
+            true => self.store_host.put_into(response.body()),
+            false => response.body().clone(),
+        };
+        self.client.send_parts(|out| response.put_head(out), [body]);
     }
 
     /// Fails all requests in flight on a broker connection that has closed.

@@ -29,6 +29,7 @@ pub mod in_flight;
 mod join;
 mod known_controllers;
 mod known_slaves;
+pub mod listener_addresses;
 pub mod lock_quorum;
 pub mod log_trust;
 pub mod master;

@@ -68,6 +68,17 @@ pub(crate) async fn members(
     address: &str,
     limit: Duration,
 ) -> BTreeMap<i64, String> {
+    let response = member_group(settings, rpc, address, limit).await;
+    response.as_ref().map(members_in).unwrap_or_default()
+}
+
+/// Requests this broker's group from a name server. `None` if it does not respond.
+pub(crate) async fn member_group(
+    settings: &Settings,
+    rpc: &RpcClient,
+    address: &str,
+    limit: Duration,
+) -> Option<Frame> {
     let fill = |out: &mut HeaderWriter<'_>| {
         out.put("clusterName", &settings.config.broker_cluster_name);
         out.put("brokerName", &settings.config.broker_name);
@@ -75,8 +86,11 @@ pub(crate) async fn members(
     let code = RequestCode::GET_BROKER_MEMBER_GROUP;
     let response = rpc.invoke(address, code, fill, Bytes::new(), limit).await;
     // The connection may be half open.
-    let response = response.inspect_err(|_error| rpc.disconnect(address)).ok();
-    let body = response.and_then(|frame| from_slice::<GetBrokerMemberGroupResponseBody>(frame.body()).ok());
+    response.inspect_err(|_error| rpc.disconnect(address)).ok()
+}
+
+pub(crate) fn members_in(response: &Frame) -> BTreeMap<i64, String> {
+    let body = from_slice::<GetBrokerMemberGroupResponseBody>(response.body()).ok();
     body.and_then(|body| body.broker_member_group)
         .unwrap_or_default()
         .broker_addrs

@@ -11,10 +11,12 @@ pub(crate) use responses::HEADER_SIZE;
 
 use crate::consumer_offsets::Rewinds;
 use crate::group_refusals::GroupRefusals;
+use crate::listeners::{Advertised, Listeners};
 use crate::map::ShardMap;
 use crate::memory::Budget;
 use crate::phase::Phase;
 use crate::quotas::Quotas;
+use crate::requests::Origin;
 use crate::subscription_table::RequestSubscriptions;
 use config::settings::Settings;
 use metadata::copies::{TableCopies, TableUpdate};
@@ -52,6 +54,7 @@ pub struct Context {
     pub index: usize,
     pub map: ShardMap,
     pub connections: Connections,
+    pub listeners: Listeners,
     pub memory: Arc<Budget>,
     pub rewinds: Rewinds,
     /// This core's copy of the control tables.
@@ -103,6 +106,7 @@ impl Context {
             index: mailbox.core(),
             map,
             connections,
+            listeners: Listeners::new(settings),
             request_subscriptions: RefCell::new(RequestSubscriptions::new(&memory.tables)),
             work: CoreWork::new(memory.handlers.reservation()),
             memory,
@@ -141,6 +145,14 @@ impl Context {
         );
         *self.settings.borrow_mut() = Arc::new(settings.clone());
         self.tables.borrow_mut().lmq_enabled = settings.config.enable_lmq;
+        self.listeners.reconfigure(settings);
+    }
+
+    /// The address that replaces the store host in the response to a request, if any.
+    #[must_use]
+    #[inline]
+    pub fn advertised_to(&self, origin: &Origin) -> Option<Advertised> {
+        self.listeners.advertised(origin.listener_port?)
     }
 
     #[must_use]

@@ -21,6 +21,7 @@ mod group_activity;
 pub mod group_refusals;
 pub mod in_flight_copies;
 pub mod key_watch;
+pub mod listeners;
 pub mod lost_messages;
 pub mod map;
 pub mod memory;

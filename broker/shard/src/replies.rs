@@ -80,7 +80,7 @@ struct WaitingSend {
 /// The fields of a send response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SendReply<'a> {
-    store_host: SocketAddr,
+    pub(crate) store_host: SocketAddr,
     physical_offsets: &'a [PhysicalOffset],
     unique_id: &'a str,
     recall_handle: Option<&'a str>,

@@ -59,6 +59,8 @@ pub struct Origin {
     pub is_gathered: bool,
     /// Whether the connection is to the port of the VIP channel.
     pub is_vip: bool,
+    /// The local port, if its clients get [another store host](crate::listeners).
+    pub listener_port: Option<u16>,
 }
 
 /// The data needed to respond to a request later.
@@ -80,6 +82,13 @@ pub struct ReplyTo {
 }
 
 impl ReplyTo {
+    /// For a response from another replica group, whose messages cannot be found at this broker's addresses.
+    #[must_use]
+    pub fn with_stored_hosts(mut self) -> ReplyTo {
+        self.origin.listener_port = None;
+        self
+    }
+
     /// The metric labels for a response with this code.
     #[must_use]
     pub fn kind(&self, response: ResponseCode) -> ResponseKind {

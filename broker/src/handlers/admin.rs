@@ -37,7 +37,7 @@ fn put_excess_shards(core: &Core, table: &mut BTreeMap<String, String>) {
 }
 
 /// GET_BROKER_RUNTIME_INFO: reports every key that RocketMQ's tools read.
-pub(crate) async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn runtime_info(core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
     gather_stats(&core, &control).await;
     let now_ms = runtime::wall_clock_ms();
     let mut table: BTreeMap<String, String> = BTreeMap::new();
@@ -59,6 +59,7 @@ pub(crate) async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Ca
     super::memory::put_runtime_info(&core, &control, &mut table).await;
     super::ha::put_runtime_info(&core, &mut table).await;
     super::tiered::put_runtime_info(&core, &mut table).await;
+    super::listeners::put_runtime_info(&core, &control, &call.request.origin, &mut table).await;
     let settings = core.settings();
     put(
         &mut table,
@@ -123,6 +124,7 @@ fn put_health_inputs(config: &config::BrokerConfig, table: &mut BTreeMap<String,
         "diskSpaceWarningLevelRatio",
         "enableControllerMode",
         "inSyncReplicas",
+        "listeners",
         "minInSyncReplicas",
     ] {
         put(table, &format!("config.{key}"), config.settings.text(key));

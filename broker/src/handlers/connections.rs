@@ -261,6 +261,10 @@ pub(crate) async fn consume_directly(core: Rc<Core>, call: Call<ConsumeMessageDi
             "the user of consumer <{client_id}> has no Sub permission on the topic of this message"
         )));
     }
+    let record = match super::listeners::advertised_to(&core, client.channel).await {
+        Some(advertised) => advertised.records(&[record]),
+        None => record,
+    };
     let fill = move |out: &mut HeaderWriter<'_>| header.encode(out);
     relay_to_client(&core, &client, RequestCode::CONSUME_MESSAGE_DIRECTLY, fill, record).await
 }

@@ -15,7 +15,8 @@ use protocol::body::subscription::SubscriptionData;
 use protocol::frame::FRAME_LENGTH_MAX;
 use protocol::header::Header;
 use protocol::header::query::{
-    QueryConsumeQueueRequest, QueryMessageRequest, QueryMessageResponse, UNIQUE_KEY_QUERY, ViewMessageRequest,
+    HAS_ID_HOST, ID_HOST, QueryConsumeQueueRequest, QueryMessageRequest, QueryMessageResponse, UNIQUE_KEY_QUERY,
+    ViewMessageRequest,
 };
 use protocol::message::record::RecordView;
 use protocol::model::{PhysicalOffset, QueueOffset, names as topics};
@@ -49,8 +50,21 @@ pub(crate) async fn view(core: Rc<Core>, call: Call<ViewMessageRequest>) -> Outc
     if core.is_removed(&record).await? {
         return Err(removed(physical_offset));
     }
+    let in_id = call
+        .request
+        .frame
+        .ext()
+        .get(ID_HOST)
+        .and_then(|host| host.to_cow().parse().ok());
+    let is_named = in_id.is_some_and(|host| {
+        RecordView::decode(&record).is_ok_and(|view| core.listeners.is_same_host(host, view.store_host))
+    });
     // A client that does not read the response must not keep the memory for lookups.
-    Ok(Response::body(record.to_vec()))
+    Ok(Response::body(record.to_vec()).with_fields(move |out| {
+        if is_named {
+            out.put_bool(HAS_ID_HOST, true);
+        }
+    }))
 }
 
 /// It begins like the error for a missing message, which tools recognize.

@@ -11,7 +11,16 @@ pub(crate) fn relay_response(core: &Core, to: &ReplyTo, response: &Frame) {
         if let Some(remark) = response.remark() {
             header.set_remark(&remark);
         }
-        copy_fields(response, header, &[]);
+        let advertised = core
+            .advertised_to(&to.origin)
+            .filter(|_advertised| to.code.kind().is_send());
+        match advertised.zip(response.ext().get("msgId")) {
+            Some((advertised, ids)) => {
+                header.put("msgId", &advertised.ids(&ids.to_cow()));
+                copy_fields(response, header, &["msgId"]);
+            }
+            None => copy_fields(response, header, &[]),
+        }
     };
     core.reply(to, response.response_code(), fill, vec![response.body().clone()]);
 }

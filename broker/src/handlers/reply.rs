@@ -5,7 +5,7 @@
 //! consumer's client retries on another broker.
 
 use crate::core::Core;
-use crate::handlers::{connections, counterpart, requesters, send};
+use crate::handlers::{connections, counterpart, listeners, requesters, send};
 use metadata::error::Error;
 use protocol::header::Header;
 use protocol::header::send::{ReplyMessageRequest, SendHeader};
@@ -53,7 +53,7 @@ pub(crate) fn serve(core: &Rc<Core>, request: Request) {
 
 /// Pushes a reply to the client named in its properties. Returns the reply's queue ID.
 async fn push(core: &Rc<Core>, request: &Request) -> Result<i32, Error> {
-    let (header, client_id) = {
+    let (mut header, client_id) = {
         let sent = SendHeader::decode(request.frame.ext())?;
         let properties = sent.properties.as_ref().map(|text| text.to_cow()).unwrap_or_default();
         let client_id = properties::get(&properties, names::REPLY_TO_CLIENT).map(str::to_owned);
@@ -111,6 +111,9 @@ async fn push(core: &Rc<Core>, request: &Request) -> Result<i32, Error> {
     admission::decide(core, request, |guard, rights| {
         guard.check_reply(rights, (&request.principal, &client.principal), &header.topic)
     })?;
+    if let Some(advertised) = listeners::advertised_to(core, client.channel).await {
+        header.store_host = advertised.host(core.settings().store_host).to_string();
+    }
     let queue_id = header.queue_id;
     let fill = move |out: &mut HeaderWriter<'_>| header.encode(out);
     let code = RequestCode::PUSH_REPLY_MESSAGE_TO_CLIENT;

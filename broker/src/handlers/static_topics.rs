@@ -232,7 +232,7 @@ fn forward(core: &Rc<Core>, request: Request, broker: String, queue: i32) -> Res
             .request(destination, code, fill, frame.body().clone(), limit)
             .await
         {
-            Ok(response) => relay::relay_response(&core, &to, &response),
+            Ok(response) => relay::relay_response(&core, &to.with_stored_hosts(), &response),
             Err(error) => core.refuse(&to, &error),
         }
     });
@@ -395,7 +395,8 @@ async fn pull_remote_part(core: &Rc<Core>, request: &Request, part: &LogicQueueI
             out.set_remark(&remark);
         }
     };
-    core.reply(&request.reply_to(), read.code, fill, vec![response.body().clone()]);
+    let to = request.reply_to().with_stored_hosts();
+    core.reply(&to, read.code, fill, vec![response.body().clone()]);
     Ok(())
 }
 

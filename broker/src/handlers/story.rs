@@ -49,7 +49,15 @@ struct Group {
 }
 
 pub(crate) async fn get(core: Rc<Core>, control: Rc<Control>, call: Call<GetMessageStoryRequest>) -> Outcome {
-    let story = story(&core, &control, &call).await?;
+    let mut story = story(&core, &control, &call).await?;
+    if let Some(advertised) = core.advertised_to(&call.request.origin) {
+        let events = story.groups.iter_mut().flat_map(|group| &mut group.events);
+        let of_copies = events.filter_map(|event| event.offset_message_id.as_mut());
+        let own = story.message.iter_mut().map(|subject| &mut subject.offset_message_id);
+        for id in own.chain(&mut story.duplicates).chain(of_copies) {
+            *id = advertised.ids(id);
+        }
+    }
     let body = listing::encode("the story", "request one group", move || story);
     Ok(Response::body(body.await?))
 }

@@ -5,18 +5,21 @@
 use crate::core::Core;
 use crate::serving::broker_names::BrokerNames;
 use crate::serving::core_loads::CoreLoads;
-use crate::serving::dispatch::Service;
+use crate::serving::dispatch::{Port, Service};
 use runtime::{Detached, TcpListener, TcpStream};
 use shard::context::{Context, PerCore};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The main port and the VIP port of one core.
+/// The main port, the VIP port and the listeners of one core.
 pub(crate) struct ClientPorts {
     core: Rc<Core>,
-    services: [Rc<Service>; 2],
+    services: BTreeMap<u16, Rc<Service>>,
+    /// The main port, and its service for connections that have followed a route with a changed address.
+    moved: (u16, Rc<Service>),
     loads: Arc<CoreLoads>,
 }
 
@@ -27,24 +30,45 @@ impl PerCore for ClientPorts {
 }
 
 impl ClientPorts {
-    /// `listeners` are those of the main port and the VIP port.
-    pub(crate) fn start(core: &Rc<Core>, listeners: [TcpListener; 2], loads: &Arc<CoreLoads>, has_new_address: bool) {
-        let service = |is_vip| Service::new(core, is_vip, BrokerNames::new(has_new_address), loads);
+    pub(crate) fn start(
+        core: &Rc<Core>,
+        listeners: Vec<(u16, TcpListener)>,
+        loads: &Arc<CoreLoads>,
+        has_new_address: bool,
+    ) {
+        let config = &core.settings().config;
+        let service = |number, is_listener: bool| {
+            let port = Port {
+                is_vip: number == config.vip_port(),
+                listener: is_listener.then_some(number),
+            };
+            (
+                number,
+                Service::new(core, port, BrokerNames::new(has_new_address), loads),
+            )
+        };
+        let (named, numbers) = (
+            config.listener_ports(),
+            listeners.iter().map(|(number, _listener)| *number),
+        );
         let ports = Rc::new(ClientPorts {
             core: Rc::clone(core),
-            services: [false, true].map(service),
+            services: numbers
+                .map(|number| service(number, named.contains_key(&number)))
+                .collect(),
+            moved: service(config.listen_port, true),
             loads: Arc::clone(loads),
         });
         let ports = ports.register();
         loads.open(core.index, core.own_shards().next().is_some());
-        for (port, listener) in listeners.into_iter().enumerate() {
+        for (port, listener) in listeners {
             let ports = Rc::clone(&ports);
             let place = move |stream, peer| ports.place(port, stream, peer);
             runtime::spawn(async move { remoting::accept_all(listener, &place).await });
         }
     }
 
-    fn place(&self, port: usize, stream: TcpStream, peer: SocketAddr) {
+    fn place(&self, port: u16, stream: TcpStream, peer: SocketAddr) {
         // While descriptors are scarce, this core must make room before it accepts the next connection.
         let own = self.core.index;
         let core = self.loads.add(stream.has_scarce_descriptor().then_some(own));
@@ -57,8 +81,13 @@ impl ClientPorts {
         });
     }
 
-    fn add(&self, port: usize, stream: io::Result<TcpStream>, peer: SocketAddr) {
-        let service = Rc::clone(&self.services[port]);
+    fn add(&self, port: u16, stream: io::Result<TcpStream>, peer: SocketAddr) {
+        let listeners = &self.core.listeners;
+        listeners.note_connection(port);
+        let service = match &self.moved {
+            (main, service) if *main == port && listeners.has_moved() => Rc::clone(service),
+            _ => Rc::clone(&self.services[&port]),
+        };
         if let Err(error) = stream.and_then(|stream| self.core.connections.accept(stream, peer, service)) {
             self.loads.remove(self.core.index);
             remoting::log_rejected(peer, &error);

@@ -28,26 +28,29 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) struct Service {
     core: Rc<Core>,
-    fast_port: bool,
+    port: Port,
     /// Maps each connection opened by a proxy to the client whose traffic it relays.
     relayed: RefCell<HashMap<ConnectionId, Peer>>,
     broker_names: BrokerNames,
     loads: Arc<CoreLoads>,
 }
 
+/// What the port of a connection means for its requests.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Port {
+    pub(crate) is_vip: bool,
+    /// See [`Origin::listener_port`].
+    pub(crate) listener: Option<u16>,
+}
+
 impl Service {
     /// Creates the service for one port.
     #[must_use]
-    pub(crate) fn new(
-        core: &Rc<Core>,
-        fast_port: bool,
-        broker_names: BrokerNames,
-        loads: &Arc<CoreLoads>,
-    ) -> Rc<Service> {
+    pub(crate) fn new(core: &Rc<Core>, port: Port, broker_names: BrokerNames, loads: &Arc<CoreLoads>) -> Rc<Service> {
         Rc::new(Service {
             core: Rc::clone(core),
             loads: Arc::clone(loads),
-            fast_port,
+            port,
             relayed: RefCell::new(hash_map()),
             broker_names,
         })
@@ -78,7 +81,8 @@ impl Handler for Service {
                 peer: connection.peer(),
                 counted: !held,
                 is_gathered: false,
-                is_vip: self.fast_port,
+                is_vip: self.port.is_vip,
+                listener_port: self.port.listener,
             },
             memory: RequestMemory::of(connection, row.is_some_and(|row| row.polls)),
             frame,
@@ -120,7 +124,7 @@ impl Handler for Service {
             return response.send(&self.core, &request.reply_to());
         }
         match row {
-            Some(row) if !(held && self.fast_port) => proceed(&self.core, row, request),
+            Some(row) if !(held && self.port.is_vip) => proceed(&self.core, row, request),
             _ => {
                 let denied = row.and_then(|row| (row.check)(&self.core, &request).err());
                 let error = denied.unwrap_or(Error::NotSupported(request.code()));

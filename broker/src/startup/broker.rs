@@ -412,6 +412,7 @@ impl Broker {
         runtime::spawn(Rc::clone(control).log_refused_changes());
         runtime::spawn(drain::lift_outdated(Rc::clone(core), Rc::clone(control)));
         runtime::spawn(super::own_name::follow_address(Rc::clone(core)));
+        runtime::spawn(replication::listener_addresses::follow(Rc::clone(&core.replica)));
         runtime::spawn(clients::expire(Rc::clone(core), Rc::clone(control)));
         runtime::spawn(admin::sample_stats(Rc::clone(core), Rc::clone(control)));
         if let Some(metrics_requests) = self.metrics_requests.get() {
@@ -657,7 +658,11 @@ impl Broker {
     fn listen(&self, core: &Rc<Core>, state: &ReplicaState) -> Result<(), StartError> {
         let config = &self.settings.config;
         let bind = |port| self.ports.bind(&config.bind_address, port);
-        let listeners = [bind(config.listen_port)?, bind(config.vip_port())?];
+        let ports = [config.listen_port, config.vip_port()].into_iter();
+        let ports = ports.chain(config.listener_ports().into_keys());
+        let listeners = ports
+            .map(|port| Ok((port, bind(port)?)))
+            .collect::<Result<_, StartError>>()?;
         ClientPorts::start(core, listeners, &self.loads, state.has_new_address);
         Ok(())
     }

@@ -4,6 +4,7 @@ mod confirm_offset;
 mod disk_pressure;
 mod expiry;
 mod handover;
+mod listeners;
 mod lost_messages;
 mod maintenance;
 mod marked_stores;

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use protocol::body::stats::QueryConsumeQueueResponseBody;
 use protocol::frame::Frame;
 use protocol::header::Header;
-use protocol::header::query::{QueryConsumeQueueRequest, QueryMessageRequest, UNIQUE_KEY_QUERY, ViewMessageRequest};
+use protocol::header::query::{
+    HAS_ID_HOST, ID_HOST, QueryConsumeQueueRequest, QueryMessageRequest, UNIQUE_KEY_QUERY, ViewMessageRequest,
+};
 use protocol::header_writer::HeaderWriter;
 use protocol::message::id::OffsetMessageId;
 use protocol::message::record::Records;
@@ -49,6 +51,21 @@ impl Header for KeyQueryFields {
     }
 }
 
+/// The header of a lookup by offset, plus the host in the offset message ID.
+struct ViewFields(ViewMessageRequest, String);
+
+impl Header for ViewFields {
+    fn decode(ext: protocol::ext::ExtFields<'_>) -> Result<Self, protocol::header::HeaderError> {
+        let host = ext.clone().get(ID_HOST).map(|text| text.into_cow().into_owned());
+        Ok(ViewFields(ViewMessageRequest::decode(ext)?, host.unwrap_or_default()))
+    }
+
+    fn encode(&self, writer: &mut HeaderWriter<'_>) {
+        self.0.encode(writer);
+        writer.put(ID_HOST, &self.1);
+    }
+}
+
 impl Admin {
     /// Fetches a message by offset message ID from the broker whose address is in the ID.
     ///
@@ -56,21 +73,32 @@ impl Admin {
     /// An invalid ID, or the errors of [`Client::invoke`](crate::Client::invoke).
     pub async fn message_by_id(&self, topic: &str, offset_message_id: &str) -> Result<ReceivedMessage, Error> {
         let id = OffsetMessageId::decode(offset_message_id)?;
-        let address = id.store_host.to_string();
-        let header = ViewMessageRequest {
-            topic: Some(topic.to_owned()),
-            offset: id.physical_offset.to_wire(),
-        };
-        let response = self
-            .0
-            .invoke(&address, RequestCode::VIEW_MESSAGE_BY_ID, &header, Bytes::new())
-            .await?;
-        messages_of(&response)?.pop().ok_or_else(|| Error::Refused {
-            request: RequestCode::VIEW_MESSAGE_BY_ID,
-            address,
+        let (address, place) = (id.store_host.to_string(), (id.store_host, id.physical_offset.to_wire()));
+        Ok(self.message_at(&address, topic, place).await?.0)
+    }
+
+    /// Fetches a broker's message at the physical offset of an offset message ID. Also returns whether the host in the ID
+    /// is known to be one of that message, because another replica group can have a different message there.
+    ///
+    /// # Errors
+    /// Same as [`Client::invoke`](crate::Client::invoke).
+    pub async fn message_at(
+        &self,
+        broker: &str,
+        topic: &str,
+        (host, offset): (std::net::SocketAddr, i64),
+    ) -> Result<(ReceivedMessage, bool), Error> {
+        let (request, topic) = (RequestCode::VIEW_MESSAGE_BY_ID, Some(topic.to_owned()));
+        let header = ViewFields(ViewMessageRequest { topic, offset }, host.to_string());
+        let response = self.0.invoke(broker, request, &header, Bytes::new()).await?;
+        let message = messages_of(&response)?.pop().ok_or_else(|| Error::Refused {
+            request,
+            address: broker.to_owned(),
             code: ResponseCode::SUCCESS,
             remark: "the response contains no message".to_owned(),
-        })
+        })?;
+        let is_named = message.store_host == host || response.ext().get(HAS_ID_HOST).is_some();
+        Ok((message, is_named))
     }
 
     /// Queries a broker for messages by key. The result is empty if none match.

@@ -1,6 +1,7 @@
 //! Parsing and resolution of `host:port` addresses and address lists.
 
 use runtime::resolver::Lookup;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 
@@ -41,6 +42,23 @@ pub fn split_listeners(list: &str) -> impl Iterator<Item = (&str, &str)> {
 pub fn is_listener_name(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     name.starts_with(|first: char| first.is_ascii_alphabetic()) && name.bytes().all(is_allowed)
+}
+
+/// Parses the key `listeners` into the name of each port.
+///
+/// # Errors
+/// What is wrong with the value, and the fix.
+pub fn parse_listeners(list: &str) -> Result<BTreeMap<u16, String>, (&'static str, &'static str)> {
+    let mut listeners = BTreeMap::new();
+    for (name, port) in split_listeners(list) {
+        let Some(port) = port.parse().ok().filter(|&port| port != 0 && is_listener_name(name)) else {
+            return Err(("is not a list of NAME:PORT", "use a value such as external:9877"));
+        };
+        if listeners.values().any(|known| known == name) || listeners.insert(port, name.to_owned()).is_some() {
+            return Err(("repeats a name or a port", "give each listener its own"));
+        }
+    }
+    Ok(listeners)
 }
 
 /// Resolves `host:port` for a connection. If DNS is slow or unavailable, returns the previous result. Prefers IPv4,

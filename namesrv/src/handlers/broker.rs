@@ -10,13 +10,13 @@ use protocol::body::lenient::{ElementLimits, from_request};
 use protocol::body::register::{PARTIAL_MARKER, RegisterBrokerBody, body_crc32};
 use protocol::body::route::{GetBrokerMemberGroupResponseBody, TopicRouteData};
 use protocol::body::topic::DataVersion;
-use protocol::body::{from_slice, to_java_json};
+use protocol::body::{from_slice, to_java_json, to_standard_json};
 use protocol::frame::Frame;
 use protocol::header::Header;
 use protocol::header::name_server::{
-    BrokerHeartbeatRequest, GetBrokerMemberGroupRequest, PartialRegistrationRequest, QueryDataVersionRequest,
-    QueryDataVersionResponse, RegisterBrokerRequest, RegisterTopicRequest, RegistrationOutcome, RegistrationState,
-    UnregisterBrokerRequest,
+    BrokerHeartbeatRequest, GetBrokerMemberGroupRequest, MEMBER_ADDRESSES, PartialRegistrationRequest,
+    QueryDataVersionRequest, QueryDataVersionResponse, RegisterBrokerRequest, RegisterTopicRequest,
+    RegistrationOutcome, RegistrationState, UnregisterBrokerRequest,
 };
 use protocol::response_code::ResponseCode;
 use protocol::version::Version;
@@ -236,9 +236,19 @@ pub(crate) fn member_group(server: &NameServer, request: &Frame) -> Result<Respo
         .routes
         .borrow()
         .member_group(&header.cluster_name, &header.broker_name);
-    Ok(Response::body(to_java_json(&GetBrokerMemberGroupResponseBody {
+    let body = to_java_json(&GetBrokerMemberGroupResponseBody {
         broker_member_group: Some(group),
-    })))
+    });
+    let advertised = server.expected_brokers.advertised_by_group(&header.broker_name);
+    let fields = Response::fields(move |out| {
+        if let Some(advertised) = advertised {
+            out.put(
+                MEMBER_ADDRESSES,
+                &String::from_utf8_lossy(&to_standard_json(&advertised)),
+            );
+        }
+    });
+    Ok(fields.with_body(body))
 }
 
 pub(crate) fn register_topic(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {

@@ -3,6 +3,10 @@
 
 use crate::header::headers;
 
+/// RingMQ's ext field of the response to request 901: the advertised addresses of the group's expected brokers, as a JSON
+/// object by internal address and listener.
+pub const MEMBER_ADDRESSES: &str = "advertisedAddresses";
+
 headers! {
     /// 105: get the route of a topic.
     GetRouteInfoRequest {

@@ -4,6 +4,10 @@ use crate::header::headers;
 
 /// Ext field of request 12. If `true`, the key is a unique ID.
 pub const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
+/// RingMQ's ext field of request 33: the address in the offset message ID.
+pub const ID_HOST: &str = "idHost";
+/// Present in its response if that address is the message's store host, or one that its replica group advertises.
+pub const HAS_ID_HOST: &str = "hasIdHost";
 
 headers! {
     /// 12: query messages by key within a store time range.

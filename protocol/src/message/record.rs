@@ -279,6 +279,22 @@ pub fn set_reconsume_times(record: &mut [u8], times: i32) -> bool {
     true
 }
 
+/// Overwrites the store hosts in a copy of consecutive records. A record keeps its length, and therefore its host if
+/// `replace` returns one of the other IP version.
+pub fn replace_store_hosts(mut records: &mut [u8], replace: impl Fn(SocketAddr) -> SocketAddr) {
+    let mut field = BytesMut::new();
+    while let Ok(record) = RecordView::decode(records) {
+        let (size, stored, host) = (record.size(), record.store_host, replace(record.store_host));
+        let at = BORN_HOST_AT + host_size(record.born_host) + 8;
+        if host.is_ipv4() == stored.is_ipv4() {
+            field.clear();
+            put_host(&mut field, host);
+            records[at..at + field.len()].copy_from_slice(&field);
+        }
+        records = &mut records[size..];
+    }
+}
+
 /// Appends a blank record's size and magic; the rest of its `size` bytes may hold anything.
 pub fn put_blank(out: &mut BytesMut, size: i32) {
     out.put_i32(size);

@@ -30,6 +30,7 @@ pub(super) fn of_broker(file: &Path, config: &BrokerConfig) -> Vec<Listener> {
         ("listenPort - 2", config.vip_port()),
         ("haListenPort", config.ha_listen_port),
     ];
+    ports.extend(config.listener_ports().into_keys().map(|port| ("listeners", port)));
     if config.enable_dledger_commit_log {
         ports.extend(dledger::peers(config).map(|peers| ("dLegerPeers", peers.own_port())));
     }

@@ -297,6 +297,14 @@ def transactions(world):
     world.consume(["commit", "asked-commit"])
 
 
+def send_back(world):
+    """The library sends a failed message back to its store host. Needs a broker with short delay levels."""
+    world.send(world.producer(), "again")
+    world.consume(["again"] * 2, listener=lambda message: CONSUMED if LIB.GetMessageReconsumeTimes(message) else CONSUME_LATER)
+
+
+# These run only if they are named.
+OPTIONAL = [send_back]
 SCENARIOS = [transactions] if hasattr(LIB, "CreateTransactionProducer") else [sync, oneway, compressed, tags, pull, delays]
 
 
@@ -326,7 +334,7 @@ def main():
         print(__doc__, file=sys.stderr)
         sys.exit(2)
     begin = time.time()
-    chosen = [s for s in SCENARIOS if not names or s.__name__ in names]
+    chosen = [s for s in SCENARIOS + OPTIONAL if s.__name__ in names] if names else SCENARIOS
     results = [False] * len(chosen)
 
     def lane(i):

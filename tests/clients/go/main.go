@@ -92,6 +92,9 @@ func main() {
 	passed, failed := 0, 0
 	var lines sync.Mutex
 	var all sync.WaitGroup
+	if len(chosen) > 0 {
+		scenarios = append(scenarios, optionalScenarios...)
+	}
 	for _, s := range scenarios {
 		if len(chosen) > 0 && !chosen[s.name] {
 			continue

@@ -112,11 +112,16 @@ class Pod:
         self.started = None
         return status
 
+    def port(self, target: int | str) -> int:
+        """The number of a port that is given by its number or its name."""
+        named = {port["name"]: port["containerPort"] for port in self.container["ports"]}
+        return target if isinstance(target, int) else named[target]
+
     def probe(self, kind: str) -> tuple[bool, str]:
         if self.process.poll() is not None:
             raise RuntimeError(f"{self.name} exited with {self.process.returncode}")
         request = self.container[f"{kind}Probe"]["httpGet"]
-        (port,) = [port["containerPort"] for port in self.container["ports"] if port["name"] == request["port"]]
+        port = self.port(request["port"])
         limit = self.container[f"{kind}Probe"]["timeoutSeconds"]
         connection = http.client.HTTPConnection(self.address, port, timeout=limit)
         if request["scheme"] == "HTTPS":
@@ -178,7 +183,7 @@ class Cluster:
         for service in self.objects:
             if service["kind"] == "Service" and service["spec"].get("type") == "NodePort":
                 pod = next(pod for pod in self.pods if service["spec"]["selector"].items() <= pod.labels.items())
-                rules += [f"ip daddr {NODE} tcp dport {port['nodePort']} dnat to {pod.address}:{port['targetPort']};"
+                rules += [f"ip daddr {NODE} tcp dport {port['nodePort']} dnat to {pod.address}:{pod.port(port['targetPort'])};"
                           for port in service["spec"]["ports"]]
         run("nft", "-f", "-", text=f"""table ip services; flush table ip services
             table ip services {{ chain output {{ type nat hook output priority -100; {" ".join(rules)} }}; }}

@@ -50,7 +50,7 @@ impl Service {
     pub(crate) fn external_ports(self) -> (u16, u16) {
         let port = match self {
             Service::NameServer(_) => 9877,
-            Service::Broker(name, host) => initial_role(name, host).1,
+            Service::Broker(name, host) => initial_role(name, host).1 - 1,
         };
         (20_000 + 100 * u16::from(self.host()) + port % 100, port)
     }
@@ -230,7 +230,9 @@ impl Cluster {
             let (public, port) = service.external_ports();
             text += &match service {
                 Service::NameServer(_) => format!("listeners=external:{port}\n"),
-                Service::Broker(..) => format!("advertisedListeners=external:{NAT}:{public}\n"),
+                Service::Broker(..) => {
+                    format!("listeners=external:{port}\nadvertisedListeners=external:{NAT}:{public}\n")
+                }
             };
         }
         // Apache's seven JVMs share the CPUs. With the default options, a restart under load takes over a minute.

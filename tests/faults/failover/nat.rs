@@ -83,7 +83,8 @@ fn add_nat(cluster: &mut Cluster) -> Side {
     }
     for broker in MASTERS.into_iter().chain(SLAVES) {
         let (public, port) = broker.external_ports();
-        forwarded.push((public - 2, broker.host(), port - 2));
+        // The VIP channel is on the port below the listener's.
+        forwarded.push((public - 2, broker.host(), port - 1));
     }
     cluster.is_behind_nat = true;
     let host = cluster.servers.hosts.add_outside_host(&forwarded);

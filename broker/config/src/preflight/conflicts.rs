@@ -84,7 +84,13 @@ impl Pair<'_> {
             ("listenPort", self.second.vip_port(), " (listenPort - 2)"),
             ("haListenPort", self.second.ha_listen_port, ""),
         ];
-        for (port, whose) in taken {
+        let listeners = |config: &BrokerConfig| config.listener_ports().into_keys();
+        let taken_by_listeners = listeners(self.first).map(|port| (port, "in the other broker's listeners"));
+        for (port, whose) in taken.into_iter().chain(taken_by_listeners) {
+            if listeners(self.second).any(|own| own == port) {
+                let what = format_args!("needs port {port}, which is {whose}");
+                found.push(self.stop("listeners", what, "choose another port, such as listenPort - 1"));
+            }
             for (key, same, why) in wanted {
                 if port == same {
                     found.push(self.stop(

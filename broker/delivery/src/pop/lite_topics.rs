@@ -550,6 +550,7 @@ mod tests {
             counted: false,
             is_gathered: false,
             is_vip: false,
+            listener_port: None,
         };
         let subscribe = |topics: &mut LiteTopics, parent: &str, name: &str| {
             let (key, lmq): (ClientKey, Arc<str>) = ((parent.into(), name.into()), name.into());

@@ -266,7 +266,7 @@ async fn deliver(control: Rc<Control>, check: Check) -> Result<bool, Error> {
 }
 
 /// Sends a check on a connection of this core. A proxy confirms the delivery; producers only accept oneway checks.
-async fn send(store: Rc<MessageStore>, channel: Channel, is_proxy: bool, check: Check) -> bool {
+async fn send(store: Rc<MessageStore>, channel: Channel, is_proxy: bool, mut check: Check) -> bool {
     let Some(connection) = store.connections.get(channel.connection) else {
         return false;
     };
@@ -281,6 +281,10 @@ async fn send(store: Rc<MessageStore>, channel: Channel, is_proxy: bool, check: 
             return false;
         }
         runtime::sleep(DRAIN_POLL_INTERVAL).await;
+    }
+    if let Some(advertised) = store.listeners.advertised(connection.local().port()) {
+        check.header.offset_msg_id = check.header.offset_msg_id.map(|id| advertised.ids(&id));
+        check.body = advertised.records(&[check.body]);
     }
     let settings = store.settings();
     let fill = |out: &mut HeaderWriter<'_>| {

@@ -5,6 +5,7 @@ use crate::requests::{Origin, ReplyTo, can_pass};
 use bytes::{Bytes, BytesMut};
 use metadata::error::Error;
 use protocol::header_writer::HeaderWriter;
+use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::memory::Reservation;
 use std::cell::Cell;
@@ -24,9 +25,12 @@ impl Context {
         to: &ReplyTo,
         code: ResponseCode,
         fill: impl FnOnce(&mut HeaderWriter<'_>),
-        body: Vec<Bytes>,
+        mut body: Vec<Bytes>,
         memory: Option<Reservation>,
     ) {
+        if to.origin.listener_port.is_some() {
+            self.advertise_in(to, code, &mut body);
+        }
         let body_size = body.iter().map(Bytes::len).sum();
         if memory.is_none() && !self.memory.connections.admits_unreserved(body_size) {
             let remark = "[OVERLOAD]system busy: unread responses use all buffers; fix: retry later";
@@ -54,6 +58,27 @@ impl Context {
                 memory,
             },
         );
+    }
+
+    /// Replaces a body of records with a copy that has the address of the request's listener.
+    #[inline(never)]
+    fn advertise_in(&self, to: &ReplyTo, code: ResponseCode, body: &mut Vec<Bytes>) {
+        let has_records = matches!(
+            to.code,
+            RequestCode::PULL_MESSAGE
+                | RequestCode::LITE_PULL_MESSAGE
+                | RequestCode::POP_MESSAGE
+                | RequestCode::POP_LITE_MESSAGE
+                | RequestCode::PEEK_MESSAGE
+                | RequestCode::QUERY_MESSAGE
+                | RequestCode::VIEW_MESSAGE_BY_ID
+        );
+        if has_records
+            && code == ResponseCode::SUCCESS
+            && let Some(advertised) = self.advertised_to(&to.origin)
+        {
+            *body = vec![advertised.records(body)];
+        }
     }
 
     /// Responds with an error.
@@ -159,7 +184,6 @@ fn write_reply(
 mod tests {
     use super::*;
     use protocol::frame::{FRAME_LENGTH_MAX, Serialize, split_frame};
-    use protocol::request_code::RequestCode;
 
     #[test]
     fn a_response_over_the_frame_limit_becomes_an_error() {
@@ -171,6 +195,7 @@ mod tests {
                 counted: true,
                 is_gathered: false,
                 is_vip: false,
+                listener_port: None,
             },
             opaque: 7,
             serialize: Serialize::Binary,

@@ -408,7 +408,7 @@ fn send_responses(context: &Context, batch: &mut WaitingBatch, outcome: Result<R
     let settings = context.settings();
     let (now, committed) = (Instant::now(), batch.committed);
     let mut elsewhere = SmallVec::<(usize, BytesMut, Vec<(Origin, usize)>), 2>::new();
-    batch.drain(|recipient, (accepted, appended), reply| {
+    batch.drain(|recipient, (accepted, appended), mut reply| {
         let to = match recipient {
             Recipient::Client(to) => to,
             Recipient::Task(task) => {
@@ -423,6 +423,9 @@ fn send_responses(context: &Context, batch: &mut WaitingBatch, outcome: Result<R
             .record_waits(&Waits::new(to.arrived, appended, committed, now));
         let code = outcome.unwrap_or(ResponseCode::SERVICE_NOT_AVAILABLE);
         context.stats.record_response(to.kind(code), now - to.arrived);
+        if let Some(advertised) = context.advertised_to(&to.origin) {
+            reply.store_host = advertised.host(reply.store_host);
+        }
         let write = |out: &mut BytesMut| match outcome {
             Ok(code) => reply.write(&to, code, &settings.send_reply, out),
             Err(error) => to.write_failure(&error.to_string(), out),

@@ -233,7 +233,8 @@ async fn at_offset(
     let record = record.filter(|record| record.topic() == permit.topic());
     let record = record.map(|record| record.unlock(core, request, Action::Sub));
     // Another replica group can have a different message at this offset.
-    let is_named = |record: &Bytes| decode(record).is_ok_and(|view| view.store_host == id.store_host);
+    let is_named =
+        |record: &Bytes| decode(record).is_ok_and(|view| core.listeners.is_same_host(id.store_host, view.store_host));
     Ok(record.transpose()?.filter(is_named))
 }
 

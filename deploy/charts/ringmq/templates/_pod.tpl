@@ -97,7 +97,7 @@ spec:
       {{- if .ports }}
       ports:
         - {name: http, containerPort: 5557}
-        {{- range $name, $port := .ports }}
+        {{- range $name, $port := .containerPorts | default .ports }}
         - {name: {{ $name }}, containerPort: {{ $port }}}
         {{- end }}
       # /healthz succeeds during recovery and while a server waits for others, so neither causes a restart.

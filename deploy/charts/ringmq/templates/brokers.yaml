@@ -27,8 +27,15 @@
 {{- if include "ringmq.restrictsMetrics" $ }}
 {{- $_ := set $keys "metricsPasswordFile" "/etc/ringmq/metrics/password" }}
 {{- end }}
+{{- $ports := dict "broker" 10911 "vip" 10909 "ha" 10912 }}
+{{- $containerPorts := deepCopy $ports }}
+{{- if ($.Values.external).enabled }}
+{{- $_ := set $keys "listeners" "external:10910" }}
+{{- /* The external Services target the name "broker", which also reaches a pod that has no listener yet. */}}
+{{- $containerPorts = merge (dict "broker" 10910 "internal" 10911) $containerPorts }}
+{{- end }}
 {{- include "ringmq.stateful" (dict
   "root" $ "role" "broker" "name" (printf "%s-%s" $.Release.Name $group.name) "values" $values "keys" $keys
-  "ports" (dict "broker" 10911 "vip" 10909 "ha" 10912) "graceSeconds" (add $values.shutdownWaitSeconds 50)
+  "ports" $ports "containerPorts" $containerPorts "graceSeconds" (add $values.shutdownWaitSeconds 50)
 ) }}
 {{- end }}

@@ -48,7 +48,7 @@ spec:
 {{- $port := add $first (mul 4 $pod) }}
 {{- $services = append $services (dict
   "role" "broker" "name" (printf "%s-%d" (last $groups) $pod) "values" $values
-  "ports" (list (dict "name" "broker" "port" $port "targetPort" 10911) (dict "name" "vip" "port" (sub $port 2) "targetPort" 10909))
+  "ports" (list (dict "name" "broker" "port" $port "targetPort" "broker") (dict "name" "vip" "port" (sub $port 2) "targetPort" 10909))
 ) }}
 {{- end }}
 {{- end }}

@@ -63,6 +63,69 @@ fn advertised_by(state: &BrokerState) -> impl Iterator<Item = (&str, &str)> {
     split_listeners(state.config.get("advertisedListeners").map_or("", String::as_str))
 }
 
+/// Why the messages that a broker returns to the clients of a listener have its internal address.
+fn message_address(
+    snapshot: &Snapshot,
+    about: &str,
+    state: &BrokerState,
+    (name, address): (&str, &str),
+) -> Option<Finding> {
+    let reported = |key: &str| state.statistics.get(&format!("{key}.{name}")).map(String::as_str);
+    let mut ports = split_listeners(state.config.get("listeners").map_or("", String::as_str));
+    let port = ports.find(|(known, _port)| *known == name).map(|(_name, port)| port);
+    let probed = snapshot.probed.get(address).and_then(Option::as_ref);
+    let probed = probed.filter(|state| advertised_by(state).any(|found| found == (name, address)));
+    let reached = probed.map(|state| state.statistics.get("requestListener").map(String::as_str));
+    let is_misdirected = reached.is_some_and(|listener| listener != Some(name));
+    let cause = |what: String| format!("{what}; external C++ and Go consumers can lose the messages that they fail");
+    let finding = match (port, reported("listenerProblem"), reported("listenerBypass")) {
+        (None, _, Some(client)) => {
+            let what = format!("it has no port for the listener {name}, and the consumer {client} is connected");
+            let fix = format!("add {name}:PORT to its listeners, restart it, and forward {address} to that port");
+            warning("external_port_missing", about, cause(what), fix)
+        }
+        (Some(port), _, Some(client)) => {
+            let what =
+                format!("no client has used its port {port}, but the consumer {client} is connected through a NAT");
+            warning(
+                "external_port_bypassed",
+                about,
+                cause(what),
+                format!("forward {address} to port {port}"),
+            )
+        }
+        (Some(port), _, None) if is_misdirected => {
+            let what = format!("its address {address} does not lead to its port {port}");
+            info(
+                "external_port_bypassed",
+                about,
+                cause(what),
+                format!("forward {address} to port {port}"),
+            )
+        }
+        (Some(_port), Some("unresolved"), None) => {
+            let what =
+                format!("it cannot resolve the address for the listener {name}, so messages keep the internal one");
+            let fix = "use an IP address in advertisedListeners, or a name that the brokers can resolve";
+            warning("external_address_unresolved", about, cause(what), fix)
+        }
+        (Some(_port), Some(_other_version), None) => {
+            let what = format!(
+                "the address for the listener {name} has another IP version, so messages keep the internal one"
+            );
+            let fix = "use the same IP version in advertisedListeners and brokerIP1";
+            warning("external_address_unfit", about, cause(what), fix)
+        }
+        _ => return None,
+    };
+    Some(
+        finding
+            .with("listener", name)
+            .with("address", address)
+            .with("port", port.unwrap_or_default()),
+    )
+}
+
 pub(super) fn findings(snapshot: &Snapshot) -> Vec<Finding> {
     let (mut findings, mut owners) = (Vec::new(), BTreeMap::new());
     for (listener, about, address) in snapshot.listeners.entries() {
@@ -94,6 +157,11 @@ pub(super) fn findings(snapshot: &Snapshot) -> Vec<Finding> {
         let fix = "correct its advertisedListeners, or the port forwarding";
         let finding = error("external_address_wrong", about, cause, fix).with("other", other);
         findings.push(finding.with("address", address).with("listener", listener));
+    }
+    for broker in &snapshot.brokers {
+        let Ok(state) = &broker.response else { continue };
+        let about = format!("{} broker {}", broker.name, broker.address);
+        findings.extend(advertised_by(state).filter_map(|listener| message_address(snapshot, &about, state, listener)));
     }
     let states = snapshot.brokers.iter().flat_map(|broker| &broker.response);
     let names: BTreeSet<&str> = states.flat_map(advertised_by).map(|(name, _address)| name).collect();

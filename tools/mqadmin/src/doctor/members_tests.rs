@@ -244,6 +244,7 @@ fn every_code_is_translated_and_documented() {
         include_str!("lag.rs"),
         include_str!("lag/failures.rs"),
         include_str!("lag/findings.rs"),
+        include_str!("listeners.rs"),
         include_str!("machine.rs"),
         include_str!("masters.rs"),
         include_str!("members.rs"),

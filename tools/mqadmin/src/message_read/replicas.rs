@@ -8,11 +8,9 @@ use crate::topic_stats::TopicStats;
 use bytes::Bytes;
 use client::{ReceivedMessage, RouteQueue};
 use metadata::topic_gaps::TopicGaps;
-use protocol::header::query::ViewMessageRequest;
 use protocol::message::id::OffsetMessageId;
 use protocol::message::record::Records;
 use protocol::model::names::LMQ_PREFIX;
-use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use protocol::user_text::shell_word;
 use std::collections::BTreeMap;
@@ -166,47 +164,39 @@ pub(crate) async fn named(
     Ok(found.ok_or_else(|| no_such_queue(topic))?.1)
 }
 
-/// Fetches a message by offset message ID. If the broker in the ID does not respond, tries the topic's other brokers,
-/// because replicas store a message at the same physical offset.
+/// Fetches a message by offset message ID. If the broker in the ID does not have it, tries the topic's brokers, because
+/// replicas store a message at the same physical offset. An address of another network can even lead to another broker.
 pub(crate) async fn by_offset_id(context: &Context, topic: &str, text: &str) -> Result<ReceivedMessage, Error> {
-    let failure = match context.admin.message_by_id(topic, text).await {
-        Err(error @ client::Error::NoAnswer { .. }) => error,
-        result => return Ok(result?),
-    };
     let id = OffsetMessageId::decode(text).map_err(client::Error::from)?;
-    let (host, offset) = (id.store_host, id.physical_offset.to_wire());
-    let groups = context.admin.topic_route(topic).await?.broker_datas;
+    let (address, place) = (id.store_host.to_string(), (id.store_host, id.physical_offset.to_wire()));
+    let direct = match context.admin.message_at(&address, topic, place).await {
+        Ok((message, true)) => return Ok(message),
+        direct => direct.map(|(message, _is_named)| message),
+    };
+    let groups = match context.admin.topic_route(topic).await {
+        Err(error) if matches!(direct, Err(client::Error::NoAnswer { .. })) => return Err(error.into()),
+        route => route.map(|route| route.broker_datas).unwrap_or_default(),
+    };
     let others = groups.into_iter().flat_map(|group| group.broker_addrs.into_values());
-    let others = others.filter(|address| *address != host.to_string());
-    let copy = find_copy(context, topic, (host, offset), others).await;
-    copy.map(|(_address, message)| message).ok_or_else(|| failure.into())
+    let copy = find_copy(context, topic, place, others.filter(|other| *other != address)).await;
+    Ok(copy.map_or(direct, |(_address, message)| Ok(message))?)
 }
 
-/// Returns the first of these brokers that has the message with this store host and physical offset.
+/// Returns the first of these brokers that has the message with this host in its ID and this physical offset.
 pub(crate) async fn find_copy(
     context: &Context,
     topic: &str,
-    (host, offset): (SocketAddr, i64),
+    place: (SocketAddr, i64),
     brokers: impl Iterator<Item = String>,
 ) -> Option<(String, ReceivedMessage)> {
     let copies = request_all(brokers, |address| {
-        let (client, header) = (
-            context.client.clone(),
-            ViewMessageRequest {
-                topic: Some(topic.to_owned()),
-                offset,
-            },
-        );
+        let (admin, topic) = (context.admin.clone(), topic.to_owned());
         async move {
-            let response = client
-                .invoke(&address, RequestCode::VIEW_MESSAGE_BY_ID, &header, Bytes::new())
-                .await?;
-            Ok(messages_in(response.body())?.pop().map(|message| (address, message)))
+            let (message, is_named) = admin.message_at(&address, &topic, place).await?;
+            Ok(is_named.then_some((address, message)))
         }
     });
-    // Another broker group can have a different message at this offset.
-    let mut copies = copies.await.into_iter().flatten().flatten();
-    copies.find(|(_address, message)| message.store_host == host)
+    copies.await.into_iter().flatten().flatten().next()
 }
 
 pub(super) fn messages_in(records: &Bytes) -> Result<Vec<ReceivedMessage>, Error> {
