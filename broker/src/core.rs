@@ -48,6 +48,8 @@ pub(crate) struct Core {
     pub(crate) tool_connections: RefCell<BTreeSet<ConnectionId>>,
     /// The topic, group and queue ID of each head that is being moved to the dead letters.
     pub(crate) unblocking: RefCell<BTreeSet<(String, String, i32)>>,
+    /// Lets one lane at a time be opened or closed. Used only on core 0.
+    pub(crate) lane_changes: runtime::sync::Semaphore,
     pub(crate) waiting_sends: WaitingSends,
     /// When the last send arrived at this core.
     pub(crate) last_send: std::cell::Cell<Option<runtime::Instant>>,
@@ -109,6 +111,7 @@ impl Core {
                 requesters: RefCell::default(),
                 tool_connections: RefCell::default(),
                 unblocking: RefCell::default(),
+                lane_changes: runtime::sync::Semaphore::new(1),
                 last_send: std::cell::Cell::default(),
                 route,
             }

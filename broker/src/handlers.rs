@@ -16,6 +16,7 @@ pub(crate) mod expiry;
 pub(crate) mod group;
 pub(crate) mod ha;
 pub(crate) mod handover;
+pub(crate) mod lane;
 pub(crate) mod limits;
 mod listeners;
 mod listing;

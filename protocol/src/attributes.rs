@@ -37,6 +37,8 @@ enum Values {
     Topic,
     /// A list of client IDs, of at most this many bytes.
     ClientIds(usize),
+    /// A value that only the broker writes.
+    Recorded,
 }
 
 /// Whether an update of an existing topic or group can edit an attribute.
@@ -47,6 +49,8 @@ enum Change {
     FixedForTopic,
     /// An edit may repeat the value, because a command that has failed on one broker is repeated on all.
     FixedForGroup,
+    /// Only `CHANGE_LANE` changes it.
+    OfLane,
 }
 
 /// Declares a constant for each key, and a table with the definitions.
@@ -107,6 +111,16 @@ attributes! {
     LITE_CLIENT_EVENTS_MAX = "lite.sub.client.max.event.cnt", Values::Numbers(10, i64::MAX);
     /// The group consumes all lite topics of its parent.
     LITE_WILDCARD = "lite.sub.wildcard", BOOLEAN;
+    /// Makes the group a lane of this group.
+    LANE_BASE = "lane.base", Values::Recorded, change: Change::OfLane, is_own: true;
+    /// The comma-separated topics that a lane divides with its base.
+    LANE_TOPICS = "lane.topics", Values::Recorded, change: Change::OfLane, is_own: true;
+    /// The SQL92 expression that selects a lane's messages.
+    LANE_WHERE = "lane.where", Values::Recorded, change: Change::OfLane, is_own: true;
+    /// When a lane was last opened on this broker, in Unix milliseconds.
+    LANE_OPENED = "lane.opened", Values::Numbers(0, i64::MAX), change: Change::OfLane, is_own: true;
+    /// When a lane was closed. It is set only after the base has got the lane's unconsumed messages.
+    LANE_CLOSED = "lane.closed", Values::Numbers(0, i64::MAX), change: Change::OfLane, is_own: true;
     /// The group's retry limit and delays replace those that its remoting clients request.
     RETRY_ENFORCE = "retry.enforce", BOOLEAN, is_own: true;
     /// Whether the group has [members](broadcast_member). A change would strand their offsets, or those of the group.
@@ -164,6 +178,7 @@ impl Attribute {
                 let size = value.len();
                 format!("has {size} bytes of client IDs, and may have {max}; remove some with mqadmin group include")
             }),
+            Values::Recorded => None,
             Values::Topic => check_new_topic(value)
                 .err()
                 .map(|error| format!("is not a valid topic name: {error}")),
@@ -176,7 +191,8 @@ impl Attribute {
         match self.change {
             Change::Allowed => None,
             Change::FixedForTopic => Some("cannot be changed after the topic is created"),
-            Change::FixedForGroup if is_repeat => None,
+            Change::FixedForGroup | Change::OfLane if is_repeat => None,
+            Change::OfLane => Some("can be changed only with `mqadmin lane open` and `mqadmin lane close`"),
             Change::FixedForGroup => Some("cannot be changed; stop the clients, delete the group and create it again"),
         }
     }

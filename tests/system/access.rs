@@ -5,6 +5,7 @@ mod clients;
 mod clusters;
 mod expiry;
 mod incidents;
+mod lanes;
 mod limits;
 mod proxy_only;
 mod revocations;
@@ -244,6 +245,7 @@ fn body(row: &Row) -> Bytes {
         RequestCode::QUERY_ASSIGNMENT | RequestCode::SET_MESSAGE_REQUEST_MODE => {
             r#"{"topic":"mine","consumerGroup":"mine"}"#
         }
+        RequestCode::CHANGE_LANE => r#"{"step":"close","lane":"lane","base":"mine"}"#,
         RequestCode::BATCH_ACK_MESSAGE => r#"{"acks":[{"t":"mine","c":"mine"}]}"#,
         RequestCode::LITE_SUBSCRIPTION_CTL => r#"{"subscriptionSet":[{"clientId":"c","topic":"mine","group":"mine"}]}"#,
         _ => "",

@@ -56,7 +56,7 @@ fn the_console_renders_data_as_text_and_confirms_changes() {
 #[test]
 #[ignore = "long: drives a browser through every administration form"]
 fn administration_forms_change_only_what_was_edited() {
-    browse_without_authentication(&["--suite", "admin"], 6);
+    browse_without_authentication(&["--suite", "admin"], 7);
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod golden;
 mod grpc;
 mod hosts;
 mod kill_loop;
+mod lanes;
 mod layers;
 mod listeners;
 mod metrics;

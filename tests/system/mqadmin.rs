@@ -4,6 +4,7 @@
 mod arguments;
 mod blocked_queues;
 mod cluster_file;
+mod lanes;
 mod outages;
 mod renamed_hosts;
 mod resets;

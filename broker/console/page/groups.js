@@ -9,6 +9,7 @@ import { resetDialog } from "./reset.js";
 import { deadLetterCounts } from "./dead.js";
 import { clientList } from "./clients.js";
 import { suspension } from "./suspension.js";
+import { laneSection } from "./lanes.js";
 
 const REFRESH_MS = 5000;
 
@@ -63,6 +64,7 @@ export function group(name) {
         el("a", { href: link("dead", name) }, t("Dead letters"), deadCount), el("span", { class: "fill" }), action(t("Delete"), remove)),
       lag.node,
       section(t("Consumers"), clientList(() => ({ group: name }), [suspended.column]).node, suspended.node),
+      laneSection(name, () => lag.topics(), load),
       section(t("Settings"), settingsView("group", settings)),
     ];
   })));

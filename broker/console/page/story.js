@@ -11,6 +11,7 @@ const RETRY = "%RETRY%", DEAD = "%DLQ%";
 const verdicts = () => ({
   WAITING: [t("waiting"), "warn"], IN_FLIGHT: [t("being consumed"), ""], CONSUMED: [t("consumed"), "good"], FILTERED_OUT: [t("filtered out"), ""],
   RETRYING: [t("retrying"), "warn"], DEAD_LETTER: [t("dead letter"), "bad"], EXPIRED: [t("expired"), "warn"], LOST: [t("lost"), "bad"],
+  IN_LANE: [t("left to its lane"), ""], RETURNED: [t("returned to its base"), "warn"],
 });
 
 const notes = () => ({
@@ -22,6 +23,7 @@ const notes = () => ({
   MAY_HAVE_EXPIRED: t("The group has passed it, but it may have expired or been lost first."),
   SKIPPED: t("The group skipped it by a filter, its start position or a reset. It may have rewound since."),
   RETRIES_UNCHECKED: t("The group has passed it, but its retries and dead letters could not all be checked."),
+  LANE_OR_BASE: t("By the lane or by its base. It is older than the latest opening of the lane."),
   NOT_ONLINE: t("no consumer is connected"), PULL: t("pull consumer; status unknown"), FAILED_BEFORE: t("failed at least once and was sent for retry"),
 });
 

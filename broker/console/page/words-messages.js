@@ -2,6 +2,9 @@
 import { addWords } from "./words.js";
 
 addWords({
+  "By the lane or by its base. It is older than the latest opening of the lane.": "由泳道或其基线消费组消费。该消息早于泳道最近一次开启。",
+  "left to its lane": "已留给其泳道",
+  "returned to its base": "已交还基线消费组",
   "Also send those that were redelivered before:": "同时发送此前已重新投递的消息：",
   "Also stored as:": "重复存储的消息：",
   "Apply filter": "应用筛选",

@@ -154,6 +154,9 @@ const COMMANDS: &[Command] = &[
         "quota-delete",
         &["clusterName", "brokerAddr", "user", "topic", "group", "direction"],
     ),
+    read_only("lane-list", &["groupName"]),
+    mutating("lane-open", &["groupName", "lane", "topic", "where"]),
+    mutating("lane-close", &["lane"]),
     mutating("topic-purge", &["topic", "before"]),
     mutating("deleteTopic", &["clusterName", "topic"]),
     mutating(

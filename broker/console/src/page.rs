@@ -41,6 +41,8 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/replicas.js", SCRIPT, include_str!("../page/replicas.js")),
     ("/users.js", SCRIPT, include_str!("../page/users.js")),
     ("/quotas.js", SCRIPT, include_str!("../page/quotas.js")),
+    ("/lanes.js", SCRIPT, include_str!("../page/lanes.js")),
+    ("/words-lanes.js", SCRIPT, include_str!("../page/words-lanes.js")),
     ("/lists.js", SCRIPT, include_str!("../page/lists.js")),
     ("/words-lists.js", SCRIPT, include_str!("../page/words-lists.js")),
     ("/own.js", SCRIPT, include_str!("../page/own.js")),

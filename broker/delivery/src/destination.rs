@@ -1,7 +1,7 @@
 //! Routes a sent message: directly to its queue, or first to a delay level, a timer or a transaction.
 
 use crate::incoming::Incoming;
-use crate::{Delivery, delayed_messages};
+use crate::{Delivery, delayed_messages, lanes};
 use config::settings::Settings;
 use metadata::copies::ClientRetryLimit;
 use metadata::error::Error;
@@ -103,13 +103,21 @@ pub async fn retry_or_dead_letter(
     let max = settings.retry_limit(max_from_client);
     let name = group.to_owned();
     let locked = locks.call(CONTROL_CORE, |locks| async move { locks.is_locked(&name) });
-    if message.reconsume_times > max || locked.await.ok_or_else(Error::stopping)? {
-        return dead_letter(store, group, message).await;
+    let is_last = message.reconsume_times > max || locked.await.ok_or_else(Error::stopping)?;
+    let lane = store.tables.borrow().lane(group);
+    match &lane {
+        Some(lane) if !lanes::return_failed(store, lane, &mut message, is_last).await? => {
+            return dead_letter(store, &lane.base, message).await;
+        }
+        None if is_last => return dead_letter(store, group, message).await,
+        _ => {}
     }
     let level = message.property(names::DELAY).and_then(|level| level.parse().ok());
     if let Some(level) = level.filter(|&level| level > 0) {
         // The client has already counted this retry.
-        match settings.enforced_delay_ms(message.reconsume_times.saturating_sub(1)) {
+        let enforced_ms = settings.enforced_delay_ms(message.reconsume_times.saturating_sub(1));
+        // A timer needs the message's home core, which the retry topic of a lane's base may not share.
+        match enforced_ms.filter(|_delay_ms| lane.is_none()) {
             Some(delay_ms) => delay_retry(delivery, &mut message, delay_ms).await?,
             None => delayed_messages::delay(&store.settings(), &mut message, level),
         }

@@ -12,6 +12,7 @@ pub mod destination;
 pub mod filters;
 mod held_room;
 pub mod incoming;
+pub mod lanes;
 pub mod lmq;
 pub mod locks;
 pub mod long_polling;

@@ -86,7 +86,7 @@ impl Locks {
 
     /// Whether an orderly consumer of the group holds a queue.
     #[must_use]
-    pub(crate) fn is_locked(&self, consumer_group: &str) -> bool {
+    pub fn is_locked(&self, consumer_group: &str) -> bool {
         self.table.borrow().is_locked(consumer_group, Instant::now())
     }
 }

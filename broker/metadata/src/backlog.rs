@@ -51,12 +51,23 @@ pub struct GroupBacklog {
     /// The addresses of the live clients that share an ID, by that ID.
     #[serde(default)]
     pub shared_ids: BTreeMap<String, Vec<String>>,
+    /// Set if the group is a lane.
+    #[serde(default)]
+    pub lane: Option<LaneBacklog>,
     /// The memory share for which the broker is keeping consumers waiting.
     #[serde(default)]
     pub full_share: Option<String>,
     /// `None` if the broker has no configuration of the group.
     #[serde(default)]
     pub suspension: Option<Suspension>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct LaneBacklog {
+    pub state: crate::lanes::State,
+    /// The filters of the base's clients in the lane's topics, each with its topic.
+    pub base_subscriptions: BTreeSet<(String, String)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

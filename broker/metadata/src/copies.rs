@@ -4,6 +4,7 @@
 //! response to the request that caused it.
 
 use crate::error::Error;
+use crate::lanes::{Lane, State};
 use crate::split_map::SplitMap;
 use crate::static_topics::StaticTopic;
 use auth::{AclTable, CompiledAccount};
@@ -127,6 +128,8 @@ pub struct SubscriptionGroup {
     pub sys_flag: i32,
     /// Set if the group consumes lite topics.
     pub lite: Option<Arc<LiteGroup>>,
+    /// The lane that this group is, or else its lane that is not closed. Each change of a lane replaces the `Arc`.
+    pub lane: Option<Arc<Lane>>,
 }
 
 /// The retry limit in the request of a remoting client.
@@ -254,6 +257,9 @@ pub struct TableCopies {
     /// The topics that each group may not read.
     forbidden: HashMap<Arc<str>, HashSet<Arc<str>>>,
     cold_read_limits: HashMap<Arc<str>, u64>,
+    lanes: HashMap<Arc<str>, Arc<Lane>>,
+    /// The lanes that are not closed, by base.
+    lanes_of_bases: HashMap<Arc<str>, Arc<Lane>>,
     /// Users and their permissions.
     pub acl: AclTable,
     /// enableLmq: an LMQ exists implicitly as soon as a request refers to it.
@@ -297,11 +303,11 @@ impl TableCopies {
                 self.static_topics.insert(name, Arc::new((*topic).clone()));
             }
             TableUpdate::Group(group) => {
-                let before = self.groups.insert(Arc::clone(&group.name), Arc::new((*group).clone()));
-                self.suspended_groups += usize::from(group.suspension.is_some());
-                self.suspended_groups -= usize::from(before.is_some_and(|before| before.suspension.is_some()));
+                self.set_lane(&group.name, group.lane.clone());
+                self.insert_group((*group).clone());
             }
             TableUpdate::GroupDeleted(group) => {
+                self.set_lane(&group, None);
                 let before = self.groups.remove(&group);
                 self.suspended_groups -= usize::from(before.is_some_and(|before| before.suspension.is_some()));
                 self.cold_read_limits.remove(&group);
@@ -329,6 +335,69 @@ impl TableCopies {
                 }
             }
         }
+    }
+
+    fn insert_group(&mut self, mut group: SubscriptionGroup) {
+        group.lane = self.lane(&group.name).or_else(|| self.lane_of_base(&group.name));
+        self.suspended_groups += usize::from(group.suspension.is_some());
+        let before = self.groups.insert(Arc::clone(&group.name), Arc::new(group));
+        self.suspended_groups -= usize::from(before.is_some_and(|before| before.suspension.is_some()));
+    }
+
+    fn set_lane(&mut self, name: &Arc<str>, lane: Option<Arc<Lane>>) {
+        let before = match &lane {
+            Some(lane) => self.lanes.insert(Arc::clone(name), Arc::clone(lane)),
+            None => self.lanes.remove(name),
+        };
+        for (lane, is_current) in [(before, false), (lane, true)] {
+            let Some(lane) = lane.filter(|lane| lane.state != State::Closed) else {
+                continue;
+            };
+            if is_current {
+                self.lanes_of_bases.insert(Arc::clone(&lane.base), Arc::clone(&lane));
+            } else if self
+                .lanes_of_bases
+                .get(&lane.base)
+                .is_some_and(|known| known.name == *name)
+            {
+                self.lanes_of_bases.remove(&lane.base);
+            }
+            if let Some(base) = self.group(&lane.base) {
+                self.insert_group((*base).clone());
+            }
+        }
+    }
+
+    pub fn lanes(&self) -> impl Iterator<Item = &Arc<Lane>> {
+        self.lanes.values()
+    }
+
+    /// The lane with this name.
+    #[must_use]
+    pub fn lane(&self, group: &str) -> Option<Arc<Lane>> {
+        self.lanes.get(group).cloned()
+    }
+
+    /// A group's lane that is not closed.
+    #[must_use]
+    pub fn lane_of_base(&self, base: &str) -> Option<Arc<Lane>> {
+        self.lanes_of_bases.get(base).cloned()
+    }
+
+    /// Returns a group if it is or has a lane. It needs no lookup on a broker without lanes.
+    #[must_use]
+    #[inline]
+    pub fn divided_group(&self, group: &str) -> Option<Arc<SubscriptionGroup>> {
+        if self.lanes.is_empty() {
+            return None;
+        }
+        self.group(group).filter(|group| group.lane.is_some())
+    }
+
+    /// Whether a group is a lane that owns no message of a topic. Its offsets there are neither lag nor a hold.
+    #[must_use]
+    pub fn is_idle_lane(&self, group: &str, topic: &str) -> bool {
+        self.lanes.get(group).is_some_and(|lane| !lane.owns_part_of(topic))
     }
 
     /// Looks up a topic. LMQs and lite topics have no entry, and get default settings if they are enabled.

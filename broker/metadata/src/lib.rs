@@ -12,6 +12,7 @@ pub mod copies;
 pub mod drain;
 pub mod error;
 pub mod file_names;
+pub mod lanes;
 pub mod limits;
 pub mod meta;
 pub mod name_index;

@@ -64,6 +64,10 @@ pub enum Verdict {
     InFlight,
     Consumed,
     FilteredOut,
+    /// The group skips the message, because it belongs to the group's lane.
+    InLane,
+    /// A lane has passed the message to its base, because it failed or the lane was closed.
+    Returned,
     Retrying,
     DeadLetter,
     Expired,
@@ -89,6 +93,8 @@ pub enum Note {
     Skipped,
     /// A retry or dead letter may have been missed, for example because a broker of the topic is unavailable.
     RetriesUnchecked,
+    /// The message is older than the latest opening of a lane, so either that or its base has consumed it.
+    LaneOrBase,
     #[serde(other)]
     Other,
 }

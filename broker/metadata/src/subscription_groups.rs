@@ -7,6 +7,7 @@
 use crate::attributes;
 use crate::copies::{LiteGroup, SubscriptionGroup, TableUpdate};
 use crate::error::Error;
+use crate::lanes::{self, Lane, State, is_lane};
 use crate::limits::Limit;
 use crate::meta::{Deletion, GroupChange, GroupForbidden, Meta};
 use crate::table_memory::{TableMemory, attribute_bytes, bytes};
@@ -22,6 +23,9 @@ use protocol::suspension::Suspension;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
+
+/// The memory of a parsed lane, in multiples of that of its attributes.
+const LANE_COPIES: usize = 16;
 
 /// The configuration values that the table needs.
 #[derive(Clone, Debug, Default)]
@@ -302,7 +306,48 @@ impl SubscriptionGroups {
         }
         let before = self.table.get(&wanted.group_name);
         let after = edited(before.map(|config| &config.attributes), wanted)?;
+        if let Some(before) = before {
+            self.check_lanes(before, &after)?;
+        }
         Ok(before.is_none_or(|before| **before != after).then_some(after))
+    }
+
+    /// Checks that an update neither switches a lane, nor keeps its base from reading retries.
+    fn check_lanes(&self, before: &SubscriptionGroupConfig, after: &SubscriptionGroupConfig) -> Result<(), Error> {
+        let group = &after.group_name;
+        if is_lane(before) && before.consume_enable != after.consume_enable {
+            return Err(Error::InvalidParameter(format!(
+                "group {group} is a lane, so its consumeEnable must stay {}; fix: use `mqadmin lane open` or \
+                 `mqadmin lane close`",
+                before.consume_enable
+            )));
+        }
+        let is_ordered = |config: &SubscriptionGroupConfig| {
+            config.consume_message_orderly || config.attributes.contains_key(attributes::LITE_BIND_TOPIC)
+        };
+        if is_ordered(after) && !is_ordered(before) {
+            let mut lanes = self.table.values().filter_map(|config| Lane::of(config));
+            let is_affected =
+                |lane: &Lane| lane.state != State::Closed && [&*lane.name, &*lane.base].contains(&&**group);
+            if let Some(lane) = lanes.find(is_affected) {
+                return Err(lane.refusal(&format!("make group {group} a FIFO or lite group")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the whole configuration of a lane, which no update can change.
+    ///
+    /// # Errors
+    /// The table has no room for it.
+    pub fn put_lane(&mut self, config: SubscriptionGroupConfig, now_ms: i64) -> Result<GroupChange, Error> {
+        self.check_room([config.group_name.as_str()])?;
+        // A full table must not keep a lane from closing.
+        let before = self.table.get(&config.group_name);
+        if before.is_none_or(|before| before.attributes.contains_key(attributes::LANE_CLOSED)) {
+            self.check_details([&config])?;
+        }
+        Ok(self.put(config, now_ms))
     }
 
     /// Deletes a group and its forbidden-topic entries. Returns `None` if the group does not exist.
@@ -552,7 +597,8 @@ fn detail_bytes(config: &SubscriptionGroupConfig) -> usize {
         .as_ref()
         .map_or(0, |custom| size_of_val(&*custom.next));
     3 * config.group_name.len()
-        + attribute_bytes(&config.attributes)
+        // The cores share a lane's topics and its parsed expression.
+        + (1 + LANE_COPIES * usize::from(is_lane(config))) * attribute_bytes(&config.attributes)
         + suspension_bytes(config)
         + stored.sum::<usize>()
         + policy.kind.len()
@@ -613,6 +659,7 @@ impl From<&SubscriptionGroupConfig> for SubscriptionGroup {
             priority_factor: priority_factor.and_then(|factor| factor.parse().ok()).unwrap_or(100),
             sys_flag: config.group_sys_flag,
             lite: lite_group(config).map(Arc::new),
+            lane: Lane::of(config).map(Arc::new),
         }
     }
 }
@@ -658,7 +705,10 @@ fn edited(
 ) -> Result<SubscriptionGroupConfig, Error> {
     check_numbers(&wanted)?;
     let attributes = attributes::edited(attributes::GROUP_ATTRIBUTES, current, &wanted.attributes)?;
-    let after = SubscriptionGroupConfig { attributes, ..wanted };
+    let mut after = SubscriptionGroupConfig { attributes, ..wanted };
+    if current.is_none() {
+        lanes::close_new(&mut after)?;
+    }
     if after.enforces_retries() {
         check_retries(&after)?;
     }

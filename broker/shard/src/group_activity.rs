@@ -77,13 +77,16 @@ impl CoreShard {
         // The last activity may be this much later than the recorded one.
         let limit =
             Duration::from_secs(hours.saturating_mul(3600)) + Duration::from_millis(RENEWAL_MS + 2 * PRECISION_MS);
-        // A paused group cannot be active, and an operator expects to resume it.
-        let is_paused = self.context.tables.borrow().is_paused(group);
-        let is_recent = |time| {
-            time != INACTIVE && (is_paused || self.engine.unchecked().age_of(time).is_none_or(|age| age < limit))
+        let tables = self.context.tables.borrow();
+        let is_active = |group: &str| {
+            // A paused group cannot be active, and an operator expects to resume it.
+            let is_recent =
+                |time| tables.is_paused(group) || self.engine.unchecked().age_of(time).is_none_or(|age| age < limit);
+            let recorded_ms = self.consumer_offsets.borrow().active_ms(topic, group);
+            recorded_ms.is_some_and(|time| time != INACTIVE && is_recent(time))
         };
-        let recorded_ms = self.consumer_offsets.borrow().active_ms(topic, group);
-        recorded_ms.is_some_and(is_recent)
+        // The messages of a lane without clients return to its base.
+        (is_active(group) || tables.lane(group).is_some_and(|lane| is_active(&lane.base)))
             && may_hold(&self.context, topic, group)
             && !self.is_deleted_group(topic, group)
     }

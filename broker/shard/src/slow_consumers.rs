@@ -63,7 +63,10 @@ impl Context {
         self.with_control(move |control| async move {
             control.check_writable()?;
             let known = control.subscription_groups.borrow().get(&group).cloned();
-            let Some(known) = known else { return Ok(()) };
+            // A disabled lane would keep its messages from its base.
+            let Some(known) = known.filter(|known| !metadata::lanes::is_lane(known)) else {
+                return Ok(());
+            };
             let mut wanted = SubscriptionGroupConfig::clone(&known);
             wanted.consume_enable = false;
             // An update lists changes of attributes, not their values.

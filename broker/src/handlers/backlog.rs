@@ -80,6 +80,7 @@ pub(crate) async fn of_group(
         all.retain(|topic, _filter| admission::allows(&core, &selection.principal, Need::Topic(Action::Use, topic)));
         slice.step().await;
     }
+    report.lane = lane(&core, &control, &selection).await;
     if !report.is_broadcasting {
         report.sent_back = sent_back(&core, &control, &selection).await;
         let found = queues::gather(&core, selection, &mut report).await?;
@@ -92,6 +93,19 @@ pub(crate) async fn of_group(
         || control.subscription_groups.borrow().get(&group).is_some();
     let body = listing::encode("the group's clients", "use mqadmin consumerProgress", move || report);
     Ok(Response::body(body.await?))
+}
+
+async fn lane(core: &Core, control: &Control, selection: &Selection) -> Option<metadata::backlog::LaneBacklog> {
+    let lane = core.tables.borrow().lane(&selection.group)?;
+    let of_base = members(control, &lane.base).await.into_values();
+    let is_shown = |topic: &str| {
+        lane.owns_part_of(topic) && admission::allows(core, &selection.principal, Need::Topic(Action::Use, topic))
+    };
+    let all = of_base.filter_map(|member| member.subscriptions).flatten();
+    Some(metadata::backlog::LaneBacklog {
+        state: lane.state,
+        base_subscriptions: all.filter(|(topic, _filter)| is_shown(topic)).collect(),
+    })
 }
 
 /// The current refusals of one group, or of all.

@@ -50,7 +50,7 @@ pub(crate) async fn set(core: Rc<Core>, control: Rc<Control>, call: Call<Nothing
 }
 
 /// A slave's tables may be out of date, and its changes are not logged.
-fn require_master(core: &Core) -> Result<(), Error> {
+pub(super) fn require_master(core: &Core) -> Result<(), Error> {
     if core.is_slave() {
         let text = "this broker is a slave; send the request to its master";
         return Err(Error::NotAvailable(text.to_owned()));

@@ -74,7 +74,7 @@ pub(crate) async fn update_all(
 }
 
 /// DELETE_SUBSCRIPTIONGROUP. As in Apache RocketMQ, the group's offsets are also deleted if the request sets
-/// `cleanOffset` or the group consumes lite topics.
+/// `cleanOffset` or the group consumes lite topics. So are those of a lane.
 pub(crate) async fn delete(
     core: Rc<Core>,
     control: Rc<Control>,
@@ -95,7 +95,12 @@ pub(super) async fn delete_one(
     clean_offsets: bool,
 ) -> Result<(), Error> {
     let group = core.tables.borrow().group(name);
-    let clean_offsets = clean_offsets || group.is_some_and(|group| group.lite.is_some());
+    let lane = core.tables.borrow().lane(name);
+    let in_use = lane.clone().or_else(|| core.tables.borrow().lane_of_base(name));
+    if let Some(lane) = in_use.filter(|lane| lane.state != metadata::lanes::State::Closed) {
+        return Err(lane.refusal(&format!("delete group {name}")));
+    }
+    let clean_offsets = clean_offsets || lane.is_some() || group.is_some_and(|group| group.lite.is_some());
     let deletion_record = control
         .subscription_groups
         .borrow_mut()

@@ -101,6 +101,11 @@ pub(crate) async fn query(core: Rc<Core>, call: Call<QueryConsumerOffsetRequest>
     let min_offset = min.map_or(0, |min| min.0 - shard.engine.offset_bases().base_of(min.0));
     let offsets = &shard.consumer_offsets;
     let is_new = offsets.borrow().offset(&header.topic, &header.consumer_group, queue_id) < Some(0);
+    if is_new && core.tables.borrow().lane(&header.consumer_group).is_some() {
+        // Its base may have skipped any message.
+        let offset = min.map_or(0, |min| min.0);
+        return Ok(Response::header(QueryConsumerOffsetResponse { offset }));
+    }
     let start = QueueStart {
         set_zero_if_not_found: header.set_zero_if_not_found,
         min_offset,

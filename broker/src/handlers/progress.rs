@@ -302,7 +302,8 @@ fn reported_pair(control: &Control, group: &Arc<str>, topic: &str, no_offset: i6
         .borrow()
         .get(group)
         .is_some_and(|config| has_members(config));
-    (!unsubscribed && !broadcasts && !is_redelivery_position(topic, group)).then(|| Pair {
+    let is_idle_lane = control.store.tables.borrow().is_idle_lane(group, topic);
+    (!unsubscribed && !broadcasts && !is_idle_lane && !is_redelivery_position(topic, group)).then(|| Pair {
         group: Arc::clone(group),
         topic: topic.into(),
         queues,
@@ -810,7 +811,9 @@ async fn group_state(shard: &PopShard, pair: &Pair, queue_id: QueueId, times: Ti
     let mut ends = [max.0, pull_offset];
     if let Some(queue) = queue {
         for end in &mut ends {
-            *end = consumer_offset.unwrap_or(0) + unfinished + shard.engine.backlog(queue, next..*end).await.count;
+            let count = shard.engine.backlog(queue, next..*end).await.count;
+            let owned = delivery::lanes::owned_count(shard, (topic, group), (queue, next..*end), count).await;
+            *end = consumer_offset.unwrap_or(0) + unfinished + owned;
         }
     }
     let [broker_offset, pull_offset] = ends;

@@ -8,6 +8,7 @@ mod broadcast;
 mod copies;
 mod filters;
 mod gaps;
+mod lanes;
 mod pause;
 mod positions;
 mod quotas;
@@ -131,7 +132,7 @@ impl Accepted {
         let queue_id = QueueId::new(self.shard.engine.queue_name(self.read.queue).1);
         let offsets = self.shard.consumer_offsets.borrow();
         let committed = queue_id.and_then(|queue_id| offsets.offset(&self.topic.name, &self.group.name, queue_id));
-        matches!(*self.filter, Filter::All) && committed.is_some_and(|offset| offset < self.read.from.0)
+        self.read.filter.is_none() && committed.is_some_and(|offset| offset < self.read.from.0)
     }
 
     /// The result for a pull at or after the end of a moved queue.
@@ -423,7 +424,7 @@ fn accept(core: &Rc<Core>, request: Request, attempt: Attempt) -> Result<Accepte
     let up_to_end = end.map_or(MESSAGES_MAX, |end| {
         usize::try_from(end.0.saturating_sub(header.queue_offset)).unwrap_or(0)
     });
-    let read = ReadRequest {
+    let mut read = ReadRequest {
         queue,
         from: QueueOffset(header.queue_offset),
         max_messages: usize::try_from(header.max_msg_nums)
@@ -436,6 +437,10 @@ fn accept(core: &Rc<Core>, request: Request, attempt: Attempt) -> Result<Accepte
             .filter(|&bytes| bytes > 0),
         filter: (!matches!(*filter, Filter::All)).then(|| Arc::clone(&filter)),
     };
+    if group.lane.is_some() {
+        // A held pull keeps its own filter. Any message then wakes it, so both offsets follow the end of the queue.
+        read.filter = delivery::lanes::divide(core, &group, &header.topic, read.filter);
+    }
     let read = shard.engine.permit_read(&permit, queue_id, read);
     let take_reset = || {
         shard
@@ -635,7 +640,10 @@ fn respond_moved(core: &Core, accepted: &Accepted, (code, remark): (ResponseCode
     core.reply(&accepted.request.reply_to(), read.code, fill, Vec::new());
 }
 
-fn respond(core: &Rc<Core>, accepted: Accepted, result: ReadResult) {
+fn respond(core: &Rc<Core>, accepted: Accepted, mut result: ReadResult) {
+    if accepted.group.lane.is_some() {
+        lanes::discard_if_switched(core, &accepted, &mut result);
+    }
     if result.count > 0 && core.may_have_removed_copies(&accepted.topic.name) {
         return copies::respond_without_removed(core, accepted, result);
     }

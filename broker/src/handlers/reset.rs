@@ -281,6 +281,30 @@ pub(super) async fn store(
     group: &str,
     offset: i64,
 ) -> Result<(), Error> {
+    // A base that rewinds would skip the matching messages, so its lane rewinds too. A lane never skips with its base.
+    let lane = core.tables.borrow().lane_of_base(group);
+    let rewinds = |group| {
+        let committed = shard.consumer_offsets.borrow().offset(topic, group, queue_id)?;
+        let popped = core.delivery.of(shard).pop.pop_progress((topic, group), queue_id);
+        (popped.map_or(committed, |popped| popped.next) > offset).then_some(committed.min(offset))
+    };
+    if let Some(lane) = lane
+        .as_ref()
+        .filter(|lane| lane.owns_part_of(topic) && rewinds(group).is_some())
+        && let Some(offset) = rewinds(&lane.name)
+    {
+        store_own(core, shard, (topic, queue_id), &lane.name, offset).await?;
+    }
+    store_own(core, shard, (topic, queue_id), group, offset).await
+}
+
+async fn store_own(
+    core: &Core,
+    shard: &Rc<CoreShard>,
+    (topic, queue_id): (&str, QueueId),
+    group: &str,
+    offset: i64,
+) -> Result<(), Error> {
     shard.check_offsets_writable()?;
     shard.trust_reset((topic, group, queue_id), offset);
     let old = shard.consumer_offsets.borrow().offset(topic, group, queue_id);

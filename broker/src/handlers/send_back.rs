@@ -119,7 +119,18 @@ async fn store_copy(core: &Rc<Core>, call: &Call<SendBackRequest>, drops_message
     let header = &call.parameters;
     admission::permit(core, &call.request, Action::Pub, topics::retry_topic(&header.group))?;
     core.store.look_up_group(&header.group).await?;
-    let group = core.store.subscription_group(&header.group)?;
+    let lane = core.tables.borrow().lane(&header.group);
+    if lane
+        .as_ref()
+        .is_some_and(|lane| lane.state == metadata::lanes::State::Closed)
+    {
+        // The message was not committed when the lane was closed, so its base has it.
+        return Ok(Response::success());
+    }
+    // The base of a lane retries its messages.
+    let owner = lane.as_ref().map_or(&*header.group, |lane| &lane.base);
+    core.store.look_up_group(owner).await?;
+    let group = core.store.subscription_group(owner)?;
     // Read-only settings direct a consumer's own copy to another broker. Without such a copy they would lose it.
     if !drops_message && !core.settings().writable() {
         return Err(Error::NoPermission(format!(
@@ -130,7 +141,7 @@ async fn store_copy(core: &Rc<Core>, call: &Call<SendBackRequest>, drops_message
     if group.retry_queues == 0 {
         return Ok(Response::success());
     }
-    let retry_topic = core.tables.borrow().topic(&topics::retry_topic(&header.group));
+    let retry_topic = core.tables.borrow().topic(&topics::retry_topic(owner));
     if let Some(topic) = retry_topic.filter(|topic| !drops_message && !topic.writable()) {
         return Err(Error::NoPermission(format!(
             "the topic[{}] sending message is forbidden",
@@ -143,17 +154,29 @@ async fn store_copy(core: &Rc<Core>, call: &Call<SendBackRequest>, drops_message
     };
     let retries = message.reconsume_times;
     let max_retries = group.retry_limit(client_limit(&call.request, header.max_reconsume_times));
+    if lane.is_some() {
+        // A lane reads only original messages, whatever their producer has put there.
+        message.remove_property(names::RETRY_TOPIC);
+    }
     set_retry_topic(core, &call.request, &header.group, &mut message);
     message.reconsume_times = retries.saturating_add(1);
-    if retries >= max_retries || header.delay_level < 0 {
-        let message = dead_letter(&core.store, &header.group, message).await?;
+    let is_last = retries >= max_retries || header.delay_level < 0;
+    let is_retried = match &lane {
+        Some(lane) => Box::pin(delivery::lanes::return_failed(&core.store, lane, &mut message, is_last)).await?,
+        None => !is_last,
+    };
+    if !is_retried {
+        let message = dead_letter(&core.store, owner, message).await?;
         core.store_sent_back(message).await?;
     } else {
         let level = match header.delay_level {
             0 => FIRST_RETRY_LEVEL.saturating_add(retries),
             requested => requested,
         };
-        to_retry_topic(core, &group, message, level).await?;
+        if lane.is_none() {
+            to_retry_topic(core, &group, &mut message).await?;
+        }
+        store_delayed(core, &group, message, level).await?;
     }
     core.stats
         .sent_back(header.origin_topic.as_deref().unwrap_or_default(), &header.group);
@@ -243,17 +266,21 @@ fn identifies(origin_msg_id: Option<&str>, unique_id: Option<&str>, physical_off
     }
 }
 
-async fn to_retry_topic(
-    core: &Rc<Core>,
-    group: &SubscriptionGroup,
-    mut message: OwnedMessage,
-    level: i32,
-) -> Result<(), Error> {
+async fn to_retry_topic(core: &Core, group: &SubscriptionGroup, message: &mut OwnedMessage) -> Result<(), Error> {
     let queues = group.retry_queues;
     message.topic = topics::retry_topic(&group.name);
     core.ensure_topic(&message.topic, queues).await?;
     let chosen = u32::try_from(runtime::rng::random_below(u64::from(queues))).unwrap_or(0);
     message.queue_id = QueueId::new(chosen).unwrap_or(QueueId::ZERO);
+    Ok(())
+}
+
+async fn store_delayed(
+    core: &Rc<Core>,
+    group: &SubscriptionGroup,
+    mut message: OwnedMessage,
+    level: i32,
+) -> Result<(), Error> {
     if let Some(delay_ms) = group.enforced_delay_ms(message.reconsume_times.saturating_sub(1)) {
         let home = core.map.core_of(core.map.home(&message.topic, message.queue_id));
         let stored = core.call(home, move |core| async move {

@@ -3,6 +3,7 @@
 //! The verdicts follow from today's offsets and in-flight messages, and from the retries and dead letters in the key
 //! index. The times of other events come from a scan of the log. Nothing is recorded for this request's sake.
 
+mod lanes;
 mod lookup;
 mod timeline;
 mod verdict;
@@ -85,12 +86,24 @@ async fn story(core: &Rc<Core>, control: &Control, call: &Call<GetMessageStoryRe
     // Lite groups consume the message's copy in an LMQ.
     let topic = found.as_ref().map_or(&header.topic, |found| &found.stored.topic);
     let mut names = group_names(core, control, topic).await;
+    let record = found.as_ref().map(|found| message::decode(&found.record)).transpose()?;
+    let lanes = record.map_or_else(Vec::new, |record| lanes::of_message(core, &record, &header.topic));
+    names.extend(lanes.iter().map(|lane| lane.name.to_string()));
     names.retain(|name| {
         header.consumer_group.as_ref().is_none_or(|only| only == name) && may_see(core, &call.request, name)
     });
     story.omitted_groups = names.len().saturating_sub(GROUPS_MAX);
     let names = names.into_iter().take(GROUPS_MAX).collect();
     let mut groups = describe(core, control, &header.topic, names, found.as_ref()).await?;
+    let is_other_lane = |name: &str| {
+        core.tables
+            .borrow()
+            .lane(name)
+            .is_some_and(|lane| !lanes.contains(&lane))
+    };
+    for group in groups.iter_mut().filter(|group| is_other_lane(&group.name)) {
+        (group.is_wanted, group.original) = (Some(false), Standing::of(Verdict::FilteredOut, None));
+    }
     match &found {
         None => {
             let since_ms = header.copies_since.unwrap_or_default();
@@ -103,9 +116,11 @@ async fn story(core: &Rc<Core>, control: &Control, call: &Call<GetMessageStoryRe
             for (index, standing) in standings {
                 groups[index].original = standing;
             }
-            follow_copies(core, &lookup::Origin::of(&header.topic, found), &mut groups).await?;
+            let origin = lookup::Origin::of(&header.topic, found);
+            follow_copies(core, &origin, &mut groups).await?;
             let budget = (header.scan_bytes.and_then(|bytes| u64::try_from(bytes).ok()), began);
             timeline::scan(core, &found.stored, cursor, budget, &mut groups, &mut story).await?;
+            lanes::correct(core, &lanes, (&origin, found.subject.store_timestamp), &mut groups).await;
         }
         Some(_pending) => {
             for group in groups.iter_mut().filter(|group| group.is_wanted != Some(false)) {

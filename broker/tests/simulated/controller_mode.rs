@@ -4,6 +4,7 @@ mod confirm_offset;
 mod disk_pressure;
 mod expiry;
 mod handover;
+mod lanes;
 mod listeners;
 mod lost_messages;
 mod maintenance;
@@ -119,7 +120,11 @@ async fn run_broker(conf: String, checkpoint_bytes: Option<u64>) -> Result<bool,
 
 impl Group {
     fn new() -> Group {
-        let simulation = Simulation::new(crate::world::seed(), Options::default());
+        Group::with_seed(crate::world::seed())
+    }
+
+    fn with_seed(seed: u64) -> Group {
+        let simulation = Simulation::new(seed, Options::default());
         let controller = simulation.node("controller", IpAddr::from([10, 0, 1, 1]));
         simulation.start(controller, || async {
             let mut settings = namesrv::config::TABLE.defaults();
@@ -141,12 +146,15 @@ impl Group {
 
     /// A master with `lines` in its configuration and a slave in its SyncStateSet.
     fn pair(lines: &str) -> (Group, Member, Member) {
-        let group = Group::new();
-        let master = group.add(1, lines, None);
-        group.await_master(master);
-        let slave = group.add(2, lines, None);
-        group.await_that("the slave is in sync", || group.state().in_sync == 2);
-        (group, master, slave)
+        Group::new().with_pair(lines)
+    }
+
+    fn with_pair(self, lines: &str) -> (Group, Member, Member) {
+        let master = self.add(1, lines, None);
+        self.await_master(master);
+        let slave = self.add(2, lines, None);
+        self.await_that("the slave is in sync", || self.state().in_sync == 2);
+        (self, master, slave)
     }
 
     fn add(&self, host: u8, lines: &str, disk: Option<DiskImage>) -> Member {

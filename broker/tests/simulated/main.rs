@@ -34,6 +34,7 @@ mod grpc_shared_ids;
 mod grpc_shutdown;
 mod imported_transactions;
 mod incidents;
+mod lanes;
 mod listeners;
 mod lite;
 mod live_records;

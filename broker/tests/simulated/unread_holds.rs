@@ -86,6 +86,23 @@ fn assert_not_held(world: &World) {
 }
 
 #[test]
+fn a_lane_without_clients_holds_its_messages_until_it_is_closed_on_the_full_disk() {
+    let world = subscribe(World::new(&lines(""), &[]));
+    ok(world.heartbeat(crate::lanes::base("*")));
+    crate::lanes::change(&world, metadata::lanes::Step::Open);
+    ok(world.send_with("T", 0, "env\u{1}gray\u{2}", b"gray"));
+    send_backlog(&world, "T", 0);
+    ok(world.commit("g", "T", 0, BACKLOG + 1));
+    fill_to(&world, world.broker, 92);
+    let remark = world.send("T", 0, b"m").remark();
+    assert!(remark.contains("mqadmin lane close --lane gray"), "{remark}");
+    ok(world.heartbeat(crate::lanes::base("*")));
+    assert_eq!(crate::lanes::change(&world, metadata::lanes::Step::Close), 1);
+    assert_not_held(&world);
+    assert!(min_offset(&world, "T", 0) > 0);
+}
+
+#[test]
 fn a_full_disk_deletes_only_consumed_messages_and_sends_resume_with_consumption() {
     let world = with_backlog("");
     ok(world.commit("g", "T", 0, 10));

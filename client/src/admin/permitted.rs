@@ -4,7 +4,7 @@
 use super::Admin;
 use crate::error::Error;
 use protocol::access::PERMITTED_ONLY;
-use protocol::body::group::SubscriptionGroupWrapper;
+use protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
 use protocol::body::topic::TopicConfigAndMappingSerializeWrapper;
 use protocol::quota::QuotaStatus;
 use protocol::request_code::RequestCode;
@@ -12,6 +12,21 @@ use protocol::request_code::RequestCode;
 const FLAGS: &[(&str, bool)] = &[(PERMITTED_ONLY, true)];
 
 impl Admin {
+    /// Passes each of a broker's groups that the user may see to `visit`.
+    ///
+    /// # Errors
+    /// Same as [`Client::invoke`](crate::Client::invoke).
+    pub async fn visit_permitted_groups(
+        &self,
+        broker: &str,
+        mut visit: impl FnMut(SubscriptionGroupConfig),
+    ) -> Result<(), Error> {
+        let add = |page: SubscriptionGroupWrapper| page.subscription_group_table.into_values().for_each(&mut visit);
+        self.visit_pages(broker, RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, FLAGS, add)
+            .await?;
+        Ok(())
+    }
+
     /// Returns the names of a broker's topics that the user may see.
     ///
     /// # Errors

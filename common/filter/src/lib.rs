@@ -35,6 +35,14 @@ pub enum Filter {
         /// The queue's minimum offset.
         oldest: i64,
     },
+    /// For a lane or its base: the consumer's own filter, restricted to one side of the lane's rule.
+    Divided {
+        of: Arc<Filter>,
+        rule: Arc<Filter>,
+        keeps_matching: bool,
+    },
+    /// Matches no message.
+    Nothing,
 }
 
 /// Property of a message rewritten by compaction: its previous queue offset.
@@ -105,7 +113,8 @@ impl Filter {
     pub fn wants_tag(&self, tag_hash: i64) -> bool {
         match self {
             Filter::Tags(tags) => tags.contains(tag_hash),
-            Filter::Kept { of, .. } => of.wants_tag(tag_hash),
+            Filter::Kept { of, .. } | Filter::Divided { of, .. } => of.wants_tag(tag_hash),
+            Filter::Nothing => false,
             Filter::All | Filter::Sql(_) | Filter::Retried(_) => true,
         }
     }
@@ -113,7 +122,10 @@ impl Filter {
     /// Whether [`Filter::wants`] must be checked in addition to [`Filter::wants_tag`].
     #[must_use]
     pub fn reads_properties(&self) -> bool {
-        matches!(self, Filter::Sql(_) | Filter::Retried(_) | Filter::Kept { .. })
+        matches!(
+            self,
+            Filter::Sql(_) | Filter::Retried(_) | Filter::Kept { .. } | Filter::Divided { .. }
+        )
     }
 
     /// Whether a record matches, given that its tag hash passed [`Filter::wants_tag`].
@@ -121,6 +133,12 @@ impl Filter {
     pub fn wants(&self, record: &RecordView<'_>) -> bool {
         match self {
             Filter::All | Filter::Tags(_) => true,
+            Filter::Nothing => false,
+            Filter::Divided {
+                of,
+                rule,
+                keeps_matching,
+            } => rule.wants(record) == *keeps_matching && of.wants(record),
             Filter::Sql(sql) => sql.matches(|name| record.property(name)),
             Filter::Kept { of, oldest } => {
                 let before = record.property(KEPT_FROM).and_then(|offset| offset.parse::<i64>().ok());

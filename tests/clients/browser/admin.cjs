@@ -149,7 +149,33 @@ async function viewing_shows_clients_and_rates_and_writes_nothing() {
   check(missingBrokers.length === 0 && points.length === 61 && points.at(-1).inTps !== null, `no rate history: ${JSON.stringify(points.at(-1))}`);
 }
 
+async function a_lane_is_opened_and_closed() {
+  const condition = `env = '${MARKUP.replaceAll("'", '')}'`, consumer = await Remoting.connect(options.broker);
+  await mqadmin('updateTopic', '-c', 'DefaultCluster', '-t', 'parcels', '-r', '1', '-w', '1');
+  await consumer.consume('stable', 'courier', 'parcels');
+  const lanes = async () => (await json('lane', 'list', '-g', 'courier')).lanes.map(({ lane, state, where }) => [lane, state, where]);
+  for (const [width, language, [start, close]] of [[1400, 'en', ['New lane', 'Close lane']], [380, 'zh', ['开启泳道', '关闭泳道']]]) {
+    const [page, seen] = await open(width, language);
+    const submit = async () => {
+      await page.locator('dialog button[type=submit]').click();
+      await page.locator('dialog').waitFor({ state: 'detached' });
+    };
+    await go(page, 'group/courier');
+    await page.getByRole('button', { name: start, exact: true }).click();
+    await page.locator('dialog [name=topic]').fill('parcels');
+    await page.locator('dialog [name=where]').fill(condition);
+    await submit();
+    await page.locator('td code', { hasText: condition }).waitFor();
+    checkSame(await lanes(), [['courier_gray', 'open', condition]]);
+    await checkLayout(page, `lane-${language}`);
+    await page.getByRole('button', { name: close, exact: true }).click();
+    await submit();
+    checkSame(await lanes(), [['courier_gray', 'closed', condition]]);
+    await seen.close();
+  }
+}
+
 // Viewing comes before the first `message.ttl`, with which a broker logs its clock every 30 s.
 module.exports = options.brief
   ? [forms_change_only_what_was_edited]
-  : [forms_change_only_what_was_edited, viewing_shows_clients_and_rates_and_writes_nothing, a_dangerous_edit_asks_first, groups_are_created_edited_and_deleted, a_group_is_paused_and_its_client_excluded, quotas_are_created_and_deleted];
+  : [forms_change_only_what_was_edited, viewing_shows_clients_and_rates_and_writes_nothing, a_dangerous_edit_asks_first, groups_are_created_edited_and_deleted, a_group_is_paused_and_its_client_excluded, a_lane_is_opened_and_closed, quotas_are_created_and_deleted];

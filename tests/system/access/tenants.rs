@@ -115,6 +115,9 @@ fn body(code: Code, fields: &Fields) -> String {
         Code::QUERY_ASSIGNMENT | Code::SET_MESSAGE_REQUEST_MODE | Code::UPDATE_AND_CREATE_STATIC_TOPIC => {
             format!(r#"{{{names},"mode":"POP"}}"#)
         }
+        Code::CHANGE_LANE => {
+            format!(r#"{{"step":"open","lane":"shop","base":"{group}","topics":["{topic}"],"expression":"TRUE"}}"#)
+        }
         Code::BATCH_ACK_MESSAGE => {
             format!(r#"{{"acks":[{{"t":"{topic}","c":"{group}","r":"0","pt":{pop_time},"b":"AQ=="}}]}}"#)
         }

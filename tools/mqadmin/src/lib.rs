@@ -49,6 +49,7 @@ mod group_summary;
 mod ha;
 mod json_input;
 mod json_text;
+mod lanes;
 mod lite;
 mod message;
 mod message_query;

@@ -121,6 +121,7 @@ pub(super) fn entries() -> impl Iterator<Item = &'static Entry> {
         super::group_summary::COMMANDS,
         super::group::COMMANDS,
         super::suspension::COMMANDS,
+        super::lanes::COMMANDS,
         super::lite::COMMANDS,
         super::clients::COMMANDS,
         super::message::COMMANDS,
@@ -148,10 +149,11 @@ pub(super) fn entries() -> impl Iterator<Item = &'static Entry> {
 }
 
 /// The nouns of the noun-verb form, with their descriptions.
-pub(super) const NOUNS: [(&str, &str); 14] = [
+pub(super) const NOUNS: [(&str, &str); 15] = [
     ("cluster", "Clusters: brokers and their load"),
     ("topic", "Topics: list, routes, offsets, settings"),
     ("group", "Consumer groups: lag, settings, offsets, clients"),
+    ("lane", "Lanes: canary releases of consumers"),
     ("lite", "Lite topics: messages, subscribers, lag"),
     ("message", "Messages: send, find, read, trace"),
     ("broker", "Brokers: statistics, configuration, maintenance"),

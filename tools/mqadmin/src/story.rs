@@ -273,6 +273,8 @@ fn verdict_text(verdict: Verdict) -> &'static str {
         Verdict::InFlight => "in flight",
         Verdict::Consumed => "consumed",
         Verdict::FilteredOut => "filtered out",
+        Verdict::InLane => "left to its lane",
+        Verdict::Returned => "returned to its base",
         Verdict::Retrying => "retrying",
         Verdict::DeadLetter => "dead letter",
         Verdict::Expired => "expired",
@@ -291,6 +293,7 @@ fn note_text(note: Note) -> &'static str {
         Note::MayHaveExpired => "the group has passed it, but it may have expired or been lost first",
         Note::Skipped => "the group skipped it by a filter, its start position or a reset; it may have rewound since",
         Note::RetriesUnchecked => "the group has passed it, but its retries and dead letters could not all be checked",
+        Note::LaneOrBase => "by the lane or by its base; it is older than the latest opening of the lane",
         Note::Other => "the broker's note needs a newer mqadmin",
     }
 }

@@ -6,9 +6,11 @@
 //!
 //! Rare waits are boxed, because every pop would otherwise carry and copy their state.
 
+mod lane_retries;
 mod redelivery;
 mod waiting;
 
+use crate::lanes;
 use crate::pop::changes::log_and_apply;
 use crate::pop::held_pops::PopKey;
 use crate::pop::idle_queues::{PopQueues, Watch};
@@ -20,6 +22,7 @@ use auth::Permit;
 use bytes::Bytes;
 use engine::{Position, QueueBounds, QueueSlot, ReadRequest, ReadStatus};
 use filter::Filter;
+use metadata::copies::SubscriptionGroup;
 use metadata::error::Error;
 use metadata::meta::pop::PopEvent;
 use protocol::message::receipt::{PopTopic, PoppedQueue};
@@ -416,6 +419,12 @@ impl QueuePoll<'_> {
         self.read_messages(&plan, preference, (room, bytes_max), &mut taken)
             .await?;
         drop(admitted);
+        if !taken.redelivered.is_empty() && poll.invisible_ms.is_some() && poll.attempt.is_none() {
+            let lane = self.pops.tables.borrow().lane(&poll.consumer_group);
+            if let Some(lane) = lane {
+                Box::pin(self.pass_retries_to_base(&lane, &mut taken)).await;
+            }
+        }
         if self.is_stale() {
             return Ok(());
         }
@@ -581,6 +590,8 @@ impl QueuePoll<'_> {
         }
         match self.poll.start {
             _ if self.topic != self.poll.topic.topic() => return Ok(min),
+            // The base of a lane may have skipped any message.
+            _ if self.pops.tables.borrow().lane(&self.poll.consumer_group).is_some() => return Ok(min),
             Start::Oldest => return Ok(min),
             Start::Time(time_ms) => return self.shard.first_offset_since(self.slot, time_ms).await,
             Start::Unknown(mode) => return Err(unknown_mode(mode, &self.poll.consumer_group, self.topic)),
@@ -643,8 +654,8 @@ impl QueuePoll<'_> {
             .unwrap_or(0)
     }
 
-    /// The filter for new messages, which begin at offset `from`.
-    fn filter(&self, from: i64) -> Option<Arc<Filter>> {
+    /// The filter for new messages, which begin at offset `from`. `divided` is the group if it is or has a lane.
+    fn filter(&self, from: i64, divided: Option<&SubscriptionGroup>) -> Option<Arc<Filter>> {
         let keeps_newest = self.pops.tables.borrow().topic(self.topic)?.is_compacted;
         let QueueBounds {
             min: oldest, max: end, ..
@@ -652,7 +663,10 @@ impl QueuePoll<'_> {
         // A notification does not advance the group, so it would scan a long backlog again and again.
         let is_too_long = self.poll.invisible_ms.is_none()
             && end.0 - from >= self.pops.settings().config.max_message_filter_num_for_notification;
-        let own = self.poll.filter.clone().filter(|_filter| !is_too_long);
+        let mut own = self.poll.filter.clone().filter(|_filter| !is_too_long);
+        if let Some(group) = divided.filter(|_group| !is_too_long) {
+            own = lanes::divide(self.pops, group, self.topic, own);
+        }
         if !keeps_newest {
             return own;
         }
@@ -663,7 +677,14 @@ impl QueuePoll<'_> {
     /// Reads messages that have never been delivered.
     async fn read_new(&self, room: usize, bytes_max: usize, taken: &mut Taken) -> Result<(), Error> {
         loop {
-            let (records, next) = self.read(taken.next, room, bytes_max, self.filter(taken.next)).await?;
+            let divided = self.pops.tables.borrow().divided_group(&self.poll.consumer_group);
+            let filter = self.filter(taken.next, divided.as_deref());
+            let (records, next) = self.read(taken.next, room, bytes_max, filter).await?;
+            match divided {
+                Some(group) if !group.consume_enable => return Ok(()),
+                Some(group) if lanes::has_switched(self.pops, &group) => continue,
+                _ => {}
+            }
             // Messages that do not match the filter are done, and there may be many of them.
             let ends = !records.is_empty() || next <= taken.next;
             taken.next = next.max(taken.next);

@@ -74,12 +74,16 @@ impl Progress {
         (queue_id, next): (QueueId, i64),
         position: Position,
     ) -> UnreadHold {
+        let consume = match self.context.tables.borrow().lane(group) {
+            Some(_lane) => format!("return the messages to the base (mqadmin lane close --lane {group})"),
+            None => "consume the messages".to_owned(),
+        };
         UnreadHold {
             position,
             holder: group.to_owned(),
             cause: format!("group {group} has yet to consume queue {queue_id} of topic {topic} from offset {next}"),
             fix: format!(
-                "consume the messages, skip them (mqadmin group skip -g {group} -t {topic}), stop and delete the group, or set \
+                "{consume}, skip them (mqadmin group skip -g {group} -t {topic}), stop and delete the group, or set \
                  cleanFileForciblyEnable=true to delete unread messages"
             ),
             // Without a master nothing fills the disk, and this may be the only copy.

@@ -3,6 +3,7 @@
 //! A pop group's stored offset stays at its first unacknowledged message, while the group consumes later ones. The
 //! distance from that offset to the end of the queue is therefore not its lag.
 
+use crate::lanes::owned_count;
 use crate::pop::in_flight::PopProgress;
 use crate::progress::Progress;
 use engine::archive::Backlog;
@@ -32,12 +33,21 @@ impl Progress {
         existing.map(str::to_owned).collect()
     }
 
+    /// The messages in a range of offsets, without those that belong to the group's lane or base.
+    async fn owned(&self, names: (&str, &str), slot: QueueSlot, range: std::ops::Range<i64>) -> Backlog {
+        let mut backlog = self.engine.backlog(slot, range.clone()).await;
+        backlog.count = owned_count(self, names, (slot, range), backlog.count).await;
+        backlog
+    }
+
     /// A group without an offset has the whole queue as lag.
     pub async fn queue_lag(&self, (topic, group): (&str, &str), (queue_id, slot): (QueueId, QueueSlot)) -> QueueLag {
         let QueueBounds { min, max, .. } = self.engine.queue_bounds(slot);
         let stored = self.consumer_offsets.borrow().offset(topic, group, queue_id);
         if let Some(popped) = self.pop_progress((topic, group), queue_id) {
-            let undelivered = self.engine.backlog(slot, popped.next.clamp(min.0, max.0)..max.0).await;
+            let undelivered = self
+                .owned((topic, group), slot, popped.next.clamp(min.0, max.0)..max.0)
+                .await;
             return QueueLag {
                 count: popped.unfinished + undelivered.count,
                 in_flight: popped.invisible,
@@ -48,12 +58,16 @@ impl Progress {
         }
         let next = stored.unwrap_or(0).clamp(min.0, max.0);
         let pulled = self.pull_offsets.borrow().get(group, slot.index()).clamp(next, max.0);
-        let unconsumed = self.engine.backlog(slot, next..max.0).await;
+        let unconsumed = self.owned((topic, group), slot, next..max.0).await;
         QueueLag {
             count: unconsumed.count,
-            in_flight: self.engine.backlog(slot, next..pulled).await.count,
+            in_flight: self
+                .owned((topic, group), slot, next..pulled)
+                .await
+                .count
+                .min(unconsumed.count),
             oldest: (unconsumed.count > 0).then_some(unconsumed.first),
-            undelivered: self.engine.backlog(slot, pulled..max.0).await,
+            undelivered: self.owned((topic, group), slot, pulled..max.0).await,
             popped: None,
         }
     }

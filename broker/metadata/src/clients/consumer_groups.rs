@@ -341,6 +341,12 @@ impl<C: ChannelName> ConsumerGroups<C> {
         self.groups.get(consumer_group).map(|group| group.message_model)
     }
 
+    /// Returns how a group consumes, or `None` if it has no members.
+    #[must_use]
+    pub fn kind(&self, consumer_group: &str) -> Option<ConsumeType> {
+        self.groups.get(consumer_group).map(|group| group.consume_type)
+    }
+
     /// The groups that subscribe to a topic.
     pub fn subscribers(&self, topic: &str) -> impl Iterator<Item = &Arc<str>> {
         self.subscribers.get(topic)

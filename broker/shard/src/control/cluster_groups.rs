@@ -251,5 +251,8 @@ impl Control {
 
 /// If brokers disagree, such a configuration wins, because serving the group otherwise reorders or withholds messages.
 fn has_special_kind(config: &SubscriptionGroupConfig) -> bool {
-    config.consume_message_orderly || has_members(config) || config.attributes.contains_key(LITE_BIND_TOPIC)
+    config.consume_message_orderly
+        || has_members(config)
+        || metadata::lanes::is_lane(config)
+        || config.attributes.contains_key(LITE_BIND_TOPIC)
 }

@@ -156,5 +156,6 @@ fn new_group(group: &str) -> Arc<SubscriptionGroup> {
         priority_factor: 100,
         sys_flag: 0,
         lite: None,
+        lane: None,
     })
 }

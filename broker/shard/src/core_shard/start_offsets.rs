@@ -133,7 +133,10 @@ impl CoreShard {
     }
 
     /// Makes all committed records durable.
-    pub(crate) async fn sync(&self) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// The sync fails.
+    pub async fn sync(&self) -> Result<(), Error> {
         let synced = self.engine.flush().await;
         synced.map_err(|error| Error::store("syncing the log", &error))
     }

@@ -105,11 +105,13 @@ fn deletion_mark(committed: i64) -> QueueLoss {
 
 impl CoreShard {
     /// Whether a group's offsets in a topic are left over from its deletion. They are neither lag nor loss. That also
-    /// holds for a broadcasting group of gRPC clients, and for its members, whose clients may have left for good.
+    /// holds for a broadcasting group of gRPC clients, and for its members, whose clients may have left for good,
+    /// and for a closed lane.
     #[must_use]
     pub fn is_deleted_group(&self, topic: &str, group: &str) -> bool {
-        if let Some(group) = self.context.tables.borrow().group(group) {
-            return group.has_members;
+        let tables = self.context.tables.borrow();
+        if let Some(known) = tables.group(group) {
+            return known.has_members || tables.is_idle_lane(group, topic);
         }
         let (offsets, losses) = (self.consumer_offsets.borrow(), self.unread_losses.borrow());
         let is_marked = |(queue_id, committed)| losses.get(topic, group, queue_id) == deletion_mark(committed);

@@ -1,6 +1,7 @@
 //! The topics and groups that each JSON request body names.
 
 use auth::Need;
+use metadata::lanes::{LaneChange, Step};
 use protocol::access::Action;
 use protocol::body::assignment::{QueryAssignmentRequestBody, SetMessageRequestModeRequestBody};
 use protocol::body::group::{
@@ -82,6 +83,22 @@ impl Body for SubscriptionGroupList {
     fn needs(&self, action: Action) -> Vec<Need<'_>> {
         let groups = self.group_config_list.iter();
         groups.flat_map(|group| group.needs(action)).collect()
+    }
+}
+
+impl Body for LaneChange {
+    /// A lane consumes in place of its base, so only a user who may do that can open one. The owner of the base can
+    /// always close it.
+    fn needs(&self, action: Action) -> Vec<Need<'_>> {
+        let mut needs = vec![Need::Group(action, &self.base)];
+        if !matches!(self.step, Step::Disable | Step::Close) {
+            needs.extend([
+                Need::Group(Action::Sub, &self.base),
+                Need::Group(Action::Create, &self.lane),
+            ]);
+            needs.extend(self.topics.iter().map(|topic| Need::Topic(Action::Sub, topic)));
+        }
+        needs
     }
 }
 

@@ -11,6 +11,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+/// The losses of a closed lane stay, because its base did not get those messages either.
+fn is_reported(shard: &shard::core_shard::CoreShard, topic: &str, group: &str) -> bool {
+    !shard.is_deleted_group(topic, group) || shard.context.tables.borrow().lane(group).is_some()
+}
+
 /// The losses of all groups, by group and topic.
 pub(crate) async fn all(core: &Rc<Core>) -> BTreeMap<(String, String), Loss> {
     let of_cores = core.call_all(|core| async move {
@@ -18,7 +23,7 @@ pub(crate) async fn all(core: &Rc<Core>) -> BTreeMap<(String, String), Loss> {
         for shard in core.own_shards() {
             for record in shard.loss_records() {
                 if let Some(loss) = reported(record.loss)
-                    && !shard.is_deleted_group(&record.topic, &record.consumer_group)
+                    && is_reported(shard, &record.topic, &record.consumer_group)
                 {
                     let group = shared_name(&record.consumer_group).to_owned();
                     sums.entry((group, reported_name(&record.topic)))
@@ -40,7 +45,7 @@ pub(super) async fn of_group(core: &Rc<Core>, group: Arc<str>) -> BTreeMap<Strin
             let losses = shard.unread_losses.borrow();
             sum(losses
                 .of_group(&group)
-                .filter(|(topic, _loss)| !shard.is_deleted_group(topic, &group))
+                .filter(|(topic, _loss)| is_reported(shard, topic, &group))
                 .map(|(topic, loss)| (reported_name(topic), loss)))
         });
         std::future::ready(sum(of_shards))

@@ -119,7 +119,7 @@ async fn of_core(core: Rc<Core>, group: Arc<str>, topics: Arc<BTreeSet<String>>)
 fn queue_count(core: &Core, topic: &str, group: &str) -> u32 {
     let tables = core.tables.borrow();
     let lite = tables.group(group).and_then(|group| group.lite.clone());
-    let is_read = lite.is_none_or(|lite| *lite.parent != *topic);
+    let is_read = lite.is_none_or(|lite| *lite.parent != *topic) && !tables.is_idle_lane(group, topic);
     tables
         .topic(topic)
         .filter(|_topic| is_read)
@@ -151,12 +151,15 @@ async fn inspect(core: &Core, shard: &Progress, names: (&str, &str), queue_id: Q
             queue.popped_head = Some(popped);
             queue.ready_age_ms = age_ms(shard, slot, first_ready).await?;
         }
-        queue.is_lag_contiguous = lag.count
-            >= shard
-                .engine
-                .backlog(slot, head..shard.engine.queue_bounds(slot).max.0)
-                .await
-                .count;
+        // The lag of a lane or its base omits the other's messages, which says nothing about acknowledgements.
+        let is_divided = lag.popped.is_none() && core.tables.borrow().divided_group(names.1).is_some();
+        queue.is_lag_contiguous = is_divided
+            || lag.count
+                >= shard
+                    .engine
+                    .backlog(slot, head..shard.engine.queue_bounds(slot).max.0)
+                    .await
+                    .count;
         queue.head_offset = Some(first_wanted(core, shard, slot, &queue, (names, head)).await);
         queue.head_age_ms = age_ms(shard, slot, head).await?;
     }

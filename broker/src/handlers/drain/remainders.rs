@@ -106,7 +106,11 @@ fn classify(core: &Core, topic: &str, progress: &Progress, mut add: impl FnMut(K
             // The group of this retry topic has yet to read it.
             add(Kind::Backlog, topic, stored);
         }
-        for group in progress.groups.iter().filter(|group| !has_members(core, group)) {
+        for group in progress
+            .groups
+            .iter()
+            .filter(|group| !has_members(core, group) && !tables.is_idle_lane(group, topic))
+        {
             add(Kind::Backlog, &format!("{topic}@{group}"), backlog(group));
         }
         let mut slowest = BTreeMap::<&str, u64>::new();

@@ -326,6 +326,7 @@ pub(super) const GROWING: &[Case] = &[
         .after(&[times(8, Code::UPDATE_CONSUMER_OFFSET, "queueId=# commitOffset=0", "")]),
     case(Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, "", r##"{"groupName":"g#"}"##).undone_by(&[DELETE_GROUPS]),
     case(Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST, "", r##"{"groupConfigList":[{"groupName":"g#","subscriptionDataSet":[<50,{"topic":"t^","expression":"*"}>]}]}"##).times(300).undone_by(&[DELETE_GROUPS]),
+    case(Code::CHANGE_LANE, "", r##"{"step":"create","lane":"g#","base":"g","topics":["T"],"expression":"n IN (<50,'^'>)"}"##).times(300).prepays(3).undone_by(&[DELETE_GROUPS]),
     case(Code::GET_SUBSCRIPTIONGROUP_CONFIG, "group=g#", "").undone_by(&[DELETE_GROUPS]),
     case(Code::UPDATE_AND_GET_GROUP_FORBIDDEN, "topic=t#-<10_0123456789> readable=false", "").times(3000).undone_by(&[DELETE_G]),
     case(Code::SUSPEND_CONSUMPTION, "group=g excluded=true clientId=c#", "").times(500).undone_by(&[DELETE_G]),

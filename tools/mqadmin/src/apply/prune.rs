@@ -23,6 +23,8 @@ pub(super) async fn add_goals(context: &Context, file: &mut ClusterFile, cluster
             {
                 let is_kept = match object {
                     Object::Topic(_) if state.static_topics.contains(&key.name) => true,
+                    // A running canary would create it again as an ordinary group, and receive all messages.
+                    Object::Group(group) if metadata::lanes::is_lane(group) => true,
                     Object::User(_) if context.username.as_ref() == Some(&key.name) => true,
                     // The servers' account is a super user of their configuration. Apache's brokers do not report
                     // which users those are.

@@ -384,7 +384,7 @@ async fn read_tables(admin: &Admin, master: &str, with_fifo: bool, state: &mut B
     state.topics = admin.all_topic_config(master).await?.topic_config_table;
     let mut by_client_id = Vec::new();
     for (name, config) in admin.all_group_config(master).await?.subscription_group_table {
-        if !config.consume_enable {
+        if !config.consume_enable && !metadata::lanes::is_lane(&config) {
             state.disabled_groups.insert(name.clone());
         }
         let suspension = Suspension::of(&config.attributes);

@@ -4,6 +4,7 @@ pub(super) mod causes;
 pub(super) mod failures;
 mod findings;
 mod held_queues;
+mod lanes;
 pub(super) mod reports;
 
 use super::finding::{Finding, info};

@@ -258,6 +258,8 @@ impl<'a> Group<'a> {
         let is_disputed = self.disputed.contains(subscribed_name(queue));
         let cause = match is_read {
             _ if queue.lag <= 0 => None,
+            // See [`super::lanes`].
+            _ if (report.backlog.lane.as_ref()).is_some_and(|lane| lane.state != metadata::lanes::State::Open) => None,
             _ if queue.is_disabled => Some(Cause::Disabled),
             _ if report.is_paused() => Some(Cause::Paused),
             false if report.backlog.is_slave && !report.is_limited => Some(Cause::NoMaster),

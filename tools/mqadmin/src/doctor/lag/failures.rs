@@ -22,6 +22,7 @@ pub(in crate::doctor) fn failures(group: &str, reports: &[&Report]) -> Vec<Findi
     refused
         .chain(shared_id(group, reports))
         .chain(lost(group, reports))
+        .chain(super::lanes::findings(group, reports))
         .collect()
 }
 

@@ -157,6 +157,9 @@ impl Affected<'_> {
     }
 
     fn no_consumer(&self, has_members: bool) -> Finding {
+        if self.queues[0].report.backlog.lane.is_some() {
+            return super::lanes::no_consumer(self.group, self.lag());
+        }
         let topics = self.topics();
         let mut cause = format!("it is {} behind ({topics}) and has no consumer", self.messages());
         let fix = if has_members {

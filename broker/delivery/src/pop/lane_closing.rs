@@ -1,0 +1,230 @@
+//! Copies the messages that a disabled lane has not consumed to its base.
+//!
+//! The lane's offset passes a message only after its copy is durable, so an interrupted run can be repeated. The offset
+//! is saved as a reset, which the commits of a running consumer cannot undo.
+
+use crate::lanes::Receiver;
+use crate::pop::changes::log_and_apply;
+use crate::pop::relocation::GroupQueue;
+use crate::pop::{PopShard, Pops};
+use bytes::Bytes;
+use engine::{QueueSlot, ReadRequest};
+use filter::Filter;
+use metadata::error::Error;
+use metadata::lanes::Lane;
+use metadata::meta::pop::PopEvent;
+use protocol::message::record::Records;
+use protocol::model::{QueueId, QueueOffset};
+use runtime::Instant;
+use shard::context::PerCore;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+const BATCH_MESSAGES: usize = 1024;
+const BATCH_BYTES: usize = 256 << 10;
+/// Longer than a master needs to remove a stalled slave from its SyncStateSet.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
+const CONFIRM_POLL: Duration = Duration::from_millis(10);
+
+/// Copies the messages in this core's queues, and returns their number. The core's tables must show the lane disabled.
+///
+/// # Errors
+/// The base cannot receive a message, the store fails, or the lane has changed meanwhile.
+#[runtime::boxed(?Send)]
+pub async fn copy_to_base(pops: Rc<Pops>, lane: Arc<Lane>) -> Result<u64, Error> {
+    // The base reads all later messages itself. Those after the confirm offset count too, because an earlier
+    // master may have shown them.
+    let mut queues = Vec::new();
+    for shard in pops.pop_shards() {
+        for topic in &lane.topics {
+            let slots = shard.engine.slots_of(topic).into_iter();
+            queues.extend(slots.map(|slot| (shard, topic, slot, shard.engine.committed_queue_bounds(slot).max.0)));
+        }
+    }
+    let mut copied = 0;
+    for (shard, topic, slot, end) in queues {
+        let Some(queue_id) = QueueId::new(shard.engine.queue_name(slot).1) else {
+            continue;
+        };
+        let mut queue = LaneQueue {
+            pops: &pops,
+            lane: &lane,
+            shard,
+            key: (topic, &lane.name, queue_id),
+            slot,
+            copied: 0,
+        };
+        queue.copy_in_flight().await?;
+        queue.copy_undelivered(end).await?;
+        copied += queue.copied;
+    }
+    Ok(copied)
+}
+
+struct LaneQueue<'a> {
+    pops: &'a Pops,
+    lane: &'a Arc<Lane>,
+    shard: &'a PopShard,
+    key: (&'a str, &'a str, QueueId),
+    slot: QueueSlot,
+    copied: u64,
+}
+
+impl LaneQueue<'_> {
+    async fn copy_in_flight(&mut self) -> Result<(), Error> {
+        let (topic, group, queue_id) = self.key;
+        let Some(popped) = self.shard.pop_progress((topic, group), queue_id) else {
+            return Ok(());
+        };
+        let in_flight = self
+            .shard
+            .pop_ledger
+            .borrow()
+            .queue(topic, group, queue_id)
+            .map(|queue| {
+                let offsets = queue.in_flight().map(|(queue_offset, _copy)| queue_offset);
+                offsets.collect::<Vec<_>>()
+            });
+        let mut batch = Vec::new();
+        for queue_offset in in_flight.unwrap_or_default() {
+            batch.extend(self.read_in_flight(queue_offset).await?);
+            if batch.len() >= BATCH_MESSAGES || batch.iter().map(Bytes::len).sum::<usize>() >= BATCH_BYTES {
+                self.store(&std::mem::take(&mut batch)).await?;
+            }
+            runtime::yield_now().await;
+        }
+        self.store(&batch).await?;
+        let begin = PopEvent::Begin {
+            queue_offset: popped.next,
+            since_ms: runtime::wall_clock_ms(),
+        };
+        log_and_apply(self.shard, self.key, &[begin])
+    }
+
+    async fn read_in_flight(&self, queue_offset: i64) -> Result<Vec<Bytes>, Error> {
+        let (records, _next) = self.read(queue_offset..queue_offset + 1, None).await?;
+        if !records.is_empty() || queue_offset < self.shard.engine.start_offset(self.slot).0 {
+            return Ok(records);
+        }
+        let (shard, (topic, group, queue_id)) = (self.shard, self.key);
+        let copy = (shard.pop_ledger.borrow().queue(topic, group, queue_id)).and_then(|all| all.copy_of(queue_offset));
+        let queue = GroupQueue {
+            shard,
+            topic,
+            group,
+            queue_id,
+        };
+        Ok(Vec::from_iter(queue.read(queue_offset, copy).await?))
+    }
+
+    async fn copy_undelivered(&mut self, end: i64) -> Result<(), Error> {
+        let (topic, group, queue_id) = self.key;
+        let offset_of = |group| self.shard.consumer_offsets.borrow().offset(topic, group, queue_id);
+        let read_queues = self
+            .pops
+            .tables
+            .borrow()
+            .topic(topic)
+            .map_or(0, |topic| topic.read_queues);
+        if queue_id.get() >= read_queues && offset_of(&self.lane.base).is_none() {
+            // The base has never read this removed queue.
+            return Ok(());
+        }
+        let mut from = offset_of(group).unwrap_or(0).max(0);
+        self.shard.note_expired(group, self.slot, from);
+        let deadline = Instant::now() + CONFIRM_TIMEOUT;
+        while self.shard.engine.queue_bounds(self.slot).max.0 < end && from < end && Instant::now() < deadline {
+            runtime::sleep(CONFIRM_POLL).await;
+        }
+        while from < end {
+            let (records, next) = self.read(from..end, Some(Arc::clone(&self.lane.rule))).await?;
+            if next <= from {
+                return Err(Error::Busy(format!(
+                    "queue {queue_id} of topic {topic} has messages that are not replicated yet; fix: retry"
+                )));
+            }
+            self.store(&records).await?;
+            from = next;
+            if !records.is_empty() || from == end {
+                self.shard.trust_reset(self.key, from);
+                self.shard
+                    .consumer_offsets
+                    .borrow_mut()
+                    .reset(topic, group, queue_id, from);
+                self.shard.save_reset_offsets().await?;
+            }
+            runtime::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Returns the first records in a range of offsets, and the offset at which to continue.
+    async fn read(&self, range: std::ops::Range<i64>, filter: Option<Arc<Filter>>) -> Result<(Vec<Bytes>, i64), Error> {
+        let request = ReadRequest {
+            queue: self.slot,
+            from: QueueOffset(range.start),
+            max_messages: usize::try_from(range.end - range.start)
+                .unwrap_or(0)
+                .min(BATCH_MESSAGES),
+            max_bytes: Some(BATCH_BYTES),
+            filter,
+        };
+        // Only consumers that were allowed to subscribe to the topic receive the copies.
+        let result = match self.shard.engine.unchecked().read(&request).await {
+            Ok(result) => result,
+            Err(error) => {
+                let next = self.shard.skip_corrupt(self.slot, request.from, &error);
+                let next = next
+                    .ok_or_else(|| Error::store("reading the messages of a lane", &error))?
+                    .0;
+                self.shard.note_skipped(self.key.1, self.slot, &error, next);
+                return Ok((Vec::new(), next.min(range.end)));
+            }
+        };
+        let mut records = Vec::new();
+        for part in &result.records {
+            let in_range = Records::new(part)
+                .flatten()
+                .filter(|record| range.contains(&record.queue_offset.0));
+            records.extend(in_range.map(|record| part.slice_ref(record.bytes)));
+        }
+        Ok((records, result.next.0.max(result.min.0).min(range.end)))
+    }
+
+    /// Stores the base's copies of some records durably. The caller may change the lane's progress right after it.
+    async fn store(&mut self, records: &[Bytes]) -> Result<(), Error> {
+        if !records.is_empty() {
+            let receiver = Receiver::of(self.pops, self.lane, self.key.0).await?;
+            let views = records.iter().flat_map(|record| Records::new(record).flatten());
+            // The deliveries that were restored after a crash include the base's own messages.
+            let views = views.filter(|record| self.lane.rule.wants(record));
+            let copies: Vec<_> = views.filter_map(|record| receiver.copy_of(&record)).collect();
+            let home = copies
+                .first()
+                .map(|copy| self.pops.map.home(&copy.topic, copy.queue_id));
+            self.copied += copies.len() as u64;
+            self.pops.store_at_home(copies).await?;
+            // The lane's offset is in another log, which a power failure must not keep without the copies.
+            if let Some(home) = home {
+                let synced = self.pops.call(self.pops.map.core_of(home), move |pops| async move {
+                    pops.shard(home).ok_or_else(Error::stopping)?.sync().await
+                });
+                synced.await.ok_or_else(Error::stopping)??;
+                runtime::mark!("messages of a closing lane copied");
+            }
+            if receiver.pops() {
+                self.pops.poll_again(self.key.0.to_owned());
+            }
+        }
+        let current = self.pops.tables.borrow().lane(&self.lane.name);
+        if self.pops.is_slave() || !current.is_some_and(|current| Arc::ptr_eq(&current, self.lane)) {
+            let text = format!(
+                "lane {} or the role of this broker has changed meanwhile",
+                self.lane.name
+            );
+            return Err(Error::NotAvailable(text));
+        }
+        self.shard.check_offsets_writable()
+    }
+}

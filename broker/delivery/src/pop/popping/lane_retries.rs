@@ -1,0 +1,32 @@
+//! Passes the retries of a lane to its base, so that the stable version repeats what a canary has failed.
+
+use crate::lanes::Receiver;
+use crate::pop::popping::{QueuePoll, Taken};
+use metadata::lanes::Lane;
+use shard::message::decode;
+
+impl QueuePoll<'_> {
+    /// Stores the redeliveries in `taken` for the base, and marks them as done. Those that the base cannot receive
+    /// stay redeliveries of the lane.
+    pub(super) async fn pass_retries_to_base(&self, lane: &Lane, taken: &mut Taken) {
+        let Ok(receiver) = Receiver::of(self.pops, lane, self.topic).await else {
+            return;
+        };
+        let is_untried = |queue_offset| {
+            let ledger = self.shard.pop_ledger.borrow();
+            let queue = ledger.queue(self.topic, &lane.name, self.queue_id);
+            queue.is_none_or(|queue| !queue.is_in_flight(queue_offset) || queue.is_returned(queue_offset))
+        };
+        let failed = taken.redelivered.iter().filter(|(at, ..)| !is_untried(*at));
+        let copies = failed.filter_map(|(at, _times, record)| Some((*at, receiver.copy_of(&decode(record).ok()?)?)));
+        let (passed, copies): (Vec<i64>, Vec<_>) = copies.unzip();
+        if !passed.is_empty() && self.pops.store_at_home(copies).await.is_ok() {
+            runtime::mark!("retry of a lane passed to its base");
+            taken.redelivered.retain(|(at, ..)| !passed.contains(at));
+            taken.gone.extend(passed);
+            if receiver.pops() {
+                self.pops.poll_again(self.topic.to_owned());
+            }
+        }
+    }
+}
