@@ -5,6 +5,7 @@
 //! except for the heartbeats started by [`Client::keep_alive`].
 
 mod admin;
+mod body;
 mod core;
 pub mod environment;
 mod error;
@@ -20,6 +21,7 @@ mod transactions;
 pub use crate::core::{Client, NoFields, body_of};
 pub use admin::{Admin, KeyQuery, ResetTarget};
 pub use auth::Credentials;
+pub use body::{Algorithm, Body, Stop};
 pub use error::Error;
 pub use message::{Message, ReceivedMessage};
 pub use pop_consumer::{PopConsumer, PopOptions, Popped};

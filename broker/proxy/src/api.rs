@@ -2,6 +2,7 @@
 
 pub(crate) mod backoff;
 pub(crate) mod client_version;
+pub(crate) mod compression;
 pub(crate) mod digest;
 pub(crate) mod messages;
 pub(crate) mod refusal;

@@ -27,6 +27,7 @@ mod group_failures;
 mod grpc_acks;
 mod grpc_broadcast;
 mod grpc_client;
+mod grpc_compression;
 mod grpc_consumers;
 mod grpc_lite;
 mod grpc_retries;

@@ -1,11 +1,9 @@
 //! Formats messages for output.
 
-mod body;
 mod fields;
 
 use super::time_text::local_with_millis;
-use body::{Body, Stop};
-use client::ReceivedMessage;
+use client::{Body, ReceivedMessage, Stop};
 use encoding_rs::{Encoding, UTF_8};
 use fields::Field;
 use protocol::message::id::OffsetMessageId;

@@ -1,5 +1,6 @@
 //! Sends a pop to a broker, and converts the response into gRPC messages with receipt handles.
 
+use crate::api::compression::{Decoders, plain_body, set_plain_body};
 use crate::api::digest::DigestFormat;
 use crate::api::messages::{Delivery, of_record};
 use crate::api::refusal::{Outcome, Refusal};
@@ -24,6 +25,7 @@ use protocol::message::receipt::{BadPopText, PopTexts, PopTopic, PoppedQueue, Re
 use protocol::message::record::{RecordView, Records};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
+use runtime::memory::Reservation;
 use std::fmt::Write as _;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -46,6 +48,7 @@ pub(crate) struct PopRequest {
     pub(crate) user: Option<Arc<str>>,
     pub(crate) client_id: Arc<str>,
     pub(crate) digest_format: DigestFormat,
+    pub(crate) decoders: Decoders,
     /// Set if `group` is the member of a broadcasting group: the time at which it started the topic.
     pub(crate) member_since: Option<i64>,
 }
@@ -65,6 +68,13 @@ impl PopRequest {
             poll_time, born_time, ..
         })) = &mut self.header;
         (*poll_time, *born_time, self.limit) = (0, runtime::wall_clock_ms(), REQUEST_TIMEOUT);
+    }
+
+    pub(crate) fn take_one(&mut self) {
+        match &mut self.header {
+            PopHeader::Topic(header) => header.max_msg_nums = 1,
+            PopHeader::Lite(header) => header.max_msg_num = 1,
+        }
     }
 }
 
@@ -155,6 +165,30 @@ pub(crate) async fn pop(proxy: &Rc<Proxy>, pop_request: &PopRequest, offer: Offe
         });
     }
     Ok(PopResult::Messages(popped, response.body().len()))
+}
+
+/// Decompresses the bodies that the client cannot read, as far as `reserved` can grow beyond `size`. Returns the number
+/// of messages that are ready, and the size that is needed for them and the next one.
+pub(crate) async fn decompress(
+    request: &PopRequest,
+    popped: &mut [Popped],
+    reserved: &mut Reservation,
+    mut size: usize,
+) -> (usize, usize) {
+    let mut slice = runtime::TimeSlice::start();
+    for (index, Popped { message, .. }) in popped.iter_mut().enumerate() {
+        slice.step().await;
+        if request.decoders.cannot_read(message)
+            && let Some(body) = plain_body(message)
+        {
+            size += body.len();
+            if !reserved.try_grow_to(size) {
+                return (index, size);
+            }
+            set_plain_body(message, body, request.digest_format);
+        }
+    }
+    (popped.len(), size)
 }
 
 /// Per-message metadata from the header of a pop response.

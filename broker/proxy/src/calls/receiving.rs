@@ -9,7 +9,7 @@ use crate::api::subscription::subscription_of;
 use crate::api::wire::{
     self, Code, ReceiveMessageRequest, ReceiveMessageResponse, Received, Settings, Status, Timestamp,
 };
-use crate::calls::popping::{PopHeader, PopRequest, PopResult, Popped, pop};
+use crate::calls::popping::{PopHeader, PopRequest, PopResult, Popped, decompress, pop};
 use crate::calls::retry_delays::checked_time;
 use crate::calls::settings::{is_lite, is_push};
 use crate::calls::{broadcasting, lite, lite_polling, renewal};
@@ -298,6 +298,7 @@ async fn prepare(
         user: proxy.quota_user(caller).map(Arc::from),
         client_id: Arc::clone(&caller.client_id),
         digest_format: caller.digest_format,
+        decoders: caller.decoders,
         member_since,
     })
 }
@@ -356,9 +357,19 @@ async fn pop_within_memory(
         }
         reserved = match popped? {
             PopResult::Needs(size) => Box::pin(unread.grow(reserved, size + REDELIVERY_BYTES, polling_end)).await?,
-            PopResult::Messages(popped, size) => {
+            PopResult::Messages(mut popped, mut size) => {
                 if popped.is_empty() || reserved.try_grow_to(size) {
-                    return Ok((popped, reserved));
+                    if !popped.iter().any(|one| request.decoders.cannot_read(&one.message)) {
+                        return Ok((popped, reserved));
+                    }
+                    let (ready, needed) = Box::pin(decompress(request, &mut popped, &mut reserved, size)).await;
+                    if ready > 0 {
+                        release(proxy, popped.split_off(ready));
+                        return Ok((popped, reserved));
+                    }
+                    // The broker would fill the larger reservation with more compressed messages.
+                    request.take_one();
+                    size = needed;
                 }
                 runtime::mark!("receive returns its messages");
                 drop(reserved);

@@ -2,6 +2,7 @@
 
 use crate::api::backoff::BackoffFormat;
 use crate::api::client_version::{ClientVersion, Library, release_of};
+use crate::api::compression::Decoders;
 use crate::api::digest::DigestFormat;
 use crate::api::refusal::{Outcome, Refusal};
 use crate::api::wire::Code;
@@ -28,6 +29,7 @@ pub(crate) struct Caller {
     pub(crate) library: Library,
     pub(crate) digest_format: DigestFormat,
     pub(crate) backoff_format: BackoffFormat,
+    pub(crate) decoders: Decoders,
     /// Empty until the call is authorized.
     pub(crate) scope: Scope,
     authorization: Option<Arc<str>>,
@@ -72,6 +74,7 @@ impl Caller {
             library: Library::of(language, release),
             digest_format: DigestFormat::of(language, release),
             backoff_format: BackoffFormat::of(language, release),
+            decoders: Decoders::of(language, release),
             scope: Scope::none(),
             authorization: printable(authorization).map(Arc::from),
             date_time: printable(authorization.and(date_time)).map(Arc::from),

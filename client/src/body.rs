@@ -9,9 +9,32 @@ use std::io::Read;
 /// The Zstandard decoder fills its window before it returns anything. Compression levels up to 19 use at most 8 MiB.
 const ZSTD_WINDOW_MAX: u64 = 16 << 20;
 
+/// How a body is compressed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Algorithm {
+    Gzip,
+    Zlib,
+    Lz4,
+    Zstd,
+}
+
+impl Algorithm {
+    /// Returns `None` if the body is not compressed, or if its flags name an unknown algorithm.
+    #[must_use]
+    pub fn of(stored: &[u8], flags: i32) -> Option<Algorithm> {
+        // The flag of a gRPC message names no algorithm, so its clients go by the first bytes. None is valid zlib.
+        Some(match (sys_flag::compression(flags)?, stored) {
+            (Compression::Lz4, _) | (Compression::Zlib, [0x04, 0x22, 0x4D, 0x18, ..]) => Algorithm::Lz4,
+            (Compression::Zstd, _) | (Compression::Zlib, [0x28, 0xB5, 0x2F, 0xFD, ..]) => Algorithm::Zstd,
+            (Compression::Zlib, [0x1F, 0x8B, ..]) => Algorithm::Gzip,
+            (Compression::Zlib, _) => Algorithm::Zlib,
+        })
+    }
+}
+
 /// Why decompression ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stop {
+pub enum Stop {
     /// The output reached its limit.
     Limit,
     /// The input is corrupt, or needs a dictionary or too large a window.
@@ -20,30 +43,23 @@ pub(super) enum Stop {
 
 /// A body as its consumer sees it.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Body<'a> {
+pub struct Body<'a> {
     /// The stored bytes if they cannot be decompressed.
-    pub(super) bytes: Cow<'a, [u8]>,
-    pub(super) compression: Option<&'static str>,
+    pub bytes: Cow<'a, [u8]>,
+    pub compression: Option<&'static str>,
     /// Why `bytes` is not the whole body.
-    pub(super) stop: Option<Stop>,
+    pub stop: Option<Stop>,
 }
 
 impl<'a> Body<'a> {
     /// `max` limits decompression. An uncompressed body is never truncated.
-    pub(super) fn decode(stored: &'a [u8], flags: i32, max: usize) -> Body<'a> {
-        // The flag of a gRPC message names no algorithm, so its clients go by the first bytes. None is valid zlib.
-        let algorithm = match (sys_flag::compression(flags), stored) {
-            (Some(Compression::Zlib), [0x04, 0x22, 0x4D, 0x18, ..]) => Some(Compression::Lz4),
-            (Some(Compression::Zlib), [0x28, 0xB5, 0x2F, 0xFD, ..]) => Some(Compression::Zstd),
-            (flagged, _) => flagged,
-        };
-        let (compression, output) = match algorithm {
-            Some(Compression::Zlib) if stored.starts_with(&[0x1F, 0x8B]) => {
-                ("gzip", read(MultiGzDecoder::new(stored), max))
-            }
-            Some(Compression::Zlib) => ("zlib", read(ZlibDecoder::new(stored), max)),
-            Some(Compression::Lz4) => ("LZ4", read(lz4_flex::frame::FrameDecoder::new(stored), max)),
-            Some(Compression::Zstd) => {
+    #[must_use]
+    pub fn decode(stored: &'a [u8], flags: i32, max: usize) -> Body<'a> {
+        let (compression, output) = match Algorithm::of(stored, flags) {
+            Some(Algorithm::Gzip) => ("gzip", read(MultiGzDecoder::new(stored), max)),
+            Some(Algorithm::Zlib) => ("zlib", read(ZlibDecoder::new(stored), max)),
+            Some(Algorithm::Lz4) => ("LZ4", read(lz4_flex::frame::FrameDecoder::new(stored), max)),
+            Some(Algorithm::Zstd) => {
                 let decoder = StreamingDecoder::new_with_max_window_size(stored, ZSTD_WINDOW_MAX);
                 ("ZSTD", decoder.ok().and_then(|decoder| read(decoder, max)))
             }
@@ -96,11 +112,11 @@ mod tests {
     }
 
     const SAMPLES: [(i32, &[u8]); 5] = [
-        (0x1, include_bytes!("samples/orders.gz")),
-        (0x1, include_bytes!("samples/orders.lz4")),
-        (0x1, include_bytes!("samples/orders.zst")),
-        (0x101, include_bytes!("samples/orders.lz4")),
-        (0x201, include_bytes!("samples/orders.zst")),
+        (0x1, include_bytes!("body/samples/orders.gz")),
+        (0x1, include_bytes!("body/samples/orders.lz4")),
+        (0x1, include_bytes!("body/samples/orders.zst")),
+        (0x101, include_bytes!("body/samples/orders.lz4")),
+        (0x201, include_bytes!("body/samples/orders.zst")),
     ];
 
     #[test]
