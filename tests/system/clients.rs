@@ -1,5 +1,6 @@
 //! Unmodified RocketMQ clients against a running cluster: one test per client, each with all of its scenarios.
 
+mod features;
 mod matrix;
 
 use std::fs::File;

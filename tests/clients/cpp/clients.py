@@ -351,4 +351,5 @@ def main():
     os._exit(0 if passed == len(results) and passed > 0 else 1)
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -74,6 +74,10 @@ func main() {
 		keyed(os.Args[2], os.Args[3])
 		return
 	}
+	if len(os.Args) == 2 && os.Args[1] == "--driver" {
+		drive()
+		return
+	}
 	var namesrv string
 	chosen := map[string]bool{}
 	for i := 1; i < len(os.Args); i++ {

@@ -3,6 +3,8 @@
 //!
 //! Each prints `PASS name (ms)` or `FAIL name: reason` for each scenario and ends with `TOTAL passed=N failed=M ms=T`.
 
+pub(super) mod libraries;
+
 use super::{Process, clients_dir, lock, workspace};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -380,7 +382,8 @@ impl Client {
         let sources = workspace().join(module);
         let target = clients_dir().join(name);
         let program = target.join("debug").join(name);
-        build_once(what, &[&sources], &program, || {
+        let shared = workspace().join("tests/clients/drivers/driver.rs");
+        build_once(what, &[&sources, &shared], &program, || {
             let mut cargo = Command::new("cargo");
             cargo
                 .args(["build", "--quiet", "--locked", "--manifest-path"])

@@ -92,6 +92,11 @@ impl Process {
             .unwrap_or_else(|e| panic!("cannot write to {}: {e}", self.name));
     }
 
+    /// Hands over the lines that no wait has seen, and all later ones.
+    pub fn take_output(&mut self) -> Receiver<String> {
+        std::mem::replace(&mut self.arriving, channel().1)
+    }
+
     /// Waits for the process to exit, and returns its status and all output.
     pub fn finish(mut self, limit: Duration) -> (ExitStatus, Vec<String>) {
         drop(self.stdin.take());

@@ -2,8 +2,14 @@
 //!
 //! Prints `PASS name (ms)` or `FAIL name: reason` for each scenario, then `TOTAL passed=N failed=M ms=T`. Exits with
 //! status 1 if a scenario failed. Topics are created on demand: the first message is sent before its consumer starts.
+//!
+//! With `--driver`, it runs the commands of its input instead.
 
 #![recursion_limit = "512"]
+
+#[path = "../../drivers/driver.rs"]
+mod driver;
+mod remoting;
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -212,12 +218,6 @@ async fn run(runtime: Arc<ClientRuntime>, namesrv: &str) -> (u32, u32) {
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [option, namesrv] = arguments.as_slice() else {
-        return Err("usage: rust_client --namesrv HOST:PORT".into());
-    };
-    if option != "--namesrv" {
-        return Err("usage: rust_client --namesrv HOST:PORT".into());
-    }
     let start = Instant::now();
     let owner = RuntimeOwner::new()?;
     let telemetry = TelemetryRuntimeGuard::noop();
@@ -226,6 +226,14 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
         ClientRuntimeConfig::default(),
         telemetry.handle(),
     )?;
+    let namesrv = match arguments.as_slice() {
+        [option, namesrv] if option == "--namesrv" => namesrv,
+        [option] if option == "--driver" => {
+            let consumers = Vec::new();
+            owner.block_on(driver::run(remoting::Remoting { runtime, consumers }))
+        }
+        _ => return Err("usage: rust_client --namesrv HOST:PORT | --driver".into()),
+    };
     let (passed, failed) = owner.block_on(async {
         let counts = run(runtime.clone(), namesrv).await;
         runtime.shutdown().await;

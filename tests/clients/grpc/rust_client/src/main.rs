@@ -3,6 +3,12 @@
 //!
 //! Prints `PASS name (ms)` or `FAIL name: reason` for each scenario, then `TOTAL passed=N failed=M ms=T`. Exits with
 //! status 1 if a scenario failed.
+//!
+//! With `--driver`, it runs the commands of its input instead.
+
+#[path = "../../../drivers/driver.rs"]
+mod driver;
+mod grpc;
 
 use rocketmq::conf::{ClientOption, ProducerOption, SimpleConsumerOption};
 use rocketmq::model::common::{FilterExpression, FilterType};
@@ -105,6 +111,9 @@ async fn transaction(endpoints: &str, topic: &str) -> Outcome {
 #[tokio::main]
 async fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
+    if arguments == ["--driver"] {
+        driver::run(grpc::Grpc).await;
+    }
     let option = |name: &str| {
         let at = arguments.iter().position(|argument| argument == name)?;
         arguments.get(at + 1).cloned()
