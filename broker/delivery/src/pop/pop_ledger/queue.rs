@@ -328,10 +328,13 @@ impl QueueLedger {
             .unfinished_offsets(AFTER_HEAD_MAX)
             .into_iter()
             .filter(|&offset| is_left(offset));
-        // With a count of 0, any receipt would be valid.
-        let messages: Vec<_> = left
-            .map(|offset| (offset, self.delivery_count(offset).max(1)))
-            .collect();
+        // With a count of 0, any receipt would be valid. But no consumer holds a message that was returned untried,
+        // unlike a restored one, which has no pop time.
+        let count = |offset| match self.messages.get(&offset) {
+            Some(entry) if entry.popped_at_ms > 0 => entry.delivery_count,
+            _ => self.delivery_count(offset).max(1),
+        };
+        let messages: Vec<_> = left.map(|offset| (offset, count(offset))).collect();
         (!messages.is_empty()).then(|| {
             PopEvent::Popped(PoppedEvent {
                 popped_at_ms: now_ms,
