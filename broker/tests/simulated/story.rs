@@ -326,6 +326,13 @@ fn a_broadcasting_group_is_unknown_and_other_topics_do_not_have_the_message() {
 }
 
 #[test]
+fn a_unique_id_of_the_cpp_client_is_not_taken_for_an_offset_message_id() {
+    let (world, id) = (world(), "0100007F000000140000EC979D2D0100");
+    let stored = send(&world, id, "");
+    assert_eq!(story(&world, id, &[]).message.unwrap().offset_message_id, stored);
+}
+
+#[test]
 fn a_lite_group_is_judged_in_the_lite_topic() {
     let world = World::on_cores(2, SHARDS, &[]);
     create_topic(&world, "T", 4, "+message.type=LITE");

@@ -86,3 +86,23 @@ fn a_dead_letter_on_another_broker_counts_and_an_unchecked_broker_prevents_consu
     assert_eq!(verdicts(&unchecked), ["UNKNOWN", "UNKNOWN"], "{unchecked}");
     assert_eq!(unchecked["warnings"][0]["brokerName"], "broker-b");
 }
+
+/// The C++ client's unique IDs have a small number where an offset message ID has its port.
+#[test]
+fn a_unique_id_that_resembles_an_offset_message_id_is_found() {
+    let servers = Separate::with(&Setup::new(FlushMode::Async).line("cores=1\nmappedFileSizeCommitLog=8388608"));
+    let namesrv = servers.ports.namesrv_address();
+    // Nothing listens at this port of the test.
+    let id = format!("7F000001{:08X}0000EC979D2D0100", servers.ports.grpc);
+    until(&namesrv, "updateTopic -c DefaultCluster -t shop", |_output| true);
+    until(&namesrv, "topicRoute -t shop", |_route| true);
+    let send = async {
+        let (client, message) = (Client::new(&namesrv).unwrap(), Message::new("shop", "order"));
+        let message = message.property("UNIQ_KEY", &id);
+        Producer::new(&client, "cpp").send(&message).await.unwrap();
+    };
+    runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), send).unwrap();
+    let run = |command: &str| json(mqadmin(&namesrv, "root", &format!("{command} -t shop -i {id}")));
+    assert_eq!(run("queryMsgById")["body"], "order");
+    assert_eq!(run("message story")["message"]["messageId"], id);
+}

@@ -94,9 +94,13 @@ impl Run for QueryMsgById {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let topic = self.topic.trim();
         for id in self.ids.iter().map(|id| id.trim()).filter(|id| !id.is_empty()) {
-            // Where an offset message ID has its port, a unique ID has a larger number.
+            // Where an offset message ID has its port, a unique ID has a larger number, except in the C++ client.
             let found = match OffsetMessageId::decode(id) {
-                Ok(_offset_id) => None,
+                Ok(offset_id) if !is_outside_route(context, topic, &offset_id).await => None,
+                Ok(_either) => {
+                    let found = by_unique_id(&context.with_own_gaps(), topic, id, 0..i64::MAX).await;
+                    found.ok().map(|mut messages| messages.swap_remove(0))
+                }
                 Err(_other) => Some(by_unique_id(context, topic, id, 0..i64::MAX).await?.swap_remove(0)),
             };
             if let (Some(group), Some(client_id)) = (&self.consumer_group, &self.client_id) {
@@ -120,6 +124,15 @@ impl Run for QueryMsgById {
         }
         Ok(())
     }
+}
+
+/// Whether the topic's route is known, and lacks the broker that the ID names.
+async fn is_outside_route(context: &Context, topic: &str, id: &OffsetMessageId) -> bool {
+    let (route, host) = (context.admin.topic_route(topic).await, id.store_host.to_string());
+    route.is_ok_and(|route| {
+        let mut addresses = route.broker_datas.iter().flat_map(|group| group.broker_addrs.values());
+        addresses.all(|address| *address != host)
+    })
 }
 
 /// Copies a message for resending, without its unique ID and the properties that brokers add.

@@ -162,7 +162,8 @@ pub(super) async fn message(
 ) -> Result<Option<Found>, Error> {
     let named = match OffsetMessageId::decode(id) {
         Ok(id) => match at_offset(core, request, permit, id).await? {
-            None => return Ok(None),
+            // The unique IDs of the C++ client are also valid offset message IDs.
+            None if !has_key_index(core) => return Ok(None),
             record => record,
         },
         Err(_unique_id) => None,
