@@ -111,9 +111,9 @@ fn open_and_close_ten_times(name: &str) {
         let count = sender.acknowledged().len() + MESSAGES_PER_PHASE;
         all.await_that("further sends", |_all| sender.acknowledged().len() >= count);
     };
+    await_sends(&mut all);
+    all.await_consumed(&sender.acknowledged());
     for round in ROUNDS {
-        await_sends(&mut all);
-        all.await_consumed(&sender.acknowledged());
         let (before, last) = (all.duplicates(), sender.acknowledged().into_iter().max());
         repeat(&pairs, OPEN);
         all.canary
@@ -137,6 +137,8 @@ fn open_and_close_ten_times(name: &str) {
         if round == Round::Hung {
             all.canary.iter_mut().for_each(Recorder::resume);
         }
+        await_sends(&mut all);
+        all.await_consumed(&sender.acknowledged());
         let after = all.duplicates();
         let [matching, other] = [0, 1].map(|side| after[side] - before[side]);
         println!("{name}, {round:?}: {matching} duplicates of matching messages, {other} of others");

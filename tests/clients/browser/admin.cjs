@@ -153,7 +153,7 @@ async function a_lane_is_opened_and_closed() {
   const condition = `env = '${MARKUP.replaceAll("'", '')}'`, consumer = await Remoting.connect(options.broker);
   await mqadmin('updateTopic', '-c', 'DefaultCluster', '-t', 'parcels', '-r', '1', '-w', '1');
   await consumer.consume('stable', 'courier', 'parcels');
-  const lanes = async () => (await json('lane', 'list', '-g', 'courier')).lanes.map(({ lane, state, where }) => [lane, state, where]);
+  const lanes = async () => (await query('lane-list', { groupName: 'courier' })).lanes.map(({ lane, state, where }) => [lane, state, where]);
   for (const [width, language, [start, close]] of [[1400, 'en', ['New lane', 'Close lane']], [380, 'zh', ['开启泳道', '关闭泳道']]]) {
     const [page, seen] = await open(width, language);
     const submit = async () => {
