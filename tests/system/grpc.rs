@@ -83,6 +83,22 @@ fn dead_letters_are_redelivered_to_a_grpc_group_unless_it_is_fifo() {
 }
 
 #[test]
+fn a_broadcasting_client_starts_at_its_subscription_and_doctor_names_a_shared_id() {
+    let servers = Separate::with(&Setup::new(FlushMode::Async));
+    for command in [
+        "updateTopic -t prices -r 1 -w 1",
+        "updateTopic -t stock -r 1 -w 1",
+        "updateSubGroup -g caches --attributes +consume.model=BROADCASTING",
+    ] {
+        mqadmin(servers.ports, command);
+    }
+    let proxy = Proxy::start(servers.ports);
+    let (program, name_server) = (binary("mqadmin").display().to_string(), servers.ports.namesrv_address());
+    let report = Client::python_grpc_script("broadcasting.py").run_with(&[&proxy.endpoints, &program, &name_server]);
+    report.assert_all_passed(3);
+}
+
+#[test]
 #[ignore = "long: repeats a race between two cores"]
 fn a_lite_receive_with_an_attempt_id_returns_each_message_once() {
     let servers = Separate::on_two_cores(FlushMode::Async);

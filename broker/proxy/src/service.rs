@@ -46,8 +46,8 @@ pub(crate) struct Shared {
     pub(crate) group_configs: GroupConfigs,
     /// The proxy's client ID at the brokers.
     pub(crate) id: String,
-    /// The topic of the last route query of recent clients that had sent no settings, by client ID.
-    pub(crate) first_routes: Mutex<Observed<String, 1024>>,
+    /// When clients that had sent no settings queried a route, by client ID and topic. Lock `clients` first.
+    pub(crate) early_routes: Mutex<Observed<i64, 1024>>,
     pub(crate) clients: Mutex<Clients>,
     pub(crate) in_flight: Mutex<InFlight>,
     /// Limits the number of transaction checks forwarded concurrently.

@@ -288,6 +288,25 @@ fn a_running_client_starts_an_added_topic_at_its_route_query() {
 }
 
 #[test]
+fn topics_whose_routes_a_client_queries_just_before_its_settings_start_at_those_queries() {
+    let cluster = broadcasting("");
+    let (world, client) = (&cluster.world, cluster.client("c", 0));
+    create_topic(world, "U", 1, "");
+    for topic in ["T", "U"] {
+        assert_eq!(
+            client
+                .call("QueryRoute", &Proto::new().with(1, Proto::resource(topic)))
+                .code(),
+            OK
+        );
+        ok(world.send(topic, 0, b"0"));
+    }
+    world.run_for(1);
+    let _stream = client.open_push_consumer("g", &["U"]);
+    assert_eq!(["T", "U"].map(|topic| receive_from(&client, topic)), [["0"], ["0"]]);
+}
+
+#[test]
 fn a_start_outlasts_all_servers_and_applies_to_a_new_broker_and_to_new_queues() {
     for is_graceful in [false, true] {
         let cluster = broadcasting("");

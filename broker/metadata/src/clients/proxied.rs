@@ -18,6 +18,8 @@ use std::time::Duration;
 /// Limits on the pages of one connection, and on the total size of the requests that carried them.
 const PAGES_MAX: u16 = 1024;
 const BYTES_MAX: usize = 64 << 20;
+/// The memory by which a proxy's client exceeds the member of a group.
+const CLIENT_EXTRA_BYTES: usize = 60;
 
 /// The latest report of each proxy. `C` identifies a connection.
 #[derive(Debug)]
@@ -56,7 +58,7 @@ impl ClientPage {
                     .iter()
                     .map(|addr| size_of::<String>() + addr.len())
                     .sum::<usize>();
-            bytes::MEMBER + texts + groups.chain(subscriptions.map(sent_bytes)).sum::<usize>()
+            bytes::MEMBER + CLIENT_EXTRA_BYTES + texts + groups.chain(subscriptions.map(sent_bytes)).sum::<usize>()
         };
         bytes::PAIR + self.clients.iter().map(of_client).sum::<usize>()
     }

@@ -114,7 +114,14 @@ async fn negotiate(
         .map(|data| data.group_name.clone());
     let reserved = unread.try_reserve(prost::Message::encoded_len(&settings))?;
     proxy.clients().check_memory(&caller.client_id, &settings)?;
-    proxy.clients().set(&caller, settings.clone(), consumer, stream);
+    {
+        let mut clients = proxy.clients();
+        clients.set(&caller, settings.clone(), consumer, stream);
+        // A route query on another thread must not take this for an ordinary client.
+        if let Some(group) = &broadcasting_group {
+            clients.membership(&caller.client_id, &member_of(group, &caller.client_id));
+        }
+    }
     if let Some(group) = broadcasting_group {
         broadcasting::start_all(proxy, &caller, &group).await;
     }

@@ -41,12 +41,12 @@ impl Membership {
         !self.topics.contains_key(topic) && self.memory.share().has_headroom()
     }
 
-    /// Returns the start of a topic, which is now unless the member has one.
-    pub(crate) fn begin(&mut self, topic: &str) -> i64 {
+    /// Returns the start of a topic, which is `since_ms` unless the member has one.
+    pub(crate) fn begin(&mut self, topic: &str, since_ms: i64) -> i64 {
         if let Some(start) = self.current(topic) {
             return start.since_ms;
         }
-        let (since_ms, joined, used) = (runtime::wall_clock_ms(), Vec::new(), Instant::now());
+        let (joined, used) = (Vec::new(), Instant::now());
         let bytes = self.memory.bytes() + TOPIC_BYTES + topic.len();
         // Without memory, each receive asks the brokers.
         if self.topics.contains_key(topic) || self.memory.try_grow_to(bytes) {

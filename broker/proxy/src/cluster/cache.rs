@@ -242,6 +242,15 @@ impl<T, const MAX: usize> Observed<T, MAX> {
         self.entries.get(name).map(|(_number, value)| value)
     }
 
+    /// Removes the entries whose names start with `prefix`, and returns them with the rest of their names.
+    pub(crate) fn take_with_prefix(&mut self, prefix: &str) -> Vec<(String, T)> {
+        let names = prefix.to_owned()..format!("{prefix}{}", char::MAX);
+        let taken = self.entries.extract_if(names, |_name, _entry| true);
+        taken
+            .map(|(mut name, (_number, value))| (name.split_off(prefix.len()), value))
+            .collect()
+    }
+
     pub(crate) fn insert(&mut self, name: String, value: T) {
         self.insertions += 1;
         self.entries.insert(name, (self.insertions, value));

@@ -59,7 +59,7 @@ impl Proxy {
             caches: Arc::new(Caches::new(&options.limits, &memory.tables)),
             group_configs: GroupConfigs::new(options.limits.groups.entries_max, &memory.tables),
             id: format!("proxy@{:016x}", runtime::rng::random_below(u64::MAX)),
-            first_routes: Mutex::default(),
+            early_routes: Mutex::default(),
             clients: Mutex::new(Clients::new(options.limits.client_idle, &memory.tables)),
             in_flight: Mutex::new(InFlight::new(&memory.renewals)),
             check_slots: Semaphore::new(transactions::CHECKS_MAX),
