@@ -25,7 +25,7 @@ use rocketmq_model::common::message::MessageTrait;
 use rocketmq_model::common::message::message_ext::MessageExt;
 use rocketmq_model::common::message::message_single::Message;
 use rocketmq_observability::TelemetryRuntimeGuard;
-use rocketmq_runtime::RuntimeOwner;
+use rocketmq_runtime::{RuntimeConfig, RuntimeOwner};
 
 type Outcome = Result<(), Box<dyn Error>>;
 
@@ -219,7 +219,10 @@ async fn run(runtime: Arc<ClientRuntime>, namesrv: &str) -> (u32, u32) {
 fn main() -> Result<ExitCode, Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let start = Instant::now();
-    let owner = RuntimeOwner::new()?;
+    // All listeners share a pool of two threads per CPU, which the driver's held deliveries would fill.
+    let mut config = RuntimeConfig::for_parallelism("interop", 32);
+    config.worker_threads = 2;
+    let owner = RuntimeOwner::plan(config)?.build()?;
     let telemetry = TelemetryRuntimeGuard::noop();
     let runtime = ClientRuntime::try_new(
         owner.root_context().component("interop"),
