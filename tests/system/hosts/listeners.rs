@@ -72,7 +72,7 @@ fn assert_send_backs_work(site: &Site, name_server: &str) {
 }
 
 #[test]
-#[ignore = "ci: installs the clients and waits for their retries"]
+#[ignore = "long: installs the clients and waits for their retries"]
 fn cpp_and_go_consumers_send_failed_messages_back_through_a_proxy() {
     let site = Site::start(10910);
     let (name_server, public) = (format!("{}:9876", address(1)), format!("{NAT}:18080"));
@@ -88,7 +88,7 @@ fn cpp_and_go_consumers_send_failed_messages_back_through_a_proxy() {
 }
 
 #[test]
-#[ignore = "ci: installs the clients and waits for their retries"]
+#[ignore = "long: installs the clients and waits for their retries"]
 fn cpp_and_go_consumers_send_failed_messages_back_through_a_listener() {
     let site = Site::start(10910);
     assert_send_backs_work(&site, &format!("{NAT}:19876"));
@@ -100,7 +100,7 @@ fn cpp_and_go_consumers_send_failed_messages_back_through_a_listener() {
 }
 
 #[test]
-#[ignore = "ci: builds the Go client"]
+#[ignore = "long: builds the Go client"]
 fn doctor_finds_a_go_consumer_that_is_forwarded_to_listen_port() {
     let (client, site) = (Client::go(), Site::start(10911));
     let _blocked = site
