@@ -32,8 +32,8 @@ pub(crate) struct Caller {
     pub(crate) decoders: Decoders,
     /// Empty until the call is authorized.
     pub(crate) scope: Scope,
-    authorization: Option<Arc<str>>,
-    date_time: Option<Arc<str>>,
+    /// The headers `authorization` and `x-mq-date-time`, one per line. Each call moves this struct, so it stays small.
+    signature: Option<Arc<str>>,
 }
 
 impl Caller {
@@ -76,8 +76,10 @@ impl Caller {
             backoff_format: BackoffFormat::of(language, release),
             decoders: Decoders::of(language, release),
             scope: Scope::none(),
-            authorization: printable(authorization).map(Arc::from),
-            date_time: printable(authorization.and(date_time)).map(Arc::from),
+            signature: printable(authorization).map(|authorization| match printable(date_time) {
+                Some(date_time) => [authorization, date_time].join("\n").into(),
+                None => authorization.into(),
+            }),
         };
         if let Some(username) = caller.signed().username() {
             caller.client_id = format!("{username}/{client_id}").into();
@@ -92,9 +94,10 @@ impl Caller {
     }
 
     pub(crate) fn signed(&self) -> auth::Caller<'_> {
+        let mut lines = self.signature.iter().flat_map(|signature| signature.split('\n'));
         auth::Caller {
-            authorization: self.authorization.as_deref(),
-            date_time: self.date_time.as_deref(),
+            authorization: lines.next(),
+            date_time: lines.next(),
             peer: self.peer.ip(),
         }
     }
