@@ -54,6 +54,9 @@ pub struct GroupBacklog {
     /// Set if the group is a lane.
     #[serde(default)]
     pub lane: Option<LaneBacklog>,
+    /// The group's lane, if that is disabled and may still have some of the group's messages.
+    #[serde(default)]
+    pub unfinished_lane: Option<String>,
     /// The memory share for which the broker is keeping consumers waiting.
     #[serde(default)]
     pub full_share: Option<String>,

@@ -67,7 +67,7 @@ impl Lane {
                 .collect(),
             expression: expression.to_owned(),
             // Only an edited file can have an invalid one. The base then keeps all messages.
-            rule: Arc::new(Sql::parse(expression).map_or(Filter::Nothing, Filter::Sql)),
+            rule: Arc::new(Sql::parse(expression).map_or(Filter::Nothing, Filter::Lane)),
             state: match (config.consume_enable, text(LANE_CLOSED)) {
                 (_, Some(_time)) => State::Closed,
                 (true, None) => State::Open,

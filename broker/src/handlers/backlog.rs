@@ -81,6 +81,9 @@ pub(crate) async fn of_group(
         slice.step().await;
     }
     report.lane = lane(&core, &control, &selection).await;
+    let own_lane = core.tables.borrow().lane_of_base(&group);
+    let unfinished = own_lane.filter(|lane| lane.state == metadata::lanes::State::Unfinished);
+    report.unfinished_lane = unfinished.map(|lane| lane.name.to_string());
     if !report.is_broadcasting {
         report.sent_back = sent_back(&core, &control, &selection).await;
         let found = queues::gather(&core, selection, &mut report).await?;

@@ -13,7 +13,7 @@ use metadata::error::Error;
 use metadata::lanes::{Lane, LaneChange, LaneChanged, State, Step, TOPICS_MAX};
 use metadata::meta::Meta;
 use protocol::attributes::{
-    LANE_BASE, LANE_CLOSED, LANE_OPENED, LANE_TOPICS, LANE_WHERE, PRIORITY_FACTOR, RETRY_ENFORCE,
+    LANE_BASE, LANE_CLOSED, LANE_OPENED, LANE_TOPICS, LANE_WHERE, PRIORITY_FACTOR, RETRY_ENFORCE, temporary_keys,
 };
 use protocol::body::group::SubscriptionGroupConfig;
 use protocol::body::to_standard_json;
@@ -142,6 +142,10 @@ fn new_config(control: &Control, change: &LaneChange, (event, time_ms): (&str, i
     config
         .attributes
         .retain(|key, _value| key == RETRY_ENFORCE || key == PRIORITY_FACTOR);
+    // A lane's pause and exclusions are its own, and last until an operator ends them.
+    let mut kept = config_of(control, &change.lane).unwrap_or_default().attributes;
+    kept.retain(|key, _value| temporary_keys().any(|temporary| temporary == key));
+    config.attributes.extend(kept);
     let topics = Vec::from_iter(change.topics.iter().map(String::as_str)).join(",");
     let own = [
         (LANE_BASE, change.base.clone()),
@@ -299,7 +303,7 @@ fn check_base(lane: &Lane, change: &LaneChange) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::InvalidParameter(format!(
-        "lane {} belongs to another group than {}; fix: choose another name",
+        "lane {} belongs to another group than {}; fix: name its own base, or choose another name for a new lane",
         lane.name, change.base
     )))
 }

@@ -190,6 +190,30 @@ fn closing_copies_the_backlog_once_with_the_subscription_of_the_base() {
 }
 
 #[test]
+fn a_message_that_could_not_return_to_the_base_stays_with_it() {
+    let world = opened();
+    send(&world, &["gray-1"]);
+    let properties = format!("env\u{1}gray\u{2}large\u{1}{}\u{2}", "x".repeat(32_680));
+    ok(world.send_with("T", 0, &properties, b"large"));
+    assert_eq!(consume(&world, "g", "T"), ["large"]);
+    assert_eq!(change(&world, Step::Close), 1);
+    assert_eq!(consume(&world, "g", RETRIES), ["gray-1"]);
+}
+
+#[test]
+fn an_opening_keeps_the_pause_of_a_lane() {
+    let world = opened();
+    ok(world.request(Code::SUSPEND_CONSUMPTION, &[("group", "gray"), ("paused", "true")], b""));
+    change(&world, Step::Close);
+    change(&world, Step::Open);
+    assert!(
+        report(&world, "gray")
+            .suspension
+            .is_some_and(|suspension| suspension.is_paused)
+    );
+}
+
+#[test]
 fn a_lane_stays_unfinished_with_its_messages_while_its_base_is_offline() {
     let world = opened();
     send(&world, &["gray-1"]);
@@ -197,6 +221,7 @@ fn a_lane_stays_unfinished_with_its_messages_while_its_base_is_offline() {
     world.restart_with("shards=4\n");
     assert_refused(&request(&world, &lane(Step::Close)), "no consumer of group g");
     assert_eq!(state(&world), State::Unfinished);
+    assert_eq!(report(&world, "g").unfinished_lane.as_deref(), Some("gray"));
     let delete = |group| world.request(Code::DELETE_SUBSCRIPTIONGROUP, &[("groupName", group)], b"");
     for group in ["gray", "g"] {
         assert_refused(&delete(group), "lane close");

@@ -11,7 +11,7 @@ pub use tags::Tags;
 
 use protocol::body::subscription::{self, SQL92, SubscriptionData, SubscriptionError};
 use protocol::message::properties::names::RETRY_TOPIC;
-use protocol::message::record::RecordView;
+use protocol::message::record::{PROPERTIES_LENGTH_MAX, RecordView};
 use protocol::model::java_trim;
 use std::sync::Arc;
 
@@ -35,6 +35,9 @@ pub enum Filter {
         /// The queue's minimum offset.
         oldest: i64,
     },
+    /// The rule of a lane. It omits a message whose properties leave no room for those of a retry, because the lane
+    /// could never return it to its base.
+    Lane(Sql),
     /// For a lane or its base: the consumer's own filter, restricted to one side of the lane's rule.
     Divided {
         of: Arc<Filter>,
@@ -47,6 +50,9 @@ pub enum Filter {
 
 /// Property of a message rewritten by compaction: its previous queue offset.
 pub const KEPT_FROM: &str = "KEPT_FROM";
+
+/// More than the properties that a delayed retry adds, which include the names of two topics.
+const RETRY_PROPERTIES_BYTES: usize = 1024;
 
 /// Why a filter is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -115,7 +121,7 @@ impl Filter {
             Filter::Tags(tags) => tags.contains(tag_hash),
             Filter::Kept { of, .. } | Filter::Divided { of, .. } => of.wants_tag(tag_hash),
             Filter::Nothing => false,
-            Filter::All | Filter::Sql(_) | Filter::Retried(_) => true,
+            Filter::All | Filter::Sql(_) | Filter::Lane(_) | Filter::Retried(_) => true,
         }
     }
 
@@ -124,7 +130,7 @@ impl Filter {
     pub fn reads_properties(&self) -> bool {
         matches!(
             self,
-            Filter::Sql(_) | Filter::Retried(_) | Filter::Kept { .. } | Filter::Divided { .. }
+            Filter::Sql(_) | Filter::Lane(_) | Filter::Retried(_) | Filter::Kept { .. } | Filter::Divided { .. }
         )
     }
 
@@ -140,6 +146,10 @@ impl Filter {
                 keeps_matching,
             } => rule.wants(record) == *keeps_matching && of.wants(record),
             Filter::Sql(sql) => sql.matches(|name| record.property(name)),
+            Filter::Lane(sql) => {
+                record.properties.len() + RETRY_PROPERTIES_BYTES <= PROPERTIES_LENGTH_MAX
+                    && sql.matches(|name| record.property(name))
+            }
             Filter::Kept { of, oldest } => {
                 let before = record.property(KEPT_FROM).and_then(|offset| offset.parse::<i64>().ok());
                 before.is_none_or(|before| before < *oldest) && of.wants(record)

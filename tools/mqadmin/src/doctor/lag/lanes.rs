@@ -39,7 +39,21 @@ pub(super) fn findings(lane: &str, reports: &[&Report]) -> Vec<Finding> {
     findings
         .into_iter()
         .map(|finding| finding.with("command", &command))
+        .chain(of_base(lane, reports))
         .collect()
+}
+
+/// The messages that wait in an unfinished lane are not in its base's lag.
+fn of_base(base: &str, reports: &[&Report]) -> Option<Finding> {
+    let lane = reports
+        .iter()
+        .find_map(|report| report.backlog.unfinished_lane.as_ref())?;
+    let (command, cause) = (
+        close_command(lane),
+        format!("some of its messages may wait in its unfinished lane {lane}"),
+    );
+    let fix = format!("repeat `mqadmin lane open`, or run `{command}`");
+    Some(warning("lane_unfinished", about(base), cause, fix).with("command", command))
 }
 
 /// The tags and filters of the base that a client of the open lane lacks, each with its topic.
