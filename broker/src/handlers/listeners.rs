@@ -54,6 +54,8 @@ pub(super) async fn put_runtime_info(
         // A port without connections may also have no external clients. Those of a NAT have an ID with another address.
         let may_bypass = |client: &Client| match port {
             None => true,
+            // A client on a host with only loopback has no address in its ID.
+            Some(_unused) if client.client_id.starts_with('@') => false,
             Some(_unused) => !client
                 .client_id
                 .contains(&client.address.ip().to_canonical().to_string()),

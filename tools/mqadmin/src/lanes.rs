@@ -24,12 +24,15 @@ pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<Open>(
         ("", "lane open"),
         "Give the matching messages of a consumer group to another group, for a canary release",
-        &[r#"-g shop --lane shop_gray -t orders --where "env = 'gray'""#],
+        &[
+            r#"-g shop --lane shop_gray -t orders --where "env = 'gray'""#,
+            r#"-g shop --lane shop_gray -t orders,refunds --where "userId < 1000""#,
+        ],
     ),
     Entry::new::<Close>(
         ("", "lane close"),
         "Stop a lane, and copy the messages that it has not consumed to its base",
-        &["--lane shop_gray"],
+        &["--lane shop_gray", "--lane shop_gray -c DefaultCluster -o json"],
     ),
     Entry::new::<List>(
         ("", "lane list"),

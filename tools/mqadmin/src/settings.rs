@@ -138,13 +138,11 @@ impl Settings for SubscriptionGroupConfig {
                     Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED | ResponseCode::NO_PERMISSION)
                 ) =>
             {
-                let mut all = Admin::new(client)
-                    .all_group_config(broker)
-                    .await?
-                    .subscription_group_table;
-                match all.remove(name) {
-                    None if error.code() == Some(ResponseCode::NO_PERMISSION) => Err(error),
-                    found => Ok(found),
+                let all = Admin::new(client).all_group_config(broker).await;
+                match all.map(|mut all| all.subscription_group_table.remove(name)) {
+                    // The first denial names the narrower permission.
+                    Ok(None) | Err(_) if error.code() == Some(ResponseCode::NO_PERMISSION) => Err(error),
+                    found => found,
                 }
             }
             result => result.map(Some),

@@ -245,11 +245,11 @@ fn print_groups(context: &Context, out: &mut dyn Write, story: &Story) -> std::i
     let Some(width) = story.groups.iter().map(|group| group.consumer_group.len().max(6)).max() else {
         return writeln!(out, "\nno group that you may see consumes it");
     };
-    heading!(context, out, "\n{:<width$}  {:<12}  #Note", "#Group", "#Verdict")?;
+    heading!(context, out, "\n{:<width$}  {:<20}  #Note", "#Group", "#Verdict")?;
     let mut events = Vec::new();
     for group in &story.groups {
         let (name, note) = (&group.consumer_group, group.note.map_or("-", note_text));
-        writeln!(out, "{name:<width$}  {:<12}  {note}", verdict_text(group.verdict))?;
+        writeln!(out, "{name:<width$}  {:<20}  {note}", verdict_text(group.verdict))?;
         events.extend(group.events.iter().map(|event| (name, event)));
     }
     events.sort_by_key(|(_name, event)| event.timestamp);

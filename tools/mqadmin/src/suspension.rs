@@ -231,8 +231,8 @@ async fn send_to(
         Ok(response) => Ok(Some(response)),
         Err(error) if error.code() == Some(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST) => Ok(None),
         Err(error) if is_unsupported(&error) => Err(Error::other(
-            format!("broker {broker} cannot pause a group or exclude a client"),
-            "upgrade it to RingMQ 0.6.0, or stop the clients",
+            format!("broker {broker} does not support pauses and exclusions, so it serves all clients"),
+            "upgrade it to RingMQ 0.6.0",
         )),
         Err(error) => Err(error.into()),
     }

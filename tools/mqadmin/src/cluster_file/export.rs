@@ -106,7 +106,10 @@ pub(super) fn describe(cluster: &Cluster) -> (Value, BTreeMap<&'static str, Vec<
                 }
             }
             Object::User(user) => document["users"][name] = user_fields(name, user),
-            Object::Group(group) if metadata::lanes::is_lane(group) => note("not exported, because it is a lane", key),
+            Object::Group(group) if metadata::lanes::is_lane(group) => {
+                note("not exported, because it is a lane", key);
+                continue;
+            }
             Object::Group(group) => {
                 let mut lasting = group.attributes.clone();
                 lasting.retain(|key, _value| temporary_keys().all(|temporary| temporary != key));

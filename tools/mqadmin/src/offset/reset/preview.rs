@@ -12,7 +12,8 @@ impl Reset<'_> {
     pub(super) async fn preview(&self, targets: &Targets, out: &mut dyn Write) -> Result<(), Error> {
         self.check_targets(targets)?;
         let done = targets.on_masters(async |master| self.preview_on(master).await).await;
-        let queues: Vec<ResetPreview> = done.complete()?.into_iter().flat_map(|(_master, all)| all).collect();
+        let done = done.required("the dry run is incomplete")?;
+        let queues: Vec<ResetPreview> = done.into_iter().flat_map(|(_master, all)| all).collect();
         // One unknown count makes the sum unknown.
         let repeated: Option<i64> = queues.iter().map(|queue| queue.repeated).sum();
         let skipped: Option<i64> = queues.iter().map(|queue| queue.skipped).sum();
