@@ -24,8 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The memory of a parsed lane, in multiples of that of its attributes.
-const LANE_COPIES: usize = 16;
+/// The memory of a lane's parsed topics and expression, per byte of their text.
+const LANE_EXPANSION: usize = 16;
 
 /// The configuration values that the table needs.
 #[derive(Clone, Debug, Default)]
@@ -597,13 +597,19 @@ fn detail_bytes(config: &SubscriptionGroupConfig) -> usize {
         .as_ref()
         .map_or(0, |custom| size_of_val(&*custom.next));
     3 * config.group_name.len()
-        // The cores share a lane's topics and its parsed expression.
-        + (1 + LANE_COPIES * usize::from(is_lane(config))) * attribute_bytes(&config.attributes)
+        + attribute_bytes(&config.attributes)
+        + lane_bytes(config)
         + suspension_bytes(config)
         + stored.sum::<usize>()
         + policy.kind.len()
         // The cores share a second copy of an enforced policy.
         + (1 + usize::from(config.enforces_retries())) * delays
+}
+
+/// The cores share a lane's topics and its parsed expression.
+fn lane_bytes(config: &SubscriptionGroupConfig) -> usize {
+    let texts = [attributes::LANE_TOPICS, attributes::LANE_WHERE].map(|key| config.attributes.get(key));
+    LANE_EXPANSION * texts.into_iter().flatten().map(String::len).sum::<usize>()
 }
 
 /// The cores share a parsed copy of the excluded clients.
