@@ -79,6 +79,16 @@ fn lock(world: &World, client_id: &str) {
 }
 
 #[test]
+fn a_head_without_room_for_further_properties_is_moved_too() {
+    let world = with_poison("");
+    let properties = format!("large\u{1}{}\u{2}", "x".repeat(32_640));
+    ok(world.send_with("T", 0, &properties, b"large"));
+    ok(world.commit("g", "T", 0, 3));
+    unblock(&world, 3);
+    assert_eq!((committed(&world), crate::admin::max_offset(&world, DEAD, 0)), (4, 1));
+}
+
+#[test]
 fn the_holder_of_the_lock_is_told_to_continue_and_a_repeat_moves_nothing() {
     let world = with_poison("");
     assert_refused(&world, 0, "no offset of the group");

@@ -193,7 +193,7 @@ fn closing_copies_the_backlog_once_with_the_subscription_of_the_base() {
 fn a_message_that_could_not_return_to_the_base_stays_with_it() {
     let world = opened();
     send(&world, &["gray-1"]);
-    let properties = format!("env\u{1}gray\u{2}large\u{1}{}\u{2}", "x".repeat(32_680));
+    let properties = format!("env\u{1}gray\u{2}large\u{1}{}\u{2}", "x".repeat(32_630));
     ok(world.send_with("T", 0, &properties, b"large"));
     assert_eq!(consume(&world, "g", "T"), ["large"]);
     assert_eq!(change(&world, Step::Close), 1);
