@@ -318,13 +318,17 @@ fn grpc_consumers_of_the_base_get_the_retries_and_the_in_flight_messages_of_the_
 fn a_receipt_from_before_a_crash_does_not_give_the_lane_the_messages_of_its_base() {
     let world = opened();
     send(&world, &["blue-1", "gray-2", "gray-3"]);
+    let last = ok(world.pull("other", "T", 0, 2));
+    let popped_ms = Records::new(last.0.body()).next().unwrap().unwrap().store_timestamp + 1;
+    world.run_for(2);
     world.restart_with("shards=4\n");
+    let extra_info = format!("1 {popped_ms} 60000 0 0 broker-a 0 2");
     let receipt = [
         ("consumerGroup", "gray"),
         ("topic", "T"),
         ("queueId", "0"),
         ("offset", "2"),
-        ("extraInfo", "1 1 60000 0 0 broker-a 0 2"),
+        ("extraInfo", &extra_info),
     ];
     ok(world.request(Code::ACK_MESSAGE, &receipt, b""));
     assert_eq!(
