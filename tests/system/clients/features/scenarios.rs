@@ -398,6 +398,10 @@ fn lanes(cell: &Cell<'_>) {
     let (name, lane) = (&cell.name, format!("{}_gray", cell.name));
     cell.create("");
     let base = cell.running_consumer();
+    // A proxy reports a client in the background, possibly after its first delivery.
+    eventually("the base's subscription", || {
+        cell.site.subscriptions(name).filter(|topics| topics.contains(name))
+    });
     let open = format!("lane open -c DefaultCluster -g {name} --lane {lane} -t {name} --where");
     let words = open.split(' ').chain(["TAGS IN ('gray', 'failed', 'held')"]);
     cell.site.mqadmin(&Vec::from_iter(words));

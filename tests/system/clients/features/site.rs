@@ -95,11 +95,26 @@ impl Site {
 
     /// Returns the output of a command that must succeed.
     pub(super) fn mqadmin(&self, words: &[&str]) -> String {
-        let mut command = Command::new(binary("mqadmin"));
-        command.args(words).args(["-n", &self.name_server, "--timeout", "60"]);
-        let output = command.output().expect("mqadmin runs");
+        let output = self.output_of(words);
         assert!(output.status.success(), "mqadmin {words:?}: {output:?}");
         String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    fn output_of(&self, words: &[&str]) -> std::process::Output {
+        let mut command = Command::new(binary("mqadmin"));
+        command.args(words).args(["-n", &self.name_server, "--timeout", "60"]);
+        command.output().expect("mqadmin runs")
+    }
+
+    /// The topics to which the broker knows that a group's clients subscribe, as text.
+    pub(super) fn subscriptions(&self, group: &str) -> Option<String> {
+        let output = self.output_of(&["consumerConnection", "-g", group]).stdout;
+        Some(
+            String::from_utf8_lossy(&output)
+                .split_once("#SubExpression")?
+                .1
+                .to_owned(),
+        )
     }
 
     /// Like [`Site::mqadmin`], for words without spaces.
