@@ -25,8 +25,8 @@ pub(super) const COMMANDS: &[Entry] = &[
         ("", "lane open"),
         "Give the matching messages of a consumer group to another group, for a canary release",
         &[
-            r#"-g shop --lane shop_gray -t orders --where "env = 'gray'""#,
-            r#"-g shop --lane shop_gray -t orders,refunds --where "userId < 1000""#,
+            r#"-g shop --lane shop_gray -t orders --where "env='gray'""#,
+            r#"-g shop --lane shop_gray -t orders,refunds --where "userId<1000""#,
         ],
     ),
     Entry::new::<Close>(
