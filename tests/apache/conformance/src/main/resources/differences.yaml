@@ -71,6 +71,13 @@ intended:
       - {operation: 'reset-offset: group deleted with its offsets kept', field: code, apache: '0', ringmq: '26'}
       - {operation: 'consume-stats: recreated group', field: body.offsetTable.pullOffset, apache: '\d+', ringmq: '\d+'}
 
+  - subject: Reset to the end of a queue plus one
+    ringmq: The group moves to the end.
+    apache: The group moves beyond the end.
+    reason: The group would miss the next message.
+    rules:
+      - {operation: 'reset-offset: to 4 of 3', field: 'body.offsetTable.*', apache: '4', ringmq: '3'}
+
   - subject: Invalid [filter](../features/filtering.md)
     ringmq: Rejected, including an unknown type and SQL92 with trailing text
     apache: A pull returns all messages. Trailing text is ignored.
