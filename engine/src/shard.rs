@@ -654,6 +654,7 @@ impl Shard {
             dispatch_behind: log.written().bytes_after(log.confirmed()),
             segments: log.segments().len(),
             tail_cache_bytes: log.tail().bytes(),
+            tail_spare_bytes: log.tail().spare_bytes(),
             fenced: log.fenced(),
             damaged_ranges: log.damage().len(),
             queues: indexes.queues().stats(),

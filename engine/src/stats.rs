@@ -44,6 +44,8 @@ pub struct ShardStats {
     pub read_cold: u64,
     /// Size of the tail cache, which holds the newest records, in bytes.
     pub tail_cache_bytes: usize,
+    /// The further memory of its blocks, which holds no cached record, in bytes.
+    pub tail_spare_bytes: usize,
     /// Size of the cold cache, which holds older log data, in bytes.
     pub cold_cache_bytes: usize,
     /// Appends are refused because the disk is full.

@@ -581,7 +581,7 @@ impl Snapshot {
         );
         page.gauge(
             "ringmq_log_cache_bytes",
-            "Records in the broker's own caches, which grow into free memory",
+            "Memory of the broker's own caches of records, which grow into free memory",
             store.cache_bytes,
         );
         page.counter(

@@ -347,7 +347,7 @@ async fn store_stats(core: Rc<Core>) -> StoreStats {
             dispatch_behind: stats.dispatch_behind,
             earliest_ms: shard.engine.earliest_store_time().await.ok().flatten(),
             closed_shards: u64::from(stats.fenced.is_some() || stats.disk_full),
-            cache_bytes: stats.tail_cache_bytes + stats.cold_cache_bytes,
+            cache_bytes: stats.tail_cache_bytes + stats.tail_spare_bytes + stats.cold_cache_bytes,
             lost: shard.lost.count(),
             expired_pops: shard.lost.expired_pops(),
             connections: 0,

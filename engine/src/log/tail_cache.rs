@@ -17,6 +17,10 @@ pub(crate) struct TailCache {
     /// Blocks whose batches have all been evicted. They are reused, because a fresh block costs one page fault per 4
     /// KiB.
     free: Vec<BytesMut>,
+    /// The evicted bytes of the oldest block, which its remaining batches keep in memory.
+    evicted: usize,
+    /// The rest of the newest block, if that is a reused one. A fresh one has no pages there yet.
+    unfilled: usize,
 }
 
 /// The maximum number of blocks kept for reuse. Batches are evicted in order, so more blocks than this become free only
@@ -33,6 +37,8 @@ impl TailCache {
             bytes_max,
             block_size,
             free: Vec::new(),
+            evicted: 0,
+            unfilled: 0,
         }
     }
 
@@ -47,6 +53,7 @@ impl TailCache {
             "a batch at {start} was added after one that ends at {last_end}"
         );
         self.bytes += batch.len();
+        self.unfilled = self.unfilled.saturating_sub(batch.len());
         self.batches.push_back((start, batch));
         self.evict_to(self.bytes_max);
         self.is_full()
@@ -62,6 +69,8 @@ impl TailCache {
         while self.bytes > bytes && self.batches.len() > 1 {
             if let Some((_, oldest)) = self.batches.pop_front() {
                 self.bytes -= oldest.len();
+                let shares_block = self.batches[0].1.as_ptr() == oldest.as_ptr_range().end;
+                self.evicted = if shares_block { self.evicted + oldest.len() } else { 0 };
                 self.reclaim(oldest);
             }
         }
@@ -87,6 +96,7 @@ impl TailCache {
     pub(crate) fn keep_newest(&mut self) {
         self.bytes -= self.older_bytes();
         self.batches = self.batches.pop_back().into_iter().collect();
+        self.evicted = 0;
         self.free.clear();
     }
 
@@ -110,10 +120,9 @@ impl TailCache {
 
     /// An empty block for at least `size` bytes.
     pub(crate) fn block(&mut self, size: usize) -> BytesMut {
-        match self.free.pop() {
-            Some(block) if block.capacity() >= size => block,
-            _ => BytesMut::with_capacity(size.max(self.block_size)),
-        }
+        let reused = self.free.pop().filter(|block| block.capacity() >= size);
+        self.unfilled = reused.as_ref().map_or(0, BytesMut::capacity);
+        reused.unwrap_or_else(|| BytesMut::with_capacity(size.max(self.block_size)))
     }
 
     /// Returns `size` bytes at `position`, if one cached batch contains them.
@@ -165,6 +174,11 @@ impl TailCache {
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
+
+    /// The memory of the blocks that holds no cached batch.
+    pub(crate) fn spare_bytes(&self) -> usize {
+        self.evicted + self.unfilled + self.free.iter().map(BytesMut::capacity).sum::<usize>()
+    }
 }
 
 #[cfg(test)]
@@ -200,6 +214,22 @@ mod tests {
         cache.push(Position::new(120), batch(3, 500));
         assert_eq!((cache.get(Position::new(60), 1), cache.bytes()), (None, 500));
         assert!(cache.get(Position::new(120), 500).is_some());
+    }
+
+    #[test]
+    fn every_touched_byte_of_the_blocks_is_cached_or_spare() {
+        let (mut cache, mut touched, mut block) = (TailCache::new(160, 64), 0, BytesMut::new());
+        let mut fresh_blocks = 0;
+        for number in 0..40 {
+            if block.capacity() == 0 {
+                fresh_blocks += usize::from(cache.free.is_empty());
+                block = cache.block(64);
+            }
+            block.extend_from_slice(&[7; 16]);
+            touched = (touched + 16).min(64 * fresh_blocks);
+            cache.push(Position::new(16 * number), block.split().freeze());
+            assert_eq!(cache.bytes() + cache.spare_bytes(), touched, "batch {number}");
+        }
     }
 
     #[test]
