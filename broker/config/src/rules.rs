@@ -295,6 +295,12 @@ impl Findings<'_> {
             Ok(listeners) => listeners,
             Err((what, _fix)) => return self.stop("listeners", what, fix),
         };
+        for name in listeners.values() {
+            if split_listeners(&config.advertised_listeners).all(|(advertised, _address)| advertised != name) {
+                let what = format!("has the name {name}, for which advertisedListeners has no address");
+                self.warn("listeners", &what, "use the same names in both keys");
+            }
+        }
         let serves_metrics = config.metrics_exporter_type == ExporterType::Prom;
         let taken = [
             (config.listen_port, "listenPort"),
