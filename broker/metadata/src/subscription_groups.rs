@@ -762,6 +762,9 @@ fn check_retries(config: &SubscriptionGroupConfig) -> Result<(), Error> {
         return refuse(format!("retryMaxTimes is {}; use 0 or more", config.retry_max_times));
     }
     let delays = match (policy.kind.as_str(), &policy.exponential_retry_policy) {
+        ("CUSTOMIZED", Some(_ignored)) if policy.customized_retry_policy.is_none() => {
+            return refuse("its type CUSTOMIZED ignores exponentialRetryPolicy; set the type EXPONENTIAL".to_owned());
+        }
         ("CUSTOMIZED", _) => policy.customized_retry_policy.clone().unwrap_or_default().next,
         ("EXPONENTIAL", None) => return refuse("its policy lacks exponentialRetryPolicy; add it".to_owned()),
         ("EXPONENTIAL", Some(delays)) if delays.multiplier < 1 => {

@@ -105,6 +105,7 @@ fn an_invalid_policy_is_refused_only_if_it_is_enforced() {
     for (limit, policy, problem) in [
         (-1, "{}", "retryMaxTimes is -1"),
         (3, r#"{"type":"LINEAR"}"#, r#"the type "LINEAR""#),
+        (3, r#"{"exponentialRetryPolicy":{}}"#, "set the type EXPONENTIAL"),
         (3, r#"{"type":"EXPONENTIAL"}"#, "lacks exponentialRetryPolicy"),
         (
             3,
