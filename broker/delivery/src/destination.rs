@@ -6,6 +6,7 @@ use config::settings::Settings;
 use metadata::copies::ClientRetryLimit;
 use metadata::error::Error;
 use protocol::message::properties::names;
+use protocol::message::record::PROPERTIES_LENGTH_MAX;
 use protocol::model::{QueueId, names as topics};
 use shard::context::PerCore;
 use shard::map::CONTROL_CORE;
@@ -161,6 +162,17 @@ pub async fn dead_letter(
         message.set_property(names::DLQ_ORIGIN_MESSAGE_ID, &id);
     }
     message.remove_property(names::DELAY);
+    // The message matters more than the properties that name its origin.
+    for added in [
+        names::DLQ_ORIGIN_MESSAGE_ID,
+        names::DLQ_ORIGIN_TOPIC,
+        names::ORIGIN_MESSAGE_ID,
+        names::RETRY_TOPIC,
+    ] {
+        if message.properties.len() > PROPERTIES_LENGTH_MAX {
+            message.remove_property(added);
+        }
+    }
     message.topic = topics::dlq_topic(group);
     message.queue_id = QueueId::ZERO;
     store.ensure_topic(&message.topic, 1).await?;

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use config::settings::Settings;
 use config::split_address;
 use protocol::message::id::OffsetMessageId;
-use protocol::message::record::replace_store_hosts;
+use protocol::message::record::{Records, replace_store_hosts};
 use remoting::address::split_listeners;
 use runtime::sync::Notify;
 use std::cell::{Cell, RefCell};
@@ -72,7 +72,7 @@ impl Listeners {
     fn derive(&self, settings: &Settings) {
         let (config, known) = (&settings.config, self.discovered.borrow());
         let own: BTreeMap<&str, &str> = split_listeners(&config.advertised_listeners).collect();
-        let rejects_send_backs = settings.assigned_identity.is_none() && settings.starts_as_slave();
+        let rejects_send_backs = rejects_send_backs(settings);
         let master = known.master.as_ref().filter(|_master| rejects_send_backs);
         let master = master.and_then(|master| known.replicas.get(master));
         let mut by_port = BTreeMap::new();
@@ -123,6 +123,20 @@ impl Listeners {
     #[must_use]
     pub fn used_ports(&self) -> BTreeSet<u16> {
         self.used.borrow().clone()
+    }
+}
+
+fn rejects_send_backs(settings: &Settings) -> bool {
+    settings.assigned_identity.is_none() && settings.starts_as_slave()
+}
+
+/// For a client of listenPort that sends failed messages back to their store host: replaces the host of an earlier
+/// master, which may be gone. Records are copied only if one has such a host.
+#[inline(never)]
+pub fn name_this_broker(settings: &Settings, parts: &mut Vec<Bytes>) {
+    let mut records = parts.iter().flat_map(|part| Records::new(part).flatten());
+    if !rejects_send_backs(settings) && records.any(|record| record.store_host != settings.store_host) {
+        *parts = vec![Advertised::of(std::iter::once(settings.store_host)).records(parts)];
     }
 }
 

@@ -722,7 +722,10 @@ fn reply(core: &Rc<Core>, accepted: Accepted, mut result: ReadResult) {
             header.set_remark(remark(result.status));
         }
     };
-    let records = lmq::for_consumers(&accepted.topic.name, result.records);
+    let mut records = lmq::for_consumers(&accepted.topic.name, result.records);
+    if accepted.request.frame.language().uses_store_host() {
+        shard::listeners::name_this_broker(&settings, &mut records);
+    }
     let memory = Some(accepted.request.read_memory().finish());
     core.reply_reserved(&accepted.request.reply_to(), code, fill, records, memory);
 }

@@ -176,7 +176,15 @@ async fn store_copy(core: &Rc<Core>, call: &Call<SendBackRequest>, drops_message
         if lane.is_none() {
             to_retry_topic(core, &group, &mut message).await?;
         }
-        store_delayed(core, &group, message, level).await?;
+        // Other clients keep a message whose retry is too large, and consume it again.
+        let kept = drops_message.then(|| message.clone());
+        match (store_delayed(core, &group, message, level).await, kept) {
+            (Err(Error::MessageIllegal(_too_large)), Some(message)) => {
+                core.store_sent_back(dead_letter(&core.store, owner, message).await?)
+                    .await?;
+            }
+            (stored, _kept) => stored?,
+        }
     }
     core.stats
         .sent_back(header.origin_topic.as_deref().unwrap_or_default(), &header.group);

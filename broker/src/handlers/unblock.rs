@@ -19,13 +19,11 @@ use protocol::body::json::to_java_json;
 use protocol::body::offset::{Continuation, ResetOffsetBody, UnblockedQueue};
 use protocol::header::offset::{ResetOffsetRequest, UnblockQueueRequest};
 use protocol::message::properties::names;
-use protocol::message::record::PROPERTIES_LENGTH_MAX;
 use protocol::model::QueueId;
 use shard::checked_engine::LockedRecord;
 use shard::context::PerCore;
 use shard::core_shard::CoreShard;
 use shard::map::CONTROL_CORE;
-use shard::message::decode;
 use shard::requests::Call;
 use shard::response::{Outcome, Response};
 use std::rc::Rc;
@@ -56,12 +54,8 @@ pub(crate) async fn unblock(core: Rc<Core>, call: Call<UnblockQueueRequest>) -> 
     message.reconsume_times = message.reconsume_times.saturating_add(1);
     let id = message.property(names::UNIQ_KEY);
     let msg_id = id.or(message.property(names::ORIGIN_MESSAGE_ID)).map(str::to_owned);
-    let mut message = dead_letter(&core.store, group, message).await?;
-    if message.properties.len() > PROPERTIES_LENGTH_MAX {
-        // The queue must continue even if there is no room for the properties that name the origin.
-        message.properties = decode(&record)?.properties_text().into_owned();
-    }
-    core.store_sent_back(message).await?;
+    core.store_sent_back(dead_letter(&core.store, group, message).await?)
+        .await?;
     runtime::mark!("head stored as a dead letter");
     let continuation = queue.pass_head(committed).await.map_err(|error| {
         Error::System(format!(

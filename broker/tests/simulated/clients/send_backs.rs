@@ -23,7 +23,7 @@ use std::time::Duration;
 const GO_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
-struct GoClient(Cell<Option<ResponseCode>>);
+struct GoClient(Cell<Option<Frame>>);
 
 impl Handler for GoClient {
     fn on_request(&self, _connection: &Rc<Connection>, request: Frame) {
@@ -31,7 +31,7 @@ impl Handler for GoClient {
     }
 
     fn on_answer(&self, _connection: &Rc<Connection>, response: Frame) {
-        self.0.set(Some(response.response_code()));
+        self.0.set(Some(response));
     }
 }
 
@@ -62,11 +62,11 @@ pub(super) fn replace(frame: &mut BytesMut, old: &str, new: &str) {
 }
 
 /// Sends a frame, and returns the code of a response within the Go client's timeout.
-pub(super) fn send_frame(
-    (simulation, client): (&Simulation, NodeId),
-    address: &str,
-    frame: BytesMut,
-) -> Option<ResponseCode> {
+pub(super) fn send_frame(sender: (&Simulation, NodeId), address: &str, frame: BytesMut) -> Option<ResponseCode> {
+    response_to(sender, address, frame).map(|response| response.response_code())
+}
+
+fn response_to((simulation, client): (&Simulation, NodeId), address: &str, frame: BytesMut) -> Option<Frame> {
     let address = address.to_owned();
     let request = async move {
         let go = Rc::new(GoClient::default());
@@ -76,7 +76,7 @@ pub(super) fn send_frame(
         runtime::sleep(GO_TIMEOUT).await;
         assert!(!connection.is_closed());
         rpc.disconnect(&address);
-        go.0.get()
+        go.0.take()
     };
     simulation.block_on(client, request, LIMIT).unwrap()
 }
@@ -158,6 +158,28 @@ fn go_gets_a_response_for_an_expired_message_which_is_counted_once() {
 }
 
 #[test]
+fn a_message_without_room_for_further_properties_becomes_a_dead_letter() {
+    let world = World::on_cores(2, "", &[]);
+    create_group(&world, "g");
+    // A copy repeats the name of its topic in its properties.
+    let topic = "t".repeat(127);
+    let sent = (1..).map(|step| {
+        let value = "v".repeat(PROPERTIES_LENGTH_MAX - 16 * step);
+        world.send_with(&topic, 0, &format!("UNIQ_KEY\u{1}A\u{2}k\u{1}{value}\u{2}"), b"x")
+    });
+    let largest = sent.take(200).find(|sent| sent.code() == ResponseCode::SUCCESS);
+    let oversized = offset_of(&largest.unwrap());
+    assert_eq!(go(&world, &oversized, "A"), Some(ResponseCode::SUCCESS));
+    assert_eq!((max_offset(&world, "%DLQ%g", 0), lost(&world)), (1, 0));
+    let mut retry = json_request(RequestCode::CONSUMER_SEND_MSG_BACK, &fields(&oversized, "A"));
+    replace(&mut retry, "\"-1\"", "\"1\" ");
+    replace(&mut retry, "\"JAVA\"", "\"GO\"  ");
+    let code = send_frame((&world.simulation, world.client), ADDRESS, retry);
+    assert_eq!(code, Some(ResponseCode::SUCCESS));
+    assert_eq!((max_offset(&world, "%DLQ%g", 0), lost(&world)), (2, 0));
+}
+
+#[test]
 fn go_gets_a_response_for_every_message_that_can_never_be_stored() {
     let world = World::on_cores(2, "", &[]);
     let corrupt = store(&world, 0);
@@ -166,19 +188,10 @@ fn go_gets_a_response_for_every_message_that_can_never_be_stored() {
     world.simulation.flip_bit(world.broker, &path, at as u64, 0).unwrap();
     world.restart();
     let intact = store(&world, 1);
-    // A dead letter repeats the name of its topic in two properties.
-    let topic = "t".repeat(127);
-    let sent = (1..).map(|step| {
-        let value = "v".repeat(PROPERTIES_LENGTH_MAX - 16 * step);
-        world.send_with(&topic, 0, &format!("UNIQ_KEY\u{1}A\u{2}k\u{1}{value}\u{2}"), b"x")
-    });
-    let largest = sent.take(200).find(|sent| sent.code() == ResponseCode::SUCCESS);
-    let oversized = offset_of(&largest.unwrap());
     let (beyond_the_end, in_no_shard) = ((1_u64 << 30).to_string(), i64::MAX.to_string());
     let requests = [
         (&*corrupt, "A"),
         (&*intact, "another"),
-        (&*oversized, "A"),
         (&*beyond_the_end, "A"),
         (&*in_no_shard, "A"),
         ("-1", "A"),
@@ -201,6 +214,36 @@ fn go_gets_a_response_for_a_deleted_group_which_loses_nothing() {
     assert_eq!(code, Some(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST));
     create_group(&world, "g");
     assert_eq!(lost(&world), 0);
+}
+
+#[test]
+fn a_client_that_sends_back_to_the_store_host_gets_that_of_the_current_master() {
+    let world = World::new("brokerIP1=10.0.0.9\n", &[]);
+    ok(world.send("T", 0, b"stored by another host"));
+    world.restart_with("");
+    create_group(&world, "g");
+    let fields = [
+        ("consumerGroup", "g"),
+        ("topic", "T"),
+        ("queueId", "0"),
+        ("queueOffset", "0"),
+        ("maxMsgNums", "32"),
+        ("sysFlag", "4"),
+        ("commitOffset", "0"),
+        ("subscription", "*"),
+        ("subVersion", "0"),
+        ("suspendTimeoutMillis", "0"),
+    ];
+    for (language, host) in [
+        ("\"CPP\" ", ADDRESS),
+        ("\"GO\"  ", ADDRESS),
+        ("\"JAVA\"", "10.0.0.9:10911"),
+    ] {
+        let mut frame = json_request(RequestCode::PULL_MESSAGE, &fields);
+        replace(&mut frame, "\"JAVA\"", language);
+        let pulled = response_to((&world.simulation, world.client), ADDRESS, frame).unwrap();
+        assert_eq!(crate::listeners::store_hosts(&pulled), [host], "{language}");
+    }
 }
 
 #[test]
