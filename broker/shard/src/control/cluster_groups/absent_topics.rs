@@ -14,8 +14,13 @@ impl Control {
     #[runtime::boxed(?Send)]
     pub(in crate::control) async fn check_not_absent(&self, topic: &str) -> Result<(), Error> {
         let (state, deadline) = (&self.cluster_groups, Instant::now() + LOOKUP_TIMEOUT);
-        let (_permit, settings) = (state.running.acquire().await, self.store.settings());
-        if settings.config.name_servers().is_empty() || self.topics.borrow().get(topic).is_some() {
+        let (settings, exists) = (self.store.settings(), || self.topics.borrow().get(topic).is_some());
+        if settings.config.name_servers().is_empty() || exists() {
+            return Ok(());
+        }
+        let _permit = state.running.acquire().await;
+        // Of many pipelined sends, only the first ones need to ask.
+        if exists() {
             return Ok(());
         }
         let limit = state.peers.limit_for(NAME_SERVERS, deadline - Instant::now());
