@@ -134,10 +134,12 @@ pub fn own_keys() -> impl Iterator<Item = &'static str> {
     all.filter(|attribute| attribute.is_own).map(|attribute| attribute.key)
 }
 
-/// The keys of the [temporary](Attribute::is_temporary) attributes, which only groups have.
-pub fn temporary_keys() -> impl Iterator<Item = &'static str> {
-    let all = GROUP_ATTRIBUTES.iter().filter(|attribute| attribute.is_temporary);
-    all.map(|attribute| attribute.key)
+/// Whether a key is that of a [temporary](Attribute::is_temporary) attribute, which only groups have.
+#[must_use]
+pub fn is_temporary(key: &str) -> bool {
+    GROUP_ATTRIBUTES
+        .iter()
+        .any(|known| known.is_temporary && known.key == key)
 }
 
 /// The value to which `edits` set an attribute.

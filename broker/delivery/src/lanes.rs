@@ -63,6 +63,11 @@ pub fn has_switched(context: &Context, group: &SubscriptionGroup) -> bool {
     current.as_deref().and_then(lane_of) != lane_of(group)
 }
 
+/// Whether a consumer with this filter receives a message.
+pub(crate) fn subscribes(own: &Filter, record: &RecordView<'_>) -> bool {
+    own.wants_tag(engine::tag_hash_of(record)) && own.wants(record)
+}
+
 /// How many of the `count` messages in a range of offsets belong to a group. It is exact for a short range, and
 /// otherwise an estimate.
 pub async fn owned_count(
@@ -120,6 +125,8 @@ async fn sample(shard: &CoreShard, filter: &Filter, (slot, range): (QueueSlot, R
 pub struct Receiver {
     retry_topic: String,
     retry_queues: u32,
+    /// Whether the base pops its retries.
+    pub pops: bool,
     subscription: SubscriptionData,
     filter: Filter,
 }
@@ -165,6 +172,7 @@ impl Receiver {
             retry_queues: queues.filter(|_queues| !pops).unwrap_or(1).max(1),
             filter: Filter::of(&subscription).map_err(|error| Error::SubscriptionParse(error.to_string()))?,
             subscription,
+            pops,
         }))
     }
 
@@ -184,12 +192,6 @@ impl Receiver {
         })?;
         store.ensure_topic(&receiver.retry_topic, receiver.retry_queues).await?;
         Ok(receiver)
-    }
-
-    /// Whether the base pops its retries.
-    #[must_use]
-    pub fn pops(&self) -> bool {
-        self.retry_topic.contains('+')
     }
 
     /// Addresses a message to the base's retry topic. Returns false if the base's subscription excludes it, which

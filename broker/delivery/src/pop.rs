@@ -11,7 +11,7 @@ mod idle_queues;
 mod imported;
 pub mod in_flight;
 mod interests;
-pub mod lane_closing;
+pub mod lane_returns;
 mod lite_expiration;
 pub mod lite_topics;
 pub mod members;

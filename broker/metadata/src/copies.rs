@@ -147,6 +147,12 @@ impl SubscriptionGroup {
         self.suspension.as_ref().is_some_and(|suspension| suspension.is_paused)
     }
 
+    /// The lane that this group is.
+    #[must_use]
+    pub fn own_lane(&self) -> Option<&Arc<Lane>> {
+        self.lane.as_ref().filter(|lane| lane.name == self.name)
+    }
+
     /// The number of retries of a message whose remoting client may have requested a limit.
     #[must_use]
     pub fn retry_limit(&self, requested: Option<ClientRetryLimit>) -> i32 {

@@ -7,13 +7,13 @@
 use crate::core::Core;
 use crate::handlers::reset;
 use delivery::lanes::Receiver;
-use delivery::pop::lane_closing::copy_to_base;
+use delivery::pop::lane_returns::copy_to_base;
 use filter::Sql;
 use metadata::error::Error;
 use metadata::lanes::{Lane, LaneChange, LaneChanged, State, Step, TOPICS_MAX};
 use metadata::meta::Meta;
 use protocol::attributes::{
-    LANE_BASE, LANE_CLOSED, LANE_OPENED, LANE_TOPICS, LANE_WHERE, PRIORITY_FACTOR, RETRY_ENFORCE, temporary_keys,
+    LANE_BASE, LANE_CLOSED, LANE_OPENED, LANE_TOPICS, LANE_WHERE, PRIORITY_FACTOR, RETRY_ENFORCE, is_temporary,
 };
 use protocol::body::group::SubscriptionGroupConfig;
 use protocol::body::to_standard_json;
@@ -47,14 +47,16 @@ async fn open(core: &Rc<Core>, control: &Control, change: &LaneChange) -> Result
     for topic in &change.topics {
         check_topic(core, change, topic)?;
         if let Some(receiver) = Receiver::find(control, &change.base, topic)? {
-            if receiver.pops() && is_pulled(core, &change.base, topic).await {
+            if receiver.pops && is_pulled(core, &change.base, topic).await {
                 return Err(unfit(change, "it has pull consumers, which read no retry topic"));
             }
             changed.subscribed.insert(topic.clone());
         }
     }
     if change.step == Step::Check {
-        return check_groups(core, change).map(|_state| changed);
+        check_groups(core, change)?;
+        control.subscription_groups.borrow().check_room([&*change.lane])?;
+        return Ok(changed);
     }
     // The semaphore is never closed.
     let _permit = core.lane_changes.acquire().await;
@@ -144,7 +146,7 @@ fn new_config(control: &Control, change: &LaneChange, (event, time_ms): (&str, i
         .retain(|key, _value| key == RETRY_ENFORCE || key == PRIORITY_FACTOR);
     // A lane's pause and exclusions are its own, and last until an operator ends them.
     let mut kept = config_of(control, &change.lane).unwrap_or_default().attributes;
-    kept.retain(|key, _value| temporary_keys().any(|temporary| temporary == key));
+    kept.retain(|key, _value| is_temporary(key));
     config.attributes.extend(kept);
     let topics = Vec::from_iter(change.topics.iter().map(String::as_str)).join(",");
     let own = [

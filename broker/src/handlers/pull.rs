@@ -640,10 +640,15 @@ fn respond_moved(core: &Core, accepted: &Accepted, (code, remark): (ResponseCode
     core.reply(&accepted.request.reply_to(), read.code, fill, Vec::new());
 }
 
-fn respond(core: &Rc<Core>, accepted: Accepted, mut result: ReadResult) {
+fn respond(core: &Rc<Core>, accepted: Accepted, result: ReadResult) {
     if accepted.group.lane.is_some() {
-        lanes::discard_if_switched(core, &accepted, &mut result);
+        return lanes::respond(core, accepted, result);
     }
+    respond_owned(core, accepted, result);
+}
+
+#[inline(always)]
+fn respond_owned(core: &Rc<Core>, accepted: Accepted, result: ReadResult) {
     if result.count > 0 && core.may_have_removed_copies(&accepted.topic.name) {
         return copies::respond_without_removed(core, accepted, result);
     }

@@ -201,6 +201,29 @@ fn a_message_that_could_not_return_to_the_base_stays_with_it() {
 }
 
 #[test]
+fn the_base_gets_the_matching_messages_to_which_only_it_subscribes() {
+    for pops in [false, true] {
+        let world = opened();
+        ok(world.heartbeat(base("A || B")));
+        let read = || match pops {
+            false => bodies(&world.pull_tags("gray", "T", 0, 0, "A")),
+            true => {
+                let fields = [("consumerGroup", "gray"), ("expType", "TAG"), ("exp", "A")];
+                Vec::from_iter(crate::pop::pop(&world, &fields).1.into_iter().map(|popped| popped.body))
+            }
+        };
+        send(&world, &["gray-A", "gray-B", "gray-C", "blue-B"]);
+        assert_eq!(consume(&world, "g", "T"), ["blue-B"]);
+        // Without a consumer of the base, its subscription is unknown.
+        world.restart_with("shards=4\n");
+        assert_eq!(read(), NONE, "{pops}");
+        ok(world.heartbeat(base("A || B")));
+        assert_eq!(read(), ["gray-A"], "{pops}");
+        assert_eq!(consume(&world, "g", RETRIES), ["gray-B"], "{pops}");
+    }
+}
+
+#[test]
 fn an_opening_keeps_the_pause_of_a_lane() {
     let world = opened();
     ok(world.request(Code::SUSPEND_CONSUMPTION, &[("group", "gray"), ("paused", "true")], b""));

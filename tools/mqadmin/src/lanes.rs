@@ -12,7 +12,7 @@ use clap::Args;
 use client::NoFields;
 use metadata::lanes::{Lane, LaneChange, LaneChanged, Step, TOPICS_MAX};
 use protocol::body::group::SubscriptionGroupConfig;
-use protocol::body::{from_slice, to_standard_json};
+use protocol::body::to_standard_json;
 use protocol::request_code::RequestCode;
 use protocol::user_text::{one_line, shell_word};
 use serde_json::json;
@@ -74,8 +74,7 @@ async fn send(context: &Context, broker: &Broker, change: &LaneChange, step: Ste
     let (client, code) = (&context.client, RequestCode::CHANGE_LANE);
     let body = to_standard_json(&LaneChange { step, ..change.clone() }).into();
     match client.invoke(&broker.address, code, &NoFields, body).await {
-        Ok(response) => from_slice(response.body())
-            .map_err(|error| Error::other(format!("invalid response: {error}"), "use the broker's mqadmin")),
+        Ok(response) => Ok(client::body_of(code, &broker.address, &response)?),
         Err(error) if is_unsupported(&error) => Err(Error::other(
             format!("broker {} does not support lanes", broker.address),
             "upgrade all masters and slaves to RingMQ 0.6.0 or later, or select another cluster with -c",

@@ -239,7 +239,9 @@ impl State {
         let (mut all, mut ambiguous) = (State::default(), BTreeSet::new());
         for state in states {
             for (key, object) in &state.objects {
-                if all.objects.entry(key.clone()).or_insert_with(|| object.clone()) != object {
+                // Each master has its own state of a lane, and a copy arrives closed.
+                let is_lane = matches!(object, Object::Group(group) if metadata::lanes::is_lane(group));
+                if all.objects.entry(key.clone()).or_insert_with(|| object.clone()) != object && !is_lane {
                     ambiguous.insert(key.clone());
                 }
             }

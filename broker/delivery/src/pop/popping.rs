@@ -14,6 +14,7 @@ use crate::lanes;
 use crate::pop::changes::log_and_apply;
 use crate::pop::held_pops::PopKey;
 use crate::pop::idle_queues::{PopQueues, Watch};
+use crate::pop::lane_returns::return_unsubscribed;
 use crate::pop::pop_ledger::{QueueLedger, bytes_of, logged_attempt};
 use crate::pop::retry_share::Preference;
 use crate::pop::start::{Start, unknown_mode};
@@ -682,8 +683,17 @@ impl QueuePoll<'_> {
             let (records, next) = self.read(taken.next, room, bytes_max, filter).await?;
             match divided {
                 Some(group) if !group.consume_enable => return Ok(()),
-                Some(group) if lanes::has_switched(self.pops, &group) => continue,
-                _ => {}
+                Some(group) => {
+                    let lane = group.own_lane().filter(|_lane| self.poll.invisible_ms.is_some());
+                    if let Some((lane, own)) = lane.zip(self.poll.filter.as_deref()) {
+                        let queue = (self.topic, self.queue_id, self.slot);
+                        return_unsubscribed(self.pops, lane, queue, (own, taken.next..next)).await?;
+                    }
+                    if lanes::has_switched(self.pops, &group) {
+                        continue;
+                    }
+                }
+                None => {}
             }
             // Messages that do not match the filter are done, and there may be many of them.
             let ends = !records.is_empty() || next <= taken.next;

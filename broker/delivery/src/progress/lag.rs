@@ -34,7 +34,7 @@ impl Progress {
     }
 
     /// The messages in a range of offsets, without those that belong to the group's lane or base.
-    async fn owned(&self, names: (&str, &str), slot: QueueSlot, range: std::ops::Range<i64>) -> Backlog {
+    pub(super) async fn owned(&self, names: (&str, &str), slot: QueueSlot, range: std::ops::Range<i64>) -> Backlog {
         let mut backlog = self.engine.backlog(slot, range.clone()).await;
         backlog.count = owned_count(self, names, (slot, range), backlog.count).await;
         backlog

@@ -28,7 +28,11 @@ impl Progress {
         let unfinished_before = popped.map_or(0, |_popped| self.unfinished_before(names, queue_id, target));
         let unfinished_after = popped.map_or(0, |popped| popped.unfinished) - unfinished_before;
         let [next, target] = [popped.map_or(stored, |popped| popped.next), target].map(|at| at.clamp(min.0, max.0));
-        let between = self.engine.backlog(slot, next.min(target)..next.max(target)).await;
+        // A base rewinds its lane too, but skips only its own messages.
+        let between = match target < next && self.context.tables.borrow().lane(group).is_none() {
+            true => self.engine.backlog(slot, target..next).await,
+            false => self.owned(names, slot, next.min(target)..next.max(target)).await,
+        };
         let (rewound, passed) = if target < next {
             (between.count, 0)
         } else {

@@ -10,7 +10,7 @@ use crate::registry::{Entry, Run};
 use crate::replica_groups::some_of;
 use crate::state::{Cluster, Key, Kind, Object, Rules, Scope, State, User, hosts, is_system, user_state};
 use clap::Args;
-use protocol::attributes::temporary_keys;
+use protocol::attributes::is_temporary;
 use protocol::body::topic::TopicConfig;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,13 +106,10 @@ pub(super) fn describe(cluster: &Cluster) -> (Value, BTreeMap<&'static str, Vec<
                 }
             }
             Object::User(user) => document["users"][name] = user_fields(name, user),
-            Object::Group(group) if metadata::lanes::is_lane(group) => {
-                note("not exported, because it is a lane", key);
-                continue;
-            }
+            Object::Group(group) if metadata::lanes::is_lane(group) => note("not exported, because it is a lane", key),
             Object::Group(group) => {
                 let mut lasting = group.attributes.clone();
-                lasting.retain(|key, _value| temporary_keys().all(|temporary| temporary != key));
+                lasting.retain(|key, _value| !is_temporary(key));
                 if lasting != group.attributes {
                     note("its pause and its excluded clients are not exported", key);
                 }

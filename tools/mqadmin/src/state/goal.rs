@@ -1,7 +1,7 @@
 //! What a command wants of one object. It does no I/O.
 
 use super::{Key, Object};
-use protocol::attributes::{Attributes, temporary_keys};
+use protocol::attributes::{Attributes, is_temporary};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
@@ -118,9 +118,10 @@ fn completed(mut listed: Object, base: Option<&Object>) -> Object {
     match (&mut listed, base) {
         (Object::Group(group), Some(Object::Group(base))) => {
             group.consume_enable = base.consume_enable;
-            let temporary =
-                temporary_keys().filter_map(|key| Some((key.to_owned(), base.attributes.get(key)?.clone())));
-            group.attributes.extend(temporary);
+            let temporary = base.attributes.clone().into_iter();
+            group
+                .attributes
+                .extend(temporary.filter(|(key, _value)| is_temporary(key)));
             group.subscription_data_set.clone_from(&base.subscription_data_set);
         }
         (Object::User(user), Some(Object::User(base))) => {

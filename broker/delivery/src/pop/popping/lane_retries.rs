@@ -1,6 +1,6 @@
 //! Passes the retries of a lane to its base, so that the stable version repeats what a canary has failed.
 
-use crate::lanes::Receiver;
+use crate::lanes::{Receiver, subscribes};
 use crate::pop::popping::{QueuePoll, Taken};
 use metadata::lanes::Lane;
 use shard::message::decode;
@@ -17,14 +17,17 @@ impl QueuePoll<'_> {
             let queue = ledger.queue(self.topic, &lane.name, self.queue_id);
             queue.is_none_or(|queue| !queue.is_in_flight(queue_offset) || queue.is_returned(queue_offset))
         };
-        let failed = taken.redelivered.iter().filter(|(at, ..)| !is_untried(*at));
-        let copies = failed.filter_map(|(at, _times, record)| Some((*at, receiver.copy_of(&decode(record).ok()?)?)));
+        let copies = taken.redelivered.iter().filter_map(|(at, _times, record)| {
+            let view = decode(record).ok()?;
+            let stays = is_untried(*at) && self.poll.filter.as_deref().is_none_or(|own| subscribes(own, &view));
+            Some((*at, receiver.copy_of(&view).filter(|_copy| !stays)?))
+        });
         let (passed, copies): (Vec<i64>, Vec<_>) = copies.unzip();
         if !passed.is_empty() && self.pops.store_at_home(copies).await.is_ok() {
             runtime::mark!("retry of a lane passed to its base");
             taken.redelivered.retain(|(at, ..)| !passed.contains(at));
             taken.gone.extend(passed);
-            if receiver.pops() {
+            if receiver.pops {
                 self.pops.poll_again(self.topic.to_owned());
             }
         }

@@ -1,6 +1,7 @@
 //! The redeliveries of a poll: reads the messages, and checks afterwards that they may still be delivered.
 
 use crate::added_properties;
+use crate::lanes::subscribes;
 use crate::pop::PopShard;
 use crate::pop::pop_ledger::QueueLedger;
 use crate::pop::popping::{Plan, QueuePoll, Taken};
@@ -125,16 +126,12 @@ impl QueuePoll<'_> {
     fn take_redelivered(&self, part: &Bytes, taken: &mut Taken) -> Vec<i64> {
         let ledger = self.shard.pop_ledger.borrow();
         let queue = ledger.queue(self.topic, &self.poll.consumer_group, self.queue_id);
-        // After a crash, a late receipt puts all earlier messages in flight, also those that belong to a lane's base.
         let lane = self.pops.tables.borrow().lane(&self.poll.consumer_group);
-        let is_own = |view: &RecordView<'_>| {
-            lane.as_ref()
-                .is_none_or(|lane| lane.topics.contains(self.topic) && lane.rule.wants(view))
-        };
-        let matches = |view: &RecordView<'_>| {
-            let filter = self.poll.filter.as_deref();
-            filter.is_none_or(|filter| filter.wants_tag(engine::tag_hash_of(view)) && filter.wants(view))
-                && is_own(view)
+        let matches = |view: &RecordView<'_>| match &lane {
+            // After a crash, a late receipt puts all earlier messages in flight, also those that belong to the base.
+            // Those that the lane's consumer no longer subscribes to must still reach the base.
+            Some(lane) => lane.topics.contains(self.topic) && lane.rule.wants(view),
+            None => self.poll.filter.as_deref().is_none_or(|own| subscribes(own, view)),
         };
         let attempt = self.poll.attempt.as_deref().unwrap_or_default();
         let mut present = Vec::new();

@@ -2,7 +2,7 @@
 
 use super::causes::Report;
 use super::findings::listed;
-use crate::doctor::finding::{Finding, error, warning};
+use crate::doctor::finding::{Finding, warning};
 use crate::lanes::close_command;
 use crate::output::counted;
 use metadata::lanes::State;
@@ -32,9 +32,9 @@ pub(super) fn findings(lane: &str, reports: &[&Report]) -> Vec<Finding> {
     let missed = listed(reports.iter().flat_map(|report| missed_subscriptions(report)));
     if !missed.is_empty() {
         let cause =
-            format!("only the base of this lane subscribes to {missed}, so neither consumes the matching messages");
+            format!("only the base of this lane subscribes to {missed}, so the canary gets none of those messages");
         let fix = format!("give the lane's clients the subscriptions of the base, or run `{command}`");
-        findings.push(error("lane_subscription_differs", about(lane), cause, fix).with("subscriptions", missed));
+        findings.push(warning("lane_subscription_differs", about(lane), cause, fix).with("subscriptions", missed));
     }
     findings
         .into_iter()

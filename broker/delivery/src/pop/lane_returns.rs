@@ -1,9 +1,10 @@
-//! Copies the messages that a disabled lane has not consumed to its base.
+//! Copies the messages that a lane will not consume to its base: all that remain when it is closed, and those to which
+//! its canary does not subscribe.
 //!
 //! The lane's offset passes a message only after its copy is durable, so an interrupted run can be repeated. The offset
 //! is saved as a reset, which the commits of a running consumer cannot undo.
 
-use crate::lanes::Receiver;
+use crate::lanes::{Receiver, subscribes};
 use crate::pop::changes::log_and_apply;
 use crate::pop::relocation::GroupQueue;
 use crate::pop::{PopShard, Pops};
@@ -17,6 +18,7 @@ use protocol::message::record::Records;
 use protocol::model::{QueueId, QueueOffset};
 use runtime::Instant;
 use shard::context::PerCore;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,6 +62,42 @@ pub async fn copy_to_base(pops: Rc<Pops>, lane: Arc<Lane>) -> Result<u64, Error>
         copied += queue.copied;
     }
     Ok(copied)
+}
+
+/// Copies the lane's messages in a range of offsets that its consumer's `own` filter has skipped. The base has skipped
+/// them too, so the lane may pass them only after this.
+///
+/// # Errors
+/// There is such a message, and the base's subscription is unknown or the store fails.
+#[runtime::boxed(?Send)]
+pub async fn return_unsubscribed(
+    pops: &Pops,
+    lane: &Arc<Lane>,
+    (topic, queue_id, slot): (&str, QueueId, QueueSlot),
+    (own, mut range): (&Filter, Range<i64>),
+) -> Result<(), Error> {
+    let mut queue = LaneQueue {
+        pops,
+        lane,
+        shard: pops
+            .pop_shard(pops.map.home(topic, queue_id))
+            .ok_or_else(Error::stopping)?,
+        key: (topic, &lane.name, queue_id),
+        slot,
+        copied: 0,
+    };
+    while lane.topics.contains(topic) && !range.is_empty() {
+        let (mut records, next) = queue.read(range.clone(), Some(Arc::clone(&lane.rule))).await?;
+        if next <= range.start {
+            return Err(Error::Busy(format!(
+                "queue {queue_id} of topic {topic} has changed during a read"
+            )));
+        }
+        records.retain(|record| Records::new(record).flatten().any(|view| !subscribes(own, &view)));
+        queue.copy(&records).await?;
+        range.start = next;
+    }
+    Ok(())
 }
 
 struct LaneQueue<'a> {
@@ -160,7 +198,7 @@ impl LaneQueue<'_> {
     }
 
     /// Returns the first records in a range of offsets, and the offset at which to continue.
-    async fn read(&self, range: std::ops::Range<i64>, filter: Option<Arc<Filter>>) -> Result<(Vec<Bytes>, i64), Error> {
+    async fn read(&self, range: Range<i64>, filter: Option<Arc<Filter>>) -> Result<(Vec<Bytes>, i64), Error> {
         let request = ReadRequest {
             queue: self.slot,
             from: QueueOffset(range.start),
@@ -192,8 +230,8 @@ impl LaneQueue<'_> {
         Ok((records, result.next.0.max(result.min.0).min(range.end)))
     }
 
-    /// Stores the base's copies of some records durably. The caller may change the lane's progress right after it.
-    async fn store(&mut self, records: &[Bytes]) -> Result<(), Error> {
+    /// Stores the base's copies of some records durably.
+    async fn copy(&mut self, records: &[Bytes]) -> Result<(), Error> {
         if !records.is_empty() {
             let receiver = Receiver::of(self.pops, self.lane, self.key.0).await?;
             let views = records.iter().flat_map(|record| Records::new(record).flatten());
@@ -213,10 +251,16 @@ impl LaneQueue<'_> {
                 synced.await.ok_or_else(Error::stopping)??;
                 runtime::mark!("messages of a closing lane copied");
             }
-            if receiver.pops() {
+            if receiver.pops && home.is_some() {
                 self.pops.poll_again(self.key.0.to_owned());
             }
         }
+        Ok(())
+    }
+
+    /// Like [`LaneQueue::copy`]. The caller may change the lane's progress right after it.
+    async fn store(&mut self, records: &[Bytes]) -> Result<(), Error> {
+        self.copy(records).await?;
         let current = self.pops.tables.borrow().lane(&self.lane.name);
         if self.pops.is_slave() || !current.is_some_and(|current| Arc::ptr_eq(&current, self.lane)) {
             let text = format!(
