@@ -23,6 +23,9 @@ const SAMPLES: u32 = 30;
 /// The log's caches and their spare blocks take about two minutes to fill, and a reopened store starts again. In a
 /// shorter run, the early samples would precede the steady state.
 const LONG_MINUTES_MIN: u64 = 8;
+/// When the tail cache begins to evict, the allocator's free memory grows once, by about 8 MiB. With the default size,
+/// that would happen between the compared samples of a short run.
+const SHORT_CACHE: &str = "tailCacheBytes=1048576";
 /// The samples up to the middle of the run are compared with the last ones.
 const COMPARED_SAMPLES: usize = 4;
 const SAMPLES_PER_FAILOVER: u32 = 4;
@@ -58,7 +61,7 @@ fn servers_level_off_through_failovers_and_expiry() {
     }
     let length = Duration::from_secs(60 * minutes().map_or(0, |minutes| minutes.max(LONG_MINUTES_MIN)));
     let (dir, cgroups) = (tempfile::tempdir().unwrap(), [MEMORY_BYTES; 2].map(MemoryCgroup::new));
-    let samples = run_on_loop(Soak::start(dir.path(), &cgroups).run(length));
+    let samples = run_on_loop(Soak::start(dir.path(), &cgroups, length).run(length));
     let (first_half, second_half) = samples.split_at(samples.len() / 2);
     let [early, late] = [first_half, second_half].map(|half| &half[half.len() - COMPARED_SAMPLES..]);
     let mut growth = Growth::between(early, late);
@@ -67,7 +70,7 @@ fn servers_level_off_through_failovers_and_expiry() {
     growth.check("topics", |usage| usage.topics, |before| before + 1);
     let uncached = "memory beside the log's caches";
     if length.is_zero() {
-        // The caches are still filling, and the messages that have not expired yet depend on the machine's speed.
+        // The messages that have not expired yet depend on the machine's speed.
         growth.check(uncached, Usage::uncached, |before| before + before / 4 + 4 * MIB);
     } else {
         growth.check(uncached, Usage::uncached, |before| before + before / 20 + 2 * MIB);
@@ -79,7 +82,7 @@ fn servers_level_off_through_failovers_and_expiry() {
 }
 
 impl Soak {
-    fn start(dir: &Path, cgroups: &[MemoryCgroup; 2]) -> Soak {
+    fn start(dir: &Path, cgroups: &[MemoryCgroup; 2], length: Duration) -> Soak {
         let (name_server, controller, clock) = (Node::name_server(dir), Node::controller(dir), FakeClock::new(dir));
         let every_hour: Vec<String> = (0..24).map(|hour| format!("{hour:02}")).collect();
         let [first, second] = [0, 1].map(|number| {
@@ -98,6 +101,7 @@ impl Soak {
                 .set("controllerHeartBeatTimeoutMills", 8000)
                 .lines("cores=2\nmaxMessageSize=65536\nmappedFileSizeCommitLog=1048576")
                 .lines(EXPIRY)
+                .lines(if length.is_zero() { SHORT_CACHE } else { "" })
                 .set("deleteWhen", every_hour.join(";"))
                 .write(dir, &name)
                 .flag("--enable-proxy")
