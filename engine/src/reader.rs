@@ -43,12 +43,15 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
 use std::slice;
+use std::time::Duration;
 
 /// A read from memory looks up only this many entries at first, because a read of a backlog uses none of them.
 const HOT_PROBE: usize = 4;
 /// The most reads of a shard that inspect the properties of records at the same time. Each reserves memory for records
 /// that it will mostly reject, and keeps it while it waits for the disk. Further ones wait without a reservation.
 const SCANS_MAX: usize = 8;
+/// A read that takes longer no longer counts, so that a slow disk does not stop the reads of cached records.
+const SCAN_PERMIT_TIME: Duration = Duration::from_millis(10);
 
 /// Serves all reads of a shard, and owns the block cache.
 pub(crate) struct Reader {
@@ -212,10 +215,23 @@ impl Reader {
         request: &ReadRequest,
         reserve: &mut ReserveRecords<'_>,
     ) -> Result<ReadResult, ReadError> {
-        let _permit = match request.reads_properties() {
-            true => self.scans.acquire().await.ok(),
-            false => None,
-        };
+        if !request.reads_properties() {
+            return self.read_entries(request, reserve).await;
+        }
+        let permit = self.scans.acquire().await;
+        let mut read = Box::pin(self.read_entries(request, reserve));
+        if let Ok(result) = runtime::timeout(SCAN_PERMIT_TIME, &mut read).await {
+            return result;
+        }
+        drop(permit);
+        read.await
+    }
+
+    async fn read_entries(
+        &self,
+        request: &ReadRequest,
+        reserve: &mut ReserveRecords<'_>,
+    ) -> Result<ReadResult, ReadError> {
         let mut gathering = match self.begin_read(request) {
             Ok(gathering) => gathering,
             Err(ended) => return Ok(ended),

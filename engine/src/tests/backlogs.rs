@@ -83,6 +83,28 @@ fn pulls_are_near_the_limit_of_the_disk_at_every_density() {
 }
 
 #[test]
+fn filters_that_wait_for_the_disk_do_not_stop_one_that_needs_no_disk() {
+    with_direct_reads(32 << 20, async |shard| {
+        assert_eq!(fill(shard, 1024, 32 << 10, QUEUES).await.len(), 8 * 256);
+        faults::READ_TIME.set(Some(Duration::from_secs(1)));
+        let read = async |queue: u32, from: i64| {
+            let request = ReadRequest {
+                queue: shard.find_queue("t", queue).unwrap(),
+                from: QueueOffset(from),
+                max_messages: 1,
+                max_bytes: None,
+                filter: Some(Arc::new(Filter::parse("SQL92", "k IS NULL").unwrap())),
+            };
+            shard.read(&request).await.unwrap().count
+        };
+        let slow = join_all((0..4 * QUEUES).map(|number| read(number % QUEUES, number.into())));
+        let at_end = runtime::timeout(Duration::from_millis(100), read(0, 256));
+        let first = runtime::sync::race(slow, at_end).await;
+        assert!(matches!(first, runtime::sync::Either::Second(Ok(0))));
+    });
+}
+
+#[test]
 fn a_fast_disk_does_not_read_through_wide_gaps() {
     with_direct_reads(32 << 20, async |shard| {
         let count = fill(shard, 1024, 32 << 10, QUEUES).await.len();
