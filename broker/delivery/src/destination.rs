@@ -162,11 +162,14 @@ pub async fn dead_letter(
         message.set_property(names::DLQ_ORIGIN_MESSAGE_ID, &id);
     }
     message.remove_property(names::DELAY);
-    // The message matters more than the properties that name its origin.
+    // The message matters more than the properties that brokers have added. A redelivery needs only the last one.
     for added in [
         names::DLQ_ORIGIN_MESSAGE_ID,
         names::DLQ_ORIGIN_TOPIC,
         names::ORIGIN_MESSAGE_ID,
+        names::CLUSTER,
+        names::MSG_REGION,
+        names::TRACE_ON,
         names::RETRY_TOPIC,
     ] {
         if message.properties.len() > PROPERTIES_LENGTH_MAX {

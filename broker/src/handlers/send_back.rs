@@ -16,6 +16,7 @@ use metadata::copies::{ClientRetryLimit, SubscriptionGroup};
 use metadata::error::Error;
 use protocol::access::Action;
 use protocol::header::send::SendBackRequest;
+use protocol::language::Language;
 use protocol::lite_topic;
 use protocol::message::id::OffsetMessageId;
 use protocol::message::light_copies;
@@ -177,7 +178,8 @@ async fn store_copy(core: &Rc<Core>, call: &Call<SendBackRequest>, drops_message
             to_retry_topic(core, &group, &mut message).await?;
         }
         // Other clients keep a message whose retry is too large, and consume it again.
-        let kept = drops_message.then(|| message.clone());
+        let is_cpp = matches!(call.request.frame.language(), Language::Cpp | Language::Python);
+        let kept = (drops_message || is_cpp).then(|| message.clone());
         match (store_delayed(core, &group, message, level).await, kept) {
             (Err(Error::MessageIllegal(_too_large)), Some(message)) => {
                 core.store_sent_back(dead_letter(&core.store, owner, message).await?)

@@ -86,6 +86,9 @@ fn a_head_without_room_for_further_properties_is_moved_too() {
     ok(world.commit("g", "T", 0, 3));
     unblock(&world, 3);
     assert_eq!((committed(&world), crate::admin::max_offset(&world, DEAD, 0)), (4, 1));
+    let letter = ok(world.pull("reader", DEAD, 0, 0));
+    let letter = protocol::message::record::RecordView::decode(letter.0.body()).unwrap();
+    assert_eq!(letter.property("RETRY_TOPIC"), Some("T"));
 }
 
 #[test]

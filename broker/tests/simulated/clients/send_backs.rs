@@ -171,12 +171,14 @@ fn a_message_without_room_for_further_properties_becomes_a_dead_letter() {
     let oversized = offset_of(&largest.unwrap());
     assert_eq!(go(&world, &oversized, "A"), Some(ResponseCode::SUCCESS));
     assert_eq!((max_offset(&world, "%DLQ%g", 0), lost(&world)), (1, 0));
-    let mut retry = json_request(RequestCode::CONSUMER_SEND_MSG_BACK, &fields(&oversized, "A"));
-    replace(&mut retry, "\"-1\"", "\"1\" ");
-    replace(&mut retry, "\"JAVA\"", "\"GO\"  ");
-    let code = send_frame((&world.simulation, world.client), ADDRESS, retry);
-    assert_eq!(code, Some(ResponseCode::SUCCESS));
-    assert_eq!((max_offset(&world, "%DLQ%g", 0), lost(&world)), (2, 0));
+    for (count, language) in (2..).zip(["\"GO\"  ", "\"CPP\" "]) {
+        let mut retry = json_request(RequestCode::CONSUMER_SEND_MSG_BACK, &fields(&oversized, "A"));
+        replace(&mut retry, "\"-1\"", "\"1\" ");
+        replace(&mut retry, "\"JAVA\"", language);
+        let code = send_frame((&world.simulation, world.client), ADDRESS, retry);
+        assert_eq!(code, Some(ResponseCode::SUCCESS), "{language}");
+        assert_eq!((max_offset(&world, "%DLQ%g", 0), lost(&world)), (count, 0));
+    }
 }
 
 #[test]
