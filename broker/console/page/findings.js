@@ -74,7 +74,7 @@ const CHINESE = {
   io_uring_unavailable: ["io_uring 不可用：{detail}", "运行 `mqadmin doctor` 查看修复方法；在此之前 Broker 使用阻塞 I/O 线程"],
   lane_offline: ["该泳道积压 {lag} 条消息且没有消费者，其基线消费组会跳过这些消息", "启动灰度消费者，或用 `{command}` 将消息交还基线消费组"],
   lane_partly_open: ["该泳道在 {brokers} 上处于关闭状态，那里的匹配消息由基线消费组消费", "重新运行 `mqadmin lane open`，或运行 `{command}`"],
-  lane_subscription_differs: ["只有该泳道的基线消费组订阅了 {subscriptions}，因此灰度消费者收不到这些消息", "让泳道的客户端使用与基线消费组相同的订阅，或运行 `{command}`"],
+  lane_subscription_differs: ["其客户端缺少基线消费组对 {subscriptions} 的订阅，因此部分匹配消息可能不会到达灰度消费者", "让泳道的客户端使用与基线消费组相同的订阅，或运行 `{command}`"],
   lane_unfinished: ["该泳道在 {brokers} 上的开启或关闭尚未完成，其消息仍在等待", "重新运行 `mqadmin lane open`，或运行 `{command}`"],
   lag_broadcasting: ["它使用广播模式，只有其客户端知道消费位点", "`mqadmin consumerStatus` 可显示 Remoting 客户端的位点"],
   lag_causes_unsupported: ["在 {brokers} 上只能发现没有消费者和订阅不一致", "其他原因以及 LMQ 和 Lite 主题的积压需要新版 RingMQ Broker"],

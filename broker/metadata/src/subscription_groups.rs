@@ -649,7 +649,8 @@ impl From<&SubscriptionGroupConfig> for SubscriptionGroup {
         let priority_factor = config.attributes.get(attributes::PRIORITY_FACTOR);
         SubscriptionGroup {
             name: Arc::from(config.group_name.as_str()),
-            consume_enable: config.consume_enable,
+            // An earlier release may have enabled a closed lane, whose base receives all messages.
+            consume_enable: config.consume_enable && !config.attributes.contains_key(attributes::LANE_CLOSED),
             suspension: Some(Suspension::of(&config.attributes))
                 .filter(|one| !one.is_empty())
                 .map(Arc::new),

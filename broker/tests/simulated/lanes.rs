@@ -216,11 +216,24 @@ fn the_base_gets_the_matching_messages_to_which_only_it_subscribes() {
         assert_eq!(consume(&world, "g", "T"), ["blue-B"]);
         // Without a consumer of the base, its subscription is unknown.
         world.restart_with("shards=4\n");
-        assert_eq!(read(), NONE, "{pops}");
+        for _attempt in 0..12 {
+            world.run_for(1);
+            assert_eq!(read(), NONE, "{pops}");
+        }
+        let refusals = report(&world, "gray").refusals;
+        assert!(refusals[0].remark.contains("no consumer of group g"), "{refusals:?}");
         ok(world.heartbeat(base("A || B")));
         assert_eq!(read(), ["gray-A"], "{pops}");
         assert_eq!(consume(&world, "g", RETRIES), ["gray-B"], "{pops}");
     }
+}
+
+#[test]
+fn the_base_gets_a_tag_that_only_has_the_hash_of_the_canarys() {
+    let world = opened();
+    send(&world, &["gray-Aa", "gray-BB"]);
+    ok(world.pull_tags("gray", "T", 0, 0, "Aa"));
+    assert_eq!(consume(&world, "g", RETRIES), ["gray-BB"]);
 }
 
 #[test]

@@ -2,10 +2,17 @@
 
 use protocol::body::subscription::{SubscriptionData, SubscriptionError, matches_all, tags};
 use protocol::model::{java_hash, java_trim};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::num::NonZeroU32;
 
-/// The Java hash codes of the subscribed tags, in ascending order.
+/// The Java hash code of each subscribed tag, in ascending order, and a second hash if the tag's text is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tags(Box<[i32]>);
+pub struct Tags(Box<[(i32, Option<NonZeroU32>)]>);
+
+fn hashes_of(tag: &str) -> (i32, Option<NonZeroU32>) {
+    let [.., a, b, c, d] = BuildHasherDefault::<DefaultHasher>::new().hash_one(tag).to_be_bytes();
+    (java_hash(tag), Some(NonZeroU32::MIN | u32::from_be_bytes([a, b, c, d])))
+}
 
 impl Tags {
     /// Parses a tag expression. An empty result matches all messages.
@@ -13,7 +20,7 @@ impl Tags {
         if matches_all(expression) {
             return Ok(Tags::of(Vec::new()));
         }
-        Ok(Tags::of(tags(expression)?.map(java_hash).collect()))
+        Ok(Tags::sorted(tags(expression)?.map(hashes_of).collect()))
     }
 
     /// Collects the tags of a subscription. An empty result matches all messages. Uses the expression as well as the
@@ -23,19 +30,31 @@ impl Tags {
         if matches_all(expression) {
             return Tags::of(Vec::new());
         }
-        let mut hashes: Vec<i32> = data.code_set.iter().copied().collect();
+        let mut hashes = Vec::from_iter(data.code_set.iter().map(|&hash| (hash, None)));
         if let Ok(tags) = tags(expression) {
-            hashes.extend(tags.map(java_hash));
+            hashes.extend(tags.map(hashes_of));
         }
-        Tags::of(hashes)
+        Tags::sorted(hashes)
     }
 
     /// Creates a filter from tag hashes.
     #[must_use]
-    pub fn of(mut hashes: Vec<i32>) -> Tags {
-        hashes.sort_unstable();
-        hashes.dedup();
+    pub fn of(hashes: Vec<i32>) -> Tags {
+        Tags::sorted(hashes.into_iter().map(|hash| (hash, None)).collect())
+    }
+
+    fn sorted(mut hashes: Vec<(i32, Option<NonZeroU32>)>) -> Tags {
+        hashes.sort_unstable_by_key(|&(hash, second)| (hash, std::cmp::Reverse(second)));
+        // A client's own hash adds nothing to the tag with that hash.
+        hashes.dedup_by(|later, earlier| later == earlier || *later == (earlier.0, None));
         Tags(hashes.into())
+    }
+
+    /// Whether the client keeps a message with this tag. It drops one that only has the same Java hash as its own.
+    #[must_use]
+    pub fn contains_exactly(&self, tag: &str) -> bool {
+        let (hash, second) = hashes_of(tag);
+        self.0.contains(&(hash, second)) || self.0.contains(&(hash, None))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -45,7 +64,9 @@ impl Tags {
     /// Only the low 32 bits of a tag hash are compared, as in Java.
     pub(crate) fn contains(&self, tag_hash: i64) -> bool {
         let [_, _, _, _, low @ ..] = tag_hash.to_be_bytes();
-        self.0.binary_search(&i32::from_be_bytes(low)).is_ok()
+        self.0
+            .binary_search_by_key(&i32::from_be_bytes(low), |(hash, _second)| *hash)
+            .is_ok()
     }
 }
 

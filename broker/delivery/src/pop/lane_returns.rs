@@ -11,6 +11,7 @@ use crate::pop::{PopShard, Pops};
 use bytes::Bytes;
 use engine::{QueueSlot, ReadRequest};
 use filter::Filter;
+use metadata::backlog::RefusalKind;
 use metadata::error::Error;
 use metadata::lanes::Lane;
 use metadata::meta::pop::PopEvent;
@@ -94,7 +95,8 @@ pub async fn return_unsubscribed(
             )));
         }
         records.retain(|record| Records::new(record).flatten().any(|view| !subscribes(own, &view)));
-        queue.copy(&records).await?;
+        let note = |error: &Error| pops.group_refusals.note(&lane.name, RefusalKind::Subscription, error);
+        queue.copy(&records).await.inspect_err(note)?;
         range.start = next;
     }
     Ok(())

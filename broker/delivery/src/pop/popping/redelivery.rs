@@ -1,7 +1,6 @@
 //! The redeliveries of a poll: reads the messages, and checks afterwards that they may still be delivered.
 
 use crate::added_properties;
-use crate::lanes::subscribes;
 use crate::pop::PopShard;
 use crate::pop::pop_ledger::QueueLedger;
 use crate::pop::popping::{Plan, QueuePoll, Taken};
@@ -131,7 +130,11 @@ impl QueuePoll<'_> {
             // After a crash, a late receipt puts all earlier messages in flight, also those that belong to the base.
             // Those that the lane's consumer no longer subscribes to must still reach the base.
             Some(lane) => lane.topics.contains(self.topic) && lane.rule.wants(view),
-            None => self.poll.filter.as_deref().is_none_or(|own| subscribes(own, view)),
+            None => self
+                .poll
+                .filter
+                .as_deref()
+                .is_none_or(|own| own.wants_tag(engine::tag_hash_of(view)) && own.wants(view)),
         };
         let attempt = self.poll.attempt.as_deref().unwrap_or_default();
         let mut present = Vec::new();

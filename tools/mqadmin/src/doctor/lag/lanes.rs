@@ -31,8 +31,9 @@ pub(super) fn findings(lane: &str, reports: &[&Report]) -> Vec<Finding> {
     }
     let missed = listed(reports.iter().flat_map(|report| missed_subscriptions(report)));
     if !missed.is_empty() {
-        let cause =
-            format!("only the base of this lane subscribes to {missed}, so the canary gets none of those messages");
+        let cause = format!(
+            "its clients lack the subscription of its base to {missed}, so some matching messages may never reach the canary"
+        );
         let fix = format!("give the lane's clients the subscriptions of the base, or run `{command}`");
         findings.push(warning("lane_subscription_differs", about(lane), cause, fix).with("subscriptions", missed));
     }
