@@ -132,6 +132,25 @@ impl Reader {
     ) -> Result<Option<(Bytes, Range<usize>)>, ReadError> {
         self.budget.spend(&[(position, size)]).await;
         let end = position.saturating_add(size as u64);
+        let is_stored =
+            || self.log.min() <= position && end <= self.log.confirmed() && self.log.segments().get(position).is_some();
+        let was_stored = is_stored();
+        match self.checked_in_blocks(position, size).await? {
+            None if was_stored && is_stored() => {
+                let reason = "its segment's file ends before its batch does".to_owned();
+                Err(self.damaged(position, position..end, reason))
+            }
+            found => Ok(found),
+        }
+    }
+
+    /// Also returns `None` if the file is too short.
+    async fn checked_in_blocks(
+        &self,
+        position: Position,
+        size: usize,
+    ) -> Result<Option<(Bytes, Range<usize>)>, ReadError> {
+        let end = position.saturating_add(size as u64);
         let Some(mut blocks) = self.readable_blocks(position, end).await? else {
             return Ok(None);
         };

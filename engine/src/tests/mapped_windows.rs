@@ -154,7 +154,7 @@ fn a_bit_that_flips_in_a_mapped_window_is_never_served() {
 }
 
 #[test]
-fn a_segment_that_is_truncated_under_its_mapping_serves_only_what_is_left() {
+fn a_segment_that_is_truncated_under_its_mapping_serves_what_is_left_and_reports_the_rest() {
     let directory = tempfile::tempdir().unwrap();
     let test = async {
         let shard = filled(&uncached(directory.path(), FlushMode::Async)).await;
@@ -172,7 +172,9 @@ fn a_segment_that_is_truncated_under_its_mapping_serves_only_what_is_left() {
             while let Ok(count @ 1..) = pull(&shard, 0, served).await {
                 served += count;
             }
-            assert!(served <= left, "{served} messages");
+            assert_eq!(served, left);
+            let lost = pull(&shard, 0, served).await;
+            assert!(matches!(lost, Err(ReadError::Damaged { .. })), "{lost:?}");
         }
     };
     runtime::core::run_here(&runtime::probe::probe(), test).unwrap();
