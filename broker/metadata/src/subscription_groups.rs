@@ -752,40 +752,42 @@ fn check_parent(config: &SubscriptionGroupConfig) -> Result<(), Error> {
 
 /// RocketMQ accepts any policy, so only an enforced one is checked.
 fn check_retries(config: &SubscriptionGroupConfig) -> Result<(), Error> {
-    let refuse = |problem: String| {
-        let (group, attribute) = (&config.group_name, attributes::RETRY_ENFORCE);
-        Err(Error::InvalidParameter(format!(
+    let limit = config.retry_max_times;
+    let problem = (limit < 0).then(|| format!("retryMaxTimes is {limit}; use 0 or more"));
+    let (group, attribute) = (&config.group_name, attributes::RETRY_ENFORCE);
+    match problem.or_else(|| policy_problem(&config.group_retry_policy)) {
+        Some(problem) => Err(Error::InvalidParameter(format!(
             "group {group} has {attribute}=true, but {problem}"
-        )))
-    };
-    let policy = &config.group_retry_policy;
-    if config.retry_max_times < 0 {
-        return refuse(format!("retryMaxTimes is {}; use 0 or more", config.retry_max_times));
+        ))),
+        None => Ok(()),
     }
+}
+
+/// Why a group's retry policy would not work as it is written.
+#[must_use]
+pub fn policy_problem(policy: &GroupRetryPolicy) -> Option<String> {
     let delays = match (policy.kind.as_str(), &policy.exponential_retry_policy) {
         ("CUSTOMIZED", Some(_ignored)) if policy.customized_retry_policy.is_none() => {
-            return refuse("its type CUSTOMIZED ignores exponentialRetryPolicy; set the type EXPONENTIAL".to_owned());
+            return Some("its type CUSTOMIZED ignores exponentialRetryPolicy; set the type EXPONENTIAL".to_owned());
         }
         ("CUSTOMIZED", _) => policy.customized_retry_policy.clone().unwrap_or_default().next,
-        ("EXPONENTIAL", None) => return refuse("its policy lacks exponentialRetryPolicy; add it".to_owned()),
+        ("EXPONENTIAL", None) => return Some("its policy lacks exponentialRetryPolicy; add it".to_owned()),
         ("EXPONENTIAL", Some(delays)) if delays.multiplier < 1 => {
-            return refuse(format!("its multiplier is {}; use 1 or more", delays.multiplier));
+            return Some(format!("its multiplier is {}; use 1 or more", delays.multiplier));
         }
         ("EXPONENTIAL", Some(delays)) => vec![delays.initial, delays.max],
         (other, _) => {
-            return refuse(format!(
+            return Some(format!(
                 "its policy has the type {other:?}; use CUSTOMIZED or EXPONENTIAL"
             ));
         }
     };
     if delays.is_empty() && policy.customized_retry_policy.is_some() {
-        return refuse("its policy has no delays; list them in `next`".to_owned());
+        return Some("its policy has no delays; list them in `next`".to_owned());
     }
     let max_ms = GroupRetryPolicy::DELAY_MAX_MS;
-    match delays.iter().find(|delay| !(0..=max_ms).contains(*delay)) {
-        Some(delay) => refuse(format!("its policy has the delay {delay}; use 0 to {max_ms} ms")),
-        None => Ok(()),
-    }
+    let delay = delays.iter().find(|delay| !(0..=max_ms).contains(*delay))?;
+    Some(format!("its policy has the delay {delay}; use 0 to {max_ms} ms"))
 }
 
 fn config(name: &str) -> SubscriptionGroupConfig {

@@ -96,7 +96,12 @@ pub(super) struct UpdateSubGroup {
 }
 
 fn retry_policy(text: &str) -> Result<GroupRetryPolicy, String> {
-    json_input::read_object(text).map_err(|error| format!("{error}; expected a JSON object with a `type` field"))
+    let policy: GroupRetryPolicy = json_input::read_object(text)
+        .map_err(|error| format!("{error}; expected a JSON object with a `type` field"))?;
+    match policy.kind.as_str() {
+        "CUSTOMIZED" | "EXPONENTIAL" => Ok(policy),
+        other => Err(format!("the type {other:?} is unknown; use CUSTOMIZED or EXPONENTIAL")),
+    }
 }
 
 impl Run for UpdateSubGroup {

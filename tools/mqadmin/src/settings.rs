@@ -15,6 +15,7 @@ use super::targets::Broker;
 use super::topology::Topology;
 use clap::Args;
 use client::{Admin, Client};
+use metadata::subscription_groups::policy_problem;
 use protocol::body::group::SubscriptionGroupConfig;
 use protocol::body::topic::TopicConfig;
 use protocol::header::group::GetSubscriptionGroupConfigRequest;
@@ -246,6 +247,12 @@ fn edit_of<S: Settings>(name: &str, set: &Map<String, Value>, attributes: &[(Str
     if let Some((key, _nearest)) = unknown_fields(set, &request.fields()).first() {
         return Err(unknown(key));
     }
+    if let Object::Group(group) = &request
+        && let Some(problem) = policy_problem(&group.group_retry_policy)
+    {
+        let cause = format!("group {name} is unchanged, because {problem}");
+        return Err(Error::other(cause, "correct groupRetryPolicy"));
+    }
     Ok(Edit::new(
         request.with_attributes(attributes.iter().cloned().collect()),
         set.keys(),
@@ -359,6 +366,23 @@ mod tests {
         let edit = edit_of::<TopicConfig>("T", &object(r#"{"perm":4}"#).unwrap(), &[]).unwrap();
         let after = Goal::Edit(edit).resolve(Some(&Object::Topic(before.clone())));
         assert_eq!(after, Some(Object::Topic(TopicConfig { perm: 4, ..before })));
+    }
+
+    #[test]
+    fn a_retry_policy_that_would_not_apply_is_refused() {
+        for (policy, is_valid) in [
+            (json!({"type": "nope"}), false),
+            (json!({"customizedRetryPolicy": {"next": [-1]}}), false),
+            (json!({"exponentialRetryPolicy": {}}), false),
+            (json!({"customizedRetryPolicy": {"next": [1]}}), true),
+        ] {
+            let set = Map::from_iter([("groupRetryPolicy".to_owned(), policy)]);
+            assert_eq!(
+                edit_of::<SubscriptionGroupConfig>("G", &set, &[]).is_ok(),
+                is_valid,
+                "{set:?}"
+            );
+        }
     }
 
     #[test]
