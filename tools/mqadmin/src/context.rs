@@ -14,6 +14,9 @@ use std::time::Duration;
 /// Default address of `ringmq up` and of an unconfigured name server.
 pub(super) const NAMESRV_DEFAULT: &str = "127.0.0.1:9876";
 
+/// No command decompresses more bytes of one body.
+pub(super) const BODY_MAX: u64 = 64 << 20;
+
 /// More concurrent requests would only wait at the server, and time out there.
 const IN_FLIGHT_MAX: usize = 128;
 
@@ -56,7 +59,7 @@ impl Context {
             admin,
             format,
             headers,
-            body_max: 64 << 20,
+            body_max: BODY_MAX,
             scan_patience: Duration::from_secs(60),
             gaps: Gaps::default(),
             is_own_process: false,

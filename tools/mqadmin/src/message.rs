@@ -7,6 +7,7 @@ use super::registry::{Entry, Run};
 use super::trace;
 use clap::{ArgAction, Args};
 use client::{Message, Producer, RouteQueue, SendResult};
+use protocol::message::properties::names;
 use protocol::model::java_trim;
 use protocol::user_text::shell_word;
 use serde_json::json;
@@ -41,14 +42,26 @@ pub(super) struct SendMessage {
     /// Queue ID to send to, or -1 for any; requires --broker
     #[arg(short = 'i', long, value_name = "N", requires = "broker", value_parser = clap::value_parser!(i32).range(-1..))]
     qid: Option<i32>,
+    /// Unique ID of the message, by which it can be found if the response is lost [default: a new one]
+    #[arg(long = "uniqueId", value_name = "ID", value_parser = unique_id)]
+    unique_id: Option<String>,
     /// Also send a trace of the message to the default trace topic: true or false
     #[arg(short = 'm', long = "msgTraceEnable", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     trace: bool,
 }
 
+fn unique_id(text: &str) -> Result<String, &'static str> {
+    let is_valid = (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_valid.then(|| text.to_owned()).ok_or("use up to 64 hex digits")
+}
+
 impl Run for SendMessage {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        let mut message = Message::new(self.topic.trim(), java_trim(&self.body).to_owned());
+        // Only Apache's command name trims the body, as it does all arguments.
+        let mut message = Message::new(self.topic.trim(), self.body.clone());
+        if let Some(id) = &self.unique_id {
+            message = message.property(names::UNIQ_KEY, id);
+        }
         if let Some(tags) = &self.tags {
             message = message.tag(java_trim(tags));
         }

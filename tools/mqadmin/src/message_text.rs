@@ -11,6 +11,7 @@ use protocol::message::properties::{self, names};
 use protocol::model::{PhysicalOffset, names as topics};
 use serde_json::Value;
 use std::io::{self, Write};
+use std::ops::Range;
 
 pub(super) type Charset = &'static Encoding;
 
@@ -95,6 +96,12 @@ pub(super) fn waiting(message: &ReceivedMessage) -> Option<&'static str> {
     }
 }
 
+/// The topic to which a message was sent, even if it awaits its delivery in another.
+pub(super) fn real_topic(message: &ReceivedMessage) -> &str {
+    let real = waiting(message).and_then(|_kind| message.property(names::REAL_TOPIC));
+    real.unwrap_or(&message.topic)
+}
+
 /// Formats everything except the body as Java's `toString` does.
 pub(super) fn java_text(message: &ReceivedMessage, broker_name: &str) -> String {
     let properties = properties::iter(&message.properties)
@@ -137,6 +144,20 @@ pub(super) fn preview(message: &ReceivedMessage) -> Value {
 /// Like [`document`], with the stored bytes of the body, so that nothing is lost.
 pub(super) fn exported(message: &ReceivedMessage, body_max: u64) -> Value {
     fields::to_value(fields_of(message, &decode(message, body_max)).into_iter())
+}
+
+/// Returns a range of the decompressed body as JSON, so that a large body needs no large response.
+pub(super) fn body_part(message: &ReceivedMessage, range: Range<u64>) -> Value {
+    let body = decode(message, range.end);
+    let within = |at: u64| usize::try_from(at).unwrap_or(usize::MAX).min(body.bytes.len());
+    let (start, end) = (within(range.start), within(range.end));
+    let has_more = body.stop == Some(Stop::Limit) || end < body.bytes.len();
+    let part = [
+        ("bodyBase64", Field::Base64(&body.bytes[start..end])),
+        ("bodyTruncated", Field::Bool(has_more)),
+        ("bodyUndecodable", Field::Bool(body.stop == Some(Stop::Invalid))),
+    ];
+    fields::to_value(part.into_iter())
 }
 
 /// Appends the text of [`exported`] and a line break.

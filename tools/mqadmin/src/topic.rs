@@ -11,6 +11,7 @@ use crate::topic_stats::TopicStats;
 use clap::Args;
 use metadata::topic_gaps::OffsetGaps;
 use protocol::body::queue::WireQueue;
+use protocol::body::route::BrokerData;
 use protocol::body::topic::TopicOffset;
 use protocol::model::names::{DLQ_PREFIX, RETRY_PREFIX};
 use protocol::response_code::ResponseCode;
@@ -184,9 +185,14 @@ fn share<T>(queues: &[T], number: usize, clients: usize) -> &[T] {
 
 /// Whether the name servers have a route for the topic.
 pub(super) async fn has_route(context: &Context, topic: &str) -> Result<bool, Error> {
+    Ok(!hosts(context, topic).await?.is_empty())
+}
+
+/// The replica groups in the topic's route, if it has one.
+pub(super) async fn hosts(context: &Context, topic: &str) -> Result<Vec<BrokerData>, Error> {
     match context.admin.topic_route(topic).await {
-        Ok(_route) => Ok(true),
-        Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => Ok(false),
+        Ok(route) => Ok(route.broker_datas),
+        Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => Ok(Vec::new()),
         Err(error) => Err(error.into()),
     }
 }

@@ -190,7 +190,8 @@ impl Run for DeleteTopic {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let (cluster, topic) = (self.cluster_name.trim(), self.topic.trim());
         let targets = context.targets(&Target::Cluster(cluster.to_owned())).await?;
-        let existed = super::topic::has_route(context, topic).await?;
+        let hosts = super::topic::hosts(context, topic).await?;
+        let existed = hosts.iter().any(|host| host.cluster == cluster);
         // Delete it regardless, since a broker may have a topic that it has not registered.
         delete_everywhere(context, cluster, &targets, topic).await?;
         if context.wants_document() {
@@ -204,6 +205,12 @@ impl Run for DeleteTopic {
             return Ok(writeln!(
                 out,
                 "deleted the LMQ [{topic}] from cluster [{cluster}], if it existed"
+            )?);
+        }
+        if !existed && !hosts.is_empty() {
+            return Ok(writeln!(
+                out,
+                "topic [{topic}] did not exist in cluster [{cluster}]; `mqadmin topicClusterList` lists its clusters"
             )?);
         }
         if !existed {

@@ -9,8 +9,9 @@ use bytes::Bytes;
 use client::{ReceivedMessage, RouteQueue};
 use metadata::topic_gaps::TopicGaps;
 use protocol::message::id::OffsetMessageId;
+use protocol::message::properties::names;
 use protocol::message::record::Records;
-use protocol::model::names::LMQ_PREFIX;
+use protocol::model::names::{LMQ_PREFIX, RETRY_PREFIX};
 use protocol::response_code::ResponseCode;
 use protocol::user_text::shell_word;
 use std::collections::BTreeMap;
@@ -164,9 +165,30 @@ pub(crate) async fn named(
     Ok(found.ok_or_else(|| no_such_queue(topic))?.1)
 }
 
-/// Fetches a message by offset message ID. If the broker in the ID does not have it, tries the topic's brokers, because
-/// replicas store a message at the same physical offset. An address of another network can even lead to another broker.
+/// Fetches a message of the topic by offset message ID. Brokers return whatever is at that offset.
 pub(crate) async fn by_offset_id(context: &Context, topic: &str, text: &str) -> Result<ReceivedMessage, Error> {
+    let message = at_offset_id(context, topic, text).await?;
+    if belongs_to(&message, topic) {
+        return Ok(message);
+    }
+    let own = crate::message_text::real_topic(&message);
+    let cause = format!("the message {text} belongs to topic {own}, not to {topic}");
+    Err(Error::other(cause, "correct the topic or the ID"))
+}
+
+/// A consumer sees a retry under its original topic, and a message of an LMQ under that queue's name.
+fn belongs_to(message: &ReceivedMessage, topic: &str) -> bool {
+    let own = crate::message_text::real_topic(message);
+    let of_group = own.strip_prefix(RETRY_PREFIX).and_then(|rest| rest.strip_suffix(topic));
+    let is_retry = message.property(names::RETRY_TOPIC) == Some(topic)
+        || of_group.is_some_and(|group| group.ends_with(['+', '_']));
+    let queues = message.property(names::INNER_MULTI_DISPATCH).unwrap_or_default();
+    own == topic || message.topic == topic || is_retry || queues.split(',').any(|queue| queue == topic)
+}
+
+/// If the broker in the ID does not have the message, tries the topic's brokers, because replicas store a message at the
+/// same physical offset. An address of another network can even lead to another broker.
+async fn at_offset_id(context: &Context, topic: &str, text: &str) -> Result<ReceivedMessage, Error> {
     let id = OffsetMessageId::decode(text).map_err(client::Error::from)?;
     let (address, place) = (id.store_host.to_string(), (id.store_host, id.physical_offset.to_wire()));
     let direct = match context.admin.message_at(&address, topic, place).await {

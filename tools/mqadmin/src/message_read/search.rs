@@ -3,7 +3,7 @@
 use super::body_search::BodySearch;
 use super::merge::{Merge, Place, Query};
 use super::replicas::{self, Warning};
-use crate::context::Context;
+use crate::context::{BODY_MAX, Context};
 use crate::error::Error;
 use crate::message_text;
 use crate::registry::Run;
@@ -21,6 +21,8 @@ use std::time::Duration;
 
 /// A page of whole messages ends early once their bodies have this many bytes.
 const PAGE_BYTES: usize = 4 << 20;
+/// The default size limit of a message. A body of this size costs no more if it is stored compressed.
+const BODY_PART: u64 = 4 << 20;
 /// Any page ends early after this time, for example under a quota.
 const PAGE_TIME: Duration = Duration::from_secs(10);
 
@@ -79,13 +81,17 @@ pub(super) struct Search {
     /// Return messages as `message export` does, instead of the start of each body
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = false, action = ArgAction::Set)]
     whole: bool,
+    /// With --msgId and JSON or YAML output, return only the decompressed body: 4 MiB of it, from this byte on
+    #[arg(long = "bodyFrom", value_name = "N", requires = "id", conflicts_with = "whole", value_parser = clap::value_parser!(u64).range(..=BODY_MAX - BODY_PART))]
+    body_from: Option<u64>,
 }
 
 impl Search {
     fn describe(&self, context: &Context, message: &ReceivedMessage) -> Value {
-        match self.whole {
-            true => message_text::exported(message, context.body_max),
-            false => message_text::preview(message),
+        match (self.body_from, self.whole) {
+            (Some(from), _) => message_text::body_part(message, from..from + BODY_PART),
+            (None, true) => message_text::exported(message, context.body_max.max(BODY_PART)),
+            (None, false) => message_text::preview(message),
         }
     }
 
@@ -105,7 +111,7 @@ impl Search {
             last = Some(place);
             if bodies.as_mut().is_none_or(|bodies| bodies.matches(&message)) {
                 let row = self.describe(context, &message);
-                let texts = ["body", "storedBodyBase64"]
+                let texts = ["body", "bodyBase64", "storedBodyBase64"]
                     .iter()
                     .filter_map(|name| row[name].as_str());
                 size += texts.map(str::len).sum::<usize>();
