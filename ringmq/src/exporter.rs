@@ -120,6 +120,12 @@ impl<S: Monitored> console::Source for MetricsOnly<S> {
             "only brokers run commands".to_owned(),
             "use the console of a broker".to_owned(),
         );
-        Box::pin(async { Err(CommandError { cause, fix }) })
+        Box::pin(async {
+            Err(CommandError {
+                cause,
+                fix,
+                ..CommandError::default()
+            })
+        })
     }
 }

@@ -219,7 +219,12 @@ impl Source for BrokerSource {
         arguments.push(format!("--namesrvAddr={}", self.config.name_servers().join(";")));
         Box::pin(async move {
             let output = mqadmin::run_embedded_with_warnings(arguments, credentials).await;
-            let output = output.map_err(|mqadmin::EmbeddedError { cause, fix }| CommandError { cause, fix })?;
+            let output = output.map_err(|mqadmin::EmbeddedError { cause, fix, parts }| CommandError {
+                cause,
+                fix,
+                causes: Vec::from_iter(parts.causes.into_iter().map(|cause| (cause.server, cause.text))),
+                done: parts.done,
+            })?;
             Ok(console::CommandOutput {
                 document: output.document,
                 is_success: output.is_success,

@@ -2,6 +2,7 @@
 //! `cargo test --workspace --test system console:: -- --ignored`.
 //! Its HTTP API is tested in `ringmq/tests/programs/http.rs`.
 
+mod actions;
 mod health;
 mod jobs;
 mod lag;

@@ -2,6 +2,7 @@
 import { el, fill, field, errorNote } from "./parts.js";
 import { t, language, setLanguage } from "./words.js";
 import { post, session } from "./ask.js";
+import { action, clearOutcomes, noteServerTime } from "./dialogs.js";
 import { clearGaps } from "./gaps.js";
 import { overview, broker } from "./overview.js";
 import { topics, topic } from "./topics.js";
@@ -14,6 +15,7 @@ import { clients } from "./clients.js";
 import { replicas } from "./replicas.js";
 import { users, user } from "./users.js";
 import { quotas } from "./quotas.js";
+import "./layout.js";
 import "./words-admin.js";
 
 // Each view builds a page from the path segments and query options of its URL. A page may set `refresh`, a function
@@ -28,7 +30,7 @@ const NAV = [
 const NAV_PARENT = { user: "users", broker: "", topic: "topics", group: "groups", message: "messages", tail: "messages" };
 
 const main = document.getElementById("main");
-let timer, leave;
+let timer, leave, latest = 0, isSignedIn = false;
 
 function currentRoute() {
   const [path, query = ""] = location.hash.replace(/^#\/?/, "").split("?");
@@ -42,25 +44,38 @@ function renderHeader(name, auth) {
   fill(document.getElementById("nav"), entries.map(([key, title]) => el("a", { href: `#/${key}`, "aria-current": key === current && "page" }, t(title))));
   const other = language() === "zh" ? "English" : "中文";
   fill(document.getElementById("who"),
-    auth.user && [auth.user, el("button", { class: "plain", click: async () => { await post("api/sign-out", {}); show(); } }, t("Sign out"))],
-    el("button", { class: "plain", lang: language() === "zh" ? "en" : "zh", click: () => { setLanguage(language() === "zh" ? "en" : "zh"); show(); } }, other));
+    auth.user && [auth.user, action(t("Sign out"), signOut, "plain")],
+    el("button", { class: "plain", lang: language() === "zh" ? "en" : "zh", click: () => { setLanguage(language() === "zh" ? "en" : "zh"); clearOutcomes(); show(); } }, other));
   document.documentElement.lang = language();
 }
 
+async function signOut() {
+  await post("api/sign-out", {}).catch(() => { throw new Error(t("The sign-out failed, so you may still be signed in. Try again.")); });
+  isSignedIn = false;
+  clearOutcomes();
+  show();
+}
+
 async function show() {
+  const own = ++latest;
   clearInterval(timer);
   clearGaps();
+  clearOutcomes(location.hash);
   leave?.();
+  leave = undefined;
   document.querySelectorAll("dialog").forEach((dialog) => dialog.close());
   let route, auth;
   try {
     route = currentRoute();
     auth = await session();
   } catch (error) {
-    return fill(main, errorNote(error), el("button", { click: show }, t("Try again")));
+    return own === latest && fill(main, errorNote(error), el("button", { click: show }, t("Try again")));
   }
+  if (own !== latest) return;
+  noteServerTime(auth.now);
   renderHeader(route.name, auth);
   if (auth.signsIn && !auth.user) return signIn();
+  isSignedIn = Boolean(auth.user);
   const view = viewsOf(auth)[route.name] || viewsOf(auth)[""];
   const page = view(...route.parts, route.options);
   leave = page.leave;
@@ -73,7 +88,7 @@ async function show() {
 }
 
 function signIn() {
-  const note = el("div");
+  const note = el("div", {}, isSignedIn && el("p", { class: "note warn" }, t("Your session has ended. Sign in again.")));
   const form = el("form", {
     submit: async (event) => {
       event.preventDefault();
@@ -91,9 +106,10 @@ function signIn() {
   field(t("User (access key)"), el("input", { name: "accessKey", autocomplete: "username", required: true })),
   field(t("Password (secret key)"), el("input", { name: "secretKey", type: "password", autocomplete: "current-password", required: true })),
   note, el("button", { class: "main" }, t("Sign in")));
-  fill(main, el("section", {}, form));
+  fill(main, el("section", { class: "sign-in" }, form));
 }
 
 window.addEventListener("hashchange", show);
-window.addEventListener("signed-out", show);
+// A late response to a page that is gone must not empty the sign-in form.
+window.addEventListener("signed-out", () => { if (!main.querySelector("[name=secretKey]")) show(); });
 show();

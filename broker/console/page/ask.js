@@ -3,13 +3,16 @@ import { t } from "./words.js";
 import { noteGaps } from "./gaps.js";
 import { parseExact } from "./exact.js";
 
+/** `message` and `fix` are mqadmin's words. Pages show the `causes` instead, with `errorNote`. */
 export class ApiError extends Error {
-  constructor(message, fix, status) {
+  constructor(message, fix, status, document = undefined) {
     super(message);
-    this.fix = fix;
-    this.status = status;
+    Object.assign(this, { fix, status, document, done: document?.done });
+    this.causes = document?.causes ?? [{ text: message }];
   }
 }
+
+const noResponse = () => Object.assign(new Error(t("The broker is not responding.")), { status: 0 });
 
 async function send(path, init) {
   let response, text;
@@ -17,15 +20,21 @@ async function send(path, init) {
     response = await fetch(path, { credentials: "same-origin", cache: "no-store", ...init });
     text = await response.text();
   } catch {
-    throw new ApiError(t("The broker is not responding."), "", 0);
+    throw noResponse();
   }
   noteGaps(path, response.headers.get("ringmq-warnings"));
   if (response.ok) return text;
   let failure;
-  try { failure = JSON.parse(text); } catch { failure = { error: text }; }
+  try {
+    failure = JSON.parse(text);
+  } catch {
+    // A reverse proxy's error does not show whether the broker got the request.
+    if (response.status >= 500) throw noResponse();
+    failure = { error: text };
+  }
   // The metrics endpoint has its own authentication, so its 401 says nothing about the session.
   if (response.status === 401 && !path.startsWith("metrics")) window.dispatchEvent(new Event("signed-out"));
-  throw Object.assign(new ApiError(failure.error || `HTTP ${response.status}`, failure.fix, response.status), { document: failure });
+  throw new ApiError(failure.error || `HTTP ${response.status}`, failure.fix, response.status, failure);
 }
 
 const definedEntries = (options) => Object.entries(options).filter(([, value]) => value !== undefined && value !== null && value !== "");
@@ -36,7 +45,7 @@ export async function runQuery(command, options = {}) {
   return parseExact(await send(`api/ask/${command}?${query}`));
 }
 
-/** Runs a mutating command. */
+/** Runs a mutating command, and returns its output as text, which is empty for some. */
 export function change(command, options = {}) {
   return post(`api/do/${command}`, Object.fromEntries(definedEntries(options)));
 }
@@ -47,8 +56,13 @@ export function post(path, body) {
 
 let current = {};
 
+/** What pages keep while others are open. The next user must not see it. */
+export const remembered = new Map();
+
 export async function session() {
+  const { user } = current;
   current = JSON.parse(await send("api/session"));
+  if (current.user !== user) remembered.clear();
   return current;
 }
 

@@ -1,5 +1,5 @@
 // Connected producers and consumers.
-import { el, section, count, link, searchBox } from "./parts.js";
+import { el, section, count, link, searchBox, storedText } from "./parts.js";
 import { t } from "./words.js";
 import { runQuery } from "./ask.js";
 import { commandList } from "./lists.js";
@@ -15,7 +15,7 @@ const SUBSCRIPTIONS_MAX = 5;
 
 function subscriptionList({ subscriptions }) {
   const lines = Object.entries(subscriptions).filter(([topic]) => !topic.startsWith("%RETRY%"))
-    .map(([topic, expression]) => el("div", {}, el("a", { href: link("topic", topic) }, topic), " ", el("code", {}, expression)));
+    .map(([topic, expression]) => el("div", {}, el("a", { href: link("topic", topic) }, topic), " ", el("code", {}, storedText(expression))));
   if (lines.length > SUBSCRIPTIONS_MAX) return el("details", {}, el("summary", {}, count(lines.length, "topic", "topics")), lines);
   return lines.length ? el("div", {}, lines) : "–";
 }

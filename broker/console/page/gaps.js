@@ -1,5 +1,5 @@
 // The banner that names the replica groups whose data is missing from the current page.
-import { el, fill } from "./parts.js";
+import { el, fill, causeLines } from "./parts.js";
 import { t } from "./words.js";
 
 const NOTICE = "notice:";
@@ -14,9 +14,12 @@ function render() {
     slave: t("has no master that responds; this page shows a slave's data, which may lag."),
     unchecked: t("could not be checked; this page may be incomplete."),
   };
-  const describe = ([name, kind]) => (kind.startsWith(NOTICE) ? `${name}: ${kind.slice(NOTICE.length)}` : `${name} ${texts[kind] ?? texts.failed}`);
-  const lines = new Set([...latest.values()].flat().map(describe));
-  fill(banner, [...lines].map((line) => el("p", { class: "note warn" }, line)));
+  const [notices, gaps] = [true, false].map((isNotice) => [...latest.values()].flat().filter(([, kind]) => kind.startsWith(NOTICE) === isNotice));
+  // Each replica group gets one line, for its worst gap.
+  const worst = (same) => Object.keys(texts).find((kind) => same.some(([, own]) => own === kind)) ?? "failed";
+  const lines = [...Map.groupBy(gaps, ([name]) => name)].map(([name, same]) => `${name} ${texts[worst(same)]}`);
+  const causes = notices.map(([server, kind]) => ({ server, text: kind.slice(NOTICE.length) }));
+  fill(banner, [...lines, ...causeLines(causes, t("Note:"))].map((line) => el("div", { class: "note warn" }, line)));
 }
 
 /** Records the `ringmq-warnings` header of a response. */

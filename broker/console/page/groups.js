@@ -1,8 +1,9 @@
 // Consumer group pages: lag per queue, offset reset and settings.
-import { el, fill, section, count, number, time, whenLoaded, openDialog, link, action, searchBox } from "./parts.js";
+import { el, fill, section, count, number, time, whenLoaded, link, action, searchBox } from "./parts.js";
 import { t } from "./words.js";
-import { runQuery, change, clusters } from "./ask.js";
-import { loadSettings, settingsView, createDialog, editDialog, clusterField } from "./settings.js";
+import { runQuery } from "./ask.js";
+import { loadSettings, settingsView, createDialog, editDialog } from "./settings.js";
+import { deleteDialog } from "./removal.js";
 import { diagnosis } from "./diagnosis.js";
 import { commandList } from "./lists.js";
 import { resetDialog } from "./reset.js";
@@ -43,25 +44,13 @@ export function group(name) {
     await lag.refresh();
   };
   const reset = () => resetDialog(name, { topics: lag.topics() }, refresh);
-  const remove = async () => {
-    const known = await clusters();
-    openDialog({
-      title: t("Delete group"),
-      text: t("The group's configuration and consumer offsets will be deleted on every broker of the cluster."),
-      fields: [clusterField(known)],
-      confirmation: name,
-      danger: true,
-      act: (values) => change("deleteSubGroup", { groupName: name, removeOffset: true, ...values }),
-      done: () => { location.hash = "#/groups"; },
-    });
-  };
   const load = () => fill(container, whenLoaded(loadSettings("group", name).then((settings) => {
     lag = diagnosis(name, [...new Set(settings.map(({ clusterName }) => clusterName))], (queue) => resetDialog(name, { queue }, refresh));
     refresh();
     const suspended = suspension(name, settings, load);
     return [
       el("div", { class: "bar" }, action(t("Reset offsets"), reset), action(t("Edit"), () => editDialog("group", name, load)), suspended.buttons,
-        el("a", { href: link("dead", name) }, t("Dead letters"), deadCount), el("span", { class: "fill" }), action(t("Delete"), remove)),
+        el("a", { href: link("dead", name) }, t("Dead letters"), deadCount), el("span", { class: "fill" }), action(t("Delete"), () => deleteDialog("group", name, load))),
       lag.node,
       section(t("Consumers"), clientList(() => ({ group: name }), [suspended.column]).node, suspended.node),
       laneSection(name, () => lag.topics(), load),

@@ -1,5 +1,5 @@
 // Message pages: search by key, ID, time, body or queue offset, and the page of one message.
-import { el, fill, section, field, pairs, properties, whenLoaded, errorNote, link, number, localNow } from "./parts.js";
+import { el, fill, section, field, pairs, properties, whenLoaded, errorNote, link, number, localNow, storedText } from "./parts.js";
 import { t } from "./words.js";
 import { runQuery } from "./ask.js";
 import { suggestTopics } from "./topics.js";
@@ -60,7 +60,7 @@ function find({ topic, by, ...values }) {
 export function message(topic, id) {
   const facts = (one) => pairs([
     [t("Topic"), el("a", { href: link("topic", topicOf(one)) }, topicOf(one))], [t("Queue"), one.waiting ? "" : `${one.queueId}, ${t("offset")} ${number(one.queueOffset)}`],
-    [t("Message ID"), el("code", {}, one.messageId ?? "–")], [t("Offset message ID"), el("code", {}, one.offsetMessageId)],
+    [t("Message ID"), el("code", {}, storedText(one.messageId ?? "–"))], [t("Offset message ID"), el("code", {}, one.offsetMessageId)],
     [t("Keys"), one.keys ?? "–"], [t("Tag"), one.tags ?? "–"], [t("Retries"), number(one.reconsumeTimes)],
   ]);
   const content = runQuery("queryMsgById", { topic, msgId: id }).then((one) => {
@@ -73,6 +73,7 @@ export function message(topic, id) {
   });
   // A message that has expired or was purged has a story, but no contents.
   const storyAlone = async (error) => {
+    if (/ belongs to topic /.test(error.message)) throw error;
     const story = await runQuery("message-story", { topic, msgId: id, scan: 0 }).catch(() => Promise.reject(error));
     const one = { topic, offsetMessageId: story.message.offsetMessageId, tracks: [] };
     return [errorNote(error), section(t("Consumption"), whenLoaded(storyView(one, [])))];

@@ -1,5 +1,8 @@
 // Shared UI components. All cluster data is inserted as text nodes, so it is never interpreted as markup.
 import { t, language } from "./words.js";
+import { explain, denialIn } from "./explain.js";
+
+export { action, openDialog } from "./dialogs.js";
 
 /** Creates an element. Functions in `attributes` become event listeners, and string children become text nodes. */
 export function el(name, attributes = {}, ...children) {
@@ -24,6 +27,28 @@ export function fill(into, ...parts) {
   into.replaceChildren();
   put(into, parts);
 }
+
+/** Runs of characters that are invisible or move other text, and spaces that are not single ones between words. The joiner in an emoji is visible. */
+const HIDDEN = /((?:(?! |(?<=[\p{Emoji_Presentation}\uFE0F])\u200D)[\p{Cc}\p{Cf}\p{Z}])+|^ +|(?<! ) +$| {2,})/u;
+/** In a block, line breaks and indentation show themselves, except at its ends. */
+const HIDDEN_IN_BLOCK = /((?:(?![\n\t ]|(?<=[\p{Emoji_Presentation}\uFE0F])\u200D)[\p{Cc}\p{Cf}\p{Z}])+|^[\n\t ]+|(?<![\n\t ])[\n\t ]+$)/u;
+/** Browsers lay out a text with more marks very slowly. The rest is still exact, in a block of its own. */
+const MARKS_MAX = 300;
+const SIGNS = { " ": "·", "\t": "⇥", "\n": "↵" };
+
+function mark(run) {
+  const sign = (letter) => SIGNS[letter] ?? `‹${letter.codePointAt(0).toString(16).toUpperCase().padStart(4, "0")}›`;
+  const signs = [...run.slice(0, 16)].map(sign).join("") + (run.length > 16 ? `… ×${run.length}` : "");
+  return el("span", { class: "mark", "data-signs": signs }, el("span", {}, run));
+}
+
+/** Shows stored text exactly, with a mark for whatever the eye would miss. The marks are not copied with the text. */
+export function storedText(text, isBlock = false) {
+  const parts = text.split(isBlock ? HIDDEN_IN_BLOCK : HIDDEN), rest = parts.splice(2 * MARKS_MAX).join("");
+  return el("bdi", { class: "stored" }, parts.map((part, at) => (at % 2 ? mark(part) : part || null)), rest ? el("span", { class: "rest" }, rest) : null);
+}
+
+const valueOf = (value) => (typeof value === "string" && value ? storedText(value) : value);
 
 const locale = () => (language() === "zh" ? "zh-CN" : "en-GB");
 
@@ -67,9 +92,9 @@ export function span(ms) {
   return unit ? `${number(ms / unit[1], ms / unit[1] < 10 ? 1 : 0)} ${t(unit[0])}` : `${number(Math.max(0, ms))} ms`;
 }
 
-export const tableRow = (columns, row) => el("tr", {}, columns.map(([title, cell, kind]) => el("td", { class: kind, "data-name": title }, cell(row))));
+export const tableRow = (columns, row) => el("tr", {}, columns.map(([title, cell, kind]) => el("td", { class: kind, "data-name": title }, valueOf(cell(row)))));
 
-/** A table, shown as cards on a phone. Each column is `[title, row => cell, kind]`, with kind n, name, word or time. */
+/** A table, shown as cards where it does not fit. Each column is `[title, row => cell, kind]`, with kind n, name, word or time. */
 export function table(columns, rows, whenEmpty = t("No data.")) {
   if (!rows.length) return el("p", { class: "soft" }, whenEmpty);
   const head = columns.map(([title, , kind]) => el("th", { class: kind, scope: "col" }, title));
@@ -79,12 +104,12 @@ export function table(columns, rows, whenEmpty = t("No data.")) {
 
 /** A list of names and values. Entries without a value are omitted. */
 export function pairs(rows) {
-  return el("dl", {}, rows.filter(([, value]) => value !== undefined && value !== null && value !== "").map(([name, value]) => [el("dt", {}, name), el("dd", {}, value)]));
+  return el("dl", {}, rows.filter(([, value]) => value !== undefined && value !== null && value !== "").map(([name, value]) => [el("dt", {}, name), el("dd", {}, valueOf(value))]));
 }
 
 /** Like `pairs`, laid out for many long, machine-generated names. */
 export function properties(rows) {
-  return el("dl", { class: "properties" }, rows.map(([name, value]) => [el("dt", {}, el("code", {}, name)), el("dd", {}, value)]));
+  return el("dl", { class: "properties" }, rows.map(([name, value]) => [el("dt", {}, el("code", {}, storedText(name))), el("dd", {}, storedText(String(value)))]));
 }
 
 /** Formats a count with its singular or plural noun. */
@@ -124,35 +149,6 @@ export function afterTyping(work) {
 
 export const searchBox = (label, search) => el("input", { type: "search", placeholder: label, "aria-label": label, input: afterTyping(search) });
 
-/** A button. If `work` fails, such as the lookup that fills a form, a dialog shows the error. */
-export function action(title, work, kind) {
-  const click = async () => {
-    try {
-      await work();
-    } catch (error) {
-      showModal(title, errorNote(error), el("div", { class: "bar" }, el("button", { click: (event) => event.target.closest("dialog").close() }, t("Cancel"))));
-    }
-  };
-  return el("button", { class: kind, click }, title);
-}
-
-export function showNotice(title, text) {
-  const dialog = showModal(title, el("h2", {}, title), el("p", {}, text), el("div", { class: "bar" }, el("button", { click: () => dialog.close() }, t("Close"))));
-}
-
-function showModal(title, ...content) {
-  const opener = document.activeElement;
-  const close = () => {
-    dialog.remove();
-    // A refresh may have replaced the row whose button opened the dialog.
-    if (!opener.isConnected && opener.ariaLabel) document.querySelector(`button[aria-label="${CSS.escape(opener.ariaLabel)}"]`)?.focus();
-  };
-  const dialog = el("dialog", { "aria-label": title, close }, content);
-  document.body.append(dialog);
-  dialog.showModal();
-  return dialog;
-}
-
 export function section(title, ...children) {
   return el("section", {}, title && el("h2", {}, title), children);
 }
@@ -161,16 +157,26 @@ export function field(label, input) {
   return el("label", { class: "field" }, el("span", {}, label), input);
 }
 
-/** Shows an error and its suggested fix. */
+/** One line for each distinct cause, with the servers that have it. Each cause is `{ server, text }`, in mqadmin's words. */
+export function causeLines(causes, general = undefined) {
+  return Map.groupBy(causes.map(({ server, text }) => explain(text, server, general)), ({ text, detail }) => `${text} ${detail}`).values().map((same) => {
+    const servers = [...new Set(same.map(({ server }) => server).filter(Boolean))], [{ text, detail }] = same;
+    return el("div", {}, servers.length > 0 && [el("b", {}, servers.join(", ")), ": "], text, detail && el("span", { class: "fix", lang: "en" }, detail));
+  }).toArray();
+}
+
+/** Shows an error in the page's language. An error without `causes` is the page's own, and already translated. */
 export function errorNote(error) {
-  return el("div", { class: "note bad", role: "alert" }, error.message, error.fix && el("span", { class: "fix" }, error.fix));
+  const done = [...new Set(error.done ?? [])];
+  return el("div", { class: "note bad", role: "alert" }, error.causes ? causeLines(error.causes) : error.message,
+    done.length > 0 && el("span", { class: "fix" }, t("The change was made only on {servers}. Correct the cause, and repeat it.", { servers: done.join(", ") })));
 }
 
 /** Names the missing permission if `text` reports a denial. */
 export function denialNote(text) {
-  const [, resource, needed] = /has no permission to access (\S+) .*?it needs ([^;]+)/.exec(text) ?? [];
+  const { resource, action } = denialIn(text) ?? {};
   // Viewing the messages of a topic needs both.
-  const actions = needed === "Sub" && resource.startsWith("Topic:") ? "Sub, Get" : needed;
+  const actions = action === "Sub" && resource.startsWith("Topic:") ? "Sub, Get" : action;
   return resource && el("p", { class: "note denied" }, t("To see this, ask an administrator for this permission:"), " ", el("code", {}, `${resource} (${actions})`));
 }
 
@@ -183,42 +189,6 @@ export function whenLoaded(work, whenFailed = loadingNote) {
   work.then((element) => fill(container, element), (error) => fill(container, whenFailed(error)));
   return container;
 }
-
-/**
- * Opens a form dialog. If `confirmation` is set, the user must type it to submit. `act` receives the form's values,
- * and the dialog stays open if it fails.
- */
-export function openDialog({ title, text, fields = [], confirmation, danger, act, done }) {
-  const note = el("div");
-  const typed = confirmation && el("input", { autocomplete: "off" });
-  const submitButton = el("button", { class: danger ? "danger" : "main", type: "submit", disabled: Boolean(confirmation) }, title);
-  if (typed) typed.addEventListener("input", () => { submitButton.disabled = typed.value !== confirmation; });
-  const form = el("form", {
-    submit: async (event) => {
-      event.preventDefault();
-      submitButton.disabled = true;
-      try {
-        const result = await act(Object.fromEntries(new FormData(form)));
-        dialog.close();
-        if (done) done(result);
-      } catch (error) {
-        fill(note, errorNote(error));
-        note.scrollIntoView({ block: "nearest" });
-        submitButton.disabled = false;
-      }
-    },
-  },
-  el("h2", {}, title), text && el("p", {}, text), fields,
-  confirmation && field(`${t("Type this to confirm:")} ${confirmation}`, typed), note,
-  el("div", { class: "bar" }, el("button", { type: "button", click: () => dialog.close() }, t("Cancel")), submitButton));
-  const dialog = showModal(title, form);
-  return dialog;
-}
-
-/** Opens a dialog with a warning, and returns whether the user accepts it. */
-export const accepts = (title, warning) => new Promise((resolve) => {
-  openDialog({ title, fields: warning, danger: true, act: () => resolve(true) }).addEventListener("close", () => resolve(false));
-});
 
 /** Builds the URL of a view, escaping its path segments and options. */
 export function link(...parts) {

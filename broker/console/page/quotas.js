@@ -1,8 +1,10 @@
 // Quotas and their usage on each master.
-import { el, fill, section, field, choice, number, bytes, whenLoaded, openDialog, searchBox, action } from "./parts.js";
+import { el, fill, section, field, choice, number, bytes, whenLoaded, searchBox, storedText } from "./parts.js";
+import { action, openDialog } from "./dialogs.js";
 import { list } from "./lists.js";
 import { t } from "./words.js";
 import { runQuery, change, isRestricted } from "./ask.js";
+import { explained } from "./explain.js";
 import { ofCluster } from "./users.js";
 
 const kinds = () => ({ topic: t("Topic"), group: t("Group"), user: t("User") });
@@ -14,6 +16,11 @@ const limitFields = (quota) => [
   field(t("Bytes per second (empty for no limit)"), el("input", { name: "bytes", type: "number", min: 1, value: quota?.bytesPerSecond ?? "" })),
 ];
 
+async function update(options) {
+  if (!options.messages && !options.bytes) throw new Error(t("Enter at least one limit."));
+  await change("quota-update", options);
+}
+
 export const quotas = (options) => ofCluster("quotas", t("Quotas"), options, (clusterName) => {
   const container = el("div");
   let all;
@@ -21,11 +28,22 @@ export const quotas = (options) => ofCluster("quotas", t("Quotas"), options, (cl
   const load = () => { all = query(); draw(); };
   const scope = (row) => field(t("Broker"), choice("brokerAddr", [["", t("all brokers")], [row.broker, row.broker]]));
   const select = (row, values) => ({ clusterName: values.brokerAddr ? "" : clusterName, [row.kind]: row.name, direction: row.direction, ...values });
-  const describe = (row) => `${kinds()[row.kind]} ${row.name}, ${directions()[row.direction]}`;
-  const edit = (row) => openDialog({ title: t("Edit"), text: describe(row), fields: [scope(row), limitFields(row)], act: (values) => change("quota-update", select(row, values)), done: load });
-  const remove = (row) => openDialog({ title: t("Delete"), text: describe(row), fields: [scope(row)], danger: true, act: (values) => change("quota-delete", select(row, values)), done: load });
+  const targetOf = (row) => [[kinds()[row.kind], row.name], [t("Direction"), directions()[row.direction]], [t("Cluster"), clusterName]];
+  const saved = { outcome: () => t("The quota was saved."), reload: load };
+  const edit = (row) => openDialog({ title: t("Edit"), target: targetOf(row), fields: [scope(row), limitFields(row)], act: (values) => update(select(row, values)), ...saved });
+  const remove = (row) => openDialog({
+    title: t("Delete"),
+    target: targetOf(row),
+    text: t("This quota will no longer limit the traffic."),
+    fields: [scope(row)],
+    danger: true,
+    act: (values) => change("quota-delete", select(row, values)),
+    outcome: () => t("It was deleted."),
+    reload: load,
+  });
   const create = () => openDialog({
     title: t("New quota"),
+    target: [[t("Cluster"), clusterName]],
     text: t("It is created on every master of the cluster."),
     fields: [field(t("Type"), choice("kind", Object.entries(kinds()))), field(t("Name"), el("input", { name: "name", required: true })), field(t("Direction"), choice("direction", Object.entries(directions()))), limitFields()],
     act: async ({ kind, name, ...values }) => {
@@ -33,12 +51,12 @@ export const quotas = (options) => ofCluster("quotas", t("Quotas"), options, (cl
       // An equal quota may be from an attempt that missed a master.
       const differs = (row) => Number(row.messagesPerSecond ?? 0) !== Number(values.messages) || Number(row.bytesPerSecond ?? 0) !== Number(values.bytes);
       if (existing.some(differs)) throw new Error(t("This quota already exists. Edit it instead."));
-      await change("quota-update", { clusterName, [kind]: name.trim(), ...values });
+      await update({ clusterName, [kind]: name.trim(), ...values });
     },
-    done: load,
+    ...saved,
   });
   const view = list("quotas", [
-    [t("Name"), (row) => el("span", {}, row.name, row.inactive && el("div", { class: "warn" }, row.inactive)), "name", (row) => row.name],
+    [t("Name"), (row) => el("span", {}, storedText(row.name), row.inactive && el("div", { class: "warn" }, explained(row.inactive, t("Not in effect:")))), "name", (row) => row.name],
     [t("Type"), (row) => kinds()[row.kind], "", (row) => row.kind],
     [t("Direction"), (row) => directions()[row.direction], "", (row) => row.direction],
     [t("Broker"), (row) => row.broker, "", (row) => row.broker],

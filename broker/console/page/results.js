@@ -2,7 +2,8 @@
 import { el, fill, table, time, link, number, errorNote, loadingNote, denialNote } from "./parts.js";
 import { t } from "./words.js";
 import { runQuery } from "./ask.js";
-import { bodyPreview, download } from "./body.js";
+import { explained } from "./explain.js";
+import { bodyPreview, download, withWholeBody } from "./body.js";
 import { stringifyExact } from "./exact.js";
 import "./words-messages.js";
 
@@ -20,8 +21,8 @@ export function rowTable(rows, selectBox, whenEmpty = t("No message was found.")
   return table([
     selectBox && [t("Select"), selectBox],
     [t("Stored"), stored, "time"],
-    [t("Keys"), (row) => el("bdi", {}, row.keys ?? "–")],
-    [t("Tag"), (row) => el("bdi", {}, row.tags ?? "–")],
+    [t("Keys"), (row) => row.keys ?? "–"],
+    [t("Tag"), (row) => row.tags ?? "–"],
     [t("Queue"), (row) => (row.waiting ? "–" : row.queueId), "n"],
     [t("Offset"), (row) => (row.waiting ? "–" : number(row.queueOffset)), "n"],
     [t("Body"), bodyPreview],
@@ -36,7 +37,7 @@ export function warningNotes(warnings) {
     pending: t("did not search all pending messages."),
     crowded: t("has more messages with this key in one millisecond than it returns."),
   };
-  return warnings.map(({ brokerName, kind, detail }) => denialNote(detail) ?? el("p", { class: "note warn" }, `${brokerName} ${texts[kind] ?? ""}`, el("span", { class: "fix" }, detail)));
+  return warnings.map(({ brokerName, kind, detail }) => denialNote(detail) ?? el("p", { class: "note warn" }, `${brokerName} ${texts[kind] ?? ""}`, el("span", { class: "fix" }, explained(detail, ""))));
 }
 
 /** The warnings and messages of a search. An empty result that is incomplete does not claim that there are none. */
@@ -79,7 +80,7 @@ export function exportButton(title, name, queries, status) {
   let isRunning = false;
   const run = async () => {
     const parts = [], warnings = new Map();
-    let exported = 0;
+    let exported = 0, cut = 0;
     for (const query of queries()) {
       let cursor;
       do {
@@ -87,15 +88,22 @@ export function exportButton(title, name, queries, status) {
         // Leaving the page cancels the export.
         if (!status.isConnected) return;
         for (const warning of found.warnings) warnings.set(warning.brokerName + warning.kind, warning);
+        const lines = [];
+        for (const row of found.messages) {
+          const whole = await withWholeBody(row, query.topic);
+          cut += Number(whole.bodyTruncated);
+          lines.push(`${stringifyExact(whole)}\n`);
+        }
         // The browser can keep blobs on disk.
-        parts.push(new Blob(found.messages.map((row) => `${stringifyExact(row)}\n`)));
+        parts.push(new Blob(lines));
         exported += found.messages.length;
         fill(status, el("p", { class: "soft" }, `${t("Exporting:")} ${number(exported)}`));
         cursor = found.cursor;
       } while (cursor);
     }
-    download(`${name}${warnings.size ? "-partial" : ""}.jsonl`, parts);
-    fill(status, el("p", { class: "soft" }, `${t("Messages exported:")} ${number(exported)}`), warningNotes([...warnings.values()]));
+    download(`${name}${warnings.size || cut ? "-partial" : ""}.jsonl`, parts);
+    fill(status, el("p", { class: "soft" }, `${t("Messages exported:")} ${number(exported)}`), warningNotes([...warnings.values()]),
+      cut > 0 && el("p", { class: "note warn" }, `${t("Bodies that could not be fully decompressed:")} ${number(cut)}`));
   };
   const click = async () => {
     if (isRunning) return;

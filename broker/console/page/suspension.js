@@ -1,23 +1,26 @@
 // Pausing a consumer group and excluding its clients. Both are attributes in the group's settings on each broker.
-import { el, action, openDialog } from "./parts.js";
+import { el, storedText } from "./parts.js";
+import { action, openDialog } from "./dialogs.js";
 import { t } from "./words.js";
 import { change } from "./ask.js";
-import { clusterField } from "./settings.js";
+import { clusterField, clustersOf } from "./settings.js";
 
 const unescape = (word) => word.replaceAll("%2C", ",").replaceAll("%20", " ").replaceAll("%25", "%");
 
-/** `settings` is the result of `loadSettings`. `done` runs after a change. */
-export function suspension(groupName, settings, done) {
+/** `settings` is the result of `loadSettings`. `reload` runs after a change. */
+export function suspension(groupName, settings, reload) {
   const attributes = settings.flatMap(({ config }) => config?.attributes ?? []);
   const paused = attributes.map((all) => all["consume.paused"] === "true");
   const lists = attributes.map((all) => (all["consume.excluded"] ?? "").split(" ").filter(Boolean).map(unescape));
-  const clusters = [...new Set(settings.map(({ clusterName }) => clusterName))];
+  const outcomes = { pause: t("The group is paused."), resume: t("The group is no longer paused."), exclude: t("The client is excluded."), include: t("The client is no longer excluded.") };
   const ask = (verb, title, text, client) => () => openDialog({
     title,
-    text: `${client ?? groupName}: ${text}`,
-    fields: [clusterField(clusters)],
+    target: [[t("Group"), groupName], ...(client ? [[t("Client"), client]] : [])],
+    text,
+    fields: [clusterField(clustersOf(settings))],
     act: (values) => change(`group-${verb}`, { groupName, client, ...values }),
-    done,
+    outcome: () => outcomes[verb],
+    reload,
   });
   const clientButton = (verb, title, text, client) => el("button", { class: "plain", "aria-label": `${title} ${client}`, click: ask(verb, title, text, client) }, title);
   const button = (verb, title, text) => action(title, ask(verb, title, text));
@@ -31,6 +34,6 @@ export function suspension(groupName, settings, done) {
     column: ["", ({ clientId }) => lists.some((list) => !list.includes(clientId)) && clientButton("exclude", t("Exclude"),
       t("Its queues and messages move to the other clients of the group, and some messages can repeat. It keeps consuming while no other client is connected."), clientId), "n"],
     node: excluded.length > 0 && el("div", { id: "excluded" }, el("h3", {}, t("Excluded clients")), excluded.map((client) => el("p", {},
-      el("code", {}, client), " ", clientButton("include", t("Include"), t("It consumes again, if it is still connected."), client)))),
+      el("code", {}, storedText(client)), " ", clientButton("include", t("Include"), t("It consumes again, if it is still connected."), client)))),
   };
 }

@@ -1,10 +1,12 @@
 // Topic pages: the topic list, and a topic's queues, consumer groups and newest messages.
-import { el, fill, section, field, count, number, time, whenLoaded, openDialog, link, action, searchBox, afterTyping } from "./parts.js";
+import { el, fill, section, count, number, time, whenLoaded, link, action, searchBox, afterTyping } from "./parts.js";
 import { t } from "./words.js";
-import { runQuery, change, clusters, isRestricted } from "./ask.js";
+import { runQuery, isRestricted } from "./ask.js";
 import { list, commandList } from "./lists.js";
 import { searchResult } from "./results.js";
-import { loadSettings, settingsView, createDialog, editDialog, clusterField } from "./settings.js";
+import { loadSettings, settingsView, createDialog, editDialog } from "./settings.js";
+import { deleteDialog, purgeDialog } from "./removal.js";
+import { sendDialog } from "./send.js";
 import { rateChart } from "./rates.js";
 
 const SUGGESTIONS_MAX = 20;
@@ -51,9 +53,9 @@ export function topic(name) {
   const load = () => fill(container, whenLoaded(loadSettings("topic", name).then((settings) => {
     chart = rateChart({ topic: name });
     return [
-      el("div", { class: "bar" }, action(t("Send a message"), send, "main"), action(t("Edit"), () => editDialog("topic", name, load)),
+      el("div", { class: "bar" }, action(t("Send a message"), () => sendDialog(name, load), "main"), action(t("Edit"), () => editDialog("topic", name, load)),
         el("a", { href: link("messages", { topic: name }) }, t("Find messages")), el("a", { href: link("tail", name) }, t("Live tail")),
-        el("span", { class: "fill" }), action(t("Refresh"), load), action(t("Purge"), purge), action(t("Delete"), remove)),
+        el("span", { class: "fill" }), action(t("Refresh"), load), action(t("Purge"), () => purgeDialog(name, load)), action(t("Delete"), () => deleteDialog("topic", name, load))),
       el("div", { class: "sides" }, section(t("Messages per second"), chart.node), section(t("Settings"), settingsView("topic", settings))),
       !/^%(RETRY|DLQ)%/.test(name) && section(t("Subscribed groups"), whenLoaded(runQuery("statsAll", { topic: name }).then(groupTable))),
       section(t("Queues"), whenLoaded(runQuery("topicStatus", { topic: name }).then(queueTable))),
@@ -61,34 +63,6 @@ export function topic(name) {
     ];
   })));
   load();
-  const send = () => openDialog({
-    title: t("Send a message"),
-    text: `${t("Topic")}: ${name}`,
-    fields: [field(t("Body"), el("textarea", { name: "body", required: true })), field(t("Key"), el("input", { name: "key" })), field(t("Tag"), el("input", { name: "tags" }))],
-    act: (values) => change("sendMessage", { topic: name, ...values }),
-    done: load,
-  });
-  const purge = () => openDialog({
-    title: t("Purge topic"),
-    text: t("No consumer will receive these messages again. This frees no disk space, and cannot be undone."),
-    fields: [field(t("Only messages stored before (empty for all)"), el("input", { name: "at", type: "datetime-local", step: 1 }))],
-    confirmation: name,
-    danger: true,
-    act: ({ at }) => change("topic-purge", { topic: name, before: at ? new Date(at).getTime() : "" }),
-    done: load,
-  });
-  const remove = async () => {
-    const known = await clusters();
-    openDialog({
-      title: t("Delete topic"),
-      text: t("The topic and all its messages will be deleted on every broker of the cluster. This cannot be undone."),
-      fields: [clusterField(known)],
-      confirmation: name,
-      danger: true,
-      act: (values) => change("deleteTopic", { topic: name, ...values }),
-      done: () => { location.hash = "#/topics"; },
-    });
-  };
   return { node: el("div", {}, el("h1", {}, name), container), refresh: () => chart?.refresh(), interval: REFRESH_MS, title: name };
 }
 

@@ -1,5 +1,6 @@
 // The dialog that moves the head of a blocked ordered queue to the group's dead letters.
-import { pairs, openDialog, showNotice } from "./parts.js";
+import { el } from "./parts.js";
+import { openDialog } from "./dialogs.js";
 import { t } from "./words.js";
 import { change } from "./ask.js";
 
@@ -12,16 +13,14 @@ function nextStep({ kind, inFlight }) {
 }
 
 /** `queue` is a row of the group's diagnosis. Its offset keeps a late or repeated request from moving another message. */
-export function unblockDialog(group, { topic, brokerName, queueId, oldestOffset }, done) {
+export function unblockDialog(group, { topic, brokerName, queueId, oldestOffset }, reload) {
   openDialog({
     title: t("Unblock queue"),
     text: t("The first message of this queue becomes a dead letter, and the group continues with the next one."),
-    fields: [pairs([[t("Topic"), topic], [t("Broker"), brokerName], [t("Queue"), queueId], [t("Offset"), String(oldestOffset)]])],
+    target: [[t("Group"), group], [t("Topic"), topic], [t("Broker"), brokerName], [t("Queue"), queueId], [t("Offset"), String(oldestOffset)]],
     danger: true,
     act: () => change("group-unblock", { group, topic, broker: brokerName, queue: queueId, offset: String(oldestOffset) }),
-    done: (result) => {
-      done();
-      showNotice(t("The message is a dead letter"), nextStep(JSON.parse(result).continuation));
-    },
+    outcome: (result) => [el("div", {}, t("The message is a dead letter")), nextStep(JSON.parse(result).continuation)],
+    reload,
   });
 }

@@ -1,5 +1,6 @@
 // Users and their ACL rules. A password is only ever sent, in the body of a POST request.
-import { el, fill, section, field, choice, pairs, whenLoaded, openDialog, link, searchBox, action } from "./parts.js";
+import { el, fill, section, field, choice, pairs, whenLoaded, link, searchBox, storedText } from "./parts.js";
+import { action, openDialog } from "./dialogs.js";
 import { list } from "./lists.js";
 import { t } from "./words.js";
 import { runQuery, change, clusters, session, post } from "./ask.js";
@@ -28,7 +29,7 @@ export function ofCluster(view, title, options, build) {
   const content = clusters().then(async (known) => {
     const cluster = options.cluster ?? known[0];
     const links = known.map((name) => (name === cluster ? el("b", {}, name) : el("a", { href: link(view, { cluster: name }) }, name)));
-    return [known.length > 1 && el("div", { class: "bar" }, links), cluster ? await build(cluster) : t("No broker is registered.")];
+    return [known.length > 1 && el("div", { class: "bar" }, el("span", { class: "soft" }, t("Cluster")), links), cluster ? await build(cluster) : t("No broker is registered.")];
   });
   return { node: el("div", {}, el("h1", {}, title), whenLoaded(content)), title };
 }
@@ -40,7 +41,7 @@ export const users = (options) => ofCluster("users", t("Users"), options, async 
   const draw = () => fill(container, whenLoaded(all.then((found) => {
     const wanted = filter.value.trim().toLowerCase();
     return list("users", [
-      [t("User"), (row) => el("a", { href: link("user", clusterName, row.username) }, row.username), "name", (row) => row.username],
+      [t("User"), (row) => el("a", { href: link("user", clusterName, row.username) }, storedText(row.username)), "name", (row) => row.username],
       [t("Type"), (row) => titleOf(types(), row.userType), "", (row) => row.userType],
       [t("State"), (row) => titleOf(statuses(), row.userStatus), "", (row) => row.userStatus],
     ]).show(found.filter(({ username }) => username.toLowerCase().includes(wanted)));
@@ -49,17 +50,19 @@ export const users = (options) => ofCluster("users", t("Users"), options, async 
   const filter = searchBox(t("Filter by name"), draw);
   const create = () => openDialog({
     title: t("New user"),
+    target: [[t("Cluster"), clusterName]],
     text: t("It is created on every master of the cluster."),
     fields: [field(t("Name"), el("input", { name: "username", required: true, autocomplete: "off" })), field(t("Password (secret key)"), password(true)), field(t("Type"), choice("userType", types()))],
     act: (values) => change("createUser", { clusterName, ...values }),
-    done: load,
+    outcome: (_result, { username }) => t("User {username} was created.", { username }),
+    reload: load,
   });
   load();
   return section("", el("div", { class: "bar" }, filter, el("span", { class: "fill" }), el("button", { class: "main", click: create }, t("New user"))), container);
 });
 
 export function user(clusterName, username) {
-  const subject = `User:${username}`, container = el("div");
+  const subject = `User:${username}`, container = el("div"), target = [[t("User"), username], [t("Cluster"), clusterName]];
   // A rule that any master has is listed, so that its deletion can be repeated.
   const loadRules = async () => {
     const rules = (await runQuery("getAcl", { clusterName, subject }))
@@ -74,7 +77,8 @@ export function user(clusterName, username) {
   ])));
   const edit = (versions) => openDialog({
     title: t("Edit"),
-    text: `${username}: ${t("every master of the cluster gets these values.")}`,
+    target,
+    text: t("Every master of the cluster gets these values. Disabling the user, or replacing its password, locks out its clients."),
     fields: [field(t("New password (empty keeps the current one)"), password(false)), userField(t("Type"), "userType", types(), versions), userField(t("State"), "userStatus", statuses(), versions)],
     act: async (values) => {
       // Values that seem unchanged are sent too, because a master that is down may lack them.
@@ -82,21 +86,25 @@ export function user(clusterName, username) {
       // The session signs its requests with the previous password.
       if (values.password && (await session()).user === username) await post("api/sign-out", {});
     },
-    done: load,
+    outcome: () => t("The user was saved."),
+    reload: load,
   });
   const remove = () => openDialog({
     title: t("Delete user"),
-    text: t("The user and its ACL rules will be deleted on every broker of the cluster."),
+    target,
+    text: t("The user and its ACL rules will be deleted on every broker of the cluster, which locks out its clients."),
     confirmation: username,
     danger: true,
     act: () => change("deleteUser", { clusterName, username }),
+    outcome: () => t("It was deleted."),
+    reload: load,
     done: () => { location.hash = link("users", { cluster: clusterName }); },
   });
   const editRule = (rule) => {
     const boxes = ACTIONS.map((name) => el("input", { type: "checkbox", value: name, checked: Boolean(rule?.actions.includes(name)) }));
     openDialog({
       title: rule ? t("Edit rule") : t("New rule"),
-      text: `${t("User")}: ${username}`,
+      target,
       fields: [
         field(t("Resource: Topic:NAME, Group:NAME or Cluster:NAME; a trailing * matches a prefix"), el("input", { name: "resources", required: true, pattern: "[^,]+", readonly: Boolean(rule), value: rule?.resource ?? "" })),
         el("fieldset", {}, el("legend", {}, t("Actions")), boxes.map((box) => el("label", {}, box, " ", box.value))),
@@ -114,15 +122,18 @@ export function user(clusterName, username) {
         if (!rule && (await loadRules()).some(conflicts)) throw new Error(t("This resource already has a rule. Edit it instead."));
         await change("createAcl", { clusterName, subject, resources, actions: actions.join(","), sourceIp: sourceIp.replaceAll(" ", ""), decision });
       },
-      done: load,
+      outcome: (_result, { resources }) => t("The rule for {resources} was saved.", { resources }),
+      reload: load,
     });
   };
-  const removeRule = ({ resource }) => openDialog({
+  const removeRule = ({ resource, decision }) => openDialog({
     title: t("Delete rule"),
-    text: `${username}: ${resource}`,
+    target: [...target, [t("Resource"), resource]],
+    text: decision === "Deny" ? t("The user gains whatever its other rules allow on this resource.") : t("The user loses this access, unless another rule allows it."),
     danger: true,
     act: () => change("deleteAcl", { clusterName, subject, resources: resource }),
-    done: load,
+    outcome: () => t("It was deleted."),
+    reload: load,
   });
   const ruleTable = (rules) => list("rules", [
     [t("Resource"), (row) => row.resource, "name", (row) => row.resource],
@@ -133,5 +144,5 @@ export function user(clusterName, username) {
     ["", (row) => (row.policyType === "Default" ? t("default policy") : el("span", {}, action(t("Edit rule"), () => editRule(row), "plain"), action(t("Delete rule"), () => removeRule(row), "plain")))],
   ], { whenEmpty: t("No rules. A normal user is denied everything.") }).show(rules);
   load();
-  return { node: el("div", {}, el("h1", {}, t("User"), " ", username), container), title: username };
+  return { node: el("div", {}, el("h1", {}, t("User"), " ", storedText(username)), container), title: username };
 }

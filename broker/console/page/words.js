@@ -93,7 +93,6 @@ const CHINESE = {
   "Subscribed groups": "订阅此主题的消费组",
   "Tag": "Tag",
   "The broker is not responding.": "Broker 没有响应。",
-  "The group's configuration and consumer offsets will be deleted on every broker of the cluster.": "该组的设置和消费进度将从集群所有 Broker 上删除。",
   "The topic and all its messages will be deleted on every broker of the cluster. This cannot be undone.": "该主题及其所有消息将从集群所有 Broker 上删除，无法恢复。",
   "They are redelivered to this group only, and remain in this list.": "将重新投递给该消费组，其他组不会收到。它们仍保留在此列表中。",
   "Time": "时间",
@@ -161,5 +160,8 @@ export function language() {
 
 export const setLanguage = (chosen) => localStorage.setItem(STORAGE_KEY, chosen);
 
-/** Translates a text into the current language. */
-export const t = (text) => (language() === "zh" && CHINESE[text]) || text;
+/** Replaces each `{name}` in a text with that one of the `values`. */
+export const filled = (text, values) => text.replace(/\{(\w+)\}/g, (whole, name) => values[name] ?? whole);
+
+/** Translates a text into the current language, and fills in the `values`. */
+export const t = (text, values = {}) => filled((language() === "zh" && CHINESE[text]) || text, values);

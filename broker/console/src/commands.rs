@@ -84,6 +84,7 @@ const COMMANDS: &[Command] = &[
             "cursor",
             "whole",
             "body",
+            "bodyFrom",
         ],
     ),
     read_only("message-tail", &["topic", "subExpression", "limit", "cursor"]),
@@ -155,9 +156,10 @@ const COMMANDS: &[Command] = &[
         &["clusterName", "brokerAddr", "user", "topic", "group", "direction"],
     ),
     read_only("lane-list", &["groupName"]),
-    mutating("lane-open", &["groupName", "lane", "topic", "where"]),
+    mutating("lane-open", &["groupName", "lane", "topic", "where", "clusterName"]),
     mutating("lane-close", &["lane"]),
-    mutating("topic-purge", &["topic", "before"]),
+    mutating("topic-purge", &["topic", "before", "clusterName"]),
+    mutating("broker-hand-over", &["brokerName", "brokerId"]),
     mutating("deleteTopic", &["clusterName", "topic"]),
     mutating(
         "updateSubGroup",
@@ -166,11 +168,21 @@ const COMMANDS: &[Command] = &[
     mutating("deleteSubGroup", &["clusterName", "groupName", "removeOffset"]),
     mutating(
         "resetOffsetByTime",
-        &["group", "topic", "timestamp", "broker", "queue", "offset", DRY_RUN],
+        &[
+            "group",
+            "topic",
+            "timestamp",
+            "cluster",
+            "broker",
+            "queue",
+            "offset",
+            DRY_RUN,
+        ],
     ),
     mutating("group-unblock", &["group", "topic", "broker", "queue", "offset"]),
     mutating("skipAccumulatedMessage", &["group", "topic"]),
     mutating("sendMessage", &["topic", "body", "key", "tags"]),
+    mutating("message-send", &["topic", "body", "key", "tags", "broker", "uniqueId"]),
     mutating(
         "redeliver",
         &["group", "msgId", "to-topic", "all", "again", "limit", "until"],
@@ -256,7 +268,7 @@ fn find(name: &str, is_mutating: bool) -> Result<&'static Command, ArgumentError
 }
 
 fn arguments(command: &Command, pairs: Vec<(String, String)>) -> Result<Vec<String>, ArgumentError> {
-    let words = command.name.split('-').chain(["--output=json"]);
+    let words = command.name.splitn(2, '-').chain(["--output=json"]);
     let mut arguments: Vec<String> = words.map(str::to_owned).collect();
     let limit = if command.is_mutating { ITEMS_MAX } else { READ_ITEMS_MAX };
     let mut items = 0;

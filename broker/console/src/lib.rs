@@ -84,11 +84,15 @@ pub struct CommandOutput {
 }
 
 /// The failure of an mqadmin command.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandError {
     pub cause: String,
     /// The suggested remedy.
     pub fix: String,
+    /// The parts of `cause`, each with its server if it has one. The pages translate these.
+    pub causes: Vec<(Option<String>, String)>,
+    /// The servers that have the change despite the error.
+    pub done: Vec<String>,
 }
 
 /// Access rules of the HTTP port.

@@ -2,7 +2,7 @@
 
 use auth::{Credentials, PasswordWatch};
 use http::HeaderMap;
-use http::header::COOKIE;
+use http::header::{COOKIE, ORIGIN};
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use std::cell::RefCell;
@@ -12,6 +12,8 @@ use std::time::Duration;
 const IDLE_MAX: Duration = Duration::from_secs(8 * 3_600);
 /// Maximum sessions. Beyond this, the least recently used one is evicted.
 const SESSIONS_MAX: usize = 1_000;
+/// The cookie of an HTTPS page has its own name, because a plain page of the same host could not replace it.
+const SECURE_PREFIX: &str = "__Secure-";
 
 #[derive(Debug)]
 pub(crate) struct Sessions {
@@ -36,7 +38,12 @@ impl Sessions {
     }
 
     /// Creates a session and returns the `Set-Cookie` value.
-    pub(crate) fn begin(&self, credentials: Credentials, watch: PasswordWatch) -> std::io::Result<String> {
+    pub(crate) fn begin(
+        &self,
+        credentials: Credentials,
+        watch: PasswordWatch,
+        headers: &HeaderMap,
+    ) -> std::io::Result<String> {
         let token = runtime::rng::secure_token()?;
         let mut by_token = self.by_token.borrow_mut();
         by_token.retain(|_token, session| session.used.elapsed() < IDLE_MAX);
@@ -55,16 +62,25 @@ impl Sessions {
                 used,
             },
         );
-        Ok(format!("{}={token}; Path=/; HttpOnly; SameSite=Strict", self.cookie))
+        // The origin also shows the scheme behind a proxy that ends TLS.
+        let origin = headers.get(ORIGIN);
+        let is_https = origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
+        let (prefix, flag) = if is_https {
+            (SECURE_PREFIX, "; Secure")
+        } else {
+            ("", "")
+        };
+        let name = &self.cookie;
+        Ok(format!(
+            "{prefix}{name}={token}; Path=/; HttpOnly; SameSite=Strict{flag}"
+        ))
     }
 
     /// Returns the credentials of the request's session, and resets its idle time.
     pub(crate) fn credentials_of(&self, headers: &HeaderMap) -> Option<Credentials> {
+        let token = self.token(headers)?;
         let mut by_token = self.by_token.borrow_mut();
-        let session = by_token.get_mut(self.token(headers)?)?;
-        if session.used.elapsed() >= IDLE_MAX {
-            return None;
-        }
+        let session = by_token.get_mut(token)?;
         session.used = Instant::now();
         Some(session.credentials.clone())
     }
@@ -72,25 +88,34 @@ impl Sessions {
     /// Ends the request's session if its password has been invalid since the sign-in. Returns the `Set-Cookie` value in
     /// that case.
     pub(crate) fn end_if_revoked(&self, headers: &HeaderMap) -> Option<String> {
-        let is_revoked = self.by_token.borrow().get(self.token(headers)?)?.watch.is_revoked();
+        let token = self.token(headers)?;
+        let is_revoked = self.by_token.borrow().get(token)?.watch.is_revoked();
         is_revoked.then(|| self.end(headers))
     }
 
-    /// Deletes the request's session and returns the `Set-Cookie` value that clears the cookie.
+    /// Deletes the request's sessions and returns the `Set-Cookie` value that clears the cookie.
     pub(crate) fn end(&self, headers: &HeaderMap) -> String {
-        if let Some(token) = self.token(headers) {
+        for token in self.tokens(headers) {
             self.by_token.borrow_mut().remove(token);
         }
         format!("{}=; Path=/; Max-Age=0; HttpOnly; SameSite=Strict", self.cookie)
     }
 
+    /// The request's first token that has not expired.
     fn token<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {
+        let by_token = self.by_token.borrow();
+        let is_valid = |session: &Session| session.used.elapsed() < IDLE_MAX;
+        self.tokens(headers)
+            .find(|token| by_token.get(*token).is_some_and(is_valid))
+    }
+
+    fn tokens<'h>(&self, headers: &'h HeaderMap) -> impl Iterator<Item = &'h str> {
         let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-        let mut pairs = cookies
+        let pairs = cookies
             .flat_map(|cookies| cookies.split(';'))
             .filter_map(|pair| pair.trim().split_once('='));
         pairs
-            .find(|(name, _token)| *name == self.cookie)
+            .filter(|(name, _token)| name.strip_prefix(SECURE_PREFIX).unwrap_or(name) == self.cookie)
             .map(|(_name, token)| token)
     }
 }
@@ -110,7 +135,9 @@ mod tests {
         let ann = Credentials::new("ann", "secret");
         users.set(&ann.operator()).unwrap();
         let principal = auth::Guard::default().sign_in(users, &ann, [127, 0, 0, 1].into());
-        sessions.begin(ann, users.watch(&principal.unwrap())).unwrap()
+        sessions
+            .begin(ann, users.watch(&principal.unwrap()), &HeaderMap::new())
+            .unwrap()
     }
 
     #[test]
@@ -139,6 +166,25 @@ mod tests {
         assert!(Sessions::new(5558).credentials_of(&headers).is_none());
         sessions.end(&headers);
         assert_eq!(name(), None);
+    }
+
+    #[test]
+    fn a_session_expires_after_eight_idle_hours() {
+        let simulation = runtime::sim::Simulation::new(1, runtime::sim::Options::default());
+        let use_and_wait = async {
+            let sessions = Sessions::new(1);
+            let headers = with_cookie(&sign_in(&sessions, &mut auth::AclTable::default()));
+            let mut are_valid = Vec::new();
+            for hours in [7, 7, 8, 0] {
+                runtime::sleep(Duration::from_hours(hours)).await;
+                are_valid.push(sessions.credentials_of(&headers).is_some());
+            }
+            are_valid
+        };
+        let node = simulation.node("broker", [10, 0, 0, 1].into());
+        simulation.start(node, std::future::pending::<()>);
+        let are_valid = simulation.block_on(node, use_and_wait, Duration::from_hours(24));
+        assert_eq!(are_valid.unwrap(), [true, true, false, false]);
     }
 
     #[test]

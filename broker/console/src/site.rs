@@ -87,7 +87,7 @@ impl Site {
             Err(error) => return bad_request(&error.to_string()),
         };
         match path {
-            "/api/sign-in" => self.sign_in(endpoints, &body).await,
+            "/api/sign-in" => self.sign_in(endpoints, &head.headers, &body).await,
             "/api/sign-out" => with_cookie(respond(StatusCode::OK, JSON, "{}"), &self.sessions.end(&head.headers)),
             path => match path.strip_prefix("/api/do/") {
                 Some(name) => match commands::mutating_arguments(name, &body) {
@@ -143,7 +143,7 @@ impl Site {
         respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, text + "\n")
     }
 
-    /// Returns the signed-in user, whether sign-in is required, and the version.
+    /// Returns the signed-in user, whether sign-in is required, the version and the broker's time.
     async fn session(&self, endpoints: Endpoints, headers: &HeaderMap) -> HttpResponse {
         self.sessions.end_if_revoked(headers);
         let user = self.sessions.credentials_of(headers);
@@ -157,11 +157,12 @@ impl Site {
             "user": name,
             "restricted": is_restricted,
             "version": env!("CARGO_PKG_VERSION"),
+            "now": runtime::wall_clock_ms(),
         });
         respond(StatusCode::OK, JSON, document.to_string())
     }
 
-    async fn sign_in(&self, endpoints: Endpoints, body: &[u8]) -> HttpResponse {
+    async fn sign_in(&self, endpoints: Endpoints, headers: &HeaderMap, body: &[u8]) -> HttpResponse {
         // Do not echo the parse error, which could contain the password.
         let Ok(SignIn { access_key, secret_key }) = serde_json::from_slice(body) else {
             return bad_request("the request must be a JSON object with accessKey and secretKey");
@@ -175,7 +176,7 @@ impl Site {
                 return error_response(StatusCode::FORBIDDEN, &cause.to_string(), "");
             }
         };
-        match self.sessions.begin(credentials, watch) {
+        match self.sessions.begin(credentials, watch, headers) {
             Ok(cookie) => with_cookie(respond(StatusCode::OK, JSON, "{}"), &cookie),
             Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string(), ""),
         }
@@ -202,9 +203,16 @@ impl Site {
         }
         match self.source.run_command(arguments, credentials, endpoints.peer).await {
             Ok(output) => response_of(output),
-            Err(CommandError { cause, fix }) => error_response(StatusCode::BAD_GATEWAY, &cause, &fix),
+            Err(error) => failure_response(error),
         }
     }
+}
+
+fn failure_response(error: CommandError) -> HttpResponse {
+    let causes = error.causes.into_iter();
+    let causes = Vec::from_iter(causes.map(|(server, text)| json!({"server": server, "text": text})));
+    let document = json!({"error": error.cause, "fix": error.fix, "causes": causes, "done": error.done});
+    respond(StatusCode::BAD_GATEWAY, JSON, document.to_string())
 }
 
 /// The problems that a query finds are its result.

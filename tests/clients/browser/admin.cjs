@@ -38,7 +38,7 @@ async function forms_change_only_what_was_edited() {
   checkSame(await settings('topic', 'ledger'), before.map((config) => ({ ...config, perm: 4 })));
 
   await go(page, 'group/mistyped');
-  await page.getByText('consumer group mistyped not found').waitFor();
+  await page.getByText('Consumer group mistyped was not found.').waitFor();
   await query('getConsumerConfig', { groupName: 'mistyped' }).catch(() => undefined);
   const after = await settings('group', 'mistyped').catch((error) => error.message);
   check(/not found/.test(after), 'viewing a group created it');
@@ -54,7 +54,8 @@ async function a_dangerous_edit_asks_first() {
     await go(page, 'topic/journal');
     await page.getByRole('button', { name: edit, exact: true }).click();
     for (const name of ['readQueueNums', 'writeQueueNums']) await page.locator(`[name=${name}]`).fill('8');
-    await page.locator('[name=attributes]').fill('message.type=FIFO\nmessage.ttl=3600');
+    await page.locator('[name=expiryUnit]').selectOption('3600');
+    await page.locator('[name=expiry]').fill('1');
     const [form, question] = [0, 1].map((place) => page.locator('dialog').nth(place));
     await form.locator('button[type=submit]').click();
     await question.locator('[data-kind=reorders]', { hasText: effect }).waitFor();
@@ -67,7 +68,7 @@ async function a_dangerous_edit_asks_first() {
       await form.locator('button[type=submit]').click();
       await question.getByRole('button', { name: 'Save anyway' }).click();
       await form.waitFor({ state: 'detached' });
-      checkSame((await settings('topic', 'journal')).map((config) => config.writeQueueNums), before.map(() => 8));
+      checkSame((await settings('topic', 'journal')).map((config) => [config.writeQueueNums, config.attributes['message.ttl']]), before.map(() => [8, '3600']));
     }
     await seen.close();
   }

@@ -4,11 +4,12 @@
 const { execFile } = require('node:child_process');
 const fs = require('node:fs');
 const path = require('node:path');
+const readline = require('node:readline');
 const { promisify } = require('node:util');
 const { chromium } = require('playwright-core');
 
 const LIMIT_MS = 90_000;
-const WIDTHS = [380, 1400];
+const WIDTHS = [360, 800, 1400];
 const MARKUP = '<img src=x onerror="window.hacked=1"><b id=hacked>bold</b>';
 
 const options = {};
@@ -17,7 +18,7 @@ for (let i = 2; i + 1 < process.argv.length; i += 2) {
 }
 
 /** The viewport widths to test in each language. */
-const LANGUAGES = options.brief ? { en: [380], zh: [1400] } : { en: WIDTHS, zh: WIDTHS };
+const LANGUAGES = options.brief ? { en: [360], zh: [1400] } : { en: WIDTHS, zh: WIDTHS };
 
 function check(condition, what) {
   if (!condition) throw new Error(what);
@@ -38,11 +39,20 @@ async function mqadmin(command, ...more) {
   return stdout;
 }
 
+let replies;
+
+/** Has the Rust test do something to its servers, and waits until it is done. */
+async function cause(what) {
+  replies ??= readline.createInterface({ input: process.stdin })[Symbol.asyncIterator]();
+  console.log(`DO ${what}`);
+  await replies.next();
+}
+
 let browser;
 
 /** Opens a page in a new browser context, and records its errors, external requests and changes. */
 async function open(width, language) {
-  const context = await browser.newContext({ viewport: { width, height: 900 }, locale: language === 'zh' ? 'zh-CN' : 'en-GB' });
+  const context = await browser.newContext({ viewport: { width, height: 900 }, locale: language === 'zh' ? 'zh-CN' : 'en-GB', ignoreHTTPSErrors: true });
   context.setDefaultTimeout(LIMIT_MS);
   const page = await context.newPage();
   const seen = { problems: [], changes: [], close: () => context.close() };
@@ -53,7 +63,7 @@ async function open(width, language) {
   });
   page.on('request', (request) => {
     const url = request.url();
-    if (!url.startsWith(options.url) && !url.startsWith('data:')) seen.problems.push(`external request to ${url}`);
+    if (!url.startsWith(options.url) && !/^(data|blob):/.test(url)) seen.problems.push(`external request to ${url}`);
     if (url.includes('/api/do/') && !request.postDataJSON()['dry-run']) seen.changes.push(url.split('/').at(-1));
   });
   if (options.pages) {
@@ -85,31 +95,41 @@ async function settle(page) {
 }
 
 /** Finds layout overflows, injected markup and error alerts. Runs in the page. */
-function faults() {
+async function faults(expectsAlerts) {
+  // The page adapts to a new width with the next frame.
+  await new Promise(requestAnimationFrame);
   const found = [], name = (node) => `${node.tagName.toLowerCase()}.${node.className || ''} ${JSON.stringify((node.textContent || node.value || '').slice(0, 40))}`;
   const wide = document.documentElement.scrollWidth;
   if (wide > window.innerWidth) found.push(`the page is ${wide} wide`);
   for (const node of document.querySelectorAll('body *')) {
     const box = node.getBoundingClientRect();
-    if (!box.width || node.closest('svg')) continue;
+    if (!box.width || node.closest('svg, .mark')) continue;
     if (box.right > window.innerWidth + 1 && !node.closest('pre')) found.push(`${name(node)} ends at ${Math.round(box.right)}`);
     const clipped = node.scrollWidth > node.clientWidth + 1 && node.clientWidth > 0 && getComputedStyle(node).display !== 'inline';
     if (clipped && !/^(INPUT|TEXTAREA|SELECT|METER)$/.test(node.tagName)) found.push(`${name(node)} needs ${node.scrollWidth} and has ${node.clientWidth}`);
   }
+  for (const cell of document.querySelectorAll('td.n, td.time, .tile b')) {
+    const texts = [...cell.childNodes].filter((child) => child.nodeType === Node.TEXT_NODE).concat([...cell.querySelectorAll('.stored')]);
+    for (const text of texts.filter((one) => /^[\d,.]+$/.test(one.textContent))) {
+      const range = document.createRange();
+      range.selectNodeContents(text);
+      if (range.getClientRects().length > 1) found.push(`${name(cell)} is broken across lines`);
+    }
+  }
   if (window.hacked || document.getElementById('hacked')) found.push('text was rendered as markup');
   if (/\[object \w+\]/.test(document.body.innerText)) found.push('an object was rendered as text');
-  for (const alert of document.querySelectorAll('[role=alert]')) found.push(`error alert: ${alert.textContent}`);
+  for (const alert of expectsAlerts ? [] : document.querySelectorAll('[role=alert]')) found.push(`error alert: ${alert.textContent}`);
   return found.slice(0, 5);
 }
 
-async function checkLayout(page, name) {
+async function checkLayout(page, name, expectsAlerts = false) {
   await settle(page);
   if (options.shots) await page.screenshot({ path: path.join(options.shots, `${name}.png`), fullPage: true });
-  const problems = await page.evaluate(faults);
+  const problems = await page.evaluate(faults, expectsAlerts);
   check(problems.length === 0, `${name}: ${problems}`);
 }
 
-async function everyPage(stage, pages) {
+async function everyPage(stage, pages, expectsAlerts = false) {
   const problems = [];
   for (const [language, widths] of Object.entries(LANGUAGES)) {
     const [page, seen] = await open(widths[0], language);
@@ -119,7 +139,7 @@ async function everyPage(stage, pages) {
         await page.setViewportSize({ width, height: 900 });
         const where = `${stage}-${name}-${language}-${width}`;
         if (options.shots) await page.screenshot({ path: path.join(options.shots, `${where}.png`), fullPage: true });
-        const found = await page.evaluate(faults);
+        const found = await page.evaluate(faults, expectsAlerts);
         problems.push(...found.concat(seen.problems.splice(0)).map((problem) => `${where}: ${problem}`));
       }
     }
@@ -129,8 +149,8 @@ async function everyPage(stage, pages) {
   check(problems.length === 0, problems.join('; '));
 }
 
-/** Clicks a button and checks that nothing changes until its dialog is confirmed. */
-async function confirmChange(page, seen, button, fill) {
+/** Clicks a button and checks that nothing changes until its dialog is confirmed, and then its warning with `anyway`. */
+async function confirmChange(page, seen, button, fill, anyway) {
   seen.changes.length = 0;
   const window = page.locator('dialog');
   await page.getByRole('button', { name: button, exact: true }).first().click();
@@ -145,7 +165,8 @@ async function confirmChange(page, seen, button, fill) {
   if (options.shots) await page.screenshot({ path: path.join(options.shots, `ask-${button.replaceAll(' ', '-')}-${page.viewportSize().width}.png`) });
   check(seen.changes.length === 0, `${button} changes something before it is confirmed: ${seen.changes}`);
   await window.locator('button[type=submit]').click();
-  await window.waitFor({ state: 'detached', timeout: LIMIT_MS });
+  if (anyway) await page.getByRole('button', { name: anyway }).click();
+  await window.first().waitFor({ state: 'detached', timeout: LIMIT_MS });
   check(seen.changes.length === 1, `${button} made ${seen.changes.length} changes`);
 }
 
@@ -157,4 +178,4 @@ async function launch() {
   return browser;
 }
 
-module.exports = { LIMIT_MS, WIDTHS, MARKUP, options, check, mqadmin, launch, open, go, settle, faults, checkLayout, everyPage, confirmChange };
+module.exports = { LIMIT_MS, WIDTHS, MARKUP, options, check, mqadmin, cause, launch, open, go, settle, faults, checkLayout, everyPage, confirmChange };

@@ -71,7 +71,7 @@ async function one_queue_is_reset() {
     await confirmChange(page, seen, reset, async (dialog) => {
       await dialog.locator('[name=to]').selectOption(to);
       if (to === 'offset') await dialog.locator('[name=offset]').fill('2');
-    });
+    }, to === 'now' && 'Reset anyway');
     await page.getByText(`${8 - offset} messages in backlog`).waitFor();
     equal(await column(page, 'group-queues', 5), ['4', String(offset), '4', '4']);
   }

@@ -70,6 +70,62 @@ async function bodies_are_exact() {
   await finish(seen);
 }
 
+async function stored_text_is_exact_and_its_whitespace_is_visible() {
+  const body = '  "padded"\n\tbody \n', note = ' a  b\tc\nd\u202e ';
+  const [page, seen] = await open(800, 'en');
+  await go(page, `topic/${TOPIC}`);
+  await button(page, 'Send a message').click();
+  await page.locator('[name=body]').fill(body);
+  await page.locator('dialog button[type=submit]').click();
+  await page.getByRole('link', { name: 'View it' }).click();
+  equal(await page.locator('pre.body').textContent(), body);
+  await send(TOPIC, 0, 'm', { KEYS: 'spaces', note });
+  await go(page, pageOf(TOPIC, await byKey(TOPIC, 'spaces')));
+  const value = page.locator('dt:has-text("note") + dd');
+  equal(await value.innerText(), note);
+  equal(await value.locator('.mark').evaluateAll((marks) => marks.map((mark) => mark.dataset.signs)), ['·', '··', '⇥', '↵', '‹202E›', '·']);
+  await checkLayout(page, 'whitespace');
+  await seen.close();
+}
+
+async function large_compressed_bodies_are_downloaded_and_exported_whole() {
+  await createTopic('large');
+  const bodies = [300_000, 5 << 20].map((size) => `${`${'x'.repeat(99)}\n`.repeat(size / 100)}订单`);
+  for (const [place, body] of bodies.entries()) await send('large', 0, zlib.deflateSync(body), { KEYS: `k${place}` }, 0x301);
+  const [page, seen] = await open(1400, 'en');
+  for (const [place, body] of bodies.entries()) {
+    await go(page, pageOf('large', await byKey('large', `k${place}`)));
+    check(String(await downloaded(page, 'Download')) === body, `the download of body ${place} differs`);
+  }
+  await go(page, 'messages?topic=large');
+  check(String(await downloaded(page, 'Export all')) === await mqadmin('message export', '-t', 'large'), "the export differs from mqadmin's");
+  await finish(seen);
+}
+
+async function an_id_of_another_topic_is_refused() {
+  const row = await byKey(TOPIC, 'json'), [page, seen] = await open(1400, 'en');
+  for (const hash of [pageOf('large', row), `messages?topic=large&by=id&id=${row.offsetMessageId}`]) {
+    await go(page, hash);
+    equal(await page.locator('[role=alert]').innerText(), `This message belongs to topic ${TOPIC}, not to large.`);
+    equal(await page.locator('pre, td').count(), 0);
+  }
+  await finish(seen);
+}
+
+async function back_returns_to_the_tail() {
+  await createTopic('followed');
+  const [page, seen] = await open(1400, 'en');
+  await go(page, 'tail/followed');
+  await send('followed', 0, 'first');
+  await page.locator('td a').click();
+  await page.locator('pre.body').waitFor();
+  await send('followed', 0, 'meanwhile');
+  await page.goBack();
+  await page.getByText('Received: 2').waitFor();
+  equal(await page.locator('td code').allTextContents(), ['meanwhile', 'first']);
+  await finish(seen);
+}
+
 async function searches_are_complete() {
   await createTopic('paged');
   // Pipelined sends share milliseconds, so pages end within a millisecond.
@@ -197,5 +253,8 @@ async function message_pages_fit() {
   });
 }
 
-const BRIEF = [bodies_are_exact, searches_are_complete, a_story_has_one_verdict_per_group];
+const BRIEF = [
+  bodies_are_exact, stored_text_is_exact_and_its_whitespace_is_visible, large_compressed_bodies_are_downloaded_and_exported_whole,
+  an_id_of_another_topic_is_refused, back_returns_to_the_tail, searches_are_complete, a_story_has_one_verdict_per_group,
+];
 module.exports = options.brief ? BRIEF : [...BRIEF, dead_letters_are_paged_and_exported, the_tail_follows_and_reports_gaps, message_pages_fit];

@@ -1,4 +1,4 @@
-// Tests the console in a real browser: every page with zero, one and many topics, in both languages and two widths.
+// Tests the console in a real browser: every page with zero, one and many topics, in both languages and three widths.
 //
 // pages.cjs --url URL --namesrv HOST:PORT --broker HOST:PORT --mqadmin PATH [--shots FOLDER]
 // or, for a cluster with authentication enabled: pages.cjs --url URL --user NAME --password SECRET

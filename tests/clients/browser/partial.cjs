@@ -82,7 +82,7 @@ async function a_setting_is_sent_to_a_master_that_was_not_read() {
   const [page, seen] = await signIn('group/billing');
   await page.route('**/api/ask/group-settings*', async (route) => {
     const [first, second] = await (await route.fetch()).json();
-    await route.fulfill({ json: [first, { brokerName: second.brokerName, error: 'all its brokers are down' }] });
+    await route.fulfill({ json: [first, { clusterName: second.clusterName, brokerName: second.brokerName, error: 'all its brokers are down' }] });
   });
   await confirmChange(page, seen, 'Edit', (window) => window.locator('[name=consumeEnable]').selectOption('false'));
   check((await json('group settings', '--name', 'billing')).every(({ config }) => !config.consumeEnable), 'the group is still enabled');
@@ -96,7 +96,7 @@ async function a_topic_is_created_and_loses_an_attribute_again() {
   await confirmChange(page, seen, 'New topic', (window) => window.locator('[name=topic]').fill('quotes'));
   await mqadmin('updateTopic', '-b', options.second, '-t', 'quotes', '-a', '+message.ttl=600');
   await go(page, 'topic/quotes');
-  await confirmChange(page, seen, 'Edit', (window) => window.locator('[name=attributes]').fill(''));
+  await confirmChange(page, seen, 'Edit', (window) => window.locator('[name=expiryUnit]').selectOption('never'));
   check(await attributes() === '[{},{}]', await attributes());
   await seen.close();
 }

@@ -12,13 +12,13 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 #[test]
 fn bodies_are_exact_and_searches_are_complete() {
-    browse_without_authentication(&["--suite", "messages", "--brief", "yes"], 3);
+    browse_without_authentication(&["--suite", "messages", "--brief", "yes"], 7);
 }
 
 #[test]
 #[ignore = "long: drives a browser through dead letters, the live tail and every message page"]
 fn dead_letters_are_exported_and_the_tail_reports_gaps() {
-    browse_without_authentication(&["--suite", "messages"], 6);
+    browse_without_authentication(&["--suite", "messages"], 10);
 }
 
 /// Returns the output of a command, or its error.

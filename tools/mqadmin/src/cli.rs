@@ -3,7 +3,7 @@
 
 use super::context::{Context, NAMESRV_DEFAULT};
 use super::credentials;
-use super::error::Error;
+use super::error::{Error, Parts};
 use super::format::Format;
 use super::gaps::{Gaps, Warning};
 use super::registry::{self, Entry, Implementation, NOUNS, RunCommand};
@@ -189,6 +189,7 @@ const EMBEDDED_DENIED_FIX: &str = "sign in as a user with this permission, or ha
 pub struct EmbeddedError {
     pub cause: String,
     pub fix: String,
+    pub parts: Parts,
 }
 
 /// The output of an embedded command.
@@ -257,9 +258,11 @@ pub async fn run_embedded_with_warnings(
         Err(error) => {
             let text = error.to_string().replace(super::error::DENIED_FIX, EMBEDDED_DENIED_FIX);
             let (cause, fix) = text.split_once("\nfix: ").unwrap_or((text.as_str(), ""));
+            let (warnings, mut parts) = (gaps.take(), error.parts(None));
+            parts.causes.extend(warnings.iter().map(Warning::cause));
             Err(EmbeddedError {
-                cause: gaps
-                    .take()
+                parts,
+                cause: warnings
                     .iter()
                     .fold(cause.trim().to_owned(), |text, gap| format!("{text}; {gap}")),
                 fix: fix.trim().to_owned(),

@@ -4,6 +4,7 @@ use client::Error as ClientError;
 use protocol::response_code::ResponseCode;
 use protocol::user_text::{one_line, shell_word};
 use remoting::RequestError;
+use serde::Serialize;
 use std::fmt;
 use std::io;
 
@@ -26,22 +27,60 @@ pub(super) enum Error {
     Other {
         cause: String,
         fix: String,
+        /// Empty unless `cause` joins several parts.
+        parts: Box<Parts>,
     },
+}
+
+/// The parts of an error's text, for a program that presents them in its own words.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Parts {
+    pub causes: Vec<Cause>,
+    /// The servers that have the change despite the error.
+    pub done: Vec<String>,
+}
+
+/// One reason why a command has failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Cause {
+    /// The name of a replica group, or the address of another server.
+    pub server: Option<String>,
+    pub text: String,
 }
 
 impl Error {
     pub(super) fn other(cause: impl Into<String>, fix: impl Into<String>) -> Error {
-        Error::Other {
-            cause: cause.into(),
-            fix: fix.into(),
+        Error::of_parts(cause.into(), fix.into(), Parts::default())
+    }
+
+    pub(super) fn of_parts(cause: String, fix: String, parts: Parts) -> Error {
+        let parts = Box::new(parts);
+        Error::Other { cause, fix, parts }
+    }
+
+    /// The causes, without prefixes. Those that name no server get `server`.
+    pub(super) fn parts(&self, server: Option<&str>) -> Parts {
+        let mut parts = match self {
+            Error::Other { parts, .. } => Parts::clone(parts),
+            _ => Parts::default(),
+        };
+        if parts.causes.is_empty() {
+            let text = self.summary();
+            parts.causes.push(Cause { server: None, text });
         }
+        for cause in parts.causes.iter_mut().filter(|cause| cause.server.is_none()) {
+            cause.server = server.map(str::to_owned);
+        }
+        parts
     }
 
     /// Puts `prefix` before the cause, and keeps the fix.
     pub(super) fn with_prefix(self, prefix: &str) -> Error {
-        match self {
-            Error::Client(error) => Error::other(format!("{prefix}: {error}"), fix(&error)),
-            Error::Other { cause, fix } => Error::other(format!("{prefix}: {cause}"), fix),
+        match &self {
+            Error::Client(error) => Error::of_parts(format!("{prefix}: {error}"), fix(error), self.parts(None)),
+            Error::Other { cause, fix, .. } => {
+                Error::of_parts(format!("{prefix}: {cause}"), fix.clone(), self.parts(None))
+            }
             Error::Output(_) | Error::Usage(_) | Error::Reported | Error::Differs => self,
         }
     }
@@ -98,7 +137,7 @@ impl fmt::Display for Error {
             Error::Output(error) => write!(f, "failed to write the output: {error}"),
             Error::Usage(error) => write!(f, "{error}"),
             Error::Reported | Error::Differs => f.write_str("see above"),
-            Error::Other { cause, fix } => write!(f, "{}\nfix: {}", one_line(cause), one_line(fix)),
+            Error::Other { cause, fix, .. } => write!(f, "{}\nfix: {}", one_line(cause), one_line(fix)),
         }
     }
 }

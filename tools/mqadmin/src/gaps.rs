@@ -1,6 +1,6 @@
 //! The parts that are missing from a command's result. The command's runner reports them, so no command can omit them.
 
-use super::error::Error;
+use super::error::{Cause, Error};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
@@ -51,6 +51,13 @@ impl Warning {
             kind => json!(kind).as_str().unwrap_or_default().to_owned(),
         };
         (self.broker_name.clone(), kind)
+    }
+
+    pub(crate) fn cause(&self) -> Cause {
+        Cause {
+            server: Some(self.broker_name.clone()),
+            text: self.detail.clone(),
+        }
     }
 
     pub(crate) fn new(broker_name: &str, kind: Gap, detail: impl Into<String>) -> Warning {

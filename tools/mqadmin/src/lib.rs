@@ -99,4 +99,5 @@ mod version_text;
 pub use cli::{EmbeddedError, EmbeddedOutput, command_line, run, run_embedded, run_embedded_with_warnings};
 pub use credentials::signed_client;
 pub use doctor::{Certificate, ClusterHealth, Finding, ReplicaGroup, Severity, cluster_health};
+pub use error::{Cause, Parts};
 pub use gaps::Warning;

@@ -2,7 +2,7 @@
 //! values either fails or records a warning for every missing one.
 
 use super::context::Context;
-use super::error::Error;
+use super::error::{Error, Parts};
 use super::gaps::{Gap, Warning, hides_absent_brokers};
 use super::targets::Broker;
 use std::collections::BTreeMap;
@@ -116,14 +116,15 @@ impl<T> Outcomes<T> {
 
     /// For changes: fails unless every server succeeded. The error lists the servers by outcome.
     pub(crate) fn complete(self) -> Result<Vec<(Broker, T)>, Error> {
-        self.missing.check(&addresses(&self.done))?;
+        self.missing
+            .check(self.done.iter().map(|(broker, _value)| broker).collect())?;
         Ok(self.done)
     }
 
     /// For the reads that prepare a change or export: fails with `consequence` unless every server succeeded.
     pub(crate) fn required(self, consequence: &str) -> Result<Vec<(Broker, T)>, Error> {
         self.missing
-            .check(&[])
+            .check(Vec::new())
             .map_err(|error| error.with_prefix(consequence))?;
         Ok(self.done)
     }
@@ -201,7 +202,7 @@ impl Missing {
             return Err(Error::other("none of the servers to query is registered", fix));
         }
         if self.failed.is_empty() {
-            return self.check(&[]);
+            return self.check(Vec::new());
         }
         let (_broker, first) = self.failed.remove(0);
         self.failed
@@ -210,7 +211,7 @@ impl Missing {
         Err(first)
     }
 
-    fn check(mut self, done: &[String]) -> Result<(), Error> {
+    fn check(mut self, done: Vec<&Broker>) -> Result<(), Error> {
         let fix = match (self.failed.first(), self.absent.first()) {
             (None, None) => return Ok(()),
             (Some(_only), None) if self.failed.len() == 1 && done.is_empty() && self.skipped.is_empty() => {
@@ -226,8 +227,9 @@ impl Missing {
         let mut parts: Vec<String> = causes
             .map(|gap| format!("{}: {}", gap.broker_name, gap.detail))
             .collect();
+        let done_addresses: Vec<String> = done.iter().map(|broker| broker.address.clone()).collect();
         for (outcome, servers) in [
-            ("done", done),
+            ("done", &done_addresses[..]),
             ("failed", &self.names()[..]),
             ("not tried", &self.skipped[..]),
         ] {
@@ -235,10 +237,17 @@ impl Missing {
                 parts.push(format!("{outcome} on {}", servers.join(", ")));
             }
         }
-        Err(Error::other(
-            parts.join("; "),
-            format!("{fix}; then repeat the command"),
-        ))
+        let fix = format!("{fix}; then repeat the command");
+        Err(Error::of_parts(parts.join("; "), fix, self.parts(&done)))
+    }
+
+    fn parts(&self, done: &[&Broker]) -> Parts {
+        let failed = self.failed.iter();
+        let failed = failed.flat_map(|(broker, error)| error.parts(Some(&broker.name)).causes);
+        Parts {
+            causes: failed.chain(self.absent.iter().map(Warning::cause)).collect(),
+            done: done.iter().map(|broker| broker.name.clone()).collect(),
+        }
     }
 }
 
