@@ -79,10 +79,9 @@ async function a_handover_is_not_undone_by_its_repeat() {
   }, { times: 1 });
   await handOver(options.second);
   await page.getByText('may have been made').waitFor();
-  await page.locator('dt:text-is("Master") + dd', { hasText: options.second }).waitFor();
+  await cause('await second');
   await submit(page);
-  await page.locator('dialog [role=alert]', { hasText: /already the master|master has changed|has no master/ }).waitFor();
-  await page.keyboard.press('Escape');
+  match(await outcome(page, 'good'), new RegExp(`The master is now ${options.second}`));
   await handOver(options.broker);
   match(await outcome(page, 'good'), new RegExp(`The master is now ${options.broker}`));
   await page.getByRole('row').filter({ hasText: options.second }).getByRole('button', { name: 'Make master' }).waitFor();
@@ -91,7 +90,7 @@ async function a_handover_is_not_undone_by_its_repeat() {
 }
 
 async function a_session_continues_through_a_failover() {
-  await cause('await replicas');
+  await cause('await first');
   const [page, seen] = await signedIn('topic/orders');
   await fillSend(page, 'before');
   await submit(page);

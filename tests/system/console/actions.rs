@@ -8,7 +8,6 @@ use tests::harness::{Client, Config, PortBlock, binary, write};
 const LIMIT: Duration = Duration::from_secs(600);
 const SMALL: &str = "cores=1\nshards=1\nmappedFileSizeCommitLog=8388608";
 const SECURED: &str = r#"authenticationEnabled=true
-authorizationEnabled=true
 initAuthenticationUser={"username":"root","password":"root-secret"}
 innerClientAuthenticationCredentials={"accessKey":"server","secretKey":"server-secret"}"#;
 
@@ -89,6 +88,7 @@ fn a_session_over_https_survives_a_handover_and_a_failover() {
             .controllers(&[ports])
             .lines(SMALL)
             .lines(SECURED)
+            .set("authorizationEnabled", true)
             .set("allAckInSyncStateSet", true)
             .path("tls.config.file", &tls)
             .http_port(own.grpc);
@@ -120,6 +120,7 @@ fn a_session_over_https_survives_a_handover_and_a_failover() {
             master.take().expect("it is killed once").kill();
             await_replicas(second, 1);
         }
+        "await second" => await_replicas(second, 2),
         _ => await_replicas(first, 2),
     });
 }
