@@ -8,6 +8,7 @@ export const CAUSES = [
   ["queues on {broker} can no longer be read, and their backlog is unknown: {cause}", "Queues on {broker} can no longer be read, and their backlog is unknown. {cause}", "{broker} 上的部分队列将无法读取，其堆积量未知。{cause}"],
   ["group {group} is unchanged, because {cause}", "The retry policy is not valid. {cause}", "重试策略无效。{cause}"],
   ["group {group} cannot have a lane, because {cause}", "Group {group} cannot have a lane. {cause}", "消费组 {group} 不能开启泳道。{cause}"],
+  ["topic {topic} does not support {action}, because {cause}", "The messages of topic {topic} can neither expire nor be purged. {cause}", "主题 {topic} 的消息不能过期，也不能清空。{cause}"],
   ["was not moved for group {group}: {cause}", "The message was not moved. {cause}", "消息未被移走。{cause}"],
 
   // Outages.
@@ -65,7 +66,7 @@ export const CAUSES = [
   ["the specified {kind} is blank", "The name is empty.", "名称为空。"],
   ["{field} is blank", "A required field is empty.", "有必填项为空。"],
   ["Sending message to topic[{topic}] is forbidden", "Topic {topic} accepts no messages.", "主题 {topic} 不接受消息。"],
-  ["topic {topic} does not support a purge, because {cause}", "Topic {topic} cannot be purged. {cause}", "主题 {topic} 不能清空。{cause}"],
+  ["it is compacted; fix: send a message with an empty body", "It is compacted. A message with an empty body deletes its key.", "它是压缩（Compaction）主题，发送空消息体即可删除对应的 Key。"],
   ["the broker uses it internally", "The broker uses it internally.", "它是 Broker 内部使用的主题。"],
   ["a consumer group does not send", "A consumer group does not send. Limit a topic or a user.", "消费组不发送消息，请改为限制主题或用户。"],
   ["The topic[{topic}] is conflict with system topic", "{topic} is a system topic.", "{topic} 是系统主题。"],

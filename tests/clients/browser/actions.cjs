@@ -182,7 +182,7 @@ async function every_translated_cause_is_in_the_sources() {
   equal(causes.filter(([words, ...texts]) => !names(texts.join()).every((name) => words.includes(name))), []);
   // The argument parser has this one.
   const own = causes.map(([words]) => words).filter((words) => !words.startsWith('invalid value'));
-  equal(own.flatMap((words) => words.split(/\{\w+\}/)).filter((part) => !sources.includes(part.replace(/:? $/, ''))), []);
+  equal(own.flatMap((words) => words.split(/\{\w+\}/)).filter((part) => !sources.includes(part.trim().replace(/:$/, ''))), []);
   await seen.close();
 }
 
