@@ -34,6 +34,8 @@ pub(crate) struct Server {
     pub(crate) is_virtual_hosted: bool,
     /// Replaces the lookup of host names, for a server that has no DNS record.
     pub(crate) fixed_ip: Option<std::net::Ipv4Addr>,
+    /// Returns a variable of the environment that chooses the proxy.
+    pub(crate) variable: fn(&str) -> Option<String>,
     /// The access key and secret key. With `None`, the environment supplies credentials.
     pub(crate) keys: Option<(String, String)>,
 }
@@ -196,6 +198,7 @@ fn server<'a>(
         prefix: prefix.to_string(),
         region: region.to_owned(),
         fixed_ip: None,
+        variable: |name| std::env::var(name).ok(),
         is_virtual_hosted: text("objectStoreVirtualHosted").eq_ignore_ascii_case("true"),
         keys: keys(text)?,
     })

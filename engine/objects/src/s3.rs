@@ -1,11 +1,13 @@
 //! An S3-compatible server as a bucket.
 //!
-//! Alibaba OSS rejects `If-None-Match` on a write, and has `x-oss-forbid-overwrite` instead. Other servers ignore that
-//! header, and so does OSS in a bucket with versioning. It is therefore used only after a test with a temporary object.
+//! Instead of `If-None-Match`, Alibaba OSS has `x-oss-forbid-overwrite`, and Tencent COS `x-cos-forbid-overwrite`. Other
+//! servers ignore these vendor headers, and so do both in a bucket with versioning. A write therefore relies on them
+//! alone only after a test with a temporary object.
 
 mod connector;
 mod endpoint;
 mod errors;
+mod proxy;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -28,10 +30,10 @@ use transport::Transport;
 
 pub(crate) struct S3 {
     store: PrefixStore<AmazonS3>,
-    /// The same bucket, with `x-oss-forbid-overwrite` among the signed headers.
-    oss_store: PrefixStore<AmazonS3>,
-    has_oss_host: bool,
-    is_oss_header_proven: AtomicBool,
+    /// The same bucket, with the vendor headers among the signed ones.
+    writer: PrefixStore<AmazonS3>,
+    has_vendor_host: bool,
+    is_vendor_header_proven: AtomicBool,
 }
 
 impl S3 {
@@ -58,56 +60,59 @@ impl S3 {
             Err(error) => Err(Error::Refused(format!("{error}; fix: check the objectStore keys"))),
         };
         let mut headers = HeaderMap::new();
-        headers.insert("x-oss-forbid-overwrite", HeaderValue::from_static("true"));
+        for name in ["x-oss-forbid-overwrite", "x-cos-forbid-overwrite"] {
+            headers.insert(name, HeaderValue::from_static("true"));
+        }
         Ok(S3 {
             store: build(builder.clone())?,
-            oss_store: build(builder.with_client_options(ClientOptions::new().with_default_headers(headers)))?,
-            has_oss_host: endpoint::is_oss(server),
-            is_oss_header_proven: AtomicBool::new(false),
+            writer: build(builder.with_client_options(ClientOptions::new().with_default_headers(headers)))?,
+            has_vendor_host: endpoint::is_oss_or_cos(server),
+            is_vendor_header_proven: AtomicBool::new(false),
         })
     }
 
     pub(crate) async fn create(&self, path: &Path, bytes: Bytes) -> Result<(), Error> {
-        if !self.is_oss_header_proven.load(Ordering::Relaxed) {
-            if !self.has_oss_host {
-                let written = self.store.put_opts(path, bytes.clone().into(), PutMode::Create.into());
+        if !self.is_vendor_header_proven.load(Ordering::Relaxed) {
+            if !self.has_vendor_host {
+                // Behind another host name, COS may ignore `If-None-Match` without an error.
+                let written = self.writer.put_opts(path, bytes.clone().into(), PutMode::Create.into());
                 match written.await.map_err(Failure::new) {
                     Err(failure) if failure.is_not_implemented() => {}
                     written => return written.map(drop).map_err(Failure::of_write),
                 }
             }
-            self.prove_oss_header(path).await?;
+            self.prove_vendor_header(path).await?;
         }
-        match self.put_with_oss_header(path, bytes).await? {
+        match self.put_with_vendor_header(path, bytes).await? {
             // Versioning may have been turned on since the test.
-            Some(_version) => self.prove_oss_header(path).await,
+            Some(_version) => self.prove_vendor_header(path).await,
             None => Ok(()),
         }
     }
 
     /// Returns the version that the server gave the object.
-    async fn put_with_oss_header(&self, path: &Path, bytes: Bytes) -> Result<Option<String>, Error> {
-        let written = self.oss_store.put(path, bytes.into()).await;
+    async fn put_with_vendor_header(&self, path: &Path, bytes: Bytes) -> Result<Option<String>, Error> {
+        let written = self.writer.put(path, bytes.into()).await;
         Ok(written.map_err(|error| Failure::new(error).of_write())?.version)
     }
 
     /// The temporary object is next to `path`, where the same permissions apply. Readers of a listing ignore its name.
-    async fn prove_oss_header(&self, path: &Path) -> Result<(), Error> {
-        self.is_oss_header_proven.store(false, Ordering::Relaxed);
+    async fn prove_vendor_header(&self, path: &Path) -> Result<(), Error> {
+        self.is_vendor_header_proven.store(false, Ordering::Relaxed);
         let path = parse(&format!("{path}.check-{:016x}", runtime::rng::random_u64()))?;
-        self.put_with_oss_header(&path, "first".into()).await?;
-        let second = self.put_with_oss_header(&path, "second".into()).await;
+        self.put_with_vendor_header(&path, "first".into()).await?;
+        let second = self.put_with_vendor_header(&path, "second".into()).await;
         let _uploads_do_not_need_it = self.delete(&path).await;
         match second {
             Err(Error::AlreadyExists) => {
-                self.is_oss_header_proven.store(true, Ordering::Relaxed);
+                self.is_vendor_header_proven.store(true, Ordering::Relaxed);
                 Ok(())
             }
             Err(error) => Err(error),
             Ok(_version) => Err(Error::Refused(
-                "the server lacks If-None-Match and ignores x-oss-forbid-overwrite, so it cannot fence a deposed master; \
-                 fix: use a server that supports conditional writes; on Alibaba OSS, use a bucket that has never had \
-                 versioning"
+                "the server lacks If-None-Match and ignores x-oss-forbid-overwrite and x-cos-forbid-overwrite, so it \
+                 cannot fence a deposed master; fix: use a server that supports conditional writes; on Alibaba OSS or \
+                 Tencent COS, use a bucket that has never had versioning"
                     .to_owned(),
             )),
         }

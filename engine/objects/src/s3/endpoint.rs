@@ -4,15 +4,21 @@ use crate::location::Server;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 use runtime::objects::Error;
 
-/// Whether the endpoint is one of Alibaba OSS, which accepts only virtual-hosted requests.
-pub(super) fn is_oss(server: &Server) -> bool {
-    let host = server.endpoint.as_ref().and_then(|url| url.domain());
-    host.is_some_and(|host| host.ends_with(".aliyuncs.com") && host.trim_start_matches("s3.").starts_with("oss-"))
+/// Whether the endpoint is one of Alibaba OSS or Tencent COS, which need virtual-hosted requests.
+pub(super) fn is_oss_or_cos(server: &Server) -> bool {
+    let host = server
+        .endpoint
+        .as_ref()
+        .and_then(|url| url.domain())
+        .unwrap_or_default();
+    let is_oss = host.ends_with(".aliyuncs.com") && host.trim_start_matches("s3.").starts_with("oss-");
+    let is_tencent = host.ends_with(".myqcloud.com") || host.ends_with(".tencentcos.cn");
+    is_oss || is_tencent && matches!(host.split('.').next(), Some("cos" | "cos-internal"))
 }
 
 /// `builder` holds the `AWS_` variables, if the broker uses them.
 pub(super) fn configure(mut builder: AmazonS3Builder, server: &Server) -> Result<AmazonS3Builder, Error> {
-    let is_virtual_hosted = server.is_virtual_hosted || is_oss(server);
+    let is_virtual_hosted = server.is_virtual_hosted || is_oss_or_cos(server);
     if is_virtual_hosted && server.endpoint.as_ref().is_some_and(|url| url.domain().is_none()) {
         return Err(Error::Refused(
             "objectStoreVirtualHosted=true does not work with an IP address; fix: remove that key, or use a host name"
@@ -62,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn aws_china_and_alibaba_oss_have_their_own_hosts() {
+    fn aws_china_alibaba_oss_and_tencent_cos_have_their_own_hosts() {
         for (lines, url) in [
             ("objectStoreRegion=eu-central-1", ""),
             ("objectStoreRegion=cn-north-1", "https://s3.cn-north-1.amazonaws.com.cn"),
@@ -77,6 +83,10 @@ mod tests {
             (
                 "objectStoreEndpoint=s3.oss-cn-beijing-internal.aliyuncs.com",
                 "https://b.s3.oss-cn-beijing-internal.aliyuncs.com",
+            ),
+            (
+                "objectStoreEndpoint=cos.ap-beijing.myqcloud.com",
+                "https://b.cos.ap-beijing.myqcloud.com",
             ),
             ("objectStoreEndpoint=oss-1.example", "https://oss-1.example"),
         ] {

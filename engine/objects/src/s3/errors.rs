@@ -72,10 +72,24 @@ impl Failure {
     }
 
     pub(super) fn of_bucket(self) -> Error {
-        match certificate_refusal(&self.text).or_else(|| self.refusal()) {
+        match certificate_refusal(&self.text)
+            .or_else(|| self.proxy_refusal())
+            .or_else(|| self.refusal())
+        {
             Some(refusal) => refusal,
             None => Error::Unavailable(self.text),
         }
+    }
+
+    fn proxy_refusal(&self) -> Option<Error> {
+        let fix = if self.status == Some(407) || self.text.contains("proxy authorization required") {
+            "put the user and password into HTTPS_PROXY or HTTP_PROXY, as in http://USER:PASSWORD@HOST:PORT"
+        } else if self.text.contains(super::proxy::UNSUPPORTED) {
+            "name an HTTP proxy in HTTPS_PROXY or HTTP_PROXY, or add the bucket's host to NO_PROXY"
+        } else {
+            return None;
+        };
+        Some(Error::Refused(format!("{}; fix: {fix}", self.text)))
     }
 
     /// Recognizes the responses that only an operator can resolve.
@@ -124,7 +138,7 @@ impl Failure {
                 "the server denied access",
                 "check objectStoreAccessKey and objectStoreSecretKey, and allow that user to list, get, put and delete objects",
             ),
-            (_, "SecondLevelDomainForbidden") => (
+            (_, "SecondLevelDomainForbidden" | "PathStyleDomainForbidden") => (
                 "the server needs the bucket in the host name",
                 "set objectStoreVirtualHosted=true",
             ),

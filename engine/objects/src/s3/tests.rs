@@ -23,6 +23,7 @@ pub(super) fn server(lines: &str) -> Server {
     match Location::from_keys(|key| value(key).unwrap_or("")) {
         Ok(Some(Location(Place::S3(server)))) => Server {
             fixed_ip: Some([127, 0, 0, 1].into()),
+            variable: |_name| None,
             ..server
         },
         other => panic!("{other:?}"),
@@ -59,8 +60,12 @@ fn assert_refused<T: std::fmt::Debug>(result: Result<T, Error>, words: &str) {
 }
 
 #[test]
-fn s3_and_oss_give_the_same_results() {
-    for state in [State::default(), oss()] {
+fn s3_oss_and_cos_give_the_same_results() {
+    let cos = State {
+        is_cos: true,
+        ..State::default()
+    };
+    for state in [State::default(), oss(), cos] {
         with_bucket(state, async |bucket, mock| {
             bucket.create("d/a", "first".into()).await.unwrap();
             assert_eq!(bucket.create("d/a", "second".into()).await, Err(Error::AlreadyExists));
@@ -80,6 +85,27 @@ fn s3_and_oss_give_the_same_results() {
             assert_eq!(bucket.get("d/a", 0..5).await, Err(Error::NotFound));
         });
     }
+}
+
+#[test]
+fn requests_go_through_the_proxy_of_their_scheme() {
+    static PROXY: std::sync::OnceLock<String> = std::sync::OnceLock::new();
+    with_bucket(State::default(), async |_bucket, mock| {
+        PROXY.set(format!("http://me:word@127.0.0.1:{}", mock.port)).unwrap();
+        let open = |scheme| {
+            let server = Server {
+                variable: |name| PROXY.get().filter(|_url| name.starts_with("HTTP")).cloned(),
+                ..server(&format!("tieredStoreUrl={scheme}://localhost:{}/history", mock.port))
+            };
+            let backend = Threaded::start(&Location(Place::S3(server)), Priority::Normal).unwrap();
+            Bucket::new(Arc::new(backend), "mock")
+        };
+        let seen = |method| Some(format!("{method} localhost:{} Basic bWU6d29yZA==", mock.port));
+        open("http").create("a", "first".into()).await.unwrap();
+        assert_eq!(mock.state().proxied, seen("PUT"));
+        assert_refused(open("https").list("d").await, "HTTPS_PROXY");
+        assert_eq!(mock.state().proxied, seen("CONNECT"));
+    });
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! contain.
 
 use super::connector::Connector;
+use super::proxy::ProxyConnector;
 use crate::location::Server;
 use crate::progress::Progress;
 use bytes::Bytes;
@@ -33,7 +34,10 @@ tokio::task_local! {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Transport(Client<HttpsConnector<Connector>, Upload>);
+pub(super) struct Transport {
+    client: Client<HttpsConnector<ProxyConnector>, Upload>,
+    proxies: ProxyConnector,
+}
 
 impl Transport {
     pub(super) fn new(server: &Server) -> Result<Transport, Error> {
@@ -45,11 +49,12 @@ impl Transport {
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
         let mut client = Client::builder(TokioExecutor::new());
         client.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
-        Ok(Transport(client.build(connector.enable_http1().wrap_connector(
-            Connector {
-                fixed_ip: server.fixed_ip.map(Into::into),
-            },
-        ))))
+        let direct = Connector {
+            fixed_ip: server.fixed_ip.map(Into::into),
+        };
+        let proxies = ProxyConnector::new(direct, uses_tls(server), server.variable)?;
+        let client = client.build(connector.enable_http1().wrap_connector(proxies.clone()));
+        Ok(Transport { client, proxies })
     }
 }
 
@@ -64,18 +69,23 @@ impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let progress = PROGRESS.try_with(Progress::clone);
         let progress = progress.map_err(|error| HttpError::new(HttpErrorKind::Request, error))?;
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
+        if let Some(authorization) = self.proxies.authorization(&head.uri) {
+            head.headers.insert(http::header::PROXY_AUTHORIZATION, authorization);
+        }
         let upload = Upload {
             // A body has one part, so this does not copy.
             rest: body.collect().await?.to_bytes(),
             progress: progress.clone(),
         };
-        let response = self.0.request(http::Request::from_parts(head, upload)).await;
+        let response = self.client.request(http::Request::from_parts(head, upload)).await;
         let mut response = response.map_err(|error| HttpError::new(HttpErrorKind::Request, error))?;
         progress.restart();
         // The library reads only Amazon's header.
-        if let Some(version) = response.headers_mut().remove("x-oss-version-id") {
-            response.headers_mut().insert("x-amz-version-id", version);
+        for name in ["x-oss-version-id", "x-cos-version-id"] {
+            if let Some(version) = response.headers_mut().remove(name) {
+                response.headers_mut().insert("x-amz-version-id", version);
+            }
         }
         let count = move |frame: Frame<Bytes>| {
             progress.advance(frame.data_ref().map_or(0, Bytes::len));
@@ -112,6 +122,10 @@ impl Body for Upload {
     }
 }
 
+fn uses_tls(server: &Server) -> bool {
+    server.endpoint.as_ref().is_none_or(|url| url.scheme() == "https")
+}
+
 /// The certificate authorities of the system, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
 fn trusted_roots(server: &Server) -> Result<RootCertStore, Error> {
     // The library would read a file of any size.
@@ -123,13 +137,12 @@ fn trusted_roots(server: &Server) -> Result<RootCertStore, Error> {
     }
     let (mut roots, loaded) = (RootCertStore::empty(), rustls_native_certs::load_native_certs());
     roots.add_parsable_certificates(loaded.certs);
-    let uses_tls = server.endpoint.as_ref().is_none_or(|url| url.scheme() == "https");
     let cause = loaded
         .errors
         .first()
         .map_or_else(|| "it contains no certificate".to_owned(), ToString::to_string);
     match std::env::var_os("SSL_CERT_FILE") {
-        Some(file) if uses_tls && (roots.is_empty() || std::fs::File::open(&file).is_err()) => {
+        Some(file) if uses_tls(server) && (roots.is_empty() || std::fs::File::open(&file).is_err()) => {
             Err(unusable_roots(&file, &cause))
         }
         _ => Ok(roots),

@@ -1,9 +1,9 @@
-//! A loopback server with the bucket `history`, which behaves like Amazon S3 or Alibaba OSS. It checks which headers are
-//! signed, but not the signature.
+//! A loopback server with the bucket `history`, which behaves like Amazon S3, Alibaba OSS or Tencent COS. It checks which
+//! headers are signed, but not the signature. As a proxy, it serves whole URLs itself and refuses tunnels.
 //!
 //! The behavior of OSS follows these pages of its manual: "PutObject", "Compatibility with Amazon S3", "HTTP 403 errors",
 //! "HTTP status code 409" and "Use HTTP Range requests to get OSS resources in segments". Its response to `If-None-Match`
-//! follows reports of its users.
+//! follows reports of its users. COS has only its own header, as in Apache OpenDAL's client for it.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
@@ -23,6 +23,7 @@ pub(crate) struct Mock {
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) is_oss: bool,
+    pub(crate) is_cos: bool,
     /// OSS itself needs it. A test of a process has no host name for the mock.
     pub(crate) needs_virtual_host: bool,
     /// On OSS, this is the effect of versioning.
@@ -33,6 +34,8 @@ pub(crate) struct State {
     pub(crate) piece_time: Duration,
     pub(crate) objects: BTreeMap<String, Vec<u8>>,
     pub(crate) requests: usize,
+    /// The method, the host and the `Proxy-Authorization` of the last request that was meant for a proxy.
+    pub(crate) proxied: Option<String>,
 }
 
 type Headers = BTreeMap<String, String>;
@@ -97,7 +100,17 @@ impl Mock {
 impl State {
     fn respond(&mut self, method: &str, target: &str, headers: &Headers, body: Vec<u8>) -> Response {
         self.requests += 1;
-        let target = target.replace("%2F", "/");
+        let path = target
+            .strip_prefix("http://")
+            .and_then(|rest| rest.get(rest.find('/')?..));
+        if path.is_some() || method == "CONNECT" {
+            let authorization = headers.get("proxy-authorization").map_or("", String::as_str);
+            self.proxied = Some(format!("{method} {} {authorization}", headers["host"]));
+        }
+        if method == "CONNECT" {
+            return error(407, "");
+        }
+        let target = path.unwrap_or(target).replace("%2F", "/");
         let (path, query) = target.split_once('?').unwrap_or((&target, ""));
         let key = match path.strip_prefix("/history") {
             _ if headers["host"].starts_with("history.") => path,
@@ -130,7 +143,12 @@ impl State {
         let more = match self.is_oss {
             true if has("if-none-match", "*") => return error(400, "NotImplemented"),
             true if is_protected && has("x-oss-forbid-overwrite", "true") => return error(409, "FileAlreadyExists"),
-            false if is_protected && has("if-none-match", "*") => return error(412, "PreconditionFailed"),
+            false if self.is_cos && is_protected && has("x-cos-forbid-overwrite", "true") => {
+                return error(409, "FileAlreadyExists");
+            }
+            false if !self.is_cos && is_protected && has("if-none-match", "*") => {
+                return error(412, "PreconditionFailed");
+            }
             true if self.overwrites => format!("x-oss-version-id: {}\r\n", self.requests),
             _ => String::new(),
         };
