@@ -33,6 +33,7 @@ pub(crate) mod query;
 mod queue_stats;
 pub(crate) mod quotas;
 pub(crate) mod rate_history;
+pub(crate) mod redelivery;
 pub(crate) mod relay;
 pub(crate) mod reply;
 pub(crate) mod requesters;

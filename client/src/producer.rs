@@ -135,7 +135,16 @@ impl Producer {
     /// # Errors
     /// The error of the last attempt.
     pub async fn send(&self, message: &Message) -> Result<SendResult, Error> {
-        self.send_payload(&self.payload(message)).await
+        self.send_payload(&self.payload(message), may_retry).await
+    }
+
+    /// Like [`Producer::send`], but does not retry without a response, so it never stores the message twice.
+    ///
+    /// # Errors
+    /// The error of the last attempt.
+    pub async fn send_unless_in_doubt(&self, message: &Message) -> Result<SendResult, Error> {
+        let was_refused = |error: &Error| error.code().is_some() && may_retry(error);
+        self.send_payload(&self.payload(message), was_refused).await
     }
 
     /// Sends messages of one topic as a batch: they are stored together.
@@ -143,7 +152,7 @@ impl Producer {
     /// # Errors
     /// The error of the last attempt, or [`Error::BadBatch`] if the batch is empty or has several topics.
     pub async fn send_batch(&self, messages: &[Message]) -> Result<SendResult, Error> {
-        self.send_payload(&self.batch(messages)?).await
+        self.send_payload(&self.batch(messages)?, may_retry).await
     }
 
     /// Sends a message to a specific queue, without retries.
@@ -259,7 +268,7 @@ impl Producer {
         Ok(self.route(topic).await?.write_queues.clone())
     }
 
-    async fn send_payload(&self, payload: &Payload) -> Result<SendResult, Error> {
+    async fn send_payload(&self, payload: &Payload, may_retry: fn(&Error) -> bool) -> Result<SendResult, Error> {
         let mut failed_broker: Option<Rc<str>> = None;
         let mut attempt = 0;
         loop {

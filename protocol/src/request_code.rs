@@ -225,6 +225,8 @@ codes! {
     PURGE_TOPIC = 19_500;
     /// Returns what each consumer group has done with a message.
     GET_MESSAGE_STORY = 19_510;
+    /// Sends dead letters again, each at most once. Has the header of `QUERY_CONSUMER_OFFSET`.
+    REDELIVER_DEAD_LETTERS = 19_550;
     /// Takes one step of opening or closing a lane.
     CHANGE_LANE = 19_560;
     /// Moves the head of a group's queue to its dead letters.

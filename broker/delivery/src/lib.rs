@@ -7,6 +7,7 @@
 mod added_properties;
 pub mod cold_reads;
 mod compaction;
+pub mod dead_letters;
 pub mod delayed_messages;
 pub mod destination;
 pub mod filters;
@@ -31,6 +32,7 @@ use crate::timers::Timers;
 use cold_reads::ColdReads;
 use compaction::Compaction;
 use config::settings::Settings;
+use dead_letters::Redeliveries;
 use delayed_messages::DelayedMessages;
 use long_polling::{HeldPull, LongPolling};
 use moved_queues::MovedQueues;
@@ -73,6 +75,8 @@ pub struct Delivery {
     pub moved_queues: Rc<MovedQueues>,
     pub cold_reads: Rc<ColdReads>,
     pub timer_congestion: TimerCongestion,
+    /// Lets one request at a time change the redelivery state of this core's dead letter queues.
+    redelivering: runtime::sync::Semaphore,
     /// Indexed by shard number. The entries for other cores' shards are empty.
     shards: Vec<OnceCell<ShardFeatures>>,
 }
@@ -93,6 +97,7 @@ impl Delivery {
             moved_queues: MovedQueues::new(store, other_brokers, &long_polling),
             cold_reads: ColdReads::new(Rc::clone(&store.context)),
             timer_congestion: TimerCongestion::default(),
+            redelivering: runtime::sync::Semaphore::new(1),
             long_polling,
             shards: store.map.shards().shards().map(|_shard| OnceCell::new()).collect(),
         })
@@ -106,6 +111,7 @@ impl Delivery {
         let transactions = Transactions::new(&self.store, shard, &timers);
         let pop = self.pops.add_shard(shard);
         let progress = Progress::new(&pop);
+        let redeliveries = Redeliveries::new(shard);
         // On promotion, transactions repair their consumer offsets before `progress` repairs all others. That can end
         // in-flight messages, whose queues pop then need not announce.
         let mut attached: Vec<Rc<dyn Feature>> = vec![
@@ -116,6 +122,7 @@ impl Delivery {
             progress.clone(),
             pop.clone(),
             Compaction::new(shard),
+            redeliveries.clone(),
             self.moved_queues.add_shard(shard),
         ];
         if self.store.map.shards_of(self.store.index).next() == Some(shard.id) {
@@ -138,6 +145,7 @@ impl Delivery {
             transactions,
             pop,
             progress,
+            redeliveries,
             _attached: attached,
         };
         let first = self.shards[shard.id.index()].set(features);
@@ -232,6 +240,7 @@ pub struct ShardFeatures {
     pub transactions: Rc<Transactions>,
     pub pop: Rc<PopShard>,
     pub progress: Rc<Progress>,
+    redeliveries: Rc<Redeliveries>,
     /// Strong references that keep the features alive, because the shard holds only weak references.
     _attached: Vec<Rc<dyn Feature>>,
 }

@@ -27,6 +27,7 @@
 //! | L + 51 | in-flight messages relocated | as for L + 16, see [`pop`] |
 //! | L + 60 | quota set, or deleted if it has no limits | the quota as JSON |
 //! | L + 61 | the replica group was drained, or its drain was lifted; stored in shard 0 | the drain as JSON, or null |
+//! | L + 65 | redelivered dead letters of a queue; stored in any shard | topic, queue ID i32, sequence i64, store time i64, count u32 of (start i64, end i64), count u32 of (queue offset i64, time i64) |
 //! | L + 70 | change of the shard's catalog of tiered storage | see `tiered::record` |
 //! | L + 80 | offset base of the shard's queues | queue offset i64 |
 //! | L + 81 | messages that a group lost unread in a queue | topic, group, queue ID i32, total i64, counted to i64, time i64 |
@@ -51,12 +52,14 @@ mod clock;
 mod codec;
 mod loss;
 pub mod pop;
+mod redelivered;
 
 pub use clock::{ClockRange, ClockReading};
 pub use codec::MetaError;
 pub use loss::{GroupWindow, LossPoint, LossWindows, Redirects};
 
 use crate::drain::Drain;
+use crate::redelivery::Redelivered;
 use auth::Account;
 use codec::{Reader, Writer};
 use engine::Position;
@@ -92,6 +95,7 @@ impl Restorability {
     pub fn of(record_kind: u16) -> Restorability {
         match record_kind {
             kind::CONSUMER_OFFSETS | kind::DELAY_PROGRESS | kind::POP | kind::POP_RELOCATED => Restorability::Progress,
+            kind::REDELIVERED => Restorability::Progress,
             // Pre-release builds wrote accounts as kind 32.
             kind::ACCOUNT | 32 => Restorability::Secret,
             kind::QUEUES_LOCKED | kind::QUEUES_UNLOCKED | kind::COMPACTED_TO | kind::TIERED => Restorability::Transient,
@@ -127,6 +131,7 @@ mod kind {
     pub(super) const POP_RELOCATED: u16 = LATER + 51;
     pub(super) const DRAIN: u16 = LATER + 61;
     pub(super) const QUOTA: u16 = LATER + 60;
+    pub(super) const REDELIVERED: u16 = LATER + 65;
     pub(super) const TIERED: u16 = LATER + 70;
     pub(super) const OFFSET_BASE: u16 = LATER + 80;
     pub(super) const UNREAD_LOSS: u16 = LATER + 81;
@@ -174,6 +179,7 @@ pub enum Meta {
     QueuesLocked(LockBatchRequestBody),
     /// A client released queue locks.
     QueuesUnlocked(UnlockBatchRequestBody),
+    Redelivered(Redelivered),
     /// The catalog of tiered storage changed. The crate `tiered` defines the encoding.
     Tiered(Vec<u8>),
     /// See [`engine::OffsetBases`].
@@ -378,6 +384,7 @@ impl Meta {
             | Meta::ConsumerOffsetsRemoved(_)
             | Meta::DelayProgress(_)
             | Meta::Pop(_)
+            | Meta::Redelivered(_)
             | Meta::CompactedTo(_)
             | Meta::OffsetBase(_)
             | Meta::OffsetBaseRetired(_)
@@ -484,6 +491,10 @@ impl Meta {
             Meta::QueuesUnlocked(locks) => {
                 write_json(locks, &mut writer);
                 kind::QUEUES_UNLOCKED
+            }
+            Meta::Redelivered(record) => {
+                record.write(&mut writer);
+                kind::REDELIVERED
             }
             Meta::Tiered(change) => {
                 writer.rest(change);
@@ -628,6 +639,7 @@ impl Meta {
             kind::DRAIN => Meta::Drain(read_json(&mut reader, "drain")?),
             kind::QUEUES_LOCKED => Meta::QueuesLocked(read_json(&mut reader, "queue locks")?),
             kind::QUEUES_UNLOCKED => Meta::QueuesUnlocked(read_json(&mut reader, "queue locks")?),
+            kind::REDELIVERED => Meta::Redelivered(Redelivered::read(&mut reader)?),
             kind::TIERED => Meta::Tiered(reader.rest().to_vec()),
             kind::OFFSET_BASE => Meta::OffsetBase(reader.i64("queue offset")?),
             kind::OFFSET_BASE_RETIRED => Meta::OffsetBaseRetired(reader.i64("queue offset")?),

@@ -4,11 +4,14 @@ use crate::core::Core;
 use crate::handlers::{counterpart, reset};
 use engine::{Boundary, QueueSlot};
 use metadata::error::Error;
+use metadata::redelivery;
+use protocol::body::to_java_json;
 use protocol::header::offset::{
     GetEarliestMsgStoretimeRequest, GetEarliestMsgStoretimeResponse, GetMaxOffsetRequest, GetMaxOffsetResponse,
     GetMinOffsetRequest, GetMinOffsetResponse, QueryConsumerOffsetRequest, QueryConsumerOffsetResponse,
     SearchOffsetRequest, SearchOffsetResponse, UpdateConsumerOffsetRequest,
 };
+use protocol::model::names::is_redelivery_position;
 use protocol::model::{QueueId, check_group, check_topic};
 use protocol::response_code::ResponseCode;
 use shard::consumer_offsets::{OffsetQueryResult, QueueStart};
@@ -94,6 +97,10 @@ async fn is_stale(
 pub(crate) async fn query(core: Rc<Core>, call: Call<QueryConsumerOffsetRequest>) -> Outcome {
     let header = call.parameters;
     let (shard, queue_id) = queue_of(&core, &header.topic, header.queue_id)?;
+    if is_redelivery_position(&header.topic, &header.consumer_group) && call.request.has_flag(redelivery::QUERY_FLAG) {
+        let offsets = core.delivery.redelivered(&header.topic, queue_id).await?;
+        return Ok(Response::body(to_java_json(&offsets)));
+    }
     let min = shard
         .engine
         .find_queue(&header.topic, queue_id.get())

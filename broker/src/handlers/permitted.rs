@@ -10,7 +10,7 @@ use protocol::body::group::SubscriptionGroupWrapper;
 use protocol::body::topic::TopicConfigAndMappingSerializeWrapper;
 use protocol::header::admin::ViewBrokerStatsDataRequest;
 use protocol::header::group::GetAllSubscriptionGroupRequest;
-use protocol::header::offset::{QueryConsumerOffsetRequest, UpdateConsumerOffsetRequest};
+use protocol::header::offset::QueryConsumerOffsetRequest;
 use protocol::header::pull::{PullHeader, pull_flag};
 use protocol::header::topic::{GetAllTopicConfigRequest, GetTopicStatsInfoRequest};
 use protocol::model::names::{DLQ_PREFIX, TOOLS_GROUP, is_redelivery_position};
@@ -72,7 +72,8 @@ pub(crate) const READ_REDELIVERY: Alternative = Alternative {
 pub(crate) const SAVE_REDELIVERY: Alternative = Alternative {
     text: "for TOOLS_CONSUMER in a dead letter topic, Sub on that topic and on its group",
     applies: |core, request| {
-        UpdateConsumerOffsetRequest::read(request).is_ok_and(|header| {
+        // The header of a commit has these fields too.
+        QueryConsumerOffsetRequest::read(request).is_ok_and(|header| {
             let may = |need| allows(core, &request.principal, need);
             is_redelivery_position(&header.topic, &header.consumer_group)
                 && may(Need::Topic(Action::Sub, &header.topic))

@@ -391,6 +391,7 @@ pub const REQUESTS: &[Row] = &[
     row(Code::GET_LMQ_LAG, Cluster(Get), CONTROL, control!(backlog::of_lmqs)).lists(Listing::StoredTable),
     row(Code::PURGE_TOPIC, Topic(Delete, "topic"), CONTROL, change!(expiry::purge)).masters_only().lists(Listing::StoredTopic),
     row(Code::GET_MESSAGE_STORY, Topic(Sub, "topic"), CONTROL, control!(story::get)).lists(Listing::StoredTopic),
+    row(Code::REDELIVER_DEAD_LETTERS, TopicAndGroup(SubOrUpdate, "topic", "consumerGroup"), QUEUE, task!(crate::handlers::redelivery::change)).or(permitted::SAVE_REDELIVERY).masters_only().reads(),
     row(Code::CHANGE_LANE, InBody(Update), CONTROL, change!(crate::handlers::lane::change)).masters_only().reads(),
     row(Code::UNBLOCK_QUEUE, TopicAndGroup(Update, "topic", "group"), QUEUE, task!(unblock)).masters_only().reads(),
     row(Code::PREVIEW_OFFSET_RESET, TopicAndGroup(Get, "topic", "group"), CONTROL, control!(reset::preview)).masters_only().lists(Listing::StoredTopic),

@@ -50,6 +50,7 @@ mod pop;
 mod pop_lifecycle;
 mod progress_repair;
 mod quotas;
+mod redelivery;
 mod registration;
 mod rejected_writes;
 mod repeated_fields;

@@ -654,14 +654,23 @@ impl World {
 
     /// Like [`World::start_request`], but lets no time pass.
     pub(crate) fn spawn_request(&self, code: RequestCode, fields: &[(&str, &str)]) -> Rc<RefCell<Option<Response>>> {
-        let response: Rc<RefCell<Option<Response>>> = Rc::default();
+        self.spawn_request_with(code, fields, b"")
+    }
+
+    pub(crate) fn spawn_request_with(
+        &self,
+        code: RequestCode,
+        fields: &[(&str, &str)],
+        body: &[u8],
+    ) -> Rc<RefCell<Option<Response>>> {
+        let (response, body) = (Rc::<RefCell<Option<Response>>>::default(), Bytes::copy_from_slice(body));
         let (rpc, kept) = (self.rpc.clone().unwrap().1, Rc::clone(&response));
         let fields: Vec<(String, String)> = fields.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         self.simulation.on(self.client, || {
             drop(runtime::spawn(async move {
                 let fill = |out: &mut HeaderWriter<'_>| fields.iter().for_each(|(key, value)| out.put(key, value));
                 let hour = Duration::from_secs(3600);
-                let response = rpc.invoke(ADDRESS, code, fill, Bytes::new(), hour);
+                let response = rpc.invoke(ADDRESS, code, fill, body, hour);
                 *kept.borrow_mut() = response.await.ok().map(Response);
             }));
         });

@@ -6,7 +6,7 @@ use tests::harness::{Config, FlushMode, PortBlock, Separate, Setup, binary};
 
 #[test]
 fn lists_sort_one_queue_resets_bodies_are_searched_and_redelivery_resumes() {
-    browse_without_authentication(&["--suite", "jobs", "--brief", "yes"], 5);
+    browse_without_authentication(&["--suite", "jobs", "--brief", "yes"], 6);
 }
 
 #[test]

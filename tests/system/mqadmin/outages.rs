@@ -3,6 +3,7 @@
 mod health_checks;
 mod moved_queues;
 mod redelivery;
+mod redelivery_failover;
 mod verdicts;
 
 use client::{Client, Message, Producer, PullConsumer, PullOptions};

@@ -1,25 +1,29 @@
 //! The `redeliver` command: resends dead letters to their consumer group.
 //!
-//! Dead letters cannot be deleted, so `--all` saves its position on the brokers, as the offset of TOOLS_CONSUMER in the
-//! dead letter topic. It does so after each send: an interruption loses no message, and repeats at most one.
+//! Dead letters cannot be deleted, so their master records which ones were sent ([`ledger`]).
 
 pub(super) mod counts;
+mod ledger;
+mod run;
 mod sender;
 
 use super::context::Context;
 use super::error::Error;
-use super::message_read::replicas::{self, Replica};
-use super::message_text;
+use super::message_read::replicas::{self, Gap, Replica, Warning};
 use super::registry::{Entry, Run};
-use crate::output::counted;
 use clap::{ArgAction, Args};
 use client::ReceivedMessage;
-use counts::{Count, CountDeadLetters, DeadQueue};
+use counts::{CountDeadLetters, DeadQueue};
+use ledger::Ledger;
+use metadata::intervals::Intervals;
 use metadata::topic_gaps::OffsetGaps;
-use protocol::model::names::{TOOLS_GROUP, dlq_topic};
+use protocol::model::names::dlq_topic;
+use run::Redelivery;
 use sender::Sender;
-use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry as Slot;
 use std::io::Write;
+use std::ops::Range;
 use std::rc::Rc;
 
 pub(super) const COMMANDS: &[Entry] = &[
@@ -53,130 +57,221 @@ pub(super) struct Redeliver {
         required_unless_present = "all"
     )]
     ids: Vec<String>,
-    /// Redeliver all dead letters that an earlier --all has not sent
+    /// Redeliver all dead letters that were not redelivered before
     #[arg(long, conflicts_with = "ids", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = false, action = ArgAction::Set)]
     all: bool,
-    /// With --all, start over from the oldest dead letter
-    #[arg(long, conflicts_with = "ids", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = false, action = ArgAction::Set)]
+    /// Also send the dead letters that were redelivered before; omit it when you repeat an interrupted run
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = false, action = ArgAction::Set)]
     again: bool,
-    /// With --all, stop after N dead letters
-    #[arg(long, conflicts_with = "ids", value_name = "N", value_parser = clap::value_parser!(i64).range(1..))]
-    limit: Option<i64>,
-    /// With --all, omit the dead letters that arrived after the run that returned this `until` in its JSON output
-    #[arg(long, conflicts_with = "ids", value_name = "ENDS", value_delimiter = ',', value_parser = parse_end)]
-    until: Vec<(String, i64)>,
+    /// Stop after N dead letters; with --again, the others then wait for a redelivery
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
+    /// With --all, continue the run that returned this `until` in its JSON output, and omit the dead letters that arrived since
+    #[arg(long, conflicts_with = "ids", value_name = "ENDS", value_delimiter = ',', value_parser = parse_offsets)]
+    until: Vec<(String, Range<i64>)>,
     /// Resend to the original topic, where all its groups receive them; needed for orderly, FIFO, lite, lite pull and broadcasting groups
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = false, action = ArgAction::Set)]
     to_topic: bool,
 }
 
-/// Parses `BROKER:QUEUE:OFFSET` into the queue's [`name_of`] and its end offset.
-fn parse_end(text: &str) -> Result<(String, i64), &'static str> {
-    let end = text
-        .rsplit_once(':')
-        .and_then(|(queue, end)| Some((queue.to_owned(), end.parse().ok()?)));
-    end.ok_or("pass the `until` of an earlier run unchanged")
+/// Parses `BROKER:QUEUE:START-END` into the queue's [`name_of`] and its offsets. The start is optional.
+fn parse_offsets(text: &str) -> Result<(String, Range<i64>), &'static str> {
+    let parsed = text.rsplit_once(':').and_then(|(queue, offsets)| {
+        let (start, end) = offsets.split_once('-').unwrap_or(("0", offsets));
+        Some((queue.to_owned(), start.parse().ok()?..end.parse().ok()?))
+    });
+    parsed.ok_or("pass the `until` of an earlier run unchanged")
 }
 
 fn name_of(queue: &DeadQueue) -> String {
     format!("{}:{}", queue.id.broker_name, queue.id.queue_id)
 }
 
-/// One run of the command, and its progress.
-struct Redelivery<'a> {
-    context: &'a Context,
-    out: &'a mut dyn Write,
-    sender: Sender<'a>,
-    sent: usize,
-    remaining: i64,
-    /// The sent messages, if the output is a document.
-    rows: Vec<Value>,
-    /// The offset message IDs of the dead letters that have no destination.
-    skipped: Vec<String>,
-    ends: Vec<String>,
-}
-
 impl Run for Redeliver {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let group = self.group.trim();
         let sender = Sender::new(context, group, self.to_topic).await?;
-        let mut run = Redelivery {
-            context,
-            out,
-            sender,
-            sent: 0,
-            remaining: 0,
-            rows: Vec::new(),
-            skipped: Vec::new(),
-            ends: Vec::new(),
-        };
+        let mut run = Redelivery::new(context, out, sender, self.limit.unwrap_or(usize::MAX));
         let result = match self.all {
             true => self.send_all(&mut run, group).await,
             false => self.send_selected(&mut run, group).await,
         };
-        match result {
-            Err(error) if run.sent == 0 && run.skipped.is_empty() => Err(error),
-            result => run.report(group, result),
-        }
+        run.report(group, result)
     }
 }
 
 impl Redeliver {
     async fn send_selected(&self, run: &mut Redelivery<'_>, group: &str) -> Result<(), Error> {
         let (context, topic) = (run.context, dlq_topic(group));
-        let ids = self.ids.iter().map(|id| id.trim()).filter(|id| !id.is_empty());
+        let (mut ledgers, mut selected) = (BTreeMap::new(), Vec::new());
         // A wrong ID must fail before any send. The messages are fetched twice, because all of them may not fit in memory.
-        for id in ids.clone() {
-            replicas::by_offset_id(context, &topic, id).await?;
-            run.remaining += 1;
+        for id in self.ids.iter().map(|id| id.trim()).filter(|id| !id.is_empty()) {
+            let letter = replicas::by_offset_id(context, &topic, id).await?;
+            let (broker_name, master) = owner(context, &topic, &letter).await?;
+            let key = (broker_name, letter.queue_id);
+            let (_ledger, offsets) = match ledgers.entry(key.clone()) {
+                Slot::Occupied(known) => known.into_mut(),
+                Slot::Vacant(new) => new.insert((
+                    self.ledger_of(context, &topic, &key, master).await?,
+                    Intervals::default(),
+                )),
+            };
+            if !offsets.contains(letter.queue_offset) {
+                offsets.add(letter.queue_offset, letter.queue_offset + 1);
+                selected.push((id, key));
+                run.remaining += 1;
+            }
         }
-        for id in ids {
-            let line = run.send(&replicas::by_offset_id(context, &topic, id).await?).await?;
-            run.print(&line)?;
+        for (ledger, offsets) in ledgers.values_mut().filter(|_ledger| self.again) {
+            ledger.rewind(offsets.clone()).await?;
+        }
+        for (id, key) in selected {
+            if run.allowed > 0 {
+                let letter = replicas::by_offset_id(context, &topic, id).await?;
+                run.send_leading(&ledgers[&key].0, &[letter]).await?;
+            }
         }
         Ok(())
+    }
+
+    async fn ledger_of<'a>(
+        &self,
+        context: &'a Context,
+        topic: &str,
+        (broker_name, queue_id): &(String, i32),
+        master: Option<String>,
+    ) -> Result<Ledger<'a>, Error> {
+        let mut queue = DeadQueue::new(topic, broker_name, *queue_id);
+        match &master {
+            Some(address) => queue.read_redelivered(&context.client, address).await?,
+            None if self.again => {}
+            None => {
+                let cause = format!("{broker_name} has no master, which records what was redelivered");
+                return Err(Error::other(
+                    cause,
+                    "start it, or pass --again to send without that record",
+                ));
+            }
+        }
+        if !queue.has_ledger {
+            let detail = "it does not record selected dead letters, so a repetition or --all sends them again";
+            context.gaps.warn(Warning::new(broker_name, Gap::Notice, detail));
+        }
+        let address = master.unwrap_or_default();
+        Ok(Ledger {
+            context,
+            address,
+            queue,
+        })
     }
 
     async fn send_all(&self, run: &mut Redelivery<'_>, group: &str) -> Result<(), Error> {
-        let mut planned = Vec::new();
-        for master in masters(run.context, group).await? {
-            let mut queues = counts::queues(&run.context.client, &master.address, group).await?;
-            for queue in &mut queues {
-                // Only the replica has the gaps that a broker does not list. `--limit` could never pass them.
+        let (context, mut planned) = (run.context, Vec::new());
+        for master in masters(context, group).await? {
+            for mut queue in counts::queues(&context.client, &master.address, group).await? {
+                // Only the replica has the gaps that a broker does not list.
                 if queue.gaps == OffsetGaps::default() {
                     queue.gaps = master.skipped.of(queue.id.queue_id);
                 }
-                self.select(queue);
-            }
-            run.remaining = run.remaining.saturating_add(Count::default().with(&queues).pending);
-            planned.extend(queues.into_iter().map(|queue| (Rc::clone(&master), queue)));
-        }
-        for (master, queue) in &planned {
-            run.ends.push(format!("{}:{}", name_of(queue), queue.pending.end));
-            // This makes --again resumable, and fails before any send if positions cannot be saved.
-            run.save(master, queue, queue.pending.start).await?;
-        }
-        let mut allowed = self.limit.unwrap_or(i64::MAX);
-        for (master, queue) in &planned {
-            let end = queue.gaps.after_first(allowed, queue.pending.clone());
-            if end > queue.pending.start {
-                allowed -= queue.gaps.count(queue.pending.start..end);
-                run.send_queue(master, queue, end).await?;
+                let (offsets, address) = (self.offsets_of(&queue), master.address.clone());
+                planned.push((
+                    Rc::clone(&master),
+                    Ledger {
+                        context,
+                        address,
+                        queue,
+                    },
+                    offsets,
+                ));
             }
         }
-        Ok(())
+        for (_master, ledger, offsets) in &mut planned {
+            if self.again {
+                ledger.rewind(vec![(offsets.start, offsets.end)].into()).await?;
+            }
+            let first = ledger.queue.waiting(ledger.queue.stored.clone()).first().cloned();
+            // This fails before any send if positions cannot be saved.
+            ledger
+                .save_position(first.map_or(ledger.queue.stored.end, |first| first.start))
+                .await?;
+            run.remaining = run
+                .remaining
+                .saturating_add(ledger.queue.count_waiting(offsets.clone()));
+        }
+        let mut result = Ok(());
+        for (master, ledger, offsets) in &mut planned {
+            if result.is_ok() {
+                result = send_queue(run, master, ledger, offsets).await;
+            }
+            let name = name_of(&ledger.queue);
+            run.until.push(format!("{name}:{}-{}", offsets.start, offsets.end));
+        }
+        result
     }
 
-    /// Applies `--again` and `--until`.
-    fn select(&self, queue: &mut DeadQueue) {
-        if self.again {
-            queue.pending.start = queue.min_offset;
-        }
-        if !self.until.is_empty() {
-            let known = self.until.iter().find(|(name, _end)| *name == name_of(queue));
-            queue.pending.end = queue.pending.end.min(known.map_or(0, |(_name, end)| *end));
+    /// Applies `--until`.
+    fn offsets_of(&self, queue: &DeadQueue) -> Range<i64> {
+        let Range { start, end } = queue.stored;
+        match self.until.iter().find(|(name, _offsets)| *name == name_of(queue)) {
+            // A position cannot pass letters that were not sent.
+            Some((_name, known)) if self.again || !queue.has_ledger => start..end.min(known.end),
+            Some((_name, known)) => start.max(known.start)..end.min(known.end),
+            None if self.until.is_empty() => start..end,
+            None => start..start,
         }
     }
+}
+
+/// Sends the waiting letters among `offsets`, and leaves there the offsets that it has not reached.
+async fn send_queue(
+    run: &mut Redelivery<'_>,
+    master: &Replica,
+    ledger: &Ledger<'_>,
+    offsets: &mut Range<i64>,
+) -> Result<(), Error> {
+    let queue = &ledger.queue;
+    for waiting in queue.waiting(offsets.clone()) {
+        // Offsets can lack a message, for example if it has expired meanwhile.
+        let remaining_after = run.remaining - queue.gaps.count(waiting.clone());
+        let mut scan = master.scan(queue.id.queue_id, waiting.clone());
+        while let Some(letters) = scan.next().await? {
+            let mut rest = letters.as_slice();
+            while !rest.is_empty() {
+                if run.allowed == 0 {
+                    return Ok(());
+                }
+                let count = run.send_leading(ledger, rest).await?;
+                (offsets.start, rest) = (rest[count - 1].queue_offset + 1, &rest[count..]);
+                ledger.save_position(offsets.start).await?;
+            }
+        }
+        (offsets.start, run.remaining) = (waiting.end, remaining_after);
+        ledger.save_position(waiting.end).await?;
+    }
+    Ok(())
+}
+
+/// The name of the replica group that stores a dead letter, and the address of its master.
+async fn owner(context: &Context, topic: &str, letter: &ReceivedMessage) -> Result<(String, Option<String>), Error> {
+    let groups = context.admin.topic_route(topic).await?.broker_datas;
+    let addresses = || groups.iter().flat_map(|group| group.broker_addrs.values().cloned());
+    let mut address = letter.store_host.to_string();
+    // After a failover, the broker in the ID is no longer registered.
+    if groups.len() > 1 && !addresses().any(|known| known == address) {
+        let place = (letter.store_host, letter.physical_offset);
+        let copy = replicas::find_copy(context, topic, place, addresses()).await;
+        address = copy.map_or(address, |(found, _message)| found);
+    }
+    let is_owner = |known: &String| groups.len() == 1 || *known == address;
+    let owner = groups.iter().find(|group| group.broker_addrs.values().any(is_owner));
+    let owner = owner.ok_or_else(|| {
+        let cause = format!(
+            "the broker of dead letter {} is not registered",
+            super::message_text::offset_id(letter)
+        );
+        Error::other(cause, "wait until it has registered")
+    })?;
+    Ok((owner.broker_name.clone(), owner.broker_addrs.get(&0).cloned()))
 }
 
 /// Returns every master that has dead letters of the group. A slave cannot save the position.
@@ -194,92 +289,4 @@ async fn masters(context: &Context, group: &str) -> Result<Vec<Rc<Replica>>, Err
         cause,
         "start those masters, or redeliver selected dead letters",
     ))
-}
-
-impl Redelivery<'_> {
-    async fn send_queue(&mut self, master: &Replica, queue: &DeadQueue, end: i64) -> Result<(), Error> {
-        // Offsets can lack a message, for example if it has expired meanwhile.
-        let remaining_after = self.remaining - queue.gaps.count(queue.pending.start..end);
-        let mut scan = master.scan(queue.id.queue_id, queue.pending.start..end);
-        while let Some(letters) = scan.next().await? {
-            for letter in &letters {
-                let line = self.send(letter).await?;
-                self.save(master, queue, letter.queue_offset + 1).await?;
-                self.print(&line)?;
-            }
-        }
-        self.remaining = remaining_after;
-        self.save(master, queue, end).await
-    }
-
-    async fn save(&self, master: &Replica, queue: &DeadQueue, position: i64) -> Result<(), Error> {
-        let saved = self
-            .context
-            .admin
-            .update_offset(&master.address, TOOLS_GROUP, &queue.id, position)
-            .await;
-        saved.map_err(|error| Error::from(error).with_prefix("failed to save the redelivery position"))
-    }
-
-    /// Returns the line that reports the outcome.
-    async fn send(&mut self, letter: &ReceivedMessage) -> Result<String, Error> {
-        let (result, from) = (self.sender.send(letter).await?, message_text::offset_id(letter));
-        self.remaining -= 1;
-        let Some(result) = result else {
-            self.skipped.push(from.clone());
-            return Ok(format!("{from} skipped: its original topic is unknown or deleted"));
-        };
-        let (topic, id) = (&*result.queue.topic, &result.offset_message_id);
-        self.sent += 1;
-        if self.context.wants_document() {
-            self.rows
-                .push(json!({"offsetMessageId": from, "topic": topic, "sentAs": id}));
-        }
-        Ok(format!("{from} resent as {id} to {topic}"))
-    }
-
-    fn print(&mut self, line: &str) -> Result<(), Error> {
-        if !self.context.wants_document() {
-            writeln!(self.out, "{line}")?;
-            self.out.flush()?;
-        }
-        Ok(())
-    }
-
-    fn report(self, group: &str, result: Result<(), Error>) -> Result<(), Error> {
-        let left = if self.remaining > 0 {
-            format!("; {} left", self.remaining)
-        } else {
-            String::new()
-        };
-        let skipped = match self.skipped.len() {
-            0 => String::new(),
-            count => format!("; {count} skipped"),
-        };
-        let summary = format!(
-            "redelivered {} of {group}{skipped}{left}",
-            counted(self.sent, "dead letter")
-        );
-        let is_success = result.is_ok() && self.skipped.is_empty();
-        if self.context.wants_document() {
-            let failure = result.err().map(|error| {
-                let text = error.to_string();
-                let (cause, fix) = text.split_once("\nfix: ").unwrap_or((&text, ""));
-                json!({"cause": cause, "fix": fix})
-            });
-            let document = json!({
-                "consumerGroup": group,
-                "messages": self.rows,
-                "skipped": self.skipped,
-                "remaining": self.remaining,
-                "until": self.ends.join(","),
-                "failure": failure,
-            });
-            self.context.document(self.out, &document)?;
-        } else {
-            result.map_err(|error| error.with_prefix(&summary))?;
-            writeln!(self.out, "{summary}")?;
-        }
-        if is_success { Ok(()) } else { Err(Error::Reported) }
-    }
 }

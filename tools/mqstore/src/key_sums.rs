@@ -4,8 +4,8 @@
 //! use is at most half a megabyte, whatever the log's size.
 
 use super::entry_sums::mix;
-use super::intervals::Intervals;
 use engine::inspect::{KeyEntry, KeyManifest};
+use metadata::intervals::Intervals;
 use std::ops::Range;
 
 /// Maximum number of checksum ranges. The range size grows with the log to stay within this limit.

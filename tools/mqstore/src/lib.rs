@@ -20,7 +20,6 @@ pub mod files;
 pub mod filter;
 pub mod findings;
 pub mod import;
-mod intervals;
 mod key_pages;
 mod key_sums;
 pub mod migrate;

@@ -19,6 +19,7 @@
 //! | `Timers` | Lanes per shard, with their progress | Rebuilt from the pending timers; queue 0 moves as a whole |
 //! | `Transactions` | A half queue and an op queue per shard | Rebuilt from the open transactions |
 //! | `PopShard` | Pop records, and a queue of copies per shard | Both follow the popped queue |
+//! | `Redeliveries` | A record per dead letter queue, in any shard | All move to the queue's new home shard |
 //! | `Compaction` | A log position | Not needed |
 //! | `MovedShard` | Consumer offsets | They follow their queue, like all others |
 //! | `MovedQueues` | None | |

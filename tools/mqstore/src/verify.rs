@@ -15,7 +15,6 @@ mod queues;
 use super::entry_sums::EntrySums;
 use super::files::{CHECKPOINTS, Error, StoreFiles, numbered_files, read_if_exists};
 use super::findings::{Counts, Finding, Part};
-use super::intervals::Intervals;
 use super::key_pages;
 use super::key_sums::{Covered, KeySums};
 use super::quarantine::Quarantine;
@@ -26,6 +25,7 @@ use engine::inspect::{
 };
 use engine::store_files::{CONSUME_QUEUES, METADATA_WANTED};
 use engine::{in_consume_queue, tag_hash_of};
+use metadata::intervals::Intervals;
 use protocol::message::record::RecordView;
 use protocol::message::waiting;
 use protocol::model::{ShardId, home_shard};

@@ -15,7 +15,6 @@ mod tests;
 
 use super::entry_sums::EntrySums;
 use super::findings::{Counts, Part};
-use super::intervals::Intervals;
 use super::verify::{Queues, RunError, Watcher, queue_mut, tag_hash_for_sum};
 use super::walk::{CorruptRange, LogEnd};
 use crate::apache_store::ApacheStore;
@@ -23,6 +22,7 @@ use crate::apache_store::consume_queue::QueueKind;
 use crate::apache_store::record_walk::{RecordPlace, RecordWalk, Step};
 use engine::in_consume_queue;
 use index::IndexCursor;
+use metadata::intervals::Intervals;
 use protocol::message::record::RecordView;
 use protocol::message::sys_flag::INNER_BATCH;
 use protocol::model::ShardId;

@@ -216,6 +216,16 @@ fn meta() -> impl Strategy<Value = Meta> {
                 active_ms,
             })
         }),
+        (name(), any::<[i64; 4]>(), any::<Vec<(i64, i64)>>()).prop_map(|(topic, numbers, ranges)| {
+            let [sequence, last_stored_ms, queue_offset, since_ms] = numbers;
+            Meta::Redelivered(Redelivered {
+                sequence,
+                last_stored_ms,
+                offsets: ranges.into(),
+                claims: vec![crate::redelivery::Claim { queue_offset, since_ms }],
+                ..Redelivered::new(&topic, QueueId::ZERO)
+            })
+        }),
         (name(), 0..=i32::MAX, any::<i64>()).prop_map(|(topic, queue_id, queue_offset)| Meta::QueueStart(QueueStart {
             topic,
             queue_id: QueueId::from_wire(queue_id).unwrap(),

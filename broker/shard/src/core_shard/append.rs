@@ -129,13 +129,25 @@ impl CoreShard {
     /// # Errors
     /// Same as [`CoreShard::append`]; an error applies to all the records.
     pub fn append_together(&self, messages: &[OwnedMessage], metadata: &[Meta]) -> Result<BatchId, Error> {
+        self.append_located(messages, metadata).map(|(batch, _appended)| batch)
+    }
+
+    /// Like [`CoreShard::append_together`], but also returns where each message is stored.
+    ///
+    /// # Errors
+    /// Same as [`CoreShard::append_together`].
+    pub fn append_located(
+        &self,
+        messages: &[OwnedMessage],
+        metadata: &[Meta],
+    ) -> Result<(BatchId, Vec<Appended>), Error> {
         let (batch, appended) = self.append_with(messages, metadata, engine::Shard::append_deliveries)?;
         for (message, one) in messages.iter().zip(&appended) {
             if message.topic != topics::TRANS_OP_HALF_TOPIC {
                 self.context.stats.put_accepted(&message.topic, one.size);
             }
         }
-        Ok(batch)
+        Ok((batch, appended))
     }
 
     /// Like [`CoreShard::append_together`], but for relocated records. They may use the reserved disk space that

@@ -224,6 +224,7 @@ pub(super) const TRANSIENT: &[Case] = &[
     listing(Code::GET_GROUP_BACKLOG, ""),
     listing(Code::GET_LMQ_LAG, ""),
     listing(Code::PREVIEW_OFFSET_RESET, "topic=Wide queueId=-1 isForce=true"),
+    case(Code::REDELIVER_DEAD_LETTERS, "topic=%DLQ%g consumerGroup=TOOLS_CONSUMER", r#"{"rewind":[ [0,#] ]}"#).after(&[FIRST, times(100, Code::CONSUMER_SEND_MSG_BACK, "offset=[[physical]] delayLevel=-1", "")]).times(100).uses(WRITES),
     case(Code::UNBLOCK_QUEUE, "group=g# queueId=2 offset=0", "").after(&[times(100, Code::POP_MESSAGE, "consumerGroup=g# queueId=2", "")]).times(100).uses(WRITES),
     case(Code::INVOKE_BROKER_TO_RESET_OFFSET, "topic=Wide queueId=-1 isForce=true", "").times(40).uses(LISTINGS),
     case(Code::CLONE_GROUP_OFFSET, "topic=Wide srcGroup=g destGroup=g2 offline=true", "").times(40),

@@ -22,6 +22,47 @@ fn the_console_fails_a_redelivery_that_skips_dead_letters() {
     let document: Value = serde_json::from_str(&reply.output).unwrap();
     assert!(!reply.is_ok && document["error"].is_string(), "{reply:?}");
     assert_eq!(document["skipped"].as_array().unwrap().len(), 4);
+    assert!(servers.must("group dlq -g billing").contains(r#""pending":4"#));
+}
+
+#[test]
+fn a_selection_is_sent_once_from_any_broker_until_it_is_wanted_again() {
+    let servers = Servers::start();
+    // The letters of broker-a must go to broker-b.
+    let first = servers.first.ports.broker_address();
+    servers.must(&format!("updateTopicPerm -b {first} -t spare -p 4"));
+    servers.until("topicRoute -t spare", |route| route.contains(r#""perm":4"#));
+    let document = |line: &str| serde_json::from_str::<Value>(&servers.must(line)).unwrap();
+    let ids = ["broker-a", "broker-b"].map(|broker| {
+        let letter = servers.must(&format!("queryMsgByOffset -t %DLQ%billing -b {broker} -i 0 -o 1"));
+        let rest = letter.split(r#""offsetMessageId":""#).nth(1).unwrap();
+        rest.split('"').next().unwrap().to_owned()
+    });
+    let selection = format!("-i {}", ids.join(","));
+    for (options, sent, repeated, pending) in [
+        (selection.clone(), 2, 0, 2),
+        (selection.clone(), 0, 2, 2),
+        ("--all".to_owned(), 2, 0, 0),
+        (format!("{selection} --again --limit 0"), 0, 0, 2),
+        (selection, 2, 0, 0),
+        ("--all --again --limit 3".to_owned(), 3, 0, 1),
+    ] {
+        let report = document(&format!("redeliver -g billing --to-topic {options}"));
+        let counts = ["messages", "alreadyRedelivered"].map(|name| report[name].as_array().unwrap().len());
+        assert_eq!(counts, [sent, repeated], "{options}: {report}");
+        assert_eq!(
+            document("group dlq -g billing")["groups"][0]["pending"],
+            pending,
+            "{options}"
+        );
+    }
+    assert_eq!(
+        servers
+            .must("message export -t spare")
+            .matches("REDELIVERED_FROM")
+            .count(),
+        9
+    );
 }
 
 #[test]
@@ -36,6 +77,15 @@ fn a_dead_letter_stays_pending_until_its_copy_is_replicated() {
     let reply = servers.mqadmin("redeliver -g billing --all --to-topic");
     assert!(!reply.is_ok && reply.notes.contains("SLAVE"), "{reply:?}");
     assert!(servers.must("group dlq -g billing").contains(r#""pending":4"#));
+    // The master has stored that copy, and the next run finds it.
+    servers.mqadmin("redeliver -g billing --all --to-topic");
+    assert_eq!(
+        servers
+            .must("message export -t spare")
+            .matches(r#""broker-a-0""#)
+            .count(),
+        1
+    );
 }
 
 #[test]

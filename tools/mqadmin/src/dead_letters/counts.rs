@@ -1,18 +1,24 @@
-//! The `group dlq` command: counts dead letters, and those that `redeliver --all` has not sent yet.
+//! The `group dlq` command: counts dead letters, and those that were not redelivered yet.
 
 use crate::context::{Context, Target, request_all};
 use crate::error::Error;
-use crate::offset::committed;
+use crate::flagged::Flagged;
 use crate::permitted::unless_denied;
 use crate::registry::Run;
 use crate::settings::Settings as _;
 use crate::topic_stats::TopicStats;
+use bytes::Bytes;
 use clap::Args;
-use client::Client;
+use client::{Client, body_of};
+use metadata::intervals::Intervals;
+use metadata::redelivery::QUERY_FLAG;
 use metadata::topic_gaps::OffsetGaps;
 use protocol::body::group::SubscriptionGroupConfig;
 use protocol::body::queue::WireQueue;
+use protocol::header::Header as _;
+use protocol::header::offset::{QueryConsumerOffsetRequest, QueryConsumerOffsetResponse};
 use protocol::model::names::{DLQ_PREFIX, TOOLS_GROUP, dlq_topic};
+use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -23,11 +29,68 @@ use std::ops::Range;
 #[derive(Debug)]
 pub(crate) struct DeadQueue {
     pub(super) id: WireQueue,
-    pub(super) min_offset: i64,
-    /// From the redelivery position to the end of the queue.
-    pub(super) pending: Range<i64>,
+    pub(super) stored: Range<i64>,
     pub(super) gaps: OffsetGaps,
+    pub(super) redelivered: Intervals,
+    /// Whether the broker records each redelivery, and not only a position.
+    pub(super) has_ledger: bool,
     newest_ms: i64,
+}
+
+impl DeadQueue {
+    /// A queue of which only the name is known.
+    pub(super) fn new(topic: &str, broker_name: &str, queue_id: i32) -> DeadQueue {
+        DeadQueue {
+            id: WireQueue {
+                topic: topic.to_owned(),
+                broker_name: broker_name.to_owned(),
+                queue_id,
+            },
+            stored: 0..i64::MAX,
+            gaps: OffsetGaps::default(),
+            redelivered: Intervals::default(),
+            has_ledger: false,
+            newest_ms: 0,
+        }
+    }
+
+    pub(super) fn header(&self) -> QueryConsumerOffsetRequest {
+        QueryConsumerOffsetRequest {
+            consumer_group: TOOLS_GROUP.to_owned(),
+            topic: self.id.topic.clone(),
+            queue_id: self.id.queue_id,
+            set_zero_if_not_found: Some(false),
+        }
+    }
+
+    pub(super) async fn read_redelivered(&mut self, client: &Client, broker: &str) -> Result<(), Error> {
+        let (request, header) = (
+            RequestCode::QUERY_CONSUMER_OFFSET,
+            Flagged(self.header(), &[QUERY_FLAG]),
+        );
+        let response = match client.invoke(broker, request, &header, Bytes::new()).await {
+            Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => return Ok(()),
+            response => response?,
+        };
+        match QueryConsumerOffsetResponse::decode(response.ext()) {
+            // A position after the end belongs to a queue that has since been replaced.
+            Ok(position) if position.offset > self.stored.end => {}
+            Ok(position) => self.redelivered.add(0, position.offset),
+            Err(_no_position) => (self.redelivered, self.has_ledger) = (body_of(request, broker, &response)?, true),
+        }
+        Ok(())
+    }
+
+    /// The parts of these offsets that were not redelivered.
+    pub(super) fn waiting(&self, offsets: Range<i64>) -> Vec<Range<i64>> {
+        let waiting = Intervals::from(vec![(offsets.start, offsets.end)]).without(&self.redelivered);
+        waiting.into_iter().map(|(start, end)| start..end).collect()
+    }
+
+    pub(super) fn count_waiting(&self, offsets: Range<i64>) -> i64 {
+        let counts = self.waiting(offsets).into_iter().map(|part| self.gaps.count(part));
+        counts.fold(0, i64::saturating_add)
+    }
 }
 
 /// Returns a group's dead letter queues on one broker.
@@ -38,17 +101,14 @@ pub(crate) async fn queues(client: &Client, broker: &str, group: &str) -> Result
     };
     let mut queues = Vec::new();
     for (id, bounds) in stats.table.offset_table {
-        // A position after the end belongs to a queue that has since been replaced.
-        let position = committed(client, broker, TOOLS_GROUP, &id)
-            .await?
-            .filter(|&position| position <= bounds.max_offset);
-        queues.push(DeadQueue {
+        let mut queue = DeadQueue {
+            stored: bounds.min_offset..bounds.max_offset,
             gaps: stats.gaps.of(id.queue_id),
-            id,
-            min_offset: bounds.min_offset,
-            pending: position.unwrap_or(0).max(bounds.min_offset)..bounds.max_offset,
             newest_ms: bounds.last_update_timestamp,
-        });
+            ..DeadQueue::new(&id.topic, &id.broker_name, id.queue_id)
+        };
+        queue.read_redelivered(client, broker).await?;
+        queues.push(queue);
     }
     Ok(queues)
 }
@@ -57,19 +117,16 @@ pub(crate) async fn queues(client: &Client, broker: &str, group: &str) -> Result
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Count {
     pub(crate) stored: i64,
-    pub(super) pending: i64,
+    pending: i64,
     newest_ms: i64,
 }
 
 impl Count {
     pub(crate) fn with(self, queues: &[DeadQueue]) -> Count {
-        queues.iter().fold(self, |sum, queue| {
-            let since = |offset| queue.gaps.count(offset..queue.pending.end).max(0);
-            Count {
-                stored: sum.stored.saturating_add(since(queue.min_offset)),
-                pending: sum.pending.saturating_add(since(queue.pending.start)),
-                newest_ms: sum.newest_ms.max(queue.newest_ms),
-            }
+        queues.iter().fold(self, |sum, queue| Count {
+            stored: sum.stored.saturating_add(queue.gaps.count(queue.stored.clone()).max(0)),
+            pending: sum.pending.saturating_add(queue.count_waiting(queue.stored.clone())),
+            newest_ms: sum.newest_ms.max(queue.newest_ms),
         })
     }
 }
@@ -117,9 +174,13 @@ impl Run for CountDeadLetters {
             .read(async |broker| self.of_broker(context, &broker.address).await)
             .await;
         let mut counts: BTreeMap<String, Count> = BTreeMap::new();
+        let mut redelivered = Vec::new();
         for (group, queues) in parts.partial(context)?.into_iter().flat_map(|(_broker, groups)| groups) {
             let count = counts.entry(group).or_default();
             *count = count.with(&queues);
+            redelivered.extend(queues.iter().filter(|_queue| self.group.is_some()).map(|queue| {
+                json!({"brokerName": queue.id.broker_name, "queueId": queue.id.queue_id, "offsets": queue.redelivered})
+            }));
         }
         if let Some(group) = self.group.as_ref().filter(|_group| counts.is_empty()) {
             let cause = format!("consumer group {group} not found on any broker");
@@ -135,7 +196,11 @@ impl Run for CountDeadLetters {
                     "lastTimestamp": count.newest_ms,
                 })
             });
-            return context.document(out, &json!({"groups": rows.collect::<Vec<_>>()}));
+            let mut document = json!({"groups": rows.collect::<Vec<_>>()});
+            if self.group.is_some() {
+                document["redelivered"] = redelivered.into();
+            }
+            return context.document(out, &document);
         }
         heading!(
             context,

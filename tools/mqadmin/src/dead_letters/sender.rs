@@ -9,7 +9,8 @@ use crate::error::Error;
 use crate::message_query::copy_without;
 use crate::message_text::offset_id;
 use crate::topic::has_route;
-use client::{Producer, ReceivedMessage, SendResult, SendStatus};
+use client::{KeyQuery, Producer, ReceivedMessage, SendStatus};
+use metadata::redelivery::{CLAIM_PROPERTY, Claim, OMITTED_PROPERTIES, SOURCE_PROPERTY};
 use protocol::attributes::LITE_BIND_TOPIC;
 use protocol::body::group::ConsumerConnection;
 use protocol::body::heartbeat::{ConsumeType, MessageModel};
@@ -18,16 +19,20 @@ use protocol::body::topic::TopicConfig;
 use protocol::broadcast_member::has_members;
 use protocol::message::properties::names;
 use protocol::message::receipt::PopTopic;
+use protocol::message::record::PROPERTIES_LENGTH_MAX;
 use protocol::model::names::{TOOLS_GROUP, retry_topic};
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const USE_TO_TOPIC: &str = "pass --to-topic; all groups of the topic then receive the messages";
 /// How long a new pop retry topic may take to reach the name servers.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(30);
 const ROUTE_POLL: Duration = Duration::from_millis(100);
+
+/// The properties that this program and the broker add to a copy.
+const ADDED_PROPERTIES_MAX: usize = 512;
 
 /// Where the dead letters are sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,8 +48,8 @@ pub(super) struct Sender<'a> {
     group: &'a str,
     destination: Destination,
     producer: Producer,
-    /// The original topics whose destination is known to exist.
-    prepared: BTreeSet<String>,
+    /// Whether the destination of each original topic exists.
+    prepared: BTreeMap<String, bool>,
     /// The topics that the group's consumers have reported.
     subscribed: BTreeSet<String>,
 }
@@ -60,26 +65,41 @@ impl<'a> Sender<'a> {
             group,
             destination,
             producer: Producer::new(&context.client, TOOLS_GROUP),
-            prepared: BTreeSet::new(),
+            prepared: BTreeMap::new(),
             subscribed,
         })
     }
 
     /// Returns `None` if the destination depends on the original topic, and that is unknown or deleted.
-    pub(super) async fn send(&mut self, letter: &ReceivedMessage) -> Result<Option<SendResult>, Error> {
-        let origin = letter
-            .property(names::DLQ_ORIGIN_TOPIC)
-            .or_else(|| letter.property(names::RETRY_TOPIC));
-        let topic = match (self.destination, origin) {
-            (Destination::Retry, _) => retry_topic(self.group),
-            (_, None) => return Ok(None),
-            (_, Some(origin)) if !self.prepare(origin).await? => return Ok(None),
-            (Destination::Original, Some(origin)) => origin.to_owned(),
-            (Destination::PopRetry, Some(origin)) => PopTopic::RetryV2.name(origin, self.group),
-        };
-        // Consumers count retries from the message itself, not from these properties.
-        let left_out = [names::DELAY, names::DLQ_ORIGIN_TOPIC, names::DLQ_ORIGIN_MESSAGE_ID];
-        let result = self.producer.send(&copy_without(letter, &topic, &left_out)).await?;
+    pub(super) async fn destination(&mut self, letter: &ReceivedMessage) -> Result<Option<String>, Error> {
+        Ok(match (self.destination, origin_of(letter)) {
+            (Destination::Retry, _) => Some(retry_topic(self.group)),
+            (_, None) => None,
+            (_, Some(origin)) if !self.prepare(origin).await? => None,
+            (Destination::Original, Some(origin)) => Some(origin.to_owned()),
+            (Destination::PopRetry, Some(origin)) => Some(PopTopic::RetryV2.name(origin, self.group)),
+        })
+    }
+
+    pub(super) fn have_one_destination(&self, one: &ReceivedMessage, other: &ReceivedMessage) -> bool {
+        self.destination == Destination::Retry || origin_of(one) == origin_of(other)
+    }
+
+    /// Sends a copy like a producer, and returns its offset message ID.
+    pub(super) async fn send(
+        &self,
+        letter: &ReceivedMessage,
+        topic: &str,
+        claim: Option<Claim>,
+    ) -> Result<String, Error> {
+        let mut copy = copy_without(letter, topic, &OMITTED_PROPERTIES);
+        if letter.properties.len() + ADDED_PROPERTIES_MAX <= PROPERTIES_LENGTH_MAX {
+            copy = copy.property(SOURCE_PROPERTY, &offset_id(letter));
+            if let Some(claim) = claim {
+                copy = copy.property(CLAIM_PROPERTY, &claim.since_ms.to_string());
+            }
+        }
+        let result = self.producer.send_unless_in_doubt(&copy).await?;
         if result.status != SendStatus::Ok {
             let (broker, status) = (&result.queue.broker_name, result.status.name());
             return Err(Error::other(
@@ -87,19 +107,38 @@ impl<'a> Sender<'a> {
                     "{broker} returned {status}, so it may lose the copy of {}",
                     offset_id(letter)
                 ),
-                "restore the broker's slave or disk, and repeat the command; that message may then arrive twice",
+                "restore the broker's slave or disk, and repeat the command",
             ));
         }
-        Ok(Some(result))
+        Ok(result.offset_message_id)
+    }
+
+    /// Whether the holder of a claim has stored its copy. Every master of the topic must respond.
+    pub(super) async fn has_copy(&self, letter: &ReceivedMessage, topic: &str, claim: Claim) -> Result<bool, Error> {
+        let query = KeyQuery {
+            topic: topic.to_owned(),
+            key: letter.property(names::UNIQ_KEY).unwrap_or_default().to_owned(),
+            by_unique_id: true,
+            max: 32,
+            begin: 0,
+            end: i64::MAX,
+        };
+        let (targets, admin) = (self.context.targets_of_topic(topic).await?, &self.context.admin);
+        let found = targets.on_masters(async |master| admin.messages_by_key(&master.address, &query).await);
+        let (found, since_ms) = (found.await.complete()?, claim.since_ms.to_string());
+        let mut copies = found.iter().flat_map(|(_master, copies)| copies);
+        Ok(copies.any(|copy| copy.property(CLAIM_PROPERTY) == Some(&since_ms)))
     }
 
     /// Returns false if the topic was deleted. A send could create it again.
     async fn prepare(&mut self, origin: &str) -> Result<bool, Error> {
-        if self.prepared.contains(origin) {
-            return Ok(true);
+        if let Some(&exists) = self.prepared.get(origin) {
+            return Ok(exists);
         }
         if !has_route(self.context, origin).await? {
-            return require_deleted(self.context, origin).await.map(|()| false);
+            require_deleted(self.context, origin).await?;
+            self.prepared.insert(origin.to_owned(), false);
+            return Ok(false);
         }
         if self.destination == Destination::PopRetry {
             // Only the pops of a topic read its pop retry topic.
@@ -112,9 +151,14 @@ impl<'a> Sender<'a> {
             }
             prepare_pop_retry_topic(self.context, self.group, origin).await?;
         }
-        self.prepared.insert(origin.to_owned());
+        self.prepared.insert(origin.to_owned(), true);
         Ok(true)
     }
+}
+
+fn origin_of(letter: &ReceivedMessage) -> Option<&str> {
+    let origin = letter.property(names::DLQ_ORIGIN_TOPIC);
+    origin.or_else(|| letter.property(names::RETRY_TOPIC))
 }
 
 /// A topic also has no route while its brokers are down or not registered yet.

@@ -10,7 +10,7 @@ use super::queues::Queue;
 use super::tables::Tables;
 use super::{Error, Loss, Summary};
 use crate::files::StoreFiles;
-use crate::intervals::Intervals;
+use metadata::intervals::Intervals;
 use mqadmin::output::counted;
 use protocol::message::record::RecordView;
 use protocol::model::{QueueId, ShardCount, ShardId, names as topics};

@@ -12,6 +12,7 @@ use metadata::meta::{
     DelayProgress, GroupActivity, GroupOffsets, MemberStart, Meta, OffsetChanges, OffsetsRemoved, QueueStart,
     TopicChange, UnreadLoss,
 };
+use metadata::redelivery::Redelivered;
 use protocol::message::waiting::{Done, Progress, TRANSACTIONS_GROUP};
 use protocol::model::{QueueId, ShardCount, ShardId, names as topics};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,7 @@ pub(super) struct Tables {
     offset_bases: BTreeSet<i64>,
     retired_base: Option<i64>,
     losses: Vec<UnreadLoss>,
+    redelivered: Vec<Redelivered>,
     waiting: WaitingGroups,
     /// The number of readable queues of each topic in the control tables.
     queue_counts: BTreeMap<String, u32>,
@@ -89,6 +91,7 @@ impl Tables {
             offset_bases: BTreeSet::new(),
             retired_base: None,
             losses: Vec::new(),
+            redelivered: Vec::new(),
             waiting: WaitingGroups::default(),
             queue_counts: BTreeMap::new(),
             activity: BTreeMap::new(),
@@ -139,6 +142,8 @@ impl Tables {
                 Meta::LossPoint(_) | Meta::Redirects(_) => {}
                 Meta::UnreadLoss(loss) if removals.cover(&loss.topic, &loss.consumer_group) => {}
                 Meta::UnreadLoss(loss) => tables.losses.push(loss),
+                Meta::Redelivered(one) if removals.cover(&one.topic, topics::TOOLS_GROUP) => {}
+                Meta::Redelivered(one) => tables.redelivered.push(one),
                 // It describes ranges of the old log. The new master begins another.
                 Meta::ExpiryClock(_) => {}
                 Meta::GroupActivity(one) if removals.cover(&one.topic, &one.consumer_group) => {}
@@ -243,6 +248,12 @@ impl Tables {
         let bases = self.offset_bases.iter().copied().map(Meta::OffsetBase);
         for record in bases.chain(self.retired_base.map(Meta::OffsetBaseRetired)) {
             shards.shards().for_each(|shard| push(shard, record.clone()));
+        }
+        for one in &self.redelivered {
+            push(
+                home_of(&one.topic, one.queue_id.get(), shards),
+                Meta::Redelivered(one.clone()),
+            );
         }
         for loss in &self.losses {
             push(

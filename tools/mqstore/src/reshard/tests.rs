@@ -241,6 +241,19 @@ fn a_removal_after_the_snapshot_covers_only_earlier_offsets_of_its_shard() {
 }
 
 #[test]
+fn the_record_of_redelivered_dead_letters_moves_from_any_shard_to_their_home() {
+    let record = Meta::Redelivered(metadata::redelivery::Redelivered::new("%DLQ%g", QueueId::ZERO)).to_record();
+    for shard in count(2).shards() {
+        let tables = Tables::read(std::slice::from_ref(&record), shard, count(2)).unwrap();
+        let moved = tables::rehome([&tables].into_iter(), count(3), &Copies::new());
+        assert_eq!(
+            moved[home_of("%DLQ%g", 0, count(3)).index()],
+            std::slice::from_ref(&record)
+        );
+    }
+}
+
+#[test]
 fn only_the_reshard_of_a_copy_makes_the_queues_skip_ahead() {
     let stores = Stores::new(async |shards| send(shards, "T", b"m").await);
     let state = stores.path("old/replicaState.json");

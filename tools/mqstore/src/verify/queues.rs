@@ -3,11 +3,11 @@
 use super::super::entry_sums::{EntrySums, block_of};
 use super::super::files::{Error, read_at, read_if_exists};
 use super::super::findings::Part;
-use super::super::intervals::Intervals;
 use super::super::walk::{CorruptRange, LogWalk};
 use super::{Queues, RunError, Verify, forget, queue_mut};
 use engine::inspect::{Manifest, PAGE_SIZE, Page, PageRun, RecordKind, RunContent, decode_directory};
 use engine::{Entry, tag_hash_of};
+use metadata::intervals::Intervals;
 use protocol::message::record::RecordView;
 use protocol::message::waiting;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,12 +1,12 @@
 //! Verifies the consume queues of an Apache store against its log.
 
 use super::super::entry_sums::{EntrySums, block_of};
-use super::super::intervals::Intervals;
 use super::{Part, QueueSeen, RunError, Verify};
 use crate::apache_store::consume_queue::{ConsumeQueue, Entry, QueueKind, QueueName, Slot};
 use crate::apache_store::record_walk::RecordWalk;
 use crate::files::Error;
 use engine::tag_hash_of;
+use metadata::intervals::Intervals;
 use protocol::message::waiting;
 
 /// LMQ entries point to the records of other topics, so they are not compared.

@@ -2,13 +2,13 @@
 
 use super::index::{Deletions, Index, unusable_index};
 use crate::files::StoreFiles;
-use crate::intervals::Intervals;
 use crate::reshard::Error;
 use crate::reshard::placement::{Layout, home_of};
 use crate::reshard::queues::{Queue, Queues};
 use crate::reshard::tables::{self, Tables};
 use crate::walk::{LogWalk, Step};
 use engine::inspect::{Checkpoint, Deletion, Metadata, RecordKind, deletion_of};
+use metadata::intervals::Intervals;
 use protocol::message::record::RecordView;
 use protocol::message::waiting::{Turn, ended_halves, key_of, queue_at_home};
 use protocol::model::{QueueId, ShardCount, ShardId, names as topics};

@@ -1,15 +1,32 @@
 //! A set of queue offsets or log positions, stored as merged ranges. A queue without gaps needs one range, whatever its
 //! length.
 
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-/// A set of queue offsets.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Intervals(BTreeMap<i64, i64>);
+/// A set of queue offsets. In JSON, it is a list of pairs of start and end.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<(i64, i64)>", into = "Vec<(i64, i64)>")]
+pub struct Intervals(BTreeMap<i64, i64>);
+
+impl From<Vec<(i64, i64)>> for Intervals {
+    fn from(ranges: Vec<(i64, i64)>) -> Intervals {
+        let mut set = Intervals::default();
+        ranges.into_iter().for_each(|(start, end)| set.add(start, end));
+        set
+    }
+}
+
+impl From<Intervals> for Vec<(i64, i64)> {
+    fn from(set: Intervals) -> Vec<(i64, i64)> {
+        set.0.into_iter().collect()
+    }
+}
 
 impl Intervals {
     /// Adds the offsets `start..end`.
-    pub(super) fn add(&mut self, start: i64, end: i64) {
+    pub fn add(&mut self, start: i64, end: i64) {
         let (mut start, mut end) = (start, end);
         if start >= end {
             return;
@@ -25,15 +42,43 @@ impl Intervals {
         self.0.insert(start, end);
     }
 
+    /// Removes the offsets `start..end`.
+    pub fn remove(&mut self, start: i64, end: i64) {
+        while let Some((&found_start, &found_end)) = self.0.range(..end).next_back() {
+            if found_end <= start || start >= end {
+                break;
+            }
+            self.0.remove(&found_start);
+            self.add(end, found_end);
+            self.add(found_start, start);
+        }
+    }
+
+    /// The ranges, in order.
+    pub fn ranges(&self) -> impl Iterator<Item = Range<i64>> {
+        self.0.iter().map(|(&start, &end)| start..end)
+    }
+
     #[must_use]
-    pub(super) fn contains(&self, offset: i64) -> bool {
+    pub fn range_count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The offset after the highest one.
+    #[must_use]
+    pub fn end(&self) -> Option<i64> {
+        self.0.last_key_value().map(|(_start, &end)| end)
+    }
+
+    #[must_use]
+    pub fn contains(&self, offset: i64) -> bool {
         let before = self.0.range(..=offset).next_back();
         before.is_some_and(|(_, &end)| offset < end)
     }
 
     /// Returns the offsets in this set but not in `other`, as half-open ranges.
     #[must_use]
-    pub(super) fn without(&self, other: &Intervals) -> Vec<(i64, i64)> {
+    pub fn without(&self, other: &Intervals) -> Vec<(i64, i64)> {
         let mut missing = Vec::new();
         for (&start, &end) in &self.0 {
             let mut at = start;
@@ -92,6 +137,8 @@ mod tests {
                     .flat_map(|(start, end)| start..end)
                     .collect();
                 assert_eq!(found, expected, "{mask} {other_mask}");
+                other.ranges().for_each(|range| set.remove(range.start, range.end));
+                assert!(set.ranges().flatten().eq(expected), "{mask} {other_mask}");
             }
         }
     }
