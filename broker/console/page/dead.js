@@ -1,16 +1,19 @@
 // Dead letter pages: the groups that have any, export and redelivery.
-import { el, fill, section, number, time, whenLoaded, openDialog, link, loadingNote } from "./parts.js";
+import { el, fill, section, number, time, whenLoaded, link, loadingNote } from "./parts.js";
 import { t } from "./words.js";
-import { runQuery, ApiError } from "./ask.js";
+import { runQuery } from "./ask.js";
 import { list } from "./lists.js";
 import { rowTable, searchPages, exportButton, isMissingTopic } from "./results.js";
-import { redeliver, redeliverAll, toTopicField } from "./redelivery.js";
+import { redeliverAll, redeliverSelected } from "./redelivery.js";
 
 const DEAD = "%DLQ%";
 const REFRESH_MS = 5000;
 
-/** Resolves to the `count` of a group's dead letters, and to the number that is `pending` redelivery. */
-export const deadLetterCounts = async (group) => (await runQuery("group-dlq", { group })).groups[0];
+/** Resolves to the `count` of a group's dead letters, the number that is `pending` redelivery, and the `redelivered` offsets. */
+export async function deadLetterCounts(group) {
+  const { groups, redelivered } = await runQuery("group-dlq", { group });
+  return { ...groups[0], redelivered };
+}
 
 /** Lists the dead letters of a group or, if no group is given, the groups that have any. */
 export const dead = (name) => (typeof name === "string" ? ofGroup(name) : allGroups());
@@ -28,17 +31,26 @@ function allGroups() {
 }
 
 function ofGroup(name) {
-  const all = redeliverAll(name, () => deadLetterCounts(name));
-  const node = el("div", {}, el("h1", {}, t("Dead letters"), " ", el("a", { href: link("group", name) }, name)), section("", all.node), letters(name));
+  const stored = letters(name, () => all.refresh());
+  const all = redeliverAll(name, () => deadLetterCounts(name), stored.show);
+  const node = el("div", {}, el("h1", {}, t("Dead letters"), " ", el("a", { href: link("group", name) }, name)), section("", all.node), stored.node);
   return { node, refresh: all.refresh, interval: REFRESH_MS, leave: all.stop, title: name };
 }
 
-/** The messages, and the actions on those that are selected. */
-function letters(name) {
+/** A dash if the queue of the row could not be read. */
+function stateText(row, redelivered = []) {
+  const queue = redelivered.find(({ brokerName, queueId }) => brokerName === row.brokerName && queueId === row.queueId);
+  if (!queue) return "–";
+  return queue.offsets.some(([start, end]) => start <= row.queueOffset && row.queueOffset < end) ? t("was redelivered") : t("awaits redelivery");
+}
+
+/** The messages, and the actions on those that are selected. `show` takes new counts, and `reload` requests them. */
+function letters(name, reload) {
   const topic = DEAD + name, chosen = new Set();
   const counter = el("span", { class: "soft" }), status = el("div", { role: "status" });
   // The checkboxes of the current page, by offset message ID. The selection outlives pages.
-  const boxes = new Map();
+  const boxes = new Map(), states = new Map();
+  let counts;
   const update = () => {
     for (const [id, box] of boxes) box.checked = chosen.has(id);
     for (const button of needSelection) button.disabled = chosen.size === 0;
@@ -55,29 +67,27 @@ function letters(name) {
   const none = t("This group has no dead letters.");
   const render = (rows) => {
     boxes.clear();
-    return rowTable(rows, selectBox, none);
+    states.clear();
+    const state = (row) => states.set(row, el("span", {}, stateText(row, counts?.redelivered))).get(row);
+    return rowTable(rows, selectBox, none, [[t("Redelivery"), state, "word"]]);
   };
   const needSelection = [
     el("button", { class: "main", click: () => send() }, t("Redeliver")),
     exportButton(t("Export selected"), `dead-letters-${name}`, () => [...chosen].map((msgId) => ({ topic, msgId })), status),
     el("button", { click: () => select([...chosen], false) }, t("Clear selection")),
   ];
-  const send = () => openDialog({
-    title: t("Redeliver"),
-    text: `${t("Dead letters")}: ${number(chosen.size)}. ${t("They are redelivered to this group only, and remain in this list.")}`,
-    fields: [toTopicField()],
-    // Each redelivered message leaves the selection, so that a second attempt sends only the others.
-    act: async ({ toTopic }) => {
-      const { messages, skipped, failure } = await redeliver({ group: name, msgId: [...chosen].join(","), "to-topic": toTopic === "on" });
-      select(messages.map((row) => row.offsetMessageId), false);
-      fill(status, el("p", { class: failure ? "warn" : "good" }, `${t("Redelivered:")} ${number(messages.length)}`));
-      if (failure) throw new ApiError(failure.cause, failure.fix);
-      if (skipped.length) throw new Error(`${t("Skipped, because their original topic is unknown or deleted:")} ${number(skipped.length)}`);
-    },
-  });
+  const send = () => redeliverSelected(name, [...chosen], { settled: (ids) => select(ids, false), reload });
   update();
   const whenFailed = (error) => (isMissingTopic(error) ? el("p", { class: "soft" }, none) : loadingNote(error));
-  return section("", el("div", { class: "bar" }, el("button", { click: () => select(boxes.keys(), true) }, t("Select page")), needSelection, counter,
+  const pages = searchPages({ topic }, { render, whenFailed });
+  const show = (latest) => {
+    // The list is rebuilt only if it has changed, because that takes the focus.
+    if (counts && (counts.count !== latest.count || counts.lastTimestamp !== latest.lastTimestamp)) pages.reload();
+    counts = latest;
+    for (const [row, cell] of states) fill(cell, stateText(row, counts.redelivered));
+  };
+  const node = section("", el("div", { class: "bar" }, el("button", { click: () => select(boxes.keys(), true) }, t("Select page")), needSelection, counter,
     el("span", { class: "fill" }), exportButton(t("Export all"), `dead-letters-${name}`, () => [{ topic }], status)),
-  status, searchPages({ topic }, { render, whenFailed }));
+  status, pages);
+  return { node, show };
 }

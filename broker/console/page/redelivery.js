@@ -1,16 +1,54 @@
-// Redelivers all dead letters of a group, in batches. The brokers store the position, so any browser can continue.
+// Redelivers selected dead letters of a group, or all in batches. The brokers record each, so any browser can continue.
 import { el, fill, number, openDialog, errorNote, loadingNote, action } from "./parts.js";
 import { t } from "./words.js";
 import { change, ApiError } from "./ask.js";
+import { isUncertain } from "./explain.js";
 import { warningNotes } from "./results.js";
+import "./words-dead.js";
 
 const BATCH = 200;
 
 const checkbox = (name, text, required) => el("p", {}, el("label", {}, el("input", { type: "checkbox", name, required }), " ", text));
-export const toTopicField = () => checkbox("toTopic", t("Send to the original topic instead, where all its groups receive them (for ordered or pop consumers)"));
+const toTopicField = () => checkbox("toTopic", t("Send to the original topic instead, where all its groups receive them (for ordered or pop consumers)"));
+const effectText = () => `${t("They are redelivered to this group only, and remain in this list.")} ${t("Dead letters that were already redelivered are not sent again.")}`;
+const skippedText = (count) => `${t("Skipped, because their original topic is unknown or deleted:")} ${number(count)}`;
+const repeatedText = (count) => `${t("Not sent, because they were already redelivered:")} ${number(count)}`;
 
 /** Resolves to the report of a redelivery, even if that did only part of its work. */
-export const redeliver = (options) => change("redeliver", options).then(JSON.parse, (error) => (error.document?.messages ? error.document : Promise.reject(error)));
+const redeliver = (options) => change("redeliver", options).then(JSON.parse, (error) => (error.document?.messages ? error.document : Promise.reject(error)));
+
+/** Opens the dialog for the dead letters with these IDs. `settled` gets the IDs that no longer wait, and `reload` runs after each attempt. */
+export function redeliverSelected(group, ids, { settled, reload }) {
+  let isRewound = false, sent = 0;
+  openDialog({
+    title: t("Redeliver"),
+    target: [[t("Group"), group], [t("Dead letters"), number(ids.length)]],
+    text: effectText(),
+    fields: [toTopicField(), checkbox("again", t("Also send those that were redelivered before"))],
+    act: async ({ toTopic, again }) => {
+      const options = { group, msgId: ids.join(","), "to-topic": Boolean(toTopic) };
+      try {
+        // As a step of its own, it is not repeated when the response to the sending is lost.
+        if (again && !isRewound) await change("redeliver", { ...options, again: true, limit: 0 });
+        isRewound ||= Boolean(again);
+        const { messages, alreadyRedelivered, skipped, failure } = await redeliver(options);
+        const done = [...messages.map((row) => row.offsetMessageId), ...alreadyRedelivered];
+        // A broker without a record of them would send them again.
+        ids = ids.filter((id) => !done.includes(id));
+        sent += messages.length;
+        settled(done);
+        if (failure) throw new ApiError(failure.cause, failure.fix);
+        return [alreadyRedelivered.length > 0 && repeatedText(alreadyRedelivered.length), skipped.length > 0 && skippedText(skipped.length)].filter(Boolean);
+      } finally {
+        reload();
+      }
+    },
+    outcome: (remarks) => {
+      const text = [`${t("Redelivered:")} ${number(sent)}`, ...remarks].join(" · ");
+      return remarks.length > 0 ? { warning: text } : text;
+    },
+  });
+}
 
 /** Sends batches until none is left or `run.isStopped`. Updates `run`, and calls `onBatch` after each. */
 async function sendBatches(run, { again, ...options }, onBatch) {
@@ -20,6 +58,7 @@ async function sendBatches(run, { again, ...options }, onBatch) {
     const batch = await redeliver({ ...options, all: true, limit: BATCH, until, again: again && !until });
     until = batch.until;
     run.sent += batch.messages.length;
+    run.repeated += batch.alreadyRedelivered.length;
     run.skipped += batch.skipped.length;
     run.remaining = batch.remaining;
     run.warnings.push(...(batch.warnings ?? []));
@@ -28,32 +67,35 @@ async function sendBatches(run, { again, ...options }, onBatch) {
   } while (run.remaining > 0 && !run.isStopped);
 }
 
-const progressText = ({ sent, skipped, remaining }) => `${t("Redelivered:")} ${number(sent)} / ${number(sent + skipped + remaining)}`;
+const progressText = ({ sent, repeated, skipped, remaining }) => `${t("Redelivered:")} ${number(sent)} / ${number(sent + repeated + skipped + remaining)}`;
 
 function outcome(run, error) {
   const isDone = !error && run.remaining === 0;
   return [
     el("p", { class: isDone && !run.skipped && !run.warnings.length ? "good" : "warn" }, progressText(run), " · ", isDone ? t("Finished.") : t("Stopped. Redeliver all continues with the rest.")),
-    error?.status === 0 && el("p", { class: "warn" }, t("The last response was lost, so more may have been redelivered.")),
-    run.skipped > 0 && el("p", { class: "note warn" }, `${t("Skipped, because their original topic is unknown or deleted:")} ${number(run.skipped)}`),
+    error && isUncertain(error) && el("p", { class: "warn" }, t("The last response was lost, so more may have been redelivered.")),
+    run.repeated > 0 && el("p", { class: "soft" }, repeatedText(run.repeated)),
+    run.skipped > 0 && el("p", { class: "note warn" }, skippedText(run.skipped)),
     ...warningNotes(run.warnings),
     error && errorNote(error),
   ];
 }
 
-/** The counts of a group's dead letters, which `loadCounts` resolves to, and the button that redelivers them. */
-export function redeliverAll(group, loadCounts) {
+/** The counts of a group's dead letters, which `loadCounts` resolves to, and the button that redelivers them. `onCounts` gets the latest. */
+export function redeliverAll(group, loadCounts, onCounts) {
   const counts = el("div", { class: "fill" }, t("Loading…")), status = el("div", { role: "status", tabindex: -1 });
   let run, latest = 0;
   const refresh = async () => {
-    const own = ++latest, { count, pending, error } = await loadCounts().catch((error) => ({ error }));
+    const own = ++latest, loaded = await loadCounts().catch((error) => ({ error })), { count, pending, error } = loaded;
     if (own !== latest) return;
+    onCounts(loaded);
     fill(counts, error ? loadingNote(error) : [`${t("Dead letters")}: `, el("b", {}, number(count)), ` · ${t("Left to redeliver")}: `, el("b", {}, number(pending))]);
     button.disabled = Boolean(run) || !count;
   };
   const stop = () => { if (run) run.isStopped = true; };
   const start = async (options, remaining) => {
-    run = { sent: 0, skipped: 0, warnings: [], remaining };
+    if (run) return;
+    run = { sent: 0, repeated: 0, skipped: 0, warnings: [], remaining };
     const bar = el("progress", { "aria-label": t("Redeliver all") }), text = el("span", {}, progressText(run));
     const stopButton = el("button", { click: () => { stop(); fill(stopButton, t("Stopping…")); } }, t("Stop"));
     fill(status, el("div", { class: "bar" }, bar, text, stopButton));
@@ -73,7 +115,8 @@ export function redeliverAll(group, loadCounts) {
     const { count, pending } = await loadCounts();
     openDialog({
       title: t("Redeliver all"),
-      text: `${t("Left to redeliver")}: ${number(pending)}. ${t("They are redelivered to this group only, and remain in this list.")} ${t("Leaving this page stops the redelivery.")}`,
+      target: [[t("Group"), group], [t("Left to redeliver"), number(pending)]],
+      text: `${effectText()} ${t("Leaving this page stops the redelivery.")}`,
       fields: [toTopicField(), count > pending && checkbox("again", `${t("Also send those that were redelivered before:")} ${number(count - pending)}`, pending === 0)],
       act: (values) => values,
       done: ({ toTopic, again }) => start({ group, "to-topic": Boolean(toTopic), again: Boolean(again) }, again ? count : pending),

@@ -15,7 +15,7 @@ export const waitingText = (row) => ({ timer: t("timer message"), delayed: t("de
 export const isMissingTopic = (error) => Boolean(error.fix?.includes("mqadmin topicList"));
 
 /** A table of messages in the given order. `selectBox` returns the checkbox of a row. */
-export function rowTable(rows, selectBox, whenEmpty = t("No message was found.")) {
+export function rowTable(rows, selectBox, whenEmpty = t("No message was found."), moreColumns = []) {
   const stored = (row) => el("span", {}, el("a", { href: link("message", topicOf(row), row.offsetMessageId) }, time(row.storeTimestamp)),
     row.waiting && el("div", { class: "warn" }, waitingText(row)));
   return table([
@@ -26,7 +26,7 @@ export function rowTable(rows, selectBox, whenEmpty = t("No message was found.")
     [t("Queue"), (row) => (row.waiting ? "–" : row.queueId), "n"],
     [t("Offset"), (row) => (row.waiting ? "–" : number(row.queueOffset)), "n"],
     [t("Body"), bodyPreview],
-  ].filter(Boolean), rows, whenEmpty);
+  ].filter(Boolean).concat(moreColumns), rows, whenEmpty);
 }
 
 export function warningNotes(warnings) {
@@ -72,7 +72,7 @@ export function searchPages(query, { render = rowTable, whenFailed = loadingNote
   }
   fill(content, el("p", { class: "soft" }, t("Loading…")));
   show(0);
-  return el("div", {}, bar, content);
+  return Object.assign(el("div", {}, bar, content), { reload: () => show(page) });
 }
 
 /** A button that saves every message of the searches that `queries` returns as JSON lines. `status` shows the progress. */

@@ -11,6 +11,24 @@ export const CAUSES = [
   ["topic {topic} does not support {action}, because {cause}", "The messages of topic {topic} can neither expire nor be purged. {cause}", "主题 {topic} 的消息不能过期，也不能清空。{cause}"],
   ["was not moved for group {group}: {cause}", "The message was not moved. {cause}", "消息未被移走。{cause}"],
 
+  // Redeliveries.
+  ["no consumer of group {group} has registered with a broker", "Group {group} has no consumer. Start one.", "消费组 {group} 没有消费者，请先启动一个。"],
+  ["no client of consumer group {group} is connected", "Group {group} has no consumer. Start one.", "消费组 {group} 没有消费者，请先启动一个。"],
+  ["no consumer of group {group} subscribes to topic {topic}", "No consumer of group {group} subscribes to topic {topic}. Start one.", "消费组 {group} 没有订阅主题 {topic} 的消费者，请先启动一个。"],
+  ["confirmed that it reads the retry topic", "No consumer has confirmed that it reads retries. Choose “Send to the original topic instead”.", "没有消费者确认会读取重试消息。请选择发送到原主题。"],
+  ["consumes in order and does not process its retry topic", "The group consumes in order, and reads no retries. Choose “Send to the original topic instead”.", "该消费组按顺序消费，不读取重试消息。请选择发送到原主题。"],
+  ["has consumers that do not read its retry topic", "Some consumers of the group read no retries. Choose “Send to the original topic instead”.", "该消费组的部分消费者不读取重试消息。请选择发送到原主题。"],
+  ["broadcasts, and its clients do not process its retry topic", "The group broadcasts, and reads no retries. Choose “Send to the original topic instead”.", "该消费组为广播模式，不读取重试消息。请选择发送到原主题。"],
+  ["redelivering all dead letters needs every master; {broker}: ", "{broker} has no available master. Start it first.", "{broker} 没有可用的主节点，请先启动它。"],
+  ["{broker} has no master, which records what was redelivered", "{broker} has no available master. Start it first.", "{broker} 没有可用的主节点，请先启动它。"],
+  ["the broker became a slave during the redelivery", "The master has changed. Try again.", "主节点已变更，请重试。"],
+  ["the redelivery was not replicated in time", "The change was not replicated in time. Try again.", "更改未能及时复制，请重试。"],
+  ["{broker} returned {status}, so it may lose the copy of ", "{broker} may lose the last copy ({status}). Restore its slave or disk, and try again.", "{broker} 可能丢失最后一条副本（{status}）。请恢复其从节点或磁盘后重试。"],
+  ["another redelivery is sending ", "Another redelivery is running, or was interrupted. Try again in 30 seconds.", "另一次重新投递正在进行或已中断，请在 30 秒后重试。"],
+  ["no longer has the dead letter at offset", "A dead letter no longer exists.", "某条死信已不存在。"],
+  ["alternate with waiting ones more than", "Too many dead letters wait between redelivered ones. Redeliver the older ones first.", "已投递的死信之间夹杂了过多待投递的死信，请先重新投递较早的死信。"],
+  ["it does not record selected dead letters", "It does not record selected dead letters, so a later redelivery sends them again.", "该 Broker 不记录所选的死信，之后的重新投递会再次发送它们。"],
+
   // Outages.
   ["cannot connect to {address}: ", "The server is not reachable. Check that it is running.", "无法连接该服务器，请检查它是否在运行。", "unavailable"],
   ["all its brokers are down", "All its brokers are down.", "其所有 Broker 均已停止。", "unavailable"],

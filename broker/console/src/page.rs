@@ -56,6 +56,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/reset.js", SCRIPT, include_str!("../page/reset.js")),
     ("/unblock.js", SCRIPT, include_str!("../page/unblock.js")),
     ("/body-search.js", SCRIPT, include_str!("../page/body-search.js")),
+    ("/words-dead.js", SCRIPT, include_str!("../page/words-dead.js")),
     ("/redelivery.js", SCRIPT, include_str!("../page/redelivery.js")),
     ("/dead.js", SCRIPT, include_str!("../page/dead.js")),
     ("/messages.css", CSS, include_str!("../page/messages.css")),

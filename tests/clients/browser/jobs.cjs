@@ -173,7 +173,46 @@ async function a_failed_redelivery_reports_what_was_sent() {
   await page.locator('[role=alert]', { hasText: 'closed' }).waitFor();
   await permit(6);
   await rejects(redeliver(), { stdout: /to closed\n.*skipped.*\n.*to open\nredelivered 2 dead letters of mixed; 1 skipped\n/ });
-  match(await redeliver(), /^redelivered 0 /);
+  await rejects(redeliver(), { stdout: /redelivered 0 dead letters of mixed; 1 skipped\n/ });
+  await createTopic('deleted');
+  match(await redeliver(), /redelivered 1 dead letter of mixed\n/);
+  await seen.close();
+}
+
+async function repeated_clicks_and_lost_responses_send_no_dead_letter_twice() {
+  await createTopic('refunds');
+  const broker = await Remoting.connect(options.broker);
+  await broker.consume('10.0.0.7@4', 'refunder', 'refunds');
+  for (const body of ['a', 'b', 'c']) await broker.sendDeadLetter('refunder', 'refunds', body);
+  const resent = async () => (await mqadmin('message export', '-t', '%RETRY%refunder')).trim().split('\n').map((line) => JSON.parse(line).body).sort().join('');
+  const [page, seen] = await open(1400, 'en');
+  const submit = page.locator('dialog button[type=submit]'), rowOf = (body) => page.locator('tr', { has: page.getByText(body, { exact: true }) });
+  await go(page, 'dead/refunder');
+  for (const again of [false, true]) {
+    await rowOf('b').getByRole('checkbox').check();
+    await button(page, 'Redeliver').click();
+    match(await page.locator('dialog').innerText(), /refunder/);
+    await page.locator('[name=again]').setChecked(again);
+    await page.route('**/api/do/redeliver', async (route) => {
+      if (route.request().postDataJSON().again) return route.continue();
+      await route.fetch();
+      await route.abort();
+    }, { times: again ? 2 : 1 });
+    await submit.click();
+    await page.locator('dialog [role=alert]').waitFor();
+    await submit.click();
+    await page.locator('dialog').waitFor({ state: 'detached' });
+    await page.getByText('Redelivered: 0 · Not sent, because they were already redelivered: 1').last().waitFor();
+    await rowOf('b').getByText('was redelivered').waitFor();
+    equal(await resent(), again ? 'bb' : 'b');
+  }
+  await checkLayout(page, 'redelivered-selection');
+  await button(page, 'Redeliver all').dblclick();
+  await submit.dblclick();
+  await page.getByText('Redelivered: 2 / 2 · Finished.').waitFor();
+  equal([await resent(), await page.locator('dialog').count()], ['abbc', 0]);
+  await broker.sendDeadLetter('refunder', 'refunds', 'd');
+  await rowOf('d').getByText('awaits redelivery').waitFor();
   await seen.close();
 }
 
@@ -184,5 +223,6 @@ async function job_pages_fit() {
 const BRIEF = [
   lists_are_sorted_across_pages_and_reloads, one_queue_is_reset, a_body_search_is_bounded_and_continues,
   an_interrupted_redelivery_continues_without_duplicates, a_failed_redelivery_reports_what_was_sent,
+  repeated_clicks_and_lost_responses_send_no_dead_letter_twice,
 ];
 module.exports = options.brief ? BRIEF : [...BRIEF, job_pages_fit];

@@ -108,9 +108,13 @@ impl Search {
             let Some((place, message)) = merge.next().await else {
                 break;
             };
+            let broker_name = place.broker_name.clone();
             last = Some(place);
             if bodies.as_mut().is_none_or(|bodies| bodies.matches(&message)) {
-                let row = self.describe(context, &message);
+                let mut row = self.describe(context, &message);
+                if !self.whole && self.body_from.is_none() {
+                    row["brokerName"] = broker_name.into();
+                }
                 let texts = ["body", "bodyBase64", "storedBodyBase64"]
                     .iter()
                     .filter_map(|name| row[name].as_str());
