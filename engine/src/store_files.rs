@@ -3,7 +3,7 @@
 //! It includes the files of the broker and of `mqstore`. Tests fail on a file that is not listed here, and on an entry
 //! that docs/internals/format.md does not describe.
 
-use crate::commitlog_paths::PATH_LIST_NAME;
+pub use crate::commitlog_paths::PATH_LIST_NAME;
 use Handling::{Carried, Dropped, Recreated, Refused};
 use std::path::Path;
 
@@ -43,6 +43,8 @@ pub const SHARD_PREFIX: &str = "shard-";
 pub const UNFINISHED: &str = "import-unfinished";
 /// The source and arguments of the reshard that created the store.
 pub const RESHARD: &str = "reshard.json";
+/// A directory with the progress of the restore that is writing the store.
+pub const RESTORING: &str = "restoring";
 /// Marks [`crate::StoreState::Resynchronizing`].
 pub const RESYNC: &str = "resync.json";
 /// Marks [`crate::StoreState::CopyingApache`].
@@ -95,6 +97,7 @@ pub const FILES: &[StoreFile] = &[
     file(UNFINISHED, Refused, Refused, Refused),
     file("import-progress.json", Dropped, Dropped, Dropped),
     file(RESHARD, Dropped, Recreated, Dropped),
+    file(RESTORING, Dropped, Dropped, Dropped),
     file(RESYNC, Refused, Refused, Refused),
     file(MAY_LACK_MESSAGES, Recreated, Carried, Dropped),
     file(LOSS_ACCEPTED, Dropped, Dropped, Dropped),

@@ -7,23 +7,23 @@
 //! CLUSTER/BROKER/shard-00/checks/RANDOM
 //! ```
 //!
-//! A request that fails quickly is repeated a few times. So is a read that fails verification, because the bytes may
-//! have been corrupted in transit.
+//! A request that can still succeed is repeated ([`patience`]). So is a read that fails verification, because the bytes
+//! may have been corrupted in transit.
+
+mod patience;
 
 use crate::Error;
 use crate::catalog::ObjectId;
 use bytes::Bytes;
-use runtime::Instant;
+use patience::{Patience, brief_pause};
 use runtime::objects::{self, Bucket, Listed};
 use runtime::sync::join_all;
+use runtime::{Instant, file};
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-const ATTEMPTS: u32 = 4;
-const PAUSE: Duration = Duration::from_millis(25);
-/// No attempt begins later than this, so that a consumer gets its error in time.
-const RETRY_PERIOD: Duration = Duration::from_secs(3);
 /// An upload is read back in parts of this size, several at a time.
 const PART_SIZE: usize = 8 << 20;
 const PARTS_AT_ONCE: usize = 2;
@@ -38,6 +38,8 @@ pub struct Prefix {
     bucket: Bucket,
     group: Arc<str>,
     shard: u8,
+    patience: Option<Arc<Patience>>,
+    downloads: Option<Arc<Path>>,
 }
 
 impl Prefix {
@@ -48,7 +50,31 @@ impl Prefix {
             bucket,
             group: format!("{cluster_name}/{broker_name}").into(),
             shard: 0,
+            patience: None,
+            downloads: None,
         }
+    }
+
+    /// For a command: its requests outlast throttling and outages. `report` gets the error and the longest wait.
+    #[must_use]
+    pub fn patient(self, report: fn(&Error, Duration)) -> Prefix {
+        let patience = Some(Arc::new(Patience::new(report)));
+        Prefix { patience, ..self }
+    }
+
+    /// Keeps verified objects in a directory, and reads them from there. Objects never change, so they stay valid.
+    #[must_use]
+    pub fn keeping_downloads_in(self, directory: &Path) -> Prefix {
+        let downloads = Some(directory.into());
+        Prefix { downloads, ..self }
+    }
+
+    fn download_path(&self, name: &str, range: &Range<u64>) -> Option<PathBuf> {
+        let (directory, id) = self
+            .downloads
+            .as_ref()
+            .zip(name.strip_prefix(OBJECTS)?.strip_prefix('/'))?;
+        (range.start == 0).then(|| directory.join(format!("{:02}-{id}-{}", self.shard, range.end)))
     }
 
     /// The prefix of another shard of the same group.
@@ -189,13 +215,23 @@ impl Prefix {
         range: Range<u64>,
         decode: impl AsyncFn(Bytes) -> Result<T, String>,
     ) -> Result<T, Error> {
+        let path = self.download_path(name, &range);
+        if let Some(path) = &path
+            && let Ok(bytes) = file::read(path).await
+            && let Ok(decoded) = decode(bytes.into()).await
+        {
+            return Ok(decoded);
+        }
         let mut attempts = 0..1;
         loop {
             let bytes = self.get(name, range.clone()).await?;
             let decoded = match bytes.len() as u64 == range.end - range.start {
-                true => decode(bytes).await,
+                true => decode(bytes.clone()).await,
                 false => Err(format!("it ends before byte {}", range.end)),
             };
+            if let Some(path) = path.as_ref().filter(|_path| decoded.is_ok()) {
+                let _downloaded_again = file::replace_private(path, bytes.into()).await;
+            }
             if decoded.is_ok() || attempts.next().is_none() {
                 return decoded.map_err(|reason| self.corrupt(name, reason));
             }
@@ -253,20 +289,25 @@ impl Prefix {
     ) -> Result<T, Error> {
         let (began, mut attempt) = (Instant::now(), 1);
         loop {
-            match request().await {
-                Err(objects::Error::Unavailable(_)) if attempt < ATTEMPTS && began.elapsed() < RETRY_PERIOD => {
-                    runtime::sleep(PAUSE * attempt * attempt).await;
-                    attempt += 1;
+            let cause = match request().await {
+                Ok(response) => {
+                    self.patience.iter().for_each(|patience| patience.note_response());
+                    return Ok(response);
                 }
-                Err(cause) => {
-                    return Err(Error::Request {
-                        action,
-                        name: self.url(name),
-                        cause,
-                    });
-                }
-                Ok(response) => return Ok(response),
-            }
+                Err(cause) => cause,
+            };
+            let error = Error::Request {
+                action,
+                name: self.url(name),
+                cause,
+            };
+            let pause = match &self.patience {
+                _ if !error.is_transient() => None,
+                Some(patience) => patience.pause(&error, attempt, began.elapsed()),
+                None => brief_pause(attempt, began.elapsed()),
+            };
+            runtime::sleep(pause.ok_or(error)?).await;
+            attempt += 1;
         }
     }
 }

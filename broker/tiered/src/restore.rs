@@ -57,21 +57,19 @@ pub enum Error {
     Unsteady(String),
     #[error(
         "a broker has written to {0} during the restore, and the bucket was not taken over; fix: stop all brokers of the \
-         group, empty the store directory and restore again"
+         group, and run the command again"
     )]
     StillWritten(String),
     #[error(
-        "the takeover stopped after {done} of {shards} shards, and may have included the next; empty the store directory \
-         and restore again after resolving this: {cause}"
+        "the takeover stopped after {done} of {shards} shards, and may have included the next; run the command again \
+         after resolving this: {cause}"
     )]
     Takeover {
         done: usize,
         shards: usize,
         cause: crate::Error,
     },
-    #[error(
-        "the bucket was taken over, but the store is unfinished; empty its directory and restore again after resolving this: {0}"
-    )]
+    #[error("the bucket was taken over, but the store is unfinished; run the command again after resolving this: {0}")]
     Unfinished(engine::Error),
     #[error("the new store rejected the records of shard {}: {}", .0.shard, .0.cause)]
     Rejected(#[from] engine::WriteRejected),

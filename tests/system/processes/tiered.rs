@@ -333,7 +333,15 @@ fn a_bucket_of_the_first_format_is_restored() {
     // Naming the default commitlog directory must not make it a separate one.
     let (file, directory) = (file.display(), store.display());
     let restore = format!("tiered restore --take-over -c {file} {directory} --commitlog {directory}/commitlog");
+    // The first run writes the store and takes the bucket over, but cannot write its last file.
+    let obstacle = store.join("may-lack-messages");
+    for directory in [&obstacle, &store.join("restoring")] {
+        std::fs::create_dir_all(directory).unwrap();
+    }
+    assert!(expect(1, "mqstore", &restore).contains("the store is unfinished"));
+    std::fs::remove_dir(&obstacle).unwrap();
     expect(0, "mqstore", &restore);
+    assert!(!store.join("restoring").exists());
 
     let servers = Separate::with(&Setup::new(FlushMode::Async).store(&store).line(&lines));
     let (name_server, broker) = (servers.ports.namesrv_address(), servers.ports.broker_address());

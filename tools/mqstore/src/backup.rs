@@ -7,6 +7,8 @@ pub(super) mod command;
 mod create;
 mod cursor;
 pub(super) mod cut;
+pub(crate) mod destination;
+mod journal;
 mod manifest;
 pub(super) mod repository;
 mod restore;
@@ -63,7 +65,7 @@ pub enum Error {
         "failed to take a consistent backup of shard {shard}: {reason}; fix: run the command again, with a higher --rate if one is set"
     )]
     Changed { shard: u8, reason: &'static str },
-    #[error("{} is not empty; fix: restore into a new directory, or delete what an interrupted restore left", .0.display())]
+    #[error("{} is not empty; fix: restore into a new directory", .0.display())]
     NotEmpty(PathBuf),
     #[error("failed to create an event loop: {0}")]
     EventLoop(String),

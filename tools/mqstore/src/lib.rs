@@ -32,7 +32,8 @@ pub mod record_file;
 pub mod repair;
 pub mod resend;
 pub mod reshard;
-pub mod scan;
+pub mod retries;
+mod scan;
 pub mod stats;
 #[cfg(test)]
 mod tests;

@@ -4,6 +4,7 @@ mod selection;
 
 use super::filter::Filter;
 use super::record_file::RecordFile;
+use crate::retries::{is_throttled, retry};
 use client::{Client, Message, Producer, SendStatus};
 use protocol::message::properties::names;
 use protocol::message::record::RecordView;
@@ -112,9 +113,9 @@ async fn send(producer: &Producer, broker_name: Option<&str>, message: &Message,
         .ok()
         .and_then(|id| queues.get(id.checked_rem(queues.len())?));
     let queue = queues.iter().find(|queue| queue.queue_id == queue_id).or(fallback);
-    let result = producer
-        .send_to(queue.ok_or("no writable queue at the destination")?, message)
-        .await;
+    let queue = queue.ok_or("no writable queue at the destination")?;
+    // After any other error, the message may be stored.
+    let result = retry(is_throttled, async || producer.send_to(queue, message).await).await;
     match result.map_err(|error| error.to_string())?.status {
         SendStatus::Ok => Ok(()),
         status => Err(format!("the broker responded {}", status.name())),

@@ -3,20 +3,21 @@
 mod broker_file;
 mod restore_report;
 
-use crate::backup::{self, repository};
+use crate::backup::{self, destination::Destination};
 use crate::migrate::progress::Reporter;
 use broker_file::BrokerFile;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use engine::Position;
-use indicatif::HumanBytes;
+use indicatif::{HumanBytes, HumanDuration};
 use mqadmin::output::{self, FAILED, Format, counted, json_line};
 use restore_report::RestoreReport;
 use runtime::probe::{IoPath, Refusal};
 use serde_json::json;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 use tiered::catalog::Class;
 use tiered::prefix::Prefix;
 use tiered::restore::{self, Loss, Plan, Restore, Users};
@@ -70,10 +71,10 @@ enum Action {
 struct RestoreArgs {
     #[command(flatten)]
     source: Source,
-    /// Directory of the new store, which must be empty
+    /// Directory of the new store, which must be empty or hold an interrupted restore
     #[arg(value_name = "DIR", required_unless_present = "dry_run")]
     store: Option<PathBuf>,
-    /// Separate commitlog directory of the new store (storePathCommitLog), which must be empty
+    /// Separate commitlog directory of the new store (storePathCommitLog)
     #[arg(long, value_name = "DIR")]
     commitlog: Option<PathBuf>,
     /// Confirm that the bucket passes to the new store, so that no broker of the old one can use it again
@@ -158,7 +159,7 @@ impl Command<'_> {
             action;
         let file = BrokerFile::read(&source.config)?;
         let bucket = objects::open(&file.location.clone().existing(), objects::Priority::Normal).await?;
-        let prefix = Prefix::new(bucket, &file.cluster_name, &file.broker_name);
+        let prefix = Prefix::new(bucket, &file.cluster_name, &file.broker_name).patient(report_wait);
         let mut is_intact = true;
         match action {
             Action::Status(_) => self.status(&prefix).await?,
@@ -273,19 +274,25 @@ impl Command<'_> {
             users,
             delay_levels: file.delay_levels,
         };
-        self.create_store(&restore, &arguments.accept_loss, report)
+        self.create_store(restore, &arguments.accept_loss, report)
             .await
             .map(|()| true)
     }
 
-    async fn create_store(&mut self, restore: &Restore, accepted: &[Loss], report: RestoreReport) -> Result<(), Error> {
-        let directories: Vec<&Path> = restore
-            .commitlog
-            .iter()
-            .chain([&restore.to])
-            .map(PathBuf::as_path)
-            .collect();
-        repository::create_empty(&directories)?;
+    /// An interrupted run leaves its downloads. The store is built from them again, because the bucket may have changed.
+    async fn create_store(
+        &mut self,
+        mut restore: Restore,
+        accepted: &[Loss],
+        report: RestoreReport,
+    ) -> Result<(), Error> {
+        let destination = Destination::open(&restore.to, restore.commitlog.as_deref())?;
+        destination.delete_store()?;
+        if has_room_for_downloads(&restore).await? {
+            restore.prefix = restore.prefix.keeping_downloads_in(&destination.work);
+        } else {
+            destination.delete_work()?;
+        }
         let plan = Plan::read(&restore.prefix, &restore.users, report.configured).await?;
         if let Err(refusal) = plan.check_losses(accepted) {
             report.write(self.out, &plan.report)?;
@@ -293,12 +300,33 @@ impl Command<'_> {
         }
         let progress = &mut |done, all| self.reporter.report("restoring", done, all);
         let restored = restore.apply(plan, accepted, progress).await?;
+        destination.finish()?;
         Ok(RestoreReport {
             is_done: true,
             ..report
         }
         .write(self.out, &restored)?)
     }
+}
+
+/// The store must not lack the space that the downloads take.
+async fn has_room_for_downloads(restore: &Restore) -> Result<bool, Error> {
+    let shards = restore::load_all(&restore.prefix).await?;
+    let objects = shards
+        .iter()
+        .flat_map(|(_head, catalog, _chain)| catalog.objects().values());
+    let needed = objects.filter(|object| !matches!(object.class, Class::Tiered(_)));
+    let bytes: u64 = needed.map(|object| object.size).sum();
+    let space = runtime::file::disk_space(&restore.to).await;
+    Ok(space.is_ok_and(|space| space.available / 4 >= bytes))
+}
+
+fn report_wait(error: &tiered::Error, limit: Duration) {
+    let _closed = writeln!(
+        io::stderr(),
+        "warning: {error}; retrying for up to {}",
+        HumanDuration(limit)
+    );
 }
 
 fn time(time_ms: i64) -> String {

@@ -42,6 +42,42 @@ fn restore_store(world: &World, key: Option<&'static str>) -> Result<Restored, E
 }
 
 #[test]
+fn a_restore_outlasts_an_outage_and_keeps_its_downloads() {
+    let world = world("");
+    send(&world, "T", 0..4, false);
+    ok(world.send_with("timer", 0, "TIMER_DELAY_SEC\u{1}200\u{2}", b"m0"));
+    world.run_for(40);
+    let simulation = &world.simulation;
+    simulation.kill(world.broker);
+    let node = super::copy_matrix::new_node(&world);
+    let patient = simulation.on(node, || prefix().patient(|_error, _limit| {}));
+    let read = || {
+        let prefix = patient.clone().keeping_downloads_in("/downloads".as_ref());
+        async move {
+            runtime::file::create_directory("/downloads".as_ref()).await.unwrap();
+            let plan = tiered::restore::Plan::read(&prefix, &Users::Skip, tiered::restore::Expiry::SHORTEST).await;
+            plan.map(|plan| plan.report.damage.len()).ok()
+        }
+    };
+    assert_eq!(simulation.block_on(node, read(), LIMIT).unwrap(), Some(0));
+    for (key, bytes) in simulation
+        .objects()
+        .into_iter()
+        .filter(|(key, _bytes)| key.contains("/objects/"))
+    {
+        simulation.set_object(&key, Some(vec![0; bytes.len()].into()));
+    }
+    simulation.set_object_faults(runtime::sim::ObjectFaults {
+        failed: runtime::sim::MILLION,
+        ..runtime::sim::ObjectFaults::default()
+    });
+    let reading = simulation.on(node, || runtime::spawn(read()));
+    world.run_for(300);
+    simulation.set_object_faults(runtime::sim::ObjectFaults::default());
+    assert_eq!(simulation.block_on(node, reading, LIMIT).unwrap(), Some(Some(0)));
+}
+
+#[test]
 fn a_restore_has_everything_up_to_its_recovery_point_and_reuses_no_offset() {
     let world = world("enableLmq=true\nenableMultiDispatch=true\n");
     create_topic(&world, "C", 1, "+cleanup.policy=COMPACTION");

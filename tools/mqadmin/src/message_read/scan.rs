@@ -41,6 +41,7 @@ pub(crate) struct Scan<'a> {
     pub(super) tags: &'a str,
     /// Whether offsets without a message are expected, and so are no failure.
     pub(super) is_probe: bool,
+    has_advanced: bool,
 }
 
 impl Replica {
@@ -53,6 +54,7 @@ impl Replica {
             group: TOOLS_GROUP,
             tags: subscription::ALL,
             is_probe: false,
+            has_advanced: false,
         }
     }
 
@@ -83,8 +85,18 @@ impl Scan<'_> {
         let (began, patience) = (Instant::now(), self.replica.context.scan_patience);
         while !self.unread.is_empty() {
             match self.step().await {
-                Ok(Some(messages)) => return Ok(Some(messages)),
+                Ok(Some(messages)) => {
+                    self.has_advanced = true;
+                    return Ok(Some(messages));
+                }
                 Ok(None) => {}
+                // The broker may be restarting, and a long read would have to start over.
+                Err(Error::Client(client::Error::NoAnswer { .. }))
+                    if self.has_advanced && began.elapsed() < patience =>
+                {
+                    runtime::sleep(RETRY_PAUSE).await;
+                    continue;
+                }
                 Err(error)
                     if matches!(
                         error.code(),

@@ -7,7 +7,7 @@ use super::cursor::Cursor;
 use super::cut::{self, ShardCut};
 use super::manifest::{Chunk, DataFile, Manifest, ShardCopy, Summary, VERSION};
 use super::repository::Repository;
-use super::{Error, Progress};
+use super::{Error, Progress, journal};
 use crate::files::StoreFiles;
 use crate::overlap::check_separate;
 use serde::Serialize;
@@ -109,7 +109,7 @@ impl Backup {
         Ok(files)
     }
 
-    /// The chunks of each shard in the newest readable backup.
+    /// The chunks of each shard in the newest readable backup, followed by those of an interrupted run.
     fn previous_chunks(&self, copier: &mut Copier<'_>) -> Result<Vec<Vec<Chunk>>, Error> {
         let store = copier.files.description;
         let mut chunks = vec![Vec::new(); usize::from(store.shards.get())];
@@ -133,7 +133,9 @@ impl Backup {
             }
             break;
         }
-        copier.delete_unused();
+        if !journal::replay(copier.repository, copier.files, &mut chunks)? {
+            copier.delete_unused();
+        }
         Ok(chunks)
     }
 }
@@ -206,7 +208,10 @@ impl Copier<'_> {
         cursor.chain.previous = chunks.last().map(|last| last.last_seal_crc);
         while cursor.chain.position < cut.end {
             match self.copy_chunk(&mut cursor, cut.end)? {
-                Some(chunk) => chunks.push(chunk),
+                Some(chunk) => {
+                    journal::append(self.repository, self.files, cut.shard.get(), chunk.clone())?;
+                    chunks.push(chunk);
+                }
                 None if cursor.skip_corrupt()? => {}
                 None => break,
             }

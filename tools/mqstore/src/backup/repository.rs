@@ -70,7 +70,7 @@ impl Repository {
         }
     }
 
-    fn data(&self) -> PathBuf {
+    pub(super) fn data(&self) -> PathBuf {
         self.directory.join("data")
     }
 
@@ -241,7 +241,7 @@ pub(super) fn is_empty(directory: &Path) -> Result<bool, Error> {
 }
 
 /// Creates the directories of a new store, after checking that none of them has any content.
-pub(crate) fn create_empty(directories: &[&Path]) -> Result<(), Error> {
+pub(super) fn create_empty(directories: &[&Path]) -> Result<(), Error> {
     for directory in directories {
         if crate::files::exists(directory)? && !is_empty(directory)? {
             return Err(Error::NotEmpty(directory.to_path_buf()));

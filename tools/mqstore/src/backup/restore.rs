@@ -2,12 +2,14 @@
 //!
 //! The store gets a new id ([`engine::backup`]), and none of the files that make a broker a member of its group. It is
 //! marked as an unfinished import until everything is verified and durable, so no broker starts on a part of it.
+//! A later run with the same backup keeps the id and the segments that are durable.
 
+use super::destination::{Destination, SOURCE};
 use super::manifest::{Chunk, DataFile, Manifest, ShardCopy, Summary};
-use super::repository::{Repository, create_empty, create_private_directory, private_file, write_private};
+use super::repository::{Repository, create_private_directory, private_file, write_private};
 use super::verify::{read_chunk, read_file};
 use super::{Error, Progress};
-use crate::files::{CHECKPOINTS, sync_directory};
+use crate::files::{CHECKPOINTS, exists, read_if_exists, sync_directory};
 use crate::overlap::check_separate;
 use engine::store_files::QUEUE_FLOORS;
 use engine::{StoreIdentity, StoreLayout, StoreOptions};
@@ -56,31 +58,55 @@ impl Restore {
         for directory in &directories {
             check_separate([&self.from], directory)?;
         }
-        create_empty(&directories)?;
+        let destination = Destination::open(&self.to, self.commitlog.as_deref())?;
+        let store_id = self.resume(&destination, &manifest)?;
         let work = async {
-            let layout = engine::prepare_store(&self.options(&manifest)).await?;
+            let layout = engine::prepare_store(&self.options(&manifest, store_id)).await?;
             let mut writer = StoreWriter {
                 repository: &repository,
                 manifest: &manifest,
                 layout: &layout,
+                work: &destination.work,
                 progress,
                 bytes: (0, manifest.bytes()),
             };
             for (shard, copy) in layout.shards().shards().zip(&manifest.shards) {
                 writer.write_shard(shard, copy)?;
             }
-            engine::finish_restore(&layout).await?;
-            Ok::<_, Error>(layout.store_id())
+            Ok::<_, Error>(engine::finish_restore(&layout).await?)
         };
         let done = runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), work);
-        let store_id = done.map_err(|error| Error::EventLoop(error.to_string()))??;
+        done.map_err(|error| Error::EventLoop(error.to_string()))??;
+        destination.finish()?;
         Ok(Restored {
             backup: Summary::of(&manifest),
             new_store_id: format!("{store_id:016x}"),
         })
     }
 
-    fn options(&self, manifest: &Manifest) -> StoreOptions {
+    /// Returns the id of the new store. The work of an interrupted run is kept if it had the same source and directories.
+    fn resume(&self, destination: &Destination, manifest: &Manifest) -> Result<u64, Error> {
+        let (id, commitlog) = (
+            manifest.id,
+            self.commitlog.as_deref().unwrap_or(Path::new("")).display(),
+        );
+        let source = format!("{:016x} {id} {} {commitlog}\n", manifest.store_id, manifest.started_ms);
+        let path = destination.work.join(SOURCE);
+        let text = String::from_utf8(read_if_exists(&path)?.unwrap_or_default()).unwrap_or_default();
+        let known = text
+            .strip_prefix(&source)
+            .and_then(|rest| rest.strip_suffix('\n')?.parse().ok());
+        if let Some(store_id) = known {
+            return Ok(store_id);
+        }
+        destination.delete_work()?;
+        destination.delete_store()?;
+        let store_id = runtime::rng::random_u64();
+        write_private(&path, format!("{source}{store_id}\n").as_bytes())?;
+        Ok(store_id)
+    }
+
+    fn options(&self, manifest: &Manifest, store_id: u64) -> StoreOptions {
         let shards = u8::try_from(manifest.shards.len()).unwrap_or(u8::MAX);
         let mut options = StoreOptions::new(&self.to, shards);
         options.segment_size = manifest.segment_size;
@@ -88,7 +114,7 @@ impl Restore {
         options.importing = true;
         options.copy_of = Some(StoreIdentity {
             format: manifest.store_format,
-            store_id: runtime::rng::random_u64(),
+            store_id,
             shards,
             segment_size: manifest.segment_size,
         });
@@ -100,6 +126,8 @@ struct StoreWriter<'a> {
     repository: &'a Repository,
     manifest: &'a Manifest,
     layout: &'a StoreLayout,
+    /// It has an empty file for each durable segment.
+    work: &'a Path,
     progress: Progress<'a>,
     /// The bytes written, and their total.
     bytes: (u64, u64),
@@ -121,7 +149,16 @@ impl StoreWriter<'_> {
         let base_of = |chunk: &Chunk| chunk.from - chunk.from % segment_size;
         for chunks in copy.chunks.chunk_by(|one, next| base_of(one) == base_of(next)) {
             let base = chunks.first().map_or(0, base_of);
-            self.write_segment(&commitlog.join(format!("{base:020}")), chunks, &restored)?;
+            let (path, mark) = (
+                commitlog.join(format!("{base:020}")),
+                self.work.join(format!("{shard}-{base}")),
+            );
+            if exists(&mark)? && exists(&path)? {
+                self.bytes.0 += chunks.iter().map(|chunk| chunk.file.bytes).sum::<u64>();
+                continue;
+            }
+            self.write_segment(&path, chunks, &restored)?;
+            private_file(&mark)?;
         }
         if let Some(file) = &copy.checkpoint {
             // Only a checkpoint has the metadata of deleted segments, so recovery needs one to fall back to.

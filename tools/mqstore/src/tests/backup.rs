@@ -166,6 +166,66 @@ fn no_broker_starts_on_the_result_of_a_failed_restore() {
     assert!(matches!(opened, Err(engine::Error::UnfinishedImport { .. })));
 }
 
+/// Runs a command that dies once it has copied this many bytes.
+fn interrupt<T>(bytes: u64, command: impl FnOnce(&mut dyn FnMut(u64, u64)) -> T) {
+    let mut progress = |done, _all| assert!(done < bytes, "interrupted");
+    assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| command(&mut progress))).is_err());
+}
+
+#[test]
+fn an_interrupted_backup_and_its_restore_continue_after_their_finished_segments() {
+    for commitlog in [None, Some("logs")] {
+        let (store, work) = (TestStore::new(), tempfile::tempdir().unwrap());
+        let (root, work, end) = (store.directory.path(), work.path(), store.verify().0.end);
+        interrupt(SEGMENT_SIZE * 3 / 2, |progress| backup_of(root, work).run(progress));
+        let created = back_up(root, work);
+        assert!(
+            created.copied_bytes <= end - SEGMENT_SIZE && created.warnings.is_empty(),
+            "{created:?}"
+        );
+
+        let restore = Restore {
+            from: work.join("backups"),
+            id: None,
+            to: work.join("restored"),
+            commitlog: commitlog.map(|name| work.join(name)),
+        };
+        interrupt(SEGMENT_SIZE * 5 / 4, |progress| restore.run(progress));
+        let mut first = None;
+        restore.run(&mut |done, _all| first = first.or(Some(done))).unwrap();
+        assert!(first > Some(SEGMENT_SIZE), "{first:?}");
+        assert!(matches!(restore.run(&mut |_, _| {}), Err(Error::NotEmpty(_))));
+        if commitlog.is_none() {
+            assert_eq!(recovered_end(&restore.to), end);
+        }
+    }
+}
+
+#[test]
+fn a_restore_replaces_only_the_unfinished_store_of_another_restore() {
+    let (store, work) = (TestStore::new(), tempfile::tempdir().unwrap());
+    let (root, work) = (store.directory.path(), work.path());
+    back_up(root, work);
+    append(root, b"later");
+    let end = back_up(root, work).backup.shards[0].end;
+    let restore = |id, commitlog: Option<&Path>| Restore {
+        from: work.join("backups"),
+        id: Some(id),
+        to: work.join("restored"),
+        commitlog: commitlog.map(Path::to_owned),
+    };
+    interrupt(SEGMENT_SIZE * 5 / 4, |progress| restore(1, None).run(progress));
+    assert!(matches!(
+        restore(2, Some(root)).run(&mut |_, _| {}),
+        Err(Error::NotEmpty(_))
+    ));
+    restore(2, None).run(&mut |_, _| {}).unwrap();
+    assert_eq!(recovered_end(&work.join("restored")), end);
+    // A kill can leave this directory in a finished store.
+    fs::create_dir(work.join("restored/restoring")).unwrap();
+    assert!(matches!(restore(1, None).run(&mut |_, _| {}), Err(Error::NotEmpty(_))));
+}
+
 #[test]
 fn a_cut_includes_a_topic_that_was_not_yet_written_but_no_later_message() {
     let directory = tempfile::tempdir().unwrap();

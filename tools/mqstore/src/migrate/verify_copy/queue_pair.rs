@@ -3,6 +3,7 @@
 use crate::import::converted;
 use crate::migrate::digest::checksum;
 use crate::migrate::plan::master::Error;
+use crate::retries::{is_throttled, retry};
 use bytes::Bytes;
 use client::{Admin, Client, PullConsumer};
 use protocol::ext::ExtText;
@@ -43,6 +44,15 @@ pub(super) struct Step {
 impl QueuePair {
     /// Compares the messages at the start of a range.
     pub(super) async fn step(&self, offsets: Range<i64>) -> Result<Step, Error> {
+        let can_pass = |error: &Error| match error {
+            Error::NoResponse { .. } | Error::Request(client::Error::NoAnswer { .. }) => true,
+            Error::Request(error) => is_throttled(error),
+            _ => false,
+        };
+        retry(can_pass, async || self.step_once(offsets.clone()).await).await
+    }
+
+    async fn step_once(&self, offsets: Range<i64>) -> Result<Step, Error> {
         if offsets.is_empty() {
             return Ok(Step {
                 next: offsets.end,
