@@ -30,6 +30,7 @@ mod second_site;
 mod spray;
 mod static_topics;
 mod stored;
+mod stories;
 mod takeover;
 mod tidy;
 mod waiting_kills;

@@ -2,7 +2,8 @@
 import { el, fill, time, span, link, number, errorNote, denialNote } from "./parts.js";
 import { t } from "./words.js";
 import { runQuery, isRestricted } from "./ask.js";
-import { topicOf, waitingText, isMissingTopic } from "./results.js";
+import { topicOf, waitingText } from "./results.js";
+import "./words-story.js";
 
 /** The page should open quickly, so its first scan is short. */
 const FIRST_SCAN_MIB = 16, LATER_SCAN_MIB = 256;
@@ -11,19 +12,24 @@ const RETRY = "%RETRY%", DEAD = "%DLQ%";
 const verdicts = () => ({
   WAITING: [t("waiting"), "warn"], IN_FLIGHT: [t("being consumed"), ""], CONSUMED: [t("consumed"), "good"], FILTERED_OUT: [t("filtered out"), ""],
   RETRYING: [t("retrying"), "warn"], DEAD_LETTER: [t("dead letter"), "bad"], EXPIRED: [t("expired"), "warn"], LOST: [t("lost"), "bad"],
-  IN_LANE: [t("left to its lane"), ""], RETURNED: [t("returned to its base"), "warn"],
+  IN_LANE: [t("left to its lane"), ""], RETURNED: [t("returned to its base"), "warn"], SKIPPED: [t("skipped"), "warn"],
 });
 
 const notes = () => ({
   BROADCASTING: t("The group broadcasts, so each client has its own status."),
   STATIC_TOPIC: t("The offsets of a static topic are not compared."),
-  FILTER_UNKNOWN: t("Unless the group's filter excludes it. The broker does not know that filter now."),
-  NO_OFFSET: t("The group has no offset in this queue, so its start position decides."),
   MAY_REPEAT: t("The group's offset has not passed it, so it may be delivered again."),
-  MAY_HAVE_EXPIRED: t("The group has passed it, but it may have expired or been lost first."),
-  SKIPPED: t("The group skipped it by a filter, its start position or a reset. It may have rewound since."),
+  NO_OFFSET: t("The group has no offset in this queue. Unless it broadcasts, its start position decides."),
+  REWOUND: t("The group had consumed it before its offset moved back."),
+  STARTED_LATER: t("The group started after it."),
+  RESET: t("A reset moved the group's offset past it."),
+  DROPPED: t("It was delivered, and the broker gave up on it without an acknowledgement."),
+  UNCOMMITTED: t("A consumer received it and may have processed it, but did not commit it."),
+  FILTERS_DIFFERED: t("A consumer received it, but may have had another filter than its group."),
+  UNRECORDED: t("The group has passed it, but the broker has no record of a delivery."),
+  REDELIVERED: t("Its dead letter was redelivered, but that copy was not found."),
   RETRIES_UNCHECKED: t("The group has passed it, but its retries and dead letters could not all be checked."),
-  LANE_OR_BASE: t("By the lane or by its base. It is older than the latest opening of the lane."),
+  OFFSET_ONLY: t("The group has passed it. This does not show that a consumer received it."),
   NOT_ONLINE: t("no consumer is connected"), PULL: t("pull consumer; status unknown"), FAILED_BEFORE: t("failed at least once and was sent for retry"),
 });
 
@@ -31,6 +37,7 @@ const eventKinds = () => ({
   SENT_BACK: [t("sent back for a retry"), "warn"], RETRY_QUEUED: [t("retry available"), "warn"], DEAD_LETTERED: [t("dead letter"), "bad"],
   DELIVERED: [t("delivered")], INVISIBLE_TIME_CHANGED: [t("invisible time changed")], ACKNOWLEDGED: [t("acknowledged")],
   ACKNOWLEDGED_OR_EXPIRED: [t("acknowledged late, or expired"), "warn"], OFFSET_PASSED: [t("the committed offset passed it")],
+  REDELIVERED: [t("dead letter redelivered")], REMOVED: [t("removed without an acknowledgement"), "warn"],
   SKIPPED: [t("skipped without a delivery")], RESET_PAST: [t("the offset was reset past it"), "warn"],
 });
 
@@ -60,7 +67,10 @@ function groupRow({ consumerGroup, verdict, note, events }, traces, isOpen) {
 
 /** What applies to all groups. A story's state is more recent than the record that the page has loaded. */
 function stateNote(one, state) {
-  if (state === "WITHDRAWN") return t("It is no longer pending, and not in its queue: it was rolled back, recalled, or deleted since.");
+  if (state === "WITHDRAWN") return t("It is no longer pending, and was not found in its queue.");
+  if (state === "ROLLED_BACK") return t("Its transaction was rolled back, by its producer or after the last transaction check. No group receives it.");
+  if (state === "RECALLED") return t("Its producer has recalled it. No group receives it.");
+  if (state === "UNKNOWN") return t("Only a master knows whether its transaction has ended.");
   if (state === "DELETED") return t("Its topic was deleted.");
   if (one.topic.startsWith(DEAD)) return [el("a", { href: link("dead", one.topic.slice(DEAD.length)) }, one.topic.slice(DEAD.length)), `: ${t("failed; it is a dead letter")}`];
   if (!one.waiting) return null;
@@ -70,38 +80,29 @@ function stateNote(one, state) {
   return [waitingText(one), when, `. ${t("Consumers receive a copy when it is delivered.")}`];
 }
 
-/** Adds the next part of a scan. Every part repeats the retries, and only one with other events can settle a verdict. */
+/** Adds the events of the next part of a scan. Every part repeats the retries. */
 function continued(story, next) {
-  const scanned = (group) => group.events.filter((event) => !event.topic);
   const groups = story.groups.map((group) => {
-    const later = next.groups.find((other) => other.consumerGroup === group.consumerGroup);
-    return later && scanned(later).length > 0 ? { ...later, events: [...scanned(group), ...later.events] } : group;
+    const later = next.groups.find((other) => other.consumerGroup === group.consumerGroup)?.events ?? [];
+    return { ...group, events: [...group.events, ...later.filter((event) => !event.topic)] };
   });
   return { ...next, groups };
 }
 
 /** For a broker or a user without stories: a group's verdict from Apache's status and a search for its copies. */
 async function estimate(one, { consumerGroup, trackType }) {
-  let isComplete = Boolean(one.messageId);
   const topics = one.messageId ? [RETRY + consumerGroup, `${RETRY}${consumerGroup}+${one.topic}`, `${RETRY}${consumerGroup}_${one.topic}`, DEAD + consumerGroup] : [];
-  const found = await Promise.all(topics.map(async (topic) => {
-    try {
-      const { messages, warnings } = await runQuery("message-search", { topic, key: one.messageId });
-      isComplete &&= warnings.every(({ kind }) => kind !== "failed");
-      return messages;
-    } catch (error) {
-      isComplete &&= isMissingTopic(error);
-      return [];
-    }
-  }));
+  // A search that fails only leaves the verdict unknown.
+  const found = await Promise.all(topics.map((topic) => runQuery("message-search", { topic, key: one.messageId }).then(({ messages }) => messages, () => [])));
   const events = found.flat().filter((copy) => copy.offsetMessageId !== one.offsetMessageId).map((copy) => ({
     timestamp: copy.storeTimestamp, topic: topicOf(copy), offsetMessageId: copy.offsetMessageId,
     kind: (copy.topic.startsWith(DEAD) && "DEAD_LETTERED") || (copy.waiting ? "SENT_BACK" : "RETRY_QUEUED"),
   }));
   // A group's offset also passes the messages that it failed to consume.
-  const ofCopies = events.some(({ kind }) => kind === "DEAD_LETTERED") ? ["DEAD_LETTER"] : events.length > 0 && ["UNKNOWN", "FAILED_BEFORE"];
+  const latest = events.toSorted((earlier, later) => earlier.timestamp - later.timestamp).at(-1);
+  const ofCopies = latest?.kind === "DEAD_LETTERED" ? ["DEAD_LETTER"] : events.length > 0 && ["UNKNOWN", "FAILED_BEFORE"];
   const [verdict, note] = ofCopies || ({
-    CONSUMED: isComplete ? ["CONSUMED"] : ["UNKNOWN", "RETRIES_UNCHECKED"], CONSUMED_BUT_FILTERED: ["FILTERED_OUT"], NOT_CONSUME_YET: ["WAITING"],
+    CONSUMED: ["UNKNOWN", "OFFSET_ONLY"], CONSUMED_BUT_FILTERED: ["UNKNOWN", "OFFSET_ONLY"], NOT_CONSUME_YET: ["WAITING"],
     CONSUME_BROADCASTING: ["UNKNOWN", "BROADCASTING"],
   }[trackType] ?? ["UNKNOWN", trackType]);
   return { consumerGroup, verdict, note, events };

@@ -2,7 +2,6 @@
 import { addWords } from "./words.js";
 
 addWords({
-  "By the lane or by its base. It is older than the latest opening of the lane.": "由泳道或其基线消费组消费。该消息早于泳道最近一次开启。",
   "left to its lane": "已留给其泳道",
   "returned to its base": "已交还基线消费组",
   "Also send those that were redelivered before:": "同时发送此前已重新投递的消息：",
@@ -23,7 +22,6 @@ addWords({
   "From (optional)": "开始时间（可选）",
   "Hex": "十六进制",
   "Indented JSON": "格式化 JSON",
-  "It is no longer pending, and not in its queue: it was rolled back, recalled, or deleted since.": "它已不再等待投递，也不在队列中：已回滚、已撤回，或之后已被删除。",
   "It was delivered to its queue.": "已投递到队列。",
   "Its topic was deleted.": "它的主题已被删除。",
   "Leaving this page stops the redelivery.": "离开此页面会停止投递。",
@@ -64,10 +62,7 @@ addWords({
   "The body cannot be decompressed. These are its stored bytes.": "消息体无法解压，以下是存储的原始字节。",
   "The consumption status is unknown.": "消费状态未知。",
   "The group broadcasts, so each client has its own status.": "广播消费，每个客户端有各自的状态。",
-  "The group has no offset in this queue, so its start position decides.": "消费组在此队列没有位点，是否收到取决于起始消费位置。",
-  "The group has passed it, but it may have expired or been lost first.": "消费组已越过该消息，但它可能在此之前已过期或丢失。",
   "The group has passed it, but its retries and dead letters could not all be checked.": "消费组已越过该消息，但未能查全重试和死信。",
-  "The group skipped it by a filter, its start position or a reset. It may have rewound since.": "消费组因过滤条件、起始位置或位点重置跳过了该消息，之后可能回溯过。",
   "The group's offset has not passed it, so it may be delivered again.": "消费位点尚未越过该消息，它可能再次投递。",
   "The last response was lost, so more may have been redelivered.": "最后一次响应丢失，实际投递的数量可能更多。",
   "The list keeps the newest": "列表保留的最新消息数：",
@@ -77,7 +72,6 @@ addWords({
   "This group has no dead letters.": "该消费组没有死信。",
   "Timeline": "时间线",
   "To (optional)": "结束时间（可选）",
-  "Unless the group's filter excludes it. The broker does not know that filter now.": "除非被消费组的过滤条件排除。Broker 目前不知道该过滤条件。",
   "Waiting for new messages.": "正在等待新消息。",
   "acknowledged": "已确认",
   "acknowledged late, or expired": "超时后确认，或已过期",

@@ -65,6 +65,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/results.js", SCRIPT, include_str!("../page/results.js")),
     ("/tail.js", SCRIPT, include_str!("../page/tail.js")),
     ("/words-messages.js", SCRIPT, include_str!("../page/words-messages.js")),
+    ("/words-story.js", SCRIPT, include_str!("../page/words-story.js")),
     ("/story.js", SCRIPT, include_str!("../page/story.js")),
     ("/messages.js", SCRIPT, include_str!("../page/messages.js")),
 ];

@@ -63,16 +63,6 @@ pub fn has_switched(context: &Context, group: &SubscriptionGroup) -> bool {
     current.as_deref().and_then(lane_of) != lane_of(group)
 }
 
-/// Whether the listener of a consumer with this filter receives a message.
-pub(crate) fn subscribes(own: &Filter, record: &RecordView<'_>) -> bool {
-    match own {
-        Filter::Tags(tags) => record
-            .property(names::TAGS)
-            .is_some_and(|tag| tags.contains_exactly(tag)),
-        _ => own.wants(record),
-    }
-}
-
 /// How many of the `count` messages in a range of offsets belong to a group. It is exact for a short range, and
 /// otherwise an estimate.
 pub async fn owned_count(

@@ -196,7 +196,7 @@ pub fn expressions(subscriptions: &[SubscriptionData]) -> Option<Expressions> {
     (!all.is_empty()).then_some(all)
 }
 
-fn expression(data: &SubscriptionData) -> String {
+pub(crate) fn expression(data: &SubscriptionData) -> String {
     if !subscription::is_tag_type(&data.expression_type) {
         return data.sub_string.trim().to_owned();
     }

@@ -12,6 +12,10 @@ impl<V: Default> ByQueue<V> {
         self.index_of(queue_id).ok().map(|index| &self.0[index].1)
     }
 
+    pub fn get_mut(&mut self, queue_id: QueueId) -> Option<&mut V> {
+        self.index_of(queue_id).ok().map(|index| &mut self.0[index].1)
+    }
+
     /// Also returns whether the entry is new.
     pub fn get_or_default(&mut self, queue_id: QueueId) -> (&mut V, bool) {
         let found = self.index_of(queue_id);
@@ -26,6 +30,12 @@ impl<V: Default> ByQueue<V> {
     #[must_use]
     pub fn entries(&self) -> &[(QueueId, V)] {
         &self.0
+    }
+
+    pub fn remove(&mut self, queue_id: QueueId) -> Option<V> {
+        let (_queue_id, value) = self.0.remove(self.index_of(queue_id).ok()?);
+        self.0.shrink_to_fit();
+        Some(value)
     }
 
     pub fn retain(&mut self, mut keeps: impl FnMut(&mut V) -> bool) {

@@ -203,15 +203,38 @@ pub struct Subscription {
     pub version: i64,
     /// The compiled filter, or the error from compiling it.
     pub filter: Result<Arc<Filter>, filter::Error>,
+    pub agreement: Agreement,
+}
+
+/// The versions that a group's members have announced for a topic. A pull names only the version of its client, which
+/// filters the response by its own tags.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Agreement {
+    /// The lowest version with the group's expression.
+    pub same_from: i64,
+    /// The highest version with another one.
+    pub other_up_to: Option<i64>,
+}
+
+impl Agreement {
+    /// Whether a client with this version has the group's expression. Some clients send 0 instead of their version.
+    #[must_use]
+    pub fn includes(self, version: i64) -> bool {
+        match self.other_up_to {
+            Some(other) => version > other && version >= self.same_from,
+            None => version == 0 || version >= self.same_from,
+        }
+    }
 }
 
 impl Subscription {
     /// Compiles a subscription from a heartbeat.
     #[must_use]
-    pub fn of(data: &SubscriptionData) -> Subscription {
+    pub fn of(data: &SubscriptionData, agreement: Agreement) -> Subscription {
         Subscription {
             version: data.sub_version,
             filter: Filter::of(data).map(Arc::new),
+            agreement,
         }
     }
 }

@@ -20,6 +20,7 @@ pub mod name_index;
 pub mod pair_map;
 pub mod pending_query;
 pub mod pending_registration;
+pub mod read_history;
 pub mod redelivery;
 pub mod request_modes;
 pub mod split_map;

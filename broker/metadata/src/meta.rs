@@ -38,6 +38,7 @@
 //! | L + 86 | reading of the clock by which the shard's messages expire | the fields of [`ClockReading`] as i64, with a count u32 of ranges |
 //! | L + 90 | when a group last consumed a topic | topic, group, time i64 (0 after a skip) |
 //! | L + 93 | windows after a loss | 0 and log position i64, 1 and seconds i32, or 2 and count u32 of (topic, group, [`GroupWindow`]) |
+//! | L + 97 | change of a group's read history in a queue | see [`history`] |
 //!
 //! L is `engine::LATER_META_KINDS`. Release 0.1.0 skips kinds from L up, so its brokers can replicate newer ones. New
 //! kinds must be in that range.
@@ -50,6 +51,7 @@
 
 mod clock;
 mod codec;
+pub mod history;
 mod loss;
 pub mod pop;
 mod redelivered;
@@ -102,7 +104,7 @@ impl Restorability {
             // The restored log has other positions, and its queues continue after a gap.
             kind::LOSS_POINT | kind::LOSS_WINDOWS | kind::REDIRECTS | kind::EXPIRY_CLOCK => Restorability::Transient,
             // The restored broker may not have the offsets to which it belongs.
-            kind::GROUP_ACTIVITY | kind::MEMBER_START => Restorability::Transient,
+            kind::GROUP_ACTIVITY | kind::MEMBER_START | kind::READ_HISTORY => Restorability::Transient,
             _ => Restorability::Table,
         }
     }
@@ -141,6 +143,7 @@ mod kind {
     pub(super) const REDIRECTS: u16 = LATER + 84;
     pub(super) const QUEUE_START: u16 = LATER + 85;
     pub(super) const EXPIRY_CLOCK: u16 = LATER + 86;
+    pub(super) const READ_HISTORY: u16 = LATER + 97;
     pub(super) const GROUP_ACTIVITY: u16 = LATER + 90;
     pub(super) const MEMBER_START: u16 = LATER + 94;
 }
@@ -189,6 +192,7 @@ pub enum Meta {
     LossWindows(LossWindows),
     Redirects(Redirects),
     UnreadLoss(UnreadLoss),
+    ReadHistory(history::HistoryRecord),
     QueueStart(QueueStart),
     ExpiryClock(ClockReading),
     GroupActivity(GroupActivity),
@@ -392,6 +396,7 @@ impl Meta {
             | Meta::LossWindows(_)
             | Meta::Redirects(_)
             | Meta::UnreadLoss(_)
+            | Meta::ReadHistory(_)
             | Meta::QueueStart(_)
             | Meta::ExpiryClock(_)
             | Meta::GroupActivity(_)
@@ -524,6 +529,10 @@ impl Meta {
                 record.write(&mut writer);
                 kind::UNREAD_LOSS
             }
+            Meta::ReadHistory(record) => {
+                record.write(&mut writer);
+                kind::READ_HISTORY
+            }
             Meta::QueueStart(start) => {
                 writer.text(&start.topic);
                 writer.i32(start.queue_id.to_wire());
@@ -647,6 +656,7 @@ impl Meta {
             kind::LOSS_WINDOWS => Meta::LossWindows(LossWindows::read(&mut reader)?),
             kind::REDIRECTS => Meta::Redirects(Redirects::read(&mut reader)?),
             kind::UNREAD_LOSS => Meta::UnreadLoss(UnreadLoss::read(&mut reader)?),
+            kind::READ_HISTORY => Meta::ReadHistory(history::HistoryRecord::read(&mut reader)?),
             kind::QUEUE_START => Meta::QueueStart(QueueStart {
                 topic: reader.text("topic")?,
                 queue_id: reader.queue_id()?,

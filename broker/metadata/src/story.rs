@@ -19,6 +19,22 @@ pub struct Story {
     pub cursor: Option<String>,
     /// Why the scan cannot continue.
     pub scan_error: Option<String>,
+    /// Whether the requested group does not exist, or is hidden from the user.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_group: bool,
+    /// The only field in the response to a request by key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub matches: Option<Matches>,
+}
+
+/// The newest messages with a key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Matches {
+    /// The store time of each, and its unique ID or else its offset message ID.
+    pub messages: Vec<(i64, String)>,
+    /// Whether there may be more.
+    pub is_partial: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +55,11 @@ pub enum State {
     Delayed,
     /// A half message whose transaction is open.
     Uncommitted,
-    /// It is no longer pending, and its queue has no copy.
+    /// Its producer has rolled its transaction back, or has not ended it within the transaction checks.
+    RolledBack,
+    /// A timer message that its producer has recalled.
+    Recalled,
+    /// It is no longer pending, and its queue has no copy. The cause is not known.
     Withdrawn,
     /// Its topic was deleted after it was stored.
     Deleted,
@@ -72,6 +92,8 @@ pub enum Verdict {
     DeadLetter,
     Expired,
     Lost,
+    /// The group has passed the message without consuming it. The note gives the cause.
+    Skipped,
     #[serde(other)]
     Unknown,
 }
@@ -83,18 +105,26 @@ pub enum Note {
     Broadcasting,
     /// Offsets of a static topic are logical, and may be on another broker.
     StaticTopic,
-    FilterUnknown,
     NoOffset,
     /// The group is done with the message, but its offset has not passed it.
     MayRepeat,
-    /// The group has passed the message, and may have done so because it had expired or was lost.
-    MayHaveExpired,
-    /// The group has passed the message by its filter, its start position or a reset.
-    Skipped,
+    /// The group had consumed the message before its offset moved back.
+    Rewound,
+    /// The group's first position in the queue was after the message.
+    StartedLater,
+    Reset,
+    /// The message was delivered, and the broker has given up on it without an acknowledgement.
+    Dropped,
+    /// A consumer received the message, and has not committed it.
+    Uncommitted,
+    /// A consumer received the message, but may have had another filter than its group.
+    FiltersDiffered,
+    /// The group has passed the message, and nothing shows how.
+    Unrecorded,
     /// A retry or dead letter may have been missed, for example because a broker of the topic is unavailable.
     RetriesUnchecked,
-    /// The message is older than the latest opening of a lane, so either that or its base has consumed it.
-    LaneOrBase,
+    /// Its dead letter was redelivered, and that copy was not found.
+    Redelivered,
     #[serde(other)]
     Other,
 }
@@ -120,11 +150,15 @@ pub enum EventKind {
     SentBack,
     RetryQueued,
     DeadLettered,
+    /// A dead letter was sent to its group again.
+    Redelivered,
     Delivered,
     InvisibleTimeChanged,
     Acknowledged,
     /// The log does not distinguish a late acknowledgement from the removal of an expired message.
     AcknowledgedOrExpired,
+    /// The broker has removed the message from those in flight.
+    Removed,
     OffsetPassed,
     Skipped,
     ResetPast,

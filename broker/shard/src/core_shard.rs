@@ -7,6 +7,7 @@ mod batch_room;
 mod commits;
 mod expiry;
 mod fan_out;
+mod history;
 mod lifecycle;
 mod loss_point;
 mod loss_windows;
@@ -21,6 +22,7 @@ pub mod unread_losses;
 
 pub use append::append_error;
 pub use commits::AppendReceipt;
+pub use history::{PullStart, ServedRead};
 pub use lifecycle::RecoverError;
 pub use offsets::report_rewind;
 pub use position_checks::PullPosition;
@@ -33,6 +35,7 @@ use crate::feature::Feature;
 use crate::key_watch::KeyWatch;
 use crate::lost_messages::LostMessages;
 use crate::pull_offsets::PullOffsets;
+use crate::read_histories::ReadHistories;
 use crate::read_throttle::ReadThrottle;
 use crate::slave_state::SlaveState;
 use crate::slaves::Slaves;
@@ -83,6 +86,8 @@ pub struct CoreShard {
     expiry: expiry::Schedule,
     pub lost: LostMessages,
     pub unread_losses: RefCell<unread_losses::UnreadLosses>,
+    pub read_histories: RefCell<ReadHistories>,
+    recorder: history::Recorder,
     pub stale_positions: RefCell<StalePositions>,
     /// Notified when `stale_positions` may have gained state that expires.
     positions_tracked: Notify,
@@ -128,6 +133,8 @@ impl CoreShard {
             expiry: expiry::Schedule::default(),
             lost: LostMessages::default(),
             unread_losses: RefCell::default(),
+            read_histories: RefCell::default(),
+            recorder: history::Recorder::default(),
             stale_positions: RefCell::default(),
             positions_tracked: Notify::new(),
             has_unsaved_loss: Cell::new(false),

@@ -34,6 +34,7 @@ pub mod queue_reads;
 pub mod queue_scan;
 mod quota_subjects;
 pub mod quotas;
+pub mod read_histories;
 pub mod read_memory;
 pub mod read_throttle;
 mod removed_messages;

@@ -45,7 +45,7 @@ pub struct Listeners {
     pub reconfigured: Notify,
     discovered: RefCell<Discovered>,
     by_port: RefCell<BTreeMap<u16, Advertised>>,
-    /// The advertised addresses of all brokers of the group.
+    /// The address of this broker, and the advertised addresses of all brokers of the group.
     of_group: RefCell<BTreeSet<SocketAddr>>,
     /// The ports that have had a connection.
     used: RefCell<BTreeSet<u16>>,
@@ -88,7 +88,8 @@ impl Listeners {
         self.has_moved.set(moved.is_some());
         self.by_port.replace(by_port);
         let all = known.addresses(settings).flat_map(|address| known.resolve(address));
-        self.of_group.replace(all.collect());
+        // `name_this_broker` puts the store host into the messages of earlier masters.
+        self.of_group.replace(all.chain([settings.store_host]).collect());
     }
 
     /// The address for the clients of a local port. `None` if they get the stored one.

@@ -212,26 +212,28 @@ impl MessageStore {
         Ok(false)
     }
 
-    /// Drops the copies of removed messages from buffers of whole records. Returns the number of dropped records.
+    /// Drops the copies of removed messages from buffers of whole records. Returns their queue offsets.
     ///
     /// # Errors
     /// An original cannot be read at present.
     #[runtime::boxed(?Send)]
-    pub async fn drop_removed_copies(&self, parts: &mut Vec<Bytes>) -> Result<usize, Error> {
+    pub async fn drop_removed_copies(&self, parts: &mut Vec<Bytes>) -> Result<Vec<i64>, Error> {
         let mut records = Vec::new();
         for part in parts.iter() {
             records.extend(Records::new(part).flatten().map(|view| part.slice_ref(view.bytes)));
         }
-        let mut kept = Vec::with_capacity(records.len());
+        let (mut kept, mut dropped) = (Vec::with_capacity(records.len()), Vec::new());
         // Each lookup holds an original in memory.
         for together in records.chunks(8) {
             let check = async |record: &Bytes| self.has_removed_original(&decode(record)?).await;
             for (record, is_removed) in together.iter().zip(join_all(together.iter().map(check)).await) {
-                kept.extend((!is_removed?).then(|| record.clone()));
+                match is_removed? {
+                    true => dropped.push(decode(record)?.queue_offset.0),
+                    false => kept.push(record.clone()),
+                }
             }
         }
-        let dropped = records.len() - kept.len();
-        if dropped > 0 {
+        if !dropped.is_empty() {
             runtime::mark!("copy of a removed message dropped");
             *parts = kept;
         }

@@ -196,6 +196,9 @@ async fn copy_offsets(core: Rc<Core>, change: Arc<LaneChange>) -> Result<(), Err
                     .borrow()
                     .offset(topic, &change.lane, queue_id)
                     .is_none();
+                if is_new {
+                    shard.note_start((topic, &change.lane, queue_id), start, true);
+                }
                 if !(is_new && shard.commit_consumer_offset(&change.lane, topic, queue_id, start)) {
                     reset::store(&core, shard, (topic, queue_id), &change.lane, start).await?;
                 }

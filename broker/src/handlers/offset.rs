@@ -50,6 +50,7 @@ pub(crate) async fn update(core: Rc<Core>, call: Call<UpdateConsumerOffsetReques
     shard.check_offset_room(group, topic, queue_id)?;
     let key = (topic, group, queue_id);
     if is_reset || !is_stale(&core, &shard, &call.request, key, header.commit_offset).await? {
+        shard.note_commit(key, &call.request, header.commit_offset);
         let is_committed = shard.commit_consumer_offset(group, topic, queue_id, header.commit_offset);
         if is_committed && !is_reset {
             core.store.note_activity(&shard, topic, group);

@@ -577,9 +577,14 @@ fn clone_offsets(shard: &PopShard, topic: &str, from: &str, to: &str) -> Result<
     first.map_or(Ok(()), |(queue_id, _offset)| {
         shard.check_offset_room(to, topic, queue_id)
     })?;
+    let cloned = Vec::from_iter(shard.consumer_offsets.borrow().offsets_of(topic, from));
+    for &(queue_id, offset) in cloned.iter().filter(|(_queue_id, offset)| *offset >= 0) {
+        let popped = shard.pop_progress((topic, to), queue_id);
+        shard.note_reset((topic, to, queue_id), offset, popped.map(|popped| popped.next));
+    }
     let mut offsets = shard.consumer_offsets.borrow_mut();
     offsets.clone_group(topic, from, to);
-    for (queue_id, offset) in Vec::from_iter(offsets.offsets_of(topic, from)) {
+    for (queue_id, offset) in cloned {
         if offset >= 0 && shard.pop_ledger.borrow().queue(topic, to, queue_id).is_some() {
             offsets.reset(topic, to, queue_id, offset);
         }

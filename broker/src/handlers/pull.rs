@@ -38,7 +38,7 @@ use protocol::response_code::ResponseCode;
 use runtime::Instant;
 use shard::admission;
 use shard::checked_engine::PermittedRead;
-use shard::core_shard::CoreShard;
+use shard::core_shard::{CoreShard, PullStart, ServedRead};
 use shard::map::QueueKey;
 use shard::read_memory::ReadMemory;
 use shard::requests::logical_part::{LogicalPart, Read, put_read};
@@ -76,6 +76,9 @@ struct Accepted {
     filter: Arc<Filter>,
     /// Whether the filter comes from the group's heartbeats.
     is_filter_registered: bool,
+    /// Whether the client is known to have that filter.
+    is_filter_certain: bool,
+    queue_id: QueueId,
     /// How long the pull may be held. `None` if it must not be held, or has been held before.
     hold: Option<Duration>,
     /// The end offset of a queue that was moved to another broker.
@@ -117,6 +120,13 @@ impl Accepted {
             let last = has_skipped.then(|| Records::new(records).flatten().last());
             last.flatten().map_or(scanned.end, |record| record.queue_offset.0 + 1)
         });
+        let read = ServedRead {
+            offsets: scanned.start.max(result.min.0)..scanned.end,
+            filter: self.read.filter.as_deref(),
+            is_certain: self.is_filter_certain,
+            pull: Some(&self.request),
+        };
+        (self.shard).note_served((&self.topic.name, &self.group.name, self.queue_id), &read);
         let held_until = hold_time.map(|time| arrived + time);
         self.shard.note_pull(&self.group.name, self.read.queue, |reads| {
             let peer = reads.latest.as_ref().map(|read| read.reader.origin.peer);
@@ -129,9 +139,8 @@ impl Accepted {
     /// Whether the client has uncommitted messages from an earlier connection or master. With a filter, it may have
     /// skipped them instead.
     fn follows_uncommitted(&self) -> bool {
-        let queue_id = QueueId::new(self.shard.engine.queue_name(self.read.queue).1);
         let offsets = self.shard.consumer_offsets.borrow();
-        let committed = queue_id.and_then(|queue_id| offsets.offset(&self.topic.name, &self.group.name, queue_id));
+        let committed = offsets.offset(&self.topic.name, &self.group.name, self.queue_id);
         self.read.filter.is_none() && committed.is_some_and(|offset| offset < self.read.from.0)
     }
 
@@ -372,7 +381,8 @@ fn accept(core: &Rc<Core>, request: Request, attempt: Attempt) -> Result<Accepte
             header.queue_id, header.topic, topic.read_queues, request.origin.peer
         ))
     })?;
-    let filter = filters::of_pull(core, &header, &group).inspect_err(|refused| note_refusal(core, &group, refused))?;
+    let (filter, is_filter_certain) =
+        filters::of_pull(core, &header, &group).inspect_err(|refused| note_refusal(core, &group, refused))?;
     let home = core.map.home(&header.topic, queue_id);
     let shard = core
         .shard(home)
@@ -394,6 +404,14 @@ fn accept(core: &Rc<Core>, request: Request, attempt: Attempt) -> Result<Accepte
         });
     // A pull that fails here still commits.
     let queue = shard.queue_to_read(&header.topic, queue_id);
+    let start = PullStart {
+        request: &request,
+        from: header.queue_offset,
+        commit,
+        is_resumed: !first_time,
+        is_proxied_broadcast: header.request_source == Some(broadcast::PROXY_FOR_BROADCAST),
+    };
+    shard.note_position(key, start);
     let active_ms = commit.filter(|_commit| check.is_none()).and_then(|commit| {
         shard.check_offset_room(group_name, topic_name, queue_id).ok()?;
         shard.commit_in_queue(queue.as_ref().ok().copied(), key, commit)
@@ -469,6 +487,8 @@ fn accept(core: &Rc<Core>, request: Request, attempt: Attempt) -> Result<Accepte
         group,
         filter,
         is_filter_registered,
+        is_filter_certain,
+        queue_id,
         hold,
         end,
         reset,

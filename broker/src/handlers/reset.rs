@@ -311,10 +311,10 @@ async fn store_own(
     if let Some(old) = old {
         shard.guard_reset((topic, group, queue_id), old..=old, offset);
     }
-    shard
-        .consumer_offsets
-        .borrow_mut()
-        .reset(topic, group, queue_id, offset);
+    core.delivery
+        .of(shard)
+        .pop
+        .reset_offset((topic, group, queue_id), offset);
     shard.save_reset_offsets().await?;
     // A lite topic is polled only after a wakeup.
     if let Some(queue) = shard.engine.find_queue(topic, queue_id.get()) {

@@ -24,6 +24,7 @@ use protocol::message::properties::names;
 use protocol::model::{PhysicalOffset, QueueId, names as topics};
 use protocol::version::Version;
 use shard::admission;
+use shard::checked_engine::LockedRecord;
 use shard::context::PerCore;
 use shard::core_shard::CoreShard;
 use shard::message::{OwnedMessage, decode};
@@ -59,6 +60,7 @@ pub(crate) async fn send_back(core: Rc<Core>, call: Call<SendBackRequest>) -> Ou
         Err(error) if was_slave => Error::NotAvailable(format!("this broker is a slave: {error}")),
         Err(error) => {
             count_loss(&core, &call).await;
+            note_discarded(&core, &call.request, &call.parameters).await;
             error
         }
     };
@@ -140,6 +142,7 @@ async fn store_copy(core: &Rc<Core>, call: &Call<SendBackRequest>, drops_message
         )));
     }
     if group.retry_queues == 0 {
+        note_discarded(core, &call.request, header).await;
         return Ok(Response::success());
     }
     let retry_topic = core.tables.borrow().topic(&topics::retry_topic(owner));
@@ -150,6 +153,7 @@ async fn store_copy(core: &Rc<Core>, call: &Call<SendBackRequest>, drops_message
         )));
     }
     let Some(mut message) = read_message(core, &call.request, header).await? else {
+        note_discarded(core, &call.request, header).await;
         // After an error, the client would send its own copy.
         return Ok(Response::success());
     };
@@ -191,6 +195,22 @@ async fn store_copy(core: &Rc<Core>, call: &Call<SendBackRequest>, drops_message
     core.stats
         .sent_back(header.origin_topic.as_deref().unwrap_or_default(), &header.group);
     Ok(Response::success())
+}
+
+/// Keeps the story from calling a failed message consumed, although it has no retry.
+async fn note_discarded(core: &Core, request: &Request, header: &SendBackRequest) -> Option<()> {
+    let physical_offset = PhysicalOffset::from_wire(header.offset)?;
+    let shard = core.shard_at(physical_offset)?;
+    let record = shard.engine.record_at(physical_offset).await.ok()??;
+    let is_named =
+        |record: &LockedRecord| identifies(header.origin_msg_id.as_deref(), record.unique_id(), physical_offset);
+    let record = record.into_original().ok().filter(is_named)?;
+    let record = record.unlock(core, request, Action::Sub).ok()?;
+    let view = decode(&record).ok()?;
+    let key = (view.topic, &*header.group, view.queue_id);
+    shard.read_histories.borrow().get(key)?;
+    shard.note_given_up(key, &[view.queue_offset.0]);
+    Some(())
 }
 
 /// Names the topic that a retry or dead letter comes from.

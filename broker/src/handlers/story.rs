@@ -1,24 +1,25 @@
 //! GET_MESSAGE_STORY: what each group has done with a message. Runs on core 0.
 //!
-//! The verdicts follow from today's offsets and in-flight messages, and from the retries and dead letters in the key
-//! index. The times of other events come from a scan of the log. Nothing is recorded for this request's sake.
+//! The verdicts follow from the groups' progress and [read histories](metadata::read_history), and from the retries and
+//! dead letters in the key index. The times of other events come from a scan of the log.
 
 mod lanes;
 mod lookup;
 mod timeline;
 mod verdict;
+mod waiting;
 
 use crate::core::Core;
 use crate::handlers::{listing, permitted, progress};
 use auth::Need;
-use filter::Filter;
-use lookup::{Copies, Found, Stored};
+use lookup::{Copies, Found};
 use metadata::error::Error;
-use metadata::story::{Event, GroupStory, Note, State, Story, Verdict};
+use metadata::story::{Event, EventKind, GroupStory, Note, State, Story, Verdict};
 use protocol::access::{Access, Action};
 use protocol::header::query::GetMessageStoryRequest;
 use protocol::model::names::TOOLS_GROUP;
-use runtime::{Instant, TimeSlice};
+use runtime::Instant;
+use shard::context::PerCore;
 use shard::control::Control;
 use shard::requests::{Call, Request};
 use shard::response::{Outcome, Response};
@@ -37,10 +38,6 @@ const ROUNDS_MAX: usize = 4;
 #[derive(Debug)]
 struct Group {
     name: String,
-    /// Whether its filter matches the message; `None` if the filter is not known.
-    is_wanted: Option<bool>,
-    /// Set if its offsets say nothing about the message.
-    unknown: Option<Note>,
     /// Its progress in the message's own queue.
     original: Standing,
     copies: Copies,
@@ -67,69 +64,71 @@ pub(crate) async fn get(core: Rc<Core>, control: Rc<Control>, call: Call<GetMess
 async fn story(core: &Rc<Core>, control: &Control, call: &Call<GetMessageStoryRequest>) -> Result<Story, Error> {
     let (header, began, mut story) = (&call.parameters, Instant::now(), Story::default());
     let permit = admission::permit(core, &call.request, Action::Sub, Arc::<str>::from(&*header.topic))?;
-    let id = header.msg_id.as_deref().unwrap_or_default();
-    let cursor = header.cursor.as_deref().map(timeline::Cursor::parse).transpose()?;
-    let found = match header.copies_since {
-        Some(_since_ms) => None,
-        None => match lookup::message(core, &call.request, &permit, id).await? {
-            None => return Ok(story),
-            found => found,
-        },
-    };
-    if let Some(found) = &found {
-        (story.message, story.duplicates) = (Some(found.subject.clone()), found.duplicates.clone());
-    }
-    let state = found.as_ref().map(|found| found.subject.state);
-    if matches!(state, Some(State::Withdrawn | State::Deleted)) {
+    if let Some(key) = &header.key {
+        story.matches = Some(lookup::by_key(core, &permit, key).await?);
         return Ok(story);
     }
-    // Lite groups consume the message's copy in an LMQ.
-    let topic = found.as_ref().map_or(&header.topic, |found| &found.stored.topic);
-    let mut names = group_names(core, control, topic).await;
-    let record = found.as_ref().map(|found| message::decode(&found.record)).transpose()?;
-    let lanes = record.map_or_else(Vec::new, |record| lanes::of_message(core, &record, &header.topic));
-    names.extend(lanes.iter().map(|lane| lane.name.to_string()));
-    names.retain(|name| {
-        header.consumer_group.as_ref().is_none_or(|only| only == name) && may_see(core, &call.request, name)
-    });
-    story.omitted_groups = names.len().saturating_sub(GROUPS_MAX);
-    let names = names.into_iter().take(GROUPS_MAX).collect();
-    let mut groups = describe(core, control, &header.topic, names, found.as_ref()).await?;
-    let is_other_lane = |name: &str| {
-        core.tables
-            .borrow()
-            .lane(name)
-            .is_some_and(|lane| !lanes.contains(&lane))
-    };
-    for group in groups.iter_mut().filter(|group| is_other_lane(&group.name)) {
-        (group.is_wanted, group.original) = (Some(false), Standing::of(Verdict::FilteredOut, None));
+    let id = header.msg_id.as_deref().unwrap_or_default();
+    let cursor = header.cursor.as_deref().map(timeline::Cursor::parse).transpose()?;
+    if let Some(since_ms) = header.copies_since {
+        let names = group_names(core, control, &header.topic).await;
+        let mut groups = select_groups(core, call, names, &mut story);
+        follow_copies(core, &lookup::Origin::remote(&header.topic, id, since_ms), &mut groups).await?;
+        groups.retain(|group| !group.copies.stored.is_empty() || group.copies.is_partial);
+        story.groups = groups.into_iter().map(Group::conclude).collect();
+        return Ok(story);
     }
-    match &found {
-        None => {
-            let since_ms = header.copies_since.unwrap_or_default();
-            follow_copies(core, &lookup::Origin::remote(&header.topic, id, since_ms), &mut groups).await?;
-            groups.retain(|group| !group.copies.stored.is_empty() || group.copies.is_partial);
-        }
-        Some(found) if state == Some(State::Queued) => {
-            let places = groups.iter().map(|group| Some((found.stored.clone(), group.is_wanted)));
-            let standings = verdict::of_all(core, &groups, places.collect()).await?;
-            for (index, standing) in standings {
-                groups[index].original = standing;
-            }
-            let origin = lookup::Origin::of(&header.topic, found);
+    let Some(found) = lookup::message(core, &call.request, &permit, id).await? else {
+        return Ok(story);
+    };
+    (story.message, story.duplicates) = (Some(found.subject.clone()), found.duplicates.clone());
+    // Lite groups consume the message's copy in an LMQ.
+    let mut names = group_names(core, control, &found.stored.topic).await;
+    let lanes = lanes::of_message(core, &message::decode(&found.record)?, &header.topic);
+    names.extend(lanes.iter().map(|lane| lane.name.to_string()));
+    let mut groups = select_groups(core, call, names, &mut story);
+    match found.subject.state {
+        State::Queued => {
+            judge_original(core, control, &found, &mut groups).await?;
+            let origin = lookup::Origin::of(&header.topic, &found);
             follow_copies(core, &origin, &mut groups).await?;
             let budget = (header.scan_bytes.and_then(|bytes| u64::try_from(bytes).ok()), began);
             timeline::scan(core, &found.stored, cursor, budget, &mut groups, &mut story).await?;
-            lanes::correct(core, &lanes, (&origin, found.subject.store_timestamp), &mut groups).await;
+            lanes::correct(core, &lanes, (&origin, &found), &mut groups).await?;
         }
-        Some(_pending) => {
-            for group in groups.iter_mut().filter(|group| group.is_wanted != Some(false)) {
-                group.original = Standing::of(Verdict::Waiting, None);
-            }
+        State::Delayed | State::Uncommitted => {
+            (groups.iter_mut()).for_each(|group| group.original = Standing::of(Verdict::Waiting, None));
         }
+        // No group receives it.
+        State::RolledBack | State::Recalled | State::Withdrawn | State::Deleted | State::Unknown => groups.clear(),
     }
     story.groups = groups.into_iter().map(Group::conclude).collect();
     Ok(story)
+}
+
+/// The groups that the request names and its user may see.
+fn select_groups(
+    core: &Core,
+    call: &Call<GetMessageStoryRequest>,
+    mut names: BTreeSet<String>,
+    story: &mut Story,
+) -> Vec<Group> {
+    let only = call.parameters.consumer_group.as_ref();
+    if let Some(only) = only {
+        let exists = names.contains(only) || core.tables.borrow().group(only).is_some();
+        names = exists.then(|| only.clone()).into_iter().collect();
+    }
+    names.retain(|name| may_see(core, &call.request, name));
+    story.lacks_group = only.is_some() && names.is_empty();
+    story.omitted_groups = names.len().saturating_sub(GROUPS_MAX);
+    let group = |name| Group {
+        name,
+        original: Standing::of(Verdict::Unknown, Some(Note::RetriesUnchecked)),
+        copies: Copies::default(),
+        latest: None,
+        scanned: Vec::new(),
+    };
+    names.into_iter().take(GROUPS_MAX).map(group).collect()
 }
 
 /// The same permissions let a user read the group's offsets.
@@ -138,9 +137,22 @@ fn may_see(core: &Core, request: &Request, group: &str) -> bool {
         || permitted::has(core, request, Access::Cluster(Action::Get))
 }
 
-/// The groups that have an offset in a topic or subscribe to it.
+/// The groups that have an offset in a topic, have read it, or subscribe to it.
 async fn group_names(core: &Rc<Core>, control: &Control, topic: &str) -> BTreeSet<String> {
     let mut names = progress::existing_groups(core, topic).await;
+    let shared = Arc::<str>::from(topic);
+    let readers = core.call_all(move |core: Rc<Core>| {
+        let mut names = Vec::new();
+        for shard in core.own_shards() {
+            let histories = shard.read_histories.borrow();
+            let existing = histories
+                .groups_of(&shared)
+                .filter(|group| !shard.is_deleted_group(&shared, group));
+            names.extend(existing.map(str::to_owned));
+        }
+        std::future::ready(names)
+    });
+    names.extend(readers.await.into_iter().flatten());
     names.extend(
         control
             .consumer_groups
@@ -153,46 +165,16 @@ async fn group_names(core: &Rc<Core>, control: &Control, topic: &str) -> BTreeSe
     names
 }
 
-async fn describe(
-    core: &Core,
-    control: &Control,
-    topic: &str,
-    names: Vec<String>,
-    found: Option<&Found>,
-) -> Result<Vec<Group>, Error> {
-    let pairs = names.iter().map(|name| (name.clone(), topic.to_owned()));
-    let mut of_requests = core.request_subscriptions(pairs.collect()).await;
-    let record = found.map(|found| message::decode(&found.record)).transpose()?;
-    let is_static = core.tables.borrow().static_topic(topic).is_some();
-    let (mut groups, mut slice) = (Vec::new(), TimeSlice::start());
-    for (index, name) in names.into_iter().enumerate() {
-        let registered = control.consumer_groups.borrow().subscription(&name, topic).cloned();
-        let subscription = registered.or_else(|| of_requests.remove(&index).map(Arc::new));
-        let filter = subscription.and_then(|data| Filter::of(&data).ok());
-        let is_lite = core
-            .tables
-            .borrow()
-            .group(&name)
-            .is_some_and(|group| group.lite.is_some());
-        let is_wanted = filter
-            .zip(record.as_ref())
-            .map(|(filter, record)| filter.wants_tag(engine::tag_hash_of(record)) && filter.wants(record));
-        let unknown = super::is_broadcasting(core, control, &name).then_some(Note::Broadcasting);
-        groups.push(Group {
-            name,
-            is_wanted: is_wanted.or(is_lite.then_some(true)),
-            unknown: unknown.or(is_static.then_some(Note::StaticTopic)),
-            original: match is_wanted {
-                Some(false) => Standing::of(Verdict::FilteredOut, None),
-                _ => Standing::of(Verdict::Unknown, Some(Note::RetriesUnchecked)),
-            },
-            copies: Copies::default(),
-            latest: None,
-            scanned: Vec::new(),
-        });
-        slice.step().await;
+async fn judge_original(core: &Core, control: &Control, found: &Found, groups: &mut [Group]) -> Result<(), Error> {
+    let places = groups.iter().map(|group| (group.name.clone(), found.stored.clone()));
+    let standings = verdict::of_all(core, places.collect(), Some(&found.record)).await?;
+    let is_static = core.tables.borrow().static_topic(&found.stored.topic).is_some();
+    for (group, standing) in groups.iter_mut().zip(standings) {
+        let unknown = super::is_broadcasting(core, control, &group.name).then_some(Note::Broadcasting);
+        let unknown = unknown.or(is_static.then_some(Note::StaticTopic));
+        group.original = unknown.map_or(standing, |note| Standing::of(Verdict::Unknown, Some(note)));
     }
-    Ok(groups)
+    Ok(())
 }
 
 /// Finds each group's retries and dead letters, and its progress with the latest one.
@@ -203,18 +185,23 @@ async fn follow_copies(core: &Rc<Core>, origin: &lookup::Origin, groups: &mut [G
     for _round in 0..ROUNDS_MAX {
         let names: Vec<&str> = open.iter().map(|&index| groups[index].name.as_str()).collect();
         let found = lookup::copies(core, origin, &names).await;
-        let mut places: Vec<Option<(Stored, Option<bool>)>> = vec![None; groups.len()];
-        for (&index, copies) in open.iter().zip(found) {
+        let (mut queued, mut places) = (Vec::new(), Vec::new());
+        for (index, copies) in open.drain(..).zip(found) {
             let group = &mut groups[index];
-            let is_new = |last: &&Stored| group.copies.stored.last() != Some(last);
-            if let Some(last) = copies.stored.last().filter(is_new) {
+            if let Some(last) = copies
+                .stored
+                .last()
+                .filter(|last| group.copies.stored.last() != Some(last))
+            {
                 group.latest = verdict::of_unqueued_copy(last);
-                places[index] = group.latest.is_none().then(|| (last.clone(), Some(true)));
+                if group.latest.is_none() {
+                    queued.push(index);
+                    places.push((group.name.clone(), last.clone()));
+                }
             }
             group.copies = copies;
         }
-        open.clear();
-        for (index, standing) in verdict::of_all(core, groups, places).await? {
+        for (index, standing) in queued.into_iter().zip(verdict::of_all(core, places, None).await?) {
             groups[index].latest = Some(standing.of_retry());
             open.extend(standing.is_passed.then_some(index));
         }
@@ -225,19 +212,38 @@ async fn follow_copies(core: &Rc<Core>, origin: &lookup::Origin, groups: &mut [G
     for index in open {
         groups[index].copies.is_partial = true;
     }
+    for group in groups {
+        let dead = group
+            .copies
+            .stored
+            .last()
+            .filter(|last| last.kind() == EventKind::DeadLettered);
+        if let Some(dead) = dead
+            && (core.delivery.redelivered(&dead.topic, dead.queue_id).await?).contains(dead.queue_offset)
+        {
+            // Its copy is on another broker or in another topic, or was deleted.
+            group.latest = Some(Standing::of(Verdict::Unknown, Some(Note::Redelivered)));
+        }
+    }
     Ok(())
 }
 
 impl Group {
     fn conclude(self) -> GroupStory {
-        let standing = match (self.unknown, self.latest) {
-            (Some(note), _) => Standing::of(Verdict::Unknown, Some(note)),
-            (None, latest) => latest.unwrap_or(self.original),
+        let standing = match self.original.note {
+            Some(Note::Broadcasting) => self.original,
+            _ => self.latest.unwrap_or(self.original),
         };
         let is_finished = self.latest.is_some() && matches!(standing.verdict, Verdict::Consumed | Verdict::DeadLetter);
         let may_repeat = is_finished && matches!(self.original.verdict, Verdict::Waiting | Verdict::Retrying);
-        let mut events = self.scanned;
-        events.extend(self.copies.stored.iter().map(Stored::event));
+        let (mut events, mut is_dead) = (self.scanned, false);
+        for copy in &self.copies.stored {
+            let mut event = copy.event();
+            if std::mem::replace(&mut is_dead, event.kind == EventKind::DeadLettered) && copy.is_first_attempt() {
+                event.kind = EventKind::Redelivered;
+            }
+            events.push(event);
+        }
         events.sort_by_key(|event| event.timestamp);
         let mut story = GroupStory {
             consumer_group: self.name,

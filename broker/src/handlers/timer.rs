@@ -16,7 +16,7 @@ use protocol::response_code::ResponseCode;
 use shard::context::PerCore;
 use shard::core_shard::{CoreShard, append_error};
 use shard::message::OwnedMessage;
-use shard::message::recall::Handle;
+use shard::message::recall::{self, Handle};
 use shard::requests::{Call, Nothing};
 use shard::response::{Outcome, Response};
 use std::collections::BTreeMap;
@@ -137,6 +137,7 @@ async fn recall_on_shard(
         tag_hash: 0,
     };
     properties::push(&mut message.properties, names::TIMER_DEL_UNIQKEY, &handle.unique_id);
+    properties::push(&mut message.properties, names::KEYS, &recall::key_of(&handle.unique_id));
     let Some(recalls) = core.delivery.of(shard).timers.recalls(&message, handle.due_ms) else {
         return Ok(false);
     };

@@ -1,6 +1,8 @@
 //! Corrupt data on disk.
 
+use crate::story;
 use crate::world::{STORE, World};
+use metadata::story::Verdict;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use std::path::{Path, PathBuf};
@@ -78,4 +80,27 @@ fn a_corrupt_message_is_not_skipped_until_it_is_durable() {
     let pulled = world.pull("g", "T", 0, 1);
     assert_eq!(pulled.code(), ResponseCode::PULL_RETRY_IMMEDIATELY);
     assert_eq!(pulled.number("nextBeginOffset"), 2);
+}
+
+#[test]
+fn a_message_that_a_group_was_led_past_is_lost_in_its_story() {
+    let world = World::new("", &[]);
+    let sent = ["message-0", "message-1", "message-2"].map(|body| world.send("T", 0, body.as_bytes()));
+    let (path, at) = find(&world, b"message-1");
+    let flip = || {
+        world.stop();
+        world.simulation.flip_bit(world.broker, &path, at as u64, 0).unwrap();
+        world.restart();
+    };
+    flip();
+    for offset in 0..3 {
+        assert_eq!(world.pull("g", "T", 0, offset).number("nextBeginOffset"), offset + 1);
+    }
+    assert_eq!(world.commit("g", "T", 0, 3).code(), ResponseCode::SUCCESS);
+    // Only a repaired message can be found.
+    flip();
+    let verdicts = sent
+        .each_ref()
+        .map(|sent| story::told(&world, "T", &story::offset_id(sent), "g").0);
+    assert_eq!(verdicts, [Verdict::Consumed, Verdict::Lost, Verdict::Consumed]);
 }

@@ -524,7 +524,7 @@ fn the_story_names_the_group_that_owns_a_message() {
     let story = |id| {
         let response = ok(world.request(Code::GET_MESSAGE_STORY, &[("topic", "T"), ("msgId", id)], b""));
         let groups = from_slice::<Story>(response.0.body()).unwrap().groups.into_iter();
-        Vec::from_iter(groups.map(|group| (group.verdict, group.note.filter(|note| *note == Note::LaneOrBase))))
+        Vec::from_iter(groups.map(|group| (group.verdict, group.note.filter(|note| *note == Note::StartedLater))))
     };
     let of_both = |base, lane| [(base, None), (lane, None)];
     send(&world, &["gray-0"]);
@@ -532,7 +532,10 @@ fn the_story_names_the_group_that_owns_a_message() {
     world.run_for(1);
     change(&world, Step::Open);
     send(&world, &["gray-1", "blue-2"]);
-    assert_eq!(story("gray-0"), [(Verdict::Consumed, Some(Note::LaneOrBase)); 2]);
+    assert_eq!(
+        story("gray-0"),
+        [(Verdict::Consumed, None), (Verdict::Skipped, Some(Note::StartedLater))]
+    );
     assert_eq!(story("gray-1"), of_both(Verdict::InLane, Verdict::Waiting));
     consume(&world, "g", "T");
     assert_eq!(story("gray-1"), of_both(Verdict::InLane, Verdict::Waiting));

@@ -40,7 +40,7 @@ fn with_letters(lines: &str) -> World {
     world
 }
 
-fn sending(world: &World, topic: &str, offsets: &[i64]) -> Change {
+pub(crate) fn sending(world: &World, topic: &str, offsets: &[i64]) -> Change {
     let letter = |&queue_offset: &i64| {
         let response = world.pull("g", DEAD, 0, queue_offset);
         let store_timestamp = Records::new(response.0.body()).next().unwrap().unwrap().store_timestamp;
@@ -56,7 +56,7 @@ fn sending(world: &World, topic: &str, offsets: &[i64]) -> Change {
 }
 
 #[track_caller]
-fn request(world: &World, change: &Change) -> Vec<Verdict> {
+pub(crate) fn request(world: &World, change: &Change) -> Vec<Verdict> {
     from_slice(ok(world.request(CODE, &FIELDS, &to_java_json(change))).0.body()).unwrap()
 }
 

@@ -7,6 +7,7 @@ use crate::replication::await_slave;
 use crate::slave_retention::{hourly_retention, skip_retention_period};
 use crate::unread_losses::{GAPS, make_gap};
 use crate::world::{Response, World};
+use metadata::story::{Note, Verdict};
 use protocol::body::from_slice;
 use protocol::body::heartbeat::MessageModel;
 use protocol::body::offset::ConsumeStats;
@@ -455,5 +456,22 @@ fn after_a_loss_a_push_consumer_keeps_its_cached_messages_of_an_older_part() {
         let more = [("sysFlag", flags), ("commitOffset", consumed), ("bname", "broker-a")];
         let response = world.pull_with("g", TOPIC, (0, 9), &more);
         assert_eq!((response.code(), response.number("nextBeginOffset")), expected);
+    }
+}
+
+#[test]
+fn the_story_does_not_compare_logical_offsets() {
+    let world = World::new("", &[]);
+    create_group(&world, "g");
+    ok(map(&world, 1, &[(0, 0)]));
+    send(&world, "UNIQ_KEY\u{1}first\u{2}", "first");
+    ok(map(&world, 2, &[(0, 0), (1, 100)]));
+    send(&world, "UNIQ_KEY\u{1}second\u{2}", "second");
+    ok(world.commit("g", TOPIC, 0, 100));
+    for id in ["first", "second"] {
+        assert_eq!(
+            crate::story::told(&world, TOPIC, id, "g"),
+            (Verdict::Unknown, Some(Note::StaticTopic))
+        );
     }
 }

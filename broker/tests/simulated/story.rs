@@ -3,13 +3,15 @@
 use crate::admin::{create_group, create_topic, delete_topic, max_offset, ok};
 use crate::expiry::purge;
 use crate::grpc_client::Cluster;
+use crate::lite;
 use crate::pending_messages::{end, half};
 use crate::pop::{acknowledge, change_time, pop};
+use crate::redelivery;
 use crate::replication::await_slave;
 use crate::world::{Response, World};
 use metadata::story::EventKind::{
-    self, Acknowledged, AcknowledgedOrExpired, DeadLettered, Delivered, InvisibleTimeChanged, OffsetPassed, ResetPast,
-    RetryQueued, SentBack, Skipped,
+    self, Acknowledged, DeadLettered, Delivered, InvisibleTimeChanged, OffsetPassed, Removed, ResetPast, RetryQueued,
+    SentBack, Skipped,
 };
 use metadata::story::{GroupStory, Note, State, Story, Verdict};
 use protocol::body::heartbeat::{ConsumerData, MessageModel};
@@ -32,7 +34,7 @@ fn id_property(id: &str) -> String {
     format!("UNIQ_KEY\u{1}{id}\u{2}")
 }
 
-fn offset_id(sent: &Response) -> String {
+pub(crate) fn offset_id(sent: &Response) -> String {
     sent.0.ext().get("msgId").unwrap().into_cow().into_owned()
 }
 
@@ -40,6 +42,22 @@ fn offset_id(sent: &Response) -> String {
 fn send(world: &World, id: &str, more: &str) -> String {
     let properties = format!("{}TAGS\u{1}A\u{2}{more}", id_property(id));
     offset_id(&ok(world.send_with("T", 1, &properties, b"body")))
+}
+
+/// The verdict of a group on a message of any topic.
+pub(crate) fn told(world: &World, topic: &str, id: &str, group: &str) -> (Verdict, Option<Note>) {
+    let fields = [("topic", topic), ("msgId", id), ("consumerGroup", group), SCAN];
+    let response = ok(world.request(RequestCode::GET_MESSAGE_STORY, &fields, b""));
+    let story: Story = protocol::body::from_slice(response.0.body()).unwrap();
+    assert_eq!(story.groups.len(), 1, "{story:?}");
+    (story.groups[0].verdict, story.groups[0].note)
+}
+
+/// Whether the broker has the message, and knows that a group has consumed it.
+pub(crate) fn is_consumed(world: &World, topic: &str, id: &str) -> bool {
+    let response = ok(world.request(RequestCode::GET_MESSAGE_STORY, &[("topic", topic), ("msgId", id)], b""));
+    let story: Story = protocol::body::from_slice(response.0.body()).unwrap();
+    story.groups.iter().any(|group| group.verdict == Verdict::Consumed)
 }
 
 fn story(world: &World, id: &str, more: &[(&str, &str)]) -> Story {
@@ -66,6 +84,12 @@ fn scanned(world: &World, id: &str, group: &str) -> (Verdict, Option<Note>, Vec<
         story.note,
         story.events.iter().map(|event| event.kind).collect(),
     )
+}
+
+/// Pulls from an offset for the group g, and commits what it has received.
+pub(crate) fn consume(world: &World, topic: &str, queue_id: i32, from: i64) {
+    let next = ok(world.pull("g", topic, queue_id, from)).number("nextBeginOffset");
+    ok(world.commit("g", topic, queue_id, next));
 }
 
 /// Pulls the last message of a queue, sends it back and commits past it.
@@ -109,12 +133,12 @@ fn a_pull_group_is_judged_by_its_offset_and_its_filter_also_after_a_crash() {
 
     world.simulation.crash(world.broker);
     world.restart();
-    let unsure = Some(Note::FilterUnknown);
     assert_eq!(
         scanned(&world, &first, "g"),
-        (Verdict::Consumed, unsure, vec![OffsetPassed])
+        (Verdict::Consumed, None, vec![OffsetPassed])
     );
-    assert_eq!(scanned(&world, "second", "g"), (Verdict::Waiting, unsure, vec![]));
+    assert_eq!(scanned(&world, "second", "g"), (Verdict::Waiting, None, vec![]));
+    assert_eq!(told(&world, "T", "first", "picky"), (Verdict::FilteredOut, None));
 }
 
 #[test]
@@ -131,7 +155,7 @@ fn a_message_that_was_sent_back_follows_its_latest_copy() {
             assert_eq!(verdict(&world, id), Verdict::Retrying);
             match is_poison {
                 true => fail(&world, ("%RETRY%g", 0), "-1"),
-                false => drop(ok(world.commit("g", "%RETRY%g", 0, 1))),
+                false => consume(&world, "%RETRY%g", 0, 0),
             }
         }
         world.restart_with(SHARDS);
@@ -220,7 +244,7 @@ fn a_grpc_group_is_judged_like_any_pop_group() {
 }
 
 #[test]
-fn the_log_shows_that_a_filter_or_a_reset_skipped_a_message() {
+fn a_filter_or_a_reset_that_skipped_a_message_is_known_after_a_restart() {
     let world = world();
     create_group(&world, "reset");
     ok(world.commit("reset", "T", 1, 0));
@@ -236,13 +260,10 @@ fn the_log_shows_that_a_filter_or_a_reset_skipped_a_message() {
     ];
     ok(world.request(RequestCode::UPDATE_CONSUMER_OFFSET, &fields, b""));
     world.restart_with(SHARDS);
-    assert_eq!(
-        scanned(&world, "id", "g"),
-        (Verdict::Unknown, Some(Note::Skipped), vec![Skipped])
-    );
+    assert_eq!(scanned(&world, "id", "g"), (Verdict::FilteredOut, None, vec![Skipped]));
     assert_eq!(
         scanned(&world, "id", "reset"),
-        (Verdict::Unknown, Some(Note::Skipped), vec![ResetPast])
+        (Verdict::Skipped, Some(Note::Reset), vec![ResetPast])
     );
 }
 
@@ -258,20 +279,19 @@ fn an_expired_message_is_consumed_only_with_evidence() {
     assert_eq!(acknowledge(&world, &popped[0]), ResponseCode::SUCCESS);
     assert_eq!(purge(&world, "T", None), 2);
     world.run_for(30);
-    let doubt = Some(Note::MayHaveExpired);
     assert_eq!(
         scanned(&world, "acknowledged", "g"),
         (Verdict::Consumed, None, vec![Delivered, Acknowledged])
     );
     assert_eq!(
         scanned(&world, "dropped", "g"),
-        (Verdict::Unknown, doubt, vec![Delivered, AcknowledgedOrExpired])
+        (Verdict::Expired, Some(Note::Uncommitted), vec![Delivered, Removed])
     );
     assert_eq!(scanned(&world, "dropped", "late").0, Verdict::Expired);
     ok(world.commit("late", "T", 1, 2));
     assert_eq!(
         scanned(&world, "dropped", "late"),
-        (Verdict::Unknown, doubt, vec![OffsetPassed])
+        (Verdict::Expired, None, vec![OffsetPassed])
     );
 }
 
@@ -294,12 +314,12 @@ fn a_pending_message_is_followed_into_its_queue() {
     ok(end(&world, &halves[0], "p", "8"));
     ok(end(&world, &halves[1], "p", "12"));
     world.run_for(8);
-    ok(world.commit("g", "T", 1, 3));
+    consume(&world, "T", 1, 0);
     assert_eq!(
         ids[..3].iter().map(|id| verdict(&world, id)).collect::<Vec<_>>(),
         [Verdict::Consumed; 3]
     );
-    assert_eq!([state(&ids[3]), state("rolled back")], [Some(State::Withdrawn), None]);
+    assert_eq!([state(&ids[3]), state("rolled back")], [Some(State::RolledBack); 2]);
 }
 
 #[test]
@@ -316,8 +336,16 @@ fn a_broadcasting_group_is_unknown_and_other_topics_do_not_have_the_message() {
         scanned(&world, "id", "g"),
         (Verdict::Unknown, Some(Note::Broadcasting), vec![])
     );
+    ok(world.pull("g", "T", 1, 0));
+    world.reconnect();
+    world.run_for(5);
+    assert_eq!(
+        told(&world, "T", "id", "g"),
+        (Verdict::Unknown, Some(Note::Broadcasting))
+    );
     let of_other = offset_id(&ok(world.send("Other", 0, b"body")));
-    for id in [&of_other, "missing", "", &format!("0B{}", &id[2..])] {
+    let delayed = offset_id(&ok(world.send_delayed("Other", 0, 5)));
+    for id in [&of_other, &delayed, "missing", "", &format!("0B{}", &id[2..])] {
         assert_eq!(story(&world, id, &[SCAN]), Story::default(), "{id}");
     }
     delete_topic(&world, "T");
@@ -334,15 +362,186 @@ fn a_unique_id_of_the_cpp_client_is_not_taken_for_an_offset_message_id() {
 
 #[test]
 fn a_lite_group_is_judged_in_the_lite_topic() {
-    let world = World::on_cores(2, SHARDS, &[]);
-    create_topic(&world, "T", 4, "+message.type=LITE");
-    create_group(&world, "g");
-    let lmq = protocol::lite_topic::light_queue("T", "chat");
-    let ids = ["first", "second"].map(|id| send(&world, id, "__LITE_TOPIC\u{1}chat\u{2}"));
-    ok(world.commit("g", &lmq, 0, 1));
+    let world = lite::with_topic_and_group(World::on_cores(2, SHARDS, &[]), "", "");
+    ok(lite::subscribe(&world, "c", "PARTIAL_ADD", r#""chat""#));
+    let send = |id| {
+        offset_id(&ok(world.send_with(
+            "P",
+            2,
+            &(id_property(id) + "__LITE_TOPIC\u{1}chat\u{2}"),
+            b"body",
+        )))
+    };
+    let first = send("first");
+    let popped = lite::pop(&world, "c", &[]).1;
+    assert_eq!(told(&world, "P", &first, "g"), (Verdict::InFlight, None));
+    lite::acknowledge(&world, &popped[0]);
+    let ids = [first, send("second")];
+    world.restart_with(SHARDS);
     assert_eq!(
-        ids.map(|id| verdict(&world, &id)),
+        ids.map(|id| told(&world, "P", &id, "g").0),
         [Verdict::Consumed, Verdict::Waiting]
+    );
+}
+
+#[test]
+fn an_offset_alone_is_no_evidence() {
+    let world = world();
+    for id in ["first", "second"] {
+        send(&world, id, "");
+    }
+    for group in ["late", "copied", "crashed"] {
+        create_group(&world, group);
+    }
+    world.pull("late", "T", 1, 2);
+    ok(world.pull("crashed", "T", 1, 0));
+    world.reconnect();
+    for group in ["late", "copied", "crashed"] {
+        ok(world.commit(group, "T", 1, 2));
+    }
+    let expected = [
+        (Verdict::Skipped, Some(Note::StartedLater)),
+        (Verdict::Unknown, Some(Note::Unrecorded)),
+        (Verdict::Unknown, Some(Note::Uncommitted)),
+    ];
+    assert_eq!(
+        ["late", "copied", "crashed"].map(|group| told(&world, "T", "first", group)),
+        expected
+    );
+    assert!(story(&world, "first", &[("consumerGroup", "nosuch")]).lacks_group);
+}
+
+#[test]
+fn a_reset_that_is_undone_does_not_turn_consumed_messages_into_skipped_ones() {
+    let world = world();
+    send(&world, "unrecorded", "");
+    ok(world.commit("g", "T", 1, 1));
+    send(&world, "consumed", "");
+    consume(&world, "T", 1, 1);
+    for (target, expected) in [
+        ("0", [(Verdict::Waiting, None), (Verdict::Waiting, Some(Note::Rewound))]),
+        (
+            "2",
+            [(Verdict::Unknown, Some(Note::Unrecorded)), (Verdict::Consumed, None)],
+        ),
+    ] {
+        let fields = [
+            ("consumerGroup", "g"),
+            ("topic", "T"),
+            ("queueId", "1"),
+            ("commitOffset", target),
+            ("reset", "true"),
+        ];
+        ok(world.request(RequestCode::UPDATE_CONSUMER_OFFSET, &fields, b""));
+        assert_eq!(
+            ["unrecorded", "consumed"].map(|id| told(&world, "T", id, "g")),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_member_with_other_tags_than_its_group_may_have_discarded_a_message() {
+    let world = world();
+    let join = |tags, sub_version| {
+        ok(world.heartbeat(ConsumerData {
+            group_name: "g".to_owned(),
+            message_model: MessageModel::Clustering,
+            subscription_data_set: vec![SubscriptionData {
+                sub_version,
+                ..SubscriptionData::of_tags("T", tags).unwrap()
+            }],
+            ..ConsumerData::default()
+        }));
+    };
+    join("B", 1);
+    join("A", 2);
+    for (from, (id, version)) in (0..).zip([("discarded", "1"), ("kept", "2")]) {
+        send(&world, id, "");
+        ok(world.pull_with("g", "T", (1, from), &[("sysFlag", "0"), ("subVersion", version)]));
+        ok(world.commit("g", "T", 1, from + 1));
+    }
+    let expected = [
+        (Verdict::Unknown, Some(Note::FiltersDiffered)),
+        (Verdict::Consumed, None),
+    ];
+    assert_eq!(["discarded", "kept"].map(|id| told(&world, "T", id, "g")), expected);
+}
+
+#[test]
+fn a_failed_message_without_retries_is_not_consumed() {
+    let world = world();
+    let group = br#"{"groupName":"g","retryQueueNums":0}"#;
+    ok(world.request(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], group));
+    send(&world, "id", "");
+    fail(&world, ("T", 1), "1");
+    assert_eq!(told(&world, "T", "id", "g"), (Verdict::Skipped, Some(Note::Dropped)));
+}
+
+#[test]
+fn a_dead_letter_follows_its_redelivery() {
+    for topic in ["%RETRY%g", "T", "Other"] {
+        let world = world();
+        for name in ["%RETRY%g", "Other"] {
+            create_topic(&world, name, 1, "");
+        }
+        let id = send(&world, "id", "");
+        fail(&world, ("T", 1), "-1");
+        assert_eq!(verdict(&world, &id), Verdict::DeadLetter);
+        let before = Vec::from_iter((0..4).map(|queue_id| max_offset(&world, topic, queue_id)));
+        redelivery::request(&world, &redelivery::sending(&world, topic, &[0]));
+        if topic == "Other" {
+            assert_eq!(told(&world, "T", &id, "g"), (Verdict::Unknown, Some(Note::Redelivered)));
+            continue;
+        }
+        assert_eq!(verdict(&world, &id), Verdict::Retrying);
+        let has_copy = |&(queue_id, end): &(i32, i64)| max_offset(&world, topic, queue_id) > end;
+        let (queue_id, from) = (0..).zip(before).find(has_copy).unwrap();
+        consume(&world, topic, queue_id, from);
+        let (verdict, _note, events) = scanned(&world, &id, "g");
+        assert!(
+            verdict == Verdict::Consumed && events.contains(&EventKind::Redelivered),
+            "{topic}: {events:?}"
+        );
+    }
+}
+
+#[test]
+fn a_recalled_message_is_recalled_before_and_after_its_time() {
+    let world = World::new("recallMessageEnable=true\n", &[]);
+    create_topic(&world, "T", 4, "");
+    let sent = ok(world.send_with("T", 1, &(id_property("id") + "TIMER_DELAY_SEC\u{1}5\u{2}"), b"body"));
+    let handle = sent.0.ext().get("recallHandle").unwrap().into_cow();
+    let fields = [("topic", "T"), ("recallHandle", &handle), ("producerGroup", "p")];
+    ok(world.request(RequestCode::RECALL_MESSAGE, &fields, b""));
+    for seconds in [0, 10] {
+        world.run_for(seconds);
+        for id in ["id", &offset_id(&sent)] {
+            assert_eq!(story(&world, id, &[]).message.unwrap().state, State::Recalled);
+        }
+    }
+}
+
+#[test]
+fn a_key_finds_its_messages_whatever_their_state() {
+    let world = world();
+    send(&world, "purged", "KEYS\u{1}order\u{2}");
+    purge(&world, "T", None);
+    let rolled_back = half(
+        &world,
+        "T",
+        1,
+        &(id_property("rolled back") + "KEYS\u{1}order\u{2}"),
+        "body",
+    );
+    ok(end(&world, &rolled_back, "p", "12"));
+    send(&world, "queued", "KEYS\u{1}order\u{2}");
+    send(&world, "other", "KEYS\u{1}invoice\u{2}");
+    let matches = story(&world, "", &[("key", "order")]).matches.unwrap();
+    let ids = Vec::from_iter(matches.messages.iter().map(|(_time_ms, id)| id.as_str()));
+    assert_eq!(
+        (ids, matches.is_partial),
+        (vec!["purged", "rolled back", "queued"], false)
     );
 }
 

@@ -16,7 +16,9 @@ mod uploads;
 use crate::admin::{create_topic, max_offset, min_offset, ok, runtime_info};
 use crate::live_records::SMALL_SEGMENTS;
 use crate::pop::{acknowledge, pop};
+use crate::story;
 use crate::world::{LIMIT, Response, World};
+use metadata::story::Verdict;
 use protocol::message::record::Records;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
@@ -332,4 +334,22 @@ fn without_a_bucket_nothing_is_requested_and_reserve_time_is_refused() {
         "{}",
         refused.remark()
     );
+}
+
+#[test]
+fn a_message_that_only_the_bucket_has_keeps_its_story() {
+    let world = world("");
+    let ids = Vec::from_iter(send(&world, "T", 0..2, true).iter().map(story::offset_id));
+    crate::admin::create_group(&world, "late");
+    story::consume(&world, "T", 0, 0);
+    evict(&world);
+    assert_eq!(story::told(&world, "T", &ids[0], "g"), (Verdict::Consumed, None));
+    assert_eq!(story::told(&world, "T", &ids[0], "late").0, Verdict::Waiting);
+    let mut next = 0;
+    while next < 2 {
+        next = world.pull_tags("late", "T", 0, next, "t1").number("nextBeginOffset");
+    }
+    ok(world.commit("late", "T", 0, next));
+    let verdicts = Vec::from_iter(ids.iter().map(|id| story::told(&world, "T", id, "late").0));
+    assert_eq!(verdicts, [Verdict::FilteredOut, Verdict::Consumed]);
 }

@@ -4,13 +4,14 @@
 //! SQL92 filter needs the record, and clients do not check its result.
 
 mod sql;
+mod stored;
 mod tags;
 
 pub use sql::{DEPTH_MAX, EXPRESSION_MAX, Incomparable, Sql, SqlError};
 pub use tags::Tags;
 
 use protocol::body::subscription::{self, SQL92, SubscriptionData, SubscriptionError};
-use protocol::message::properties::names::RETRY_TOPIC;
+use protocol::message::properties::names::{RETRY_TOPIC, TAGS};
 use protocol::message::record::{PROPERTIES_LENGTH_MAX, RecordView};
 use protocol::model::java_trim;
 use std::sync::Arc;
@@ -122,6 +123,17 @@ impl Filter {
             Filter::Kept { of, .. } | Filter::Divided { of, .. } => of.wants_tag(tag_hash),
             Filter::Nothing => false,
             Filter::All | Filter::Sql(_) | Filter::Lane(_) | Filter::Retried(_) => true,
+        }
+    }
+
+    /// Whether the listener of a consumer with this filter receives a message. Unlike the broker, a client compares the
+    /// tags themselves.
+    #[must_use]
+    pub fn reaches_listener(&self, record: &RecordView<'_>) -> bool {
+        match self {
+            Filter::Tags(tags) => record.property(TAGS).is_some_and(|tag| tags.contains_exactly(tag)),
+            Filter::Kept { of, .. } | Filter::Divided { of, .. } => self.wants(record) && of.reaches_listener(record),
+            _ => self.wants(record),
         }
     }
 

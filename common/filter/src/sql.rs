@@ -29,8 +29,18 @@ pub struct SqlError {
 }
 
 /// A parsed expression.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Sql(Expression);
+#[derive(Clone, Debug)]
+pub struct Sql {
+    expression: Expression,
+    pub(crate) text: Box<str>,
+}
+
+/// The spelling does not count.
+impl PartialEq for Sql {
+    fn eq(&self, other: &Sql) -> bool {
+        self.expression == other.expression
+    }
+}
 
 impl Sql {
     /// Parses an expression.
@@ -38,7 +48,8 @@ impl Sql {
     /// # Errors
     /// The first error in the expression.
     pub fn parse(text: &str) -> Result<Sql, SqlError> {
-        parser::parse(text).map(Sql)
+        let (expression, text) = (parser::parse(text)?, text.into());
+        Ok(Sql { expression, text })
     }
 
     /// Whether a message with these properties matches. Does not allocate.
@@ -52,7 +63,7 @@ impl Sql {
     /// A non-numeric property is compared with a number. Such a message never matches, regardless of the rest of the
     /// expression.
     pub fn evaluate<'a>(&'a self, property: impl Fn(&str) -> Option<&'a str>) -> Result<Option<bool>, Incomparable> {
-        match self.0.evaluate(&property)? {
+        match self.expression.evaluate(&property)? {
             Value::Bool(truth) => Ok(Some(truth)),
             _ => Ok(None),
         }

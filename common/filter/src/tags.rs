@@ -2,16 +2,19 @@
 
 use protocol::body::subscription::{SubscriptionData, SubscriptionError, matches_all, tags};
 use protocol::model::{java_hash, java_trim};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::num::NonZeroU32;
 
 /// The Java hash code of each subscribed tag, in ascending order, and a second hash if the tag's text is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tags(Box<[(i32, Option<NonZeroU32>)]>);
+pub struct Tags(pub(crate) Box<[(i32, Option<NonZeroU32>)]>);
 
+/// The second hash is FNV-1a. Brokers store it, so it must not change.
 fn hashes_of(tag: &str) -> (i32, Option<NonZeroU32>) {
-    let [.., a, b, c, d] = BuildHasherDefault::<DefaultHasher>::new().hash_one(tag).to_be_bytes();
-    (java_hash(tag), Some(NonZeroU32::MIN | u32::from_be_bytes([a, b, c, d])))
+    let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    (
+        java_hash(tag),
+        Some(NonZeroU32::MIN | tag.bytes().fold(0x811c_9dc5, step)),
+    )
 }
 
 impl Tags {

@@ -49,6 +49,8 @@ headers! {
         topic "topic": String,
         /// A unique ID or an offset message ID.
         msg_id "msgId": Option<String>,
+        /// Requests only the IDs of the messages with this key.
+        key "key": Option<String>,
         /// Only this group.
         consumer_group "consumerGroup": Option<String>,
         /// How much of the log to scan for the times of events.

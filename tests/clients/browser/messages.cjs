@@ -214,6 +214,8 @@ async function a_story_has_one_verdict_per_group() {
   await commit('offline', 0);
   // The commit is beyond the first scan.
   for (let number = 0; number < 6; number += 1) await send('told', 0, Buffer.alloc(3 << 20, 'x'));
+  const pull = { consumerGroup: 'billing', topic: 'told', queueId: 0, queueOffset: 0, maxMsgNums: 1, sysFlag: 0, commitOffset: 0, suspendTimeoutMillis: 0, subVersion: 0 };
+  for (let queueOffset = 0; queueOffset < 7; queueOffset += 1) await broker.request('pullMessage', { ...pull, queueOffset });
   await commit('billing', 7);
   const [page, seen] = await open(1400, 'en');
   const verdicts = () => page.locator('.verdict b').allTextContents(), billing = page.locator('[data-group=billing]');
@@ -230,7 +232,7 @@ async function a_story_has_one_verdict_per_group() {
 
   await page.route('**/message-story?*', (route) => route.fulfill({ status: 502, json: { error: 'broker b does not support message stories' } }));
   await go(page, pageOf('told', row));
-  equal(await verdicts(), ['consumed', 'dead letter', 'unknown', 'unknown', 'unknown']);
+  equal(await verdicts(), ['unknown', 'dead letter', 'unknown', 'unknown', 'unknown']);
   await checkLayout(page, 'story-unsupported');
 
   await go(page, 'topic/told');

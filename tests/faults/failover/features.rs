@@ -156,6 +156,8 @@ fn the_stories_of_messages_agree_with_the_records_of_their_consumers() {
     let mut members = Vec::from_iter(programs.iter().map(|program| site.member(program, program.0)));
     await_sends(&mut members, 150);
     site.fail_over();
+    // Clients send a heartbeat every 30 s.
+    let registered_ms = runtime::wall_clock_ms() + 30_000;
     await_sends(&mut members, 150);
     let sent = Vec::from_iter(members.iter().flat_map(|member| member.sent.clone()));
     await_nothing_lost(&mut members);
@@ -164,7 +166,15 @@ fn the_stories_of_messages_agree_with_the_records_of_their_consumers() {
         // A consumer commits or acknowledges after its listener has returned.
         await_that(&format!("all groups have consumed {body}"), LIMIT, || {
             let story = site.story(&messages[body]);
-            groups.iter().all(|group| story[*group]["verdict"] == "CONSUMED")
+            // The failed master may not have logged its last deliveries.
+            let is_unproven = |told: &Value| {
+                stored_ms(&messages[body]) < registered_ms
+                    && told["verdict"] == "UNKNOWN"
+                    && ["UNRECORDED", "UNCOMMITTED", "FILTERS_DIFFERED"].contains(&text(&told["note"]))
+            };
+            groups
+                .iter()
+                .all(|group| story[*group]["verdict"] == "CONSUMED" || is_unproven(&story[*group]))
         });
         if body.ends_with('0') {
             let story = site.story(&messages[body]);

@@ -217,6 +217,12 @@ impl Client {
         self
     }
 
+    /// The same program with an environment variable.
+    pub fn variable(mut self, name: &'static str, value: &str) -> Client {
+        self.environment.push((name, value.to_owned()));
+        self
+    }
+
     /// The same Java program with a system property.
     pub fn property(mut self, name: &str, value: &str) -> Client {
         self.leading.insert(0, format!("-D{name}={value}"));

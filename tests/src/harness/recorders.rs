@@ -2,6 +2,9 @@
 //!
 //! A consumer prints `BEGAN GROUP KEY` when its listener starts, and `CONSUMED GROUP KEY` when it returns. The input
 //! `pause` blocks the listeners between the two, until `resume`. It prints `DONE` for each line of input.
+//!
+//! With the variable `RINGMQ_TAGS`, a consumer subscribes to those tags, and a new group starts at the newest message. Its
+//! listener then also fails: the first attempt of each key that ends in 7, and every attempt of one that ends in 77.
 
 use super::secured::{PASSWORD, USER};
 use super::{Client, Process};

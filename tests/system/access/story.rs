@@ -37,6 +37,14 @@ fn a_story_needs_the_topic_and_omits_the_groups_of_others() {
         let root = Speaker::new(&ports.broker_address(), Some("root"));
         for (group, offset) in [("billing", "1"), ("audit", "0")] {
             as_root(ports, &format!("updateSubGroup -g {group}"));
+            if offset == "1" {
+                let pull = "topic=orders queueId=0 queueOffset=0 maxMsgNums=1 sysFlag=4 subscription=* commitOffset=0 \
+                            suspendTimeoutMillis=0 subVersion=0 consumerGroup=billing";
+                let fields = pull.split(' ').filter_map(|field| field.split_once('='));
+                let fields = Vec::from_iter(fields.map(|(name, value)| (name.to_owned(), value.to_owned())));
+                let response = root.call(RequestCode::PULL_MESSAGE, &fields, "").await;
+                assert_eq!(response.response_code(), ResponseCode::SUCCESS);
+            }
             let fields = [
                 ("topic", "orders"),
                 ("consumerGroup", group),
@@ -57,8 +65,11 @@ fn a_story_needs_the_topic_and_omits_the_groups_of_others() {
     let own = run("clerk", &story);
     assert!(own.contains("billing  consumed") && !own.contains("audit"), "{own}");
     // A hidden group must look like one that does not exist.
-    let [hidden, missing] =
-        ["audit", "nosuch"].map(|group| run("clerk", &format!("{story} -g {group}")).replace(group, "NAME"));
+    let [hidden, missing] = ["audit", "nosuch"].map(|group| {
+        let (is_done, output) = admin(ports, "clerk", &format!("{story} -g {group}"));
+        assert!(!is_done, "{output}");
+        output.replace(group, "NAME")
+    });
     assert_eq!(hidden, missing);
     assert!(hidden.contains("group NAME does not exist"), "{hidden}");
     for (user, command, expected) in [

@@ -1,7 +1,7 @@
 //! `message story` with several replica groups, and with a scan that takes several requests.
 
 use super::messages::{json, mqadmin, until};
-use client::{Client, Message, Producer};
+use client::{Client, Message, Producer, PullConsumer, PullOptions};
 use protocol::header::offset::UpdateConsumerOffsetRequest;
 use protocol::request_code::RequestCode;
 use runtime::probe::{IoPath, Refusal};
@@ -48,6 +48,10 @@ fn a_dead_letter_on_another_broker_counts_and_an_unchecked_broker_prevents_consu
             .property("UNIQ_KEY", id)
             .property("RETRY_TOPIC", "shop");
         Producer::new(&client, "consumer").send(&copy).await.unwrap();
+        let billing = PullConsumer::new(&client, "billing");
+        let queues = billing.queues("shop").await.unwrap();
+        let queue = queues.iter().find(|queue| &*queue.broker_name == "broker-a").unwrap();
+        billing.pull(queue, 0, &PullOptions::default()).await.unwrap();
         for (broker, commit_offset) in [(&home, 1), (&ports.broker_address(), 0)] {
             for group in ["billing", "orderly"] {
                 let header = UpdateConsumerOffsetRequest {

@@ -4,15 +4,17 @@ use super::context::Context;
 use super::error::{Error, is_unsupported};
 use super::gaps::{Gap, Warning};
 use super::registry::{Entry, Run};
-use super::targets::Broker;
+use super::targets::{Broker, Targets};
 use super::time_text::local_with_millis;
 use clap::Args;
 use metadata::story::{Event, EventKind, GroupStory, Note, State, Story, Subject, Verdict};
 use protocol::header::query::GetMessageStoryRequest;
+use protocol::message::id::OffsetMessageId;
 use protocol::request_code::RequestCode;
 use protocol::user_text::shell_word;
 use runtime::Instant;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::time::Duration;
 
@@ -21,6 +23,7 @@ pub(super) const COMMANDS: &[Entry] = &[Entry::new::<MessageStory>(
     "Show whether each consumer group has consumed a message, and when",
     &[
         "-t Orders -i 7F0000010B4C6D06D69C1A2B3C4D0000",
+        "-t Orders -k order-1042",
         "-t Orders -i 7F00000100002A9F0000000000000000 -g Billing -o json",
     ],
 )];
@@ -34,8 +37,11 @@ pub(super) struct MessageStory {
     #[arg(short, long)]
     topic: String,
     /// Unique ID or offset message ID
-    #[arg(short = 'i', long = "msgId", value_name = "ID")]
-    id: String,
+    #[arg(short = 'i', long = "msgId", value_name = "ID", required_unless_present = "key")]
+    id: Option<String>,
+    /// Message key; shows the story of each message that has it
+    #[arg(short, long, conflicts_with_all = ["id", "cursor"])]
+    key: Option<String>,
     /// Only this consumer group
     #[arg(short, long)]
     group: Option<String>,
@@ -49,32 +55,40 @@ pub(super) struct MessageStory {
 
 impl Run for MessageStory {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        let (home, subject, story) = self.gather(context).await?;
-        if context.wants_document() {
-            let mut document = json!(story);
-            (document["topic"], document["brokerName"]) = (self.topic.trim().into(), home.name.into());
-            return context.document(out, &document);
+        let ids = match &self.key {
+            Some(key) => self.ids_with_key(context, key.trim()).await?,
+            None => Vec::from_iter(self.id.clone()),
+        };
+        let (mut documents, began) = (Vec::new(), Instant::now());
+        for (index, id) in ids.iter().enumerate() {
+            let (home, subject, story) = self.gather(context, id.trim(), began).await?;
+            if let Some(group) = self.group.as_deref().filter(|_group| story.lacks_group) {
+                return Err(Error::other(
+                    format!(
+                        "group {group} does not exist on {}, or you lack the permission to see it",
+                        home.name
+                    ),
+                    "check the name, or omit --group",
+                ));
+            }
+            if context.wants_document() {
+                let mut document = json!(story);
+                (document["topic"], document["brokerName"]) = (self.topic.trim().into(), home.name.into());
+                documents.push(document);
+                continue;
+            }
+            if index > 0 {
+                writeln!(out)?;
+            }
+            print_message(out, &home, &subject, &story)?;
+            print_groups(context, out, &subject, &story)?;
+            print_scan(out, &subject, &story)?;
         }
-        print_message(out, &home, &subject, &story)?;
-        match self.group.as_deref().filter(|_group| story.groups.is_empty()) {
-            Some(group) => writeln!(
-                out,
-                "\ngroup {group} does not exist, does not consume this topic, or is hidden from you"
-            )?,
-            None => print_groups(context, out, &story)?,
+        match documents.as_slice() {
+            [] => Ok(()),
+            [document] if self.key.is_none() => context.document(out, document),
+            _ => context.document(out, &json!(documents)),
         }
-        if let Some(error) = &story.scan_error {
-            writeln!(out)?;
-            writeln!(out, "some times are missing: {error}")?;
-        }
-        if let Some(cursor) = &story.cursor {
-            let (id, cursor) = (&subject.offset_message_id, shell_word(cursor));
-            writeln!(
-                out,
-                "\nthe scan has not reached all events; continue with: -i {id} --cursor {cursor}"
-            )?;
-        }
-        Ok(())
     }
 }
 
@@ -82,29 +96,77 @@ impl Run for MessageStory {
 pub(super) async fn verdicts(context: &Context, topic: &str, id: &str) -> Result<Vec<GroupStory>, Error> {
     let command = MessageStory {
         topic: topic.to_owned(),
-        id: id.to_owned(),
+        id: None,
+        key: None,
         group: None,
         scan: 0,
         cursor: None,
     };
-    Ok(command.gather(&context.with_own_gaps()).await?.2.groups)
+    Ok(command
+        .gather(&context.with_own_gaps(), id, Instant::now())
+        .await?
+        .2
+        .groups)
 }
 
 impl MessageStory {
-    async fn gather(&self, context: &Context) -> Result<(Broker, Subject, Story), Error> {
-        let (topic, id, began) = (self.topic.trim(), self.id.trim(), Instant::now());
-        let mut header = GetMessageStoryRequest {
-            topic: topic.to_owned(),
-            msg_id: Some(id.to_owned()),
+    fn header(&self) -> GetMessageStoryRequest {
+        GetMessageStoryRequest {
+            topic: self.topic.trim().to_owned(),
+            msg_id: None,
+            key: None,
             consumer_group: self.group.as_deref().map(|group| group.trim().to_owned()),
             scan_bytes: Some(i64::from(self.scan) << 20),
             cursor: self.cursor.clone(),
             copies_since: None,
+        }
+    }
+
+    /// Oldest first.
+    async fn ids_with_key(&self, context: &Context, key: &str) -> Result<Vec<String>, Error> {
+        let mut header = self.header();
+        header.key = Some(key.to_owned());
+        let targets = context.targets_of_topic(&header.topic).await?;
+        let matches_of = async |broker: &Broker| {
+            let unsupported = format!("broker {} does not support stories by key", broker.address);
+            let matches = request(context, broker, &header).await?.matches;
+            matches.ok_or_else(|| Error::other(unsupported, "upgrade it, or find the ID with `mqadmin message search`"))
         };
+        let outcomes = targets.read(matches_of).await;
+        let (gaps, mut found) = (outcomes.gaps(), Vec::new());
+        for (broker, matches) in outcomes.partial(context)? {
+            if matches.is_partial {
+                let text = "older messages may have this key too; find their IDs with `mqadmin message search`";
+                context
+                    .gaps
+                    .warn(Warning::new(&broker.name, Gap::Notice, text.to_owned()));
+            }
+            found.extend(matches.messages);
+        }
+        found.sort();
+        let mut seen = BTreeSet::new();
+        let ids = Vec::from_iter(
+            found
+                .into_iter()
+                .map(|(_time_ms, id)| id)
+                .filter(|id| seen.insert(id.clone())),
+        );
+        match ids.is_empty() {
+            true => Err(not_found(&header.topic, ("key", key), &gaps)),
+            false => Ok(ids),
+        }
+    }
+
+    async fn gather(&self, context: &Context, id: &str, began: Instant) -> Result<(Broker, Subject, Story), Error> {
+        let (topic, mut header) = (self.topic.trim(), self.header());
+        header.msg_id = Some(id.to_owned());
         let targets = context.targets_of_topic(topic).await?;
-        let outcomes = targets
-            .read(async |broker| request(context, broker, &header).await)
-            .await;
+        let find = async |broker: &Broker| {
+            let mut header = header.clone();
+            header.msg_id = own_id(&targets, broker, id).or(header.msg_id);
+            request(context, broker, &header).await
+        };
+        let outcomes = targets.read(find).await;
         let (gaps, responses) = (outcomes.gaps(), outcomes.partial(context)?);
         let has_others = responses.len() + gaps.len() > 1;
         let found = responses.into_iter();
@@ -112,7 +174,7 @@ impl MessageStory {
             Vec::from_iter(found.filter_map(|(broker, story)| Some((broker, story.message.clone()?, story))));
         found.sort_by_key(|(_broker, subject, _story)| (subject.state != State::Queued, subject.store_timestamp));
         let mut found = found.into_iter();
-        let (home, subject, mut story) = found.next().ok_or_else(|| not_found(topic, id, &gaps))?;
+        let (home, subject, mut story) = found.next().ok_or_else(|| not_found(topic, ("ID", id), &gaps))?;
         for (_broker, later, its_story) in found {
             story.duplicates.push(later.offset_message_id);
             story.duplicates.extend(its_story.duplicates);
@@ -149,6 +211,14 @@ impl MessageStory {
     }
 }
 
+/// Go and C++ consumers get offset message IDs that name the master of their time. A broker knows only its own address
+/// and the one in the message, so it gets its own instead of that of another replica.
+fn own_id(targets: &Targets, broker: &Broker, id: &str) -> Option<String> {
+    let mut id = OffsetMessageId::decode(id).ok()?;
+    let named = std::mem::replace(&mut id.store_host, broker.address.parse().ok()?).to_string();
+    targets.has_replica(&broker.name, &named).then(|| id.to_string())
+}
+
 async fn request(context: &Context, broker: &Broker, header: &GetMessageStoryRequest) -> Result<Story, Error> {
     let (address, code) = (&broker.address, RequestCode::GET_MESSAGE_STORY);
     match context.client.invoke_for_body(address, code, header).await {
@@ -160,7 +230,7 @@ async fn request(context: &Context, broker: &Broker, header: &GetMessageStoryReq
     }
 }
 
-fn not_found(topic: &str, id: &str, gaps: &[Warning]) -> Error {
+fn not_found(topic: &str, (kind, id): (&str, &str), gaps: &[Warning]) -> Error {
     match gaps.first() {
         Some(Warning {
             broker_name, detail, ..
@@ -169,28 +239,22 @@ fn not_found(topic: &str, id: &str, gaps: &[Warning]) -> Error {
             "correct that cause, and repeat the command",
         ),
         None => Error::other(
-            format!("topic {topic} has no message with ID {id}"),
-            "check the topic and ID; retention may have deleted it, or its transaction was rolled back",
+            format!("topic {topic} has no message with {kind} {id}"),
+            format!("check the topic and {kind}; retention may have deleted the message"),
         ),
     }
 }
 
-/// Adds the next part of a scan. Only the part in which a group's timeline ends can settle its verdict.
+/// Adds the events of the next part of a scan. Every part repeats the retries and dead letters.
 fn continue_with(story: &mut Story, next: Story) {
     (story.cursor, story.scan_error) = (next.cursor, next.scan_error);
     story.scanned_bytes += next.scanned_bytes;
-    for mut later in next.groups {
-        let known = story
-            .groups
-            .iter_mut()
-            .find(|group| group.consumer_group == later.consumer_group);
-        if let Some(group) = known.filter(|_group| later.events.iter().any(|event| event.topic.is_none())) {
-            // Every response repeats the retries and dead letters.
-            later
+    for later in next.groups {
+        if let Some(group) = (story.groups.iter_mut()).find(|group| group.consumer_group == later.consumer_group) {
+            group
                 .events
-                .splice(..0, group.events.drain(..).filter(|event| event.topic.is_none()));
-            later.events.sort_by_key(|event| event.timestamp);
-            *group = later;
+                .extend(later.events.into_iter().filter(|event| event.topic.is_none()));
+            group.events.sort_by_key(|event| event.timestamp);
         }
     }
 }
@@ -233,17 +297,40 @@ fn print_message(out: &mut dyn Write, home: &Broker, subject: &Subject, story: &
         State::Queued => "it has reached its queue",
         State::Delayed => "delayed; it is not due yet",
         State::Uncommitted => "its transaction is open",
-        State::Withdrawn => "no longer pending, and not in its queue: rolled back, recalled, or deleted since",
+        State::RolledBack => "its transaction was rolled back, by its producer or after the last transaction check",
+        State::Recalled => "its producer has recalled it",
+        State::Withdrawn => "no longer pending, and not found in its queue",
         State::Deleted => "its topic was deleted",
-        State::Unknown => "unknown to this mqadmin",
+        State::Unknown => "unknown; only a master knows whether a transaction has ended",
     };
     line("State:", state)?;
     story.duplicates.iter().try_for_each(|id| line("Also stored as:", id))
 }
 
-fn print_groups(context: &Context, out: &mut dyn Write, story: &Story) -> std::io::Result<()> {
+fn print_scan(out: &mut dyn Write, subject: &Subject, story: &Story) -> std::io::Result<()> {
+    if let Some(error) = &story.scan_error {
+        writeln!(out)?;
+        writeln!(out, "some times are missing: {error}")?;
+    }
+    if let Some(cursor) = &story.cursor {
+        let (id, cursor) = (&subject.offset_message_id, shell_word(cursor));
+        writeln!(
+            out,
+            "\nthe scan has not reached all events; continue with: -i {id} --cursor {cursor}"
+        )?;
+    }
+    Ok(())
+}
+
+fn print_groups(context: &Context, out: &mut dyn Write, subject: &Subject, story: &Story) -> std::io::Result<()> {
     let Some(width) = story.groups.iter().map(|group| group.consumer_group.len().max(6)).max() else {
-        return writeln!(out, "\nno group that you may see consumes it");
+        return match subject.state {
+            State::Queued | State::Delayed | State::Uncommitted => {
+                writeln!(out, "\nno group that you may see consumes it")
+            }
+            State::RolledBack | State::Recalled => writeln!(out, "\nno group receives it"),
+            State::Withdrawn | State::Deleted | State::Unknown => Ok(()),
+        };
     };
     heading!(context, out, "\n{:<width$}  {:<20}  #Note", "#Group", "#Verdict")?;
     let mut events = Vec::new();
@@ -279,6 +366,7 @@ fn verdict_text(verdict: Verdict) -> &'static str {
         Verdict::DeadLetter => "dead letter",
         Verdict::Expired => "expired",
         Verdict::Lost => "lost",
+        Verdict::Skipped => "skipped",
         Verdict::Unknown => "unknown",
     }
 }
@@ -287,13 +375,17 @@ fn note_text(note: Note) -> &'static str {
     match note {
         Note::Broadcasting => "the group broadcasts, so each client has its own status",
         Note::StaticTopic => "the offsets of a static topic are not compared",
-        Note::FilterUnknown => "unless the group's filter excludes it; the broker does not know that filter now",
-        Note::NoOffset => "the group has no offset in this queue, so its start position decides",
+        Note::NoOffset => "the group has no offset in this queue; unless it broadcasts, its start position decides",
         Note::MayRepeat => "the group's offset has not passed it, so it may be delivered again",
-        Note::MayHaveExpired => "the group has passed it, but it may have expired or been lost first",
-        Note::Skipped => "the group skipped it by a filter, its start position or a reset; it may have rewound since",
+        Note::Rewound => "the group had consumed it before its offset moved back",
+        Note::StartedLater => "the group started after it",
+        Note::Reset => "a reset moved the group's offset past it",
+        Note::Dropped => "it was delivered, and the broker gave up on it without an acknowledgement",
+        Note::Uncommitted => "a consumer received it and may have processed it, but did not commit it",
+        Note::FiltersDiffered => "a consumer received it, but may have had another filter than its group",
+        Note::Unrecorded => "the group has passed it, but the broker has no record of a delivery",
         Note::RetriesUnchecked => "the group has passed it, but its retries and dead letters could not all be checked",
-        Note::LaneOrBase => "by the lane or by its base; it is older than the latest opening of the lane",
+        Note::Redelivered => "its dead letter was redelivered, but that copy was not found",
         Note::Other => "the broker's note needs a newer mqadmin",
     }
 }
@@ -303,6 +395,8 @@ fn event_text(event: &Event) -> String {
         EventKind::SentBack => "sent back for a retry",
         EventKind::RetryQueued => "retry available",
         EventKind::DeadLettered => "dead letter",
+        EventKind::Redelivered => "dead letter redelivered",
+        EventKind::Removed => "removed without an acknowledgement",
         EventKind::Delivered => "delivered",
         EventKind::InvisibleTimeChanged => "invisible time changed",
         EventKind::Acknowledged => "acknowledged",

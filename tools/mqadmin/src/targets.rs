@@ -111,6 +111,13 @@ impl Targets {
         self
     }
 
+    /// Whether an address is that of a broker of the named group, registered or not.
+    pub(crate) fn has_replica(&self, name: &str, address: &str) -> bool {
+        let groups = self.groups.iter().filter(|group| group.data.broker_name == name);
+        let mut addresses = groups.flat_map(|group| group.data.broker_addrs.values().chain(&group.absent));
+        addresses.any(|known| known == address)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }

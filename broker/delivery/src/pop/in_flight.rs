@@ -113,6 +113,7 @@ impl PopShard {
         head: i64,
     ) -> Result<i64, Error> {
         let queue_offsets = vec![head];
+        self.note_unacknowledged((topic, group, queue_id), &queue_offsets);
         log_and_apply(self, (topic, group, queue_id), &[PopEvent::Acked { queue_offsets }])?;
         let invisible = self.pop_progress(names, queue_id).map_or(0, |popped| popped.invisible);
         if let Some(pops) = self.pops.upgrade() {
@@ -131,7 +132,7 @@ impl PopShard {
         if self.context.is_slave() || self.pop_progress((topic, group), queue_id).is_none() {
             return false;
         }
-        let queue_offsets = match self.pop_ledger.borrow().queue(topic, group, queue_id) {
+        let queue_offsets: Vec<i64> = match self.pop_ledger.borrow().queue(topic, group, queue_id) {
             Some(queue) => {
                 let now_ms = runtime::wall_clock_ms();
                 let hidden = queue.in_flight().map(|(at, _copy)| at).take_while(|&at| at < start);
@@ -141,6 +142,7 @@ impl PopShard {
             None => Vec::new(),
         };
         let count = i64::try_from(queue_offsets.len()).unwrap_or(i64::MAX);
+        self.note_unacknowledged(key, &queue_offsets);
         // The next scan repeats what the log rejects.
         let is_dropped = count > 0 && log_and_apply(self, key, &[PopEvent::Acked { queue_offsets }]).is_ok();
         if is_dropped {

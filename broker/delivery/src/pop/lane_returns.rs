@@ -4,7 +4,7 @@
 //! The lane's offset passes a message only after its copy is durable, so an interrupted run can be repeated. The offset
 //! is saved as a reset, which the commits of a running consumer cannot undo.
 
-use crate::lanes::{Receiver, subscribes};
+use crate::lanes::Receiver;
 use crate::pop::changes::log_and_apply;
 use crate::pop::relocation::GroupQueue;
 use crate::pop::{PopShard, Pops};
@@ -94,7 +94,7 @@ pub async fn return_unsubscribed(
                 "queue {queue_id} of topic {topic} has changed during a read"
             )));
         }
-        records.retain(|record| Records::new(record).flatten().any(|view| !subscribes(own, &view)));
+        records.retain(|record| Records::new(record).flatten().any(|view| !own.reaches_listener(&view)));
         let note = |error: &Error| pops.group_refusals.note(&lane.name, RefusalKind::Subscription, error);
         queue.copy(&records).await.inspect_err(note)?;
         range.start = next;
@@ -127,7 +127,8 @@ impl LaneQueue<'_> {
                 offsets.collect::<Vec<_>>()
             });
         let mut batch = Vec::new();
-        for queue_offset in in_flight.unwrap_or_default() {
+        let in_flight = in_flight.unwrap_or_default();
+        for &queue_offset in &in_flight {
             batch.extend(self.read_in_flight(queue_offset).await?);
             if batch.len() >= BATCH_MESSAGES || batch.iter().map(Bytes::len).sum::<usize>() >= BATCH_BYTES {
                 self.store(&std::mem::take(&mut batch)).await?;
@@ -135,6 +136,7 @@ impl LaneQueue<'_> {
             runtime::yield_now().await;
         }
         self.store(&batch).await?;
+        self.shard.note_unacknowledged(self.key, &in_flight);
         let begin = PopEvent::Begin {
             queue_offset: popped.next,
             since_ms: runtime::wall_clock_ms(),
@@ -188,10 +190,7 @@ impl LaneQueue<'_> {
             from = next;
             if !records.is_empty() || from == end {
                 self.shard.trust_reset(self.key, from);
-                self.shard
-                    .consumer_offsets
-                    .borrow_mut()
-                    .reset(topic, group, queue_id, from);
+                self.shard.reset_offset(self.key, from);
                 self.shard.save_reset_offsets().await?;
             }
             runtime::yield_now().await;

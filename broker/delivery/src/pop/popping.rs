@@ -26,10 +26,12 @@ use filter::Filter;
 use metadata::copies::SubscriptionGroup;
 use metadata::error::Error;
 use metadata::meta::pop::PopEvent;
+use metadata::read_history::Kind;
 use protocol::message::receipt::{PopTopic, PoppedQueue};
 use protocol::message::record::offsets_of;
 use protocol::model::{QueueId, QueueOffset};
 use runtime::Instant;
+use shard::core_shard::ServedRead;
 use shard::map::QueueKey;
 use shard::read_memory::ReadMemory;
 use smallvec::SmallVec;
@@ -565,6 +567,7 @@ impl QueuePoll<'_> {
                     return Ok(false);
                 }
                 found.is_first_visit = true;
+                self.shard.note_start((self.topic, group, self.queue_id), first, true);
                 first
             }
         };
@@ -680,6 +683,9 @@ impl QueuePoll<'_> {
         loop {
             let divided = self.pops.tables.borrow().divided_group(&self.poll.consumer_group);
             let filter = self.filter(taken.next, divided.as_deref());
+            if taken.scan.as_ref().is_none_or(|(_from, used)| *used != filter) {
+                taken.scan = Some((taken.next, filter.clone()));
+            }
             let (records, next) = self.read(taken.next, room, bytes_max, filter).await?;
             match divided {
                 Some(group) if !group.consume_enable => return Ok(()),
@@ -765,7 +771,10 @@ impl QueuePoll<'_> {
             _ => from,
         };
         if result.count > 0 && self.pops.may_have_removed_copies(self.topic) {
-            self.pops.drop_removed_copies(&mut result.records).await?;
+            let dropped = self.pops.drop_removed_copies(&mut result.records).await?;
+            for at in dropped.into_iter().filter(|_at| self.poll.invisible_ms.is_some()) {
+                (self.shard).note_gone(&self.poll.consumer_group, self.slot, at..at + 1, Kind::Expired);
+            }
         }
         Ok((result.records, next))
     }
@@ -802,6 +811,15 @@ impl QueuePoll<'_> {
         }
         if !events.is_empty() {
             self.log_and_apply(&events)?;
+        }
+        if let Some((from, filter)) = &taken.scan {
+            let read = ServedRead {
+                offsets: next_now.max(*from)..taken.next,
+                filter: filter.as_deref(),
+                is_certain: true,
+                pull: None,
+            };
+            (self.shard).note_served((self.topic, &self.poll.consumer_group, self.queue_id), &read);
         }
         if let Some(position) = taken.first_new_position {
             // A message from tiered storage is below the start of the log.
@@ -859,6 +877,8 @@ struct Taken {
     new: Offsets,
     new_records: Vec<Bytes>,
     first_new_position: Option<Position>,
+    /// The filter for new messages, and the offset from which it has applied.
+    scan: Option<(i64, Option<Arc<Filter>>)>,
     /// The first offset that was not scanned.
     next: i64,
     size: usize,
@@ -869,7 +889,7 @@ impl Taken {
     fn drop_new(&mut self, next: i64) {
         self.new.clear();
         self.new_records.clear();
-        self.first_new_position = None;
+        (self.first_new_position, self.scan) = (None, None);
         self.next = next;
     }
 

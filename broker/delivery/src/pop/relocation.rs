@@ -227,6 +227,7 @@ impl GroupQueue<'_> {
             .filter(|&&offset| !self.is_hidden(offset))
             .filter(is_expired)
             .count();
+        shard.note_unacknowledged((self.topic, self.group, self.queue_id), &dropped);
         let relocated = (!copies.is_empty()).then_some(PopEvent::Relocated { copies });
         let done = (!dropped.is_empty()).then_some(PopEvent::Acked { queue_offsets: dropped });
         let changes: Vec<PopChange> = relocated

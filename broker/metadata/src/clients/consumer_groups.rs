@@ -11,10 +11,10 @@
 //! Unlike in Apache's broker, the remaining members are notified immediately when a member expires. A second connection
 //! of the same client is not a new member, and closing one of its two connections does not remove it.
 
-use crate::backlog::{Expressions, expressions};
+use crate::backlog::{Expressions, expression, expressions};
 use crate::clients::membership::{Member, Membership, member_bytes};
 use crate::clients::{Channel, ChannelName, Client, ClosedChannels, subscription_bytes};
-use crate::copies::{Subscription, Subscriptions, TableUpdate};
+use crate::copies::{Agreement, Subscription, Subscriptions, TableUpdate};
 use crate::error::Error;
 use crate::name_index::NameIndex;
 use crate::split_map::SplitMap;
@@ -47,7 +47,7 @@ struct Group {
     message_model: MessageModel,
     consume_from_where: ConsumeFromWhere,
     /// The subscriptions, by topic.
-    subscriptions: BTreeMap<String, Arc<SubscriptionData>>,
+    subscriptions: BTreeMap<String, (Arc<SubscriptionData>, Agreement)>,
     /// Whether a heartbeat with subscriptions has been received.
     has_subscribed: bool,
     /// The fingerprint of the latest heartbeat.
@@ -324,7 +324,7 @@ impl<C: ChannelName> ConsumerGroups<C> {
     /// Returns a group's subscription to a topic.
     #[must_use]
     pub fn subscription(&self, consumer_group: &str, topic: &str) -> Option<&Arc<SubscriptionData>> {
-        self.groups.get(consumer_group)?.subscriptions.get(topic)
+        Some(&self.groups.get(consumer_group)?.subscriptions.get(topic)?.0)
     }
 
     /// Returns all subscriptions of a group.
@@ -332,7 +332,7 @@ impl<C: ChannelName> ConsumerGroups<C> {
         self.groups
             .get(consumer_group)
             .into_iter()
-            .flat_map(|group| group.subscriptions.values())
+            .flat_map(|group| group.subscriptions.values().map(|(data, _agreement)| data))
     }
 
     /// Returns a group's message model, or `None` if it has no members.
@@ -380,7 +380,7 @@ impl<C: ChannelName> ConsumerGroups<C> {
             consume_type: group.consume_type,
             message_model: group.message_model,
             subscription_table: subscriptions
-                .map(|(topic, data)| (topic.clone(), SubscriptionData::clone(data)))
+                .map(|(topic, (data, _agreement))| (topic.clone(), SubscriptionData::clone(data)))
                 .collect(),
         })
     }
@@ -414,9 +414,27 @@ impl Group {
         let mut subscribed = Subscribed::default();
         let topics: BTreeSet<String> = all.iter().map(|data| data.topic.clone()).collect();
         for data in all {
-            match self.subscriptions.get(&data.topic) {
-                Some(old) if old.sub_version >= data.sub_version => continue,
-                Some(older) => self.bytes -= subscription_bytes(older),
+            let mut agreement = Agreement {
+                same_from: data.sub_version,
+                other_up_to: None,
+            };
+            match self.subscriptions.get_mut(&data.topic) {
+                Some((old, known)) => {
+                    let (is_newer, before) = (data.sub_version > old.sub_version, *known);
+                    match data.sub_string == old.sub_string || expression(&data) == expression(old) {
+                        true => known.same_from = known.same_from.min(data.sub_version),
+                        false if is_newer => {
+                            (known.same_from, known.other_up_to) = (data.sub_version, Some(old.sub_version))
+                        }
+                        false => known.other_up_to = known.other_up_to.max(Some(data.sub_version)),
+                    }
+                    subscribed.any |= *known != before;
+                    if !is_newer {
+                        continue;
+                    }
+                    agreement = *known;
+                    self.bytes -= subscription_bytes(old);
+                }
                 None => {
                     subscribers.add(&data.topic, Arc::clone(&self.name));
                     subscribed.topics = true;
@@ -424,9 +442,10 @@ impl Group {
             }
             subscribed.any = true;
             self.bytes += subscription_bytes(&data);
-            self.subscriptions.insert(data.topic.clone(), Arc::new(data));
+            self.subscriptions
+                .insert(data.topic.clone(), (Arc::new(data), agreement));
         }
-        for (topic, data) in self
+        for (topic, (data, _agreement)) in self
             .subscriptions
             .extract_if(.., |topic, _data| !topics.contains(topic))
         {
@@ -450,8 +469,8 @@ impl Group {
 
     fn update(&self) -> TableUpdate {
         let mut topics = hash_map();
-        for (topic, data) in &self.subscriptions {
-            topics.insert(Arc::from(topic.as_str()), Arc::new(Subscription::of(data)));
+        for (topic, (data, agreement)) in &self.subscriptions {
+            topics.insert(Arc::from(topic.as_str()), Arc::new(Subscription::of(data, *agreement)));
         }
         let subscriptions = Subscriptions {
             broadcasting: self.is_broadcasting(),

@@ -131,6 +131,12 @@ impl<'a> Reader<'a> {
         Ok(text.to_owned())
     }
 
+    /// Bytes that follow their count.
+    pub(super) fn bytes(&mut self, field: &'static str) -> Result<&'a [u8], MetaError> {
+        let length = usize::try_from(self.count(field, 1)?).unwrap_or(usize::MAX);
+        self.rest.split_off(..length).ok_or_else(|| self.truncated(field))
+    }
+
     /// A topic, a consumer group and a queue.
     pub(super) fn group_queue(&mut self) -> Result<(String, String, QueueId), MetaError> {
         let (topic, consumer_group) = (self.text("topic")?, self.text("consumer group")?);

@@ -97,6 +97,41 @@ fn pop_change() -> impl Strategy<Value = pop::PopChange> {
     })
 }
 
+fn read_history() -> impl Strategy<Value = history::HistoryRecord> {
+    use crate::read_history::{Fact, Kind, Selection, Stage};
+    use history::HistoryChange;
+    let stage = proptest::sample::select(vec![Stage::Pulled, Stage::Popped, Stage::Committed, Stage::Abandoned]);
+    let kind = prop_oneof![
+        (stage, any::<Vec<u8>>(), any::<bool>()).prop_map(|(stage, filter, is_certain)| {
+            let filter = filter.into();
+            Kind::Read(stage, Selection { filter, is_certain })
+        }),
+        any::<i64>().prop_map(|since_ms| Kind::BeforeStart { since_ms }),
+        proptest::sample::select(vec![
+            Kind::Reset,
+            Kind::Dropped,
+            Kind::Expired,
+            Kind::Lost,
+            Kind::Broadcast,
+            Kind::Forgotten
+        ]),
+    ];
+    let fact = (any::<(i64, i64)>(), kind).prop_map(|((start, end), kind)| Fact {
+        offsets: start..end,
+        kind,
+    });
+    let change = prop_oneof![
+        proptest::collection::vec(fact, 0..4).prop_map(HistoryChange::Replaced),
+        any::<(i64, i64)>().prop_map(|(from, to)| HistoryChange::Extended { from, to }),
+    ];
+    (name(), name(), change).prop_map(|(topic, consumer_group, change)| history::HistoryRecord {
+        topic,
+        consumer_group,
+        queue_id: QueueId::ZERO,
+        change,
+    })
+}
+
 fn unread_loss() -> impl Strategy<Value = UnreadLoss> {
     let loss = any::<[i64; 3]>().prop_map(|[messages, counted_to, found_ms]| QueueLoss {
         messages,
@@ -189,6 +224,7 @@ fn meta() -> impl Strategy<Value = Meta> {
             })
         }),
         unread_loss().prop_map(Meta::UnreadLoss),
+        read_history().prop_map(Meta::ReadHistory),
         (any::<[i64; 3]>(), any::<[u32; 2]>(), any::<Vec<(u32, i64, i64)>>()).prop_map(|(times, places, ranges)| {
             let range = |(end, offset_ms, latest_ms): (u32, i64, i64)| ClockRange {
                 end: Position::new(end.into()),

@@ -59,6 +59,9 @@ impl CoreShard {
     }
 
     fn apply(&self, record: &Meta, source: Source) {
+        if let Meta::ConsumerOffsets(changes) = record {
+            self.forget_reset_histories(changes);
+        }
         match record {
             Meta::ConsumerOffsets(changes) if self.engine.follows() => {
                 self.consumer_offsets.borrow_mut().apply_from_master(changes);
@@ -71,6 +74,7 @@ impl CoreShard {
             Meta::LossWindows(record) => self.apply_windows(record),
             Meta::Redirects(record) => self.stale_positions.borrow_mut().apply(record),
             Meta::UnreadLoss(loss) => self.unread_losses.borrow_mut().apply(loss),
+            Meta::ReadHistory(record) => self.read_histories.borrow_mut().apply(record),
             Meta::GroupActivity(record) => self.consumer_offsets.borrow_mut().apply_activity(record),
             Meta::QueueStart(start) => self.apply_start(start),
             Meta::ExpiryClock(reading) => self.apply_clock(reading, source),
@@ -83,6 +87,7 @@ impl CoreShard {
     pub(crate) fn on_master(self: &Rc<Self>) {
         assert!(!self.delivers.replace(true), "shard {} was promoted twice", self.id);
         self.lead_clock();
+        self.restart_recorder();
         self.each_feature(Feature::on_master);
         self.spawn_as_master(Rc::clone(self).run_offset_flusher());
         self.adopt_starts();
@@ -126,6 +131,9 @@ impl CoreShard {
             Deleted::Progress(removed) => {
                 self.consumer_offsets.borrow_mut().apply_removed(removed);
                 self.unread_losses.borrow_mut().remove(removed);
+                self.read_histories
+                    .borrow_mut()
+                    .remove(removed.topic.as_deref(), removed.consumer_group.as_deref());
                 self.stale_positions.borrow_mut().remove(removed);
                 let (mut reads, group) = (self.pull_offsets.borrow_mut(), removed.consumer_group.as_deref());
                 for slot in removed.topic.iter().flat_map(|topic| self.engine.slots_of(topic)) {
@@ -141,7 +149,10 @@ impl CoreShard {
                     _ => {}
                 }
             }
-            Deleted::Group(group) => self.pull_offsets.borrow_mut().forget(group),
+            Deleted::Group(group) => {
+                self.pull_offsets.borrow_mut().forget(group);
+                self.read_histories.borrow_mut().remove(None, Some(group));
+            }
             Deleted::Topic(_) => {}
         }
         self.each_feature(|feature| feature.on_deleted(deleted));

@@ -130,7 +130,10 @@ impl CoreShard {
             Some(reads) if is_kept(&entry, reads.latest.as_ref().map(|read| read.time)) => {
                 readers.push(entry.group, entry.slot)
             }
-            _ => table.remove(entry.group, entry.slot),
+            _ => {
+                self.evict_history(&entry.group, entry.slot);
+                table.remove(entry.group, entry.slot);
+            }
         }
         true
     }

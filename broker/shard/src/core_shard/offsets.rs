@@ -56,9 +56,11 @@ impl CoreShard {
         let is_first = offsets.offset_count() > count;
         drop(offsets);
         if is_first {
+            self.read_histories.borrow_mut().log_again((topic, group, queue_id));
             self.exempt_expired((topic, group, queue_id), queue_offset..i64::MAX);
         } else if let Committed::Backward { from } = committed {
             self.exempt_expired((topic, group, queue_id), queue_offset..from);
+            self.note_rewind((topic, group, queue_id), queue_offset..from);
             tracing::info!(
                 group,
                 topic,
@@ -109,9 +111,10 @@ impl CoreShard {
     #[inline(always)]
     pub fn count_offsets(&self) {
         let of_losses = self.unread_losses.borrow().bytes() + self.stale_positions.borrow().bytes();
+        let of_histories = self.read_histories.borrow().bytes();
         self.offsets_memory
             .borrow_mut()
-            .set(self.consumer_offsets.borrow().bytes() + of_losses + self.engine.start_offsets_bytes());
+            .set(self.consumer_offsets.borrow().bytes() + of_losses + of_histories + self.engine.start_offsets_bytes());
     }
 
     fn may_become_master_with_lost_tail(&self) -> bool {
@@ -134,14 +137,17 @@ impl CoreShard {
             self.offsets_changed.notify_one();
         }
         loop {
-            self.offsets_changed.notified().await;
+            match self.histories_due_in() {
+                Some(wait) => drop(runtime::timeout(wait, self.offsets_changed.notified()).await),
+                None => self.offsets_changed.notified().await,
+            }
             // Collect further changes into the same record.
             runtime::sleep(OFFSETS_GATHER).await;
             if self.offsets_await_write() {
                 let sooner = race(self.offsets_became_urgent.notified(), self.engine.next_write());
                 let _elapsed = runtime::timeout(OFFSETS_DELAY_MAX - OFFSETS_GATHER, sooner).await;
             }
-            if let Err(error) = self.append_consumer_offsets(engine::Shard::append_together) {
+            if let Err(error) = self.append_consumer_offsets(engine::Shard::append_together, false) {
                 tracing::warn!(shard = self.id.get(), %error, "failed to save consumer offsets; will retry");
                 runtime::sleep(OFFSETS_RETRY).await;
                 self.offsets_changed.notify_one();
@@ -184,7 +190,7 @@ impl CoreShard {
             return Ok(());
         }
         let failed = |error: AppendError| Error::NotAvailable(format!("failed to save consumer offsets: {error}"));
-        if let Some(batch) = self.append_consumer_offsets(append).map_err(failed)? {
+        if let Some(batch) = self.append_consumer_offsets(append, false).map_err(failed)? {
             self.engine.committed(batch).await.map_err(failed)?;
             runtime::mark!("consumer offsets saved");
         }
@@ -195,13 +201,14 @@ impl CoreShard {
     /// because after a restart the offsets would no longer be marked as changed and would never reach the slaves.
     pub fn log_consumer_offsets(&self) {
         if !self.engine.follows()
-            && let Err(error) = self.append_consumer_offsets(engine::Shard::append_relocated)
+            && let Err(error) = self.append_consumer_offsets(engine::Shard::append_relocated, true)
         {
             tracing::debug!(shard = self.id.get(), %error, "failed to log consumer offsets; only the checkpoint will contain them");
         }
     }
 
-    fn append_consumer_offsets(&self, append: EngineAppend) -> Result<Option<BatchId>, AppendError> {
+    /// Also appends the read histories: those that are due, or with `is_complete` all.
+    fn append_consumer_offsets(&self, append: EngineAppend, is_complete: bool) -> Result<Option<BatchId>, AppendError> {
         self.count_offsets();
         let changes = self.consumer_offsets.borrow_mut().take_changes();
         let mut last = None;
@@ -220,6 +227,7 @@ impl CoreShard {
             }
         }
         self.has_urgent_offsets.set(false);
+        self.log_histories(append, is_complete)?;
         Ok(last)
     }
 

@@ -79,7 +79,12 @@ impl CoreShard {
         let (shard, log_start) = (Rc::clone(self), self.engine.log_start());
         self.stale_positions.borrow_mut().forget_point_below(log_start);
         let redirects = walk(move |last| shard.stale_positions.borrow().records_after(last));
+        let shard = Rc::clone(self);
+        let histories = walk(move |last| shard.read_histories.borrow().records_after(last));
+        let shard = Rc::clone(self);
+        let histories = histories.filter(move |record| shard.is_logged(record));
         of_features
+            .chain(histories.map(Meta::ReadHistory))
             .chain(self.loss_markers())
             .chain(self.window_records().map(Meta::LossWindows))
             .chain(redirects)

@@ -10,6 +10,7 @@ use metadata::backlog::Loss;
 use metadata::by_queue::ByQueue;
 use metadata::meta::{Meta, OffsetsRemoved, QueueLoss, UnreadLoss};
 use metadata::pair_map::{Pair, PairMap};
+use metadata::read_history::Kind;
 use protocol::model::QueueId;
 use protocol::model::names::{LMQ_PREFIX, RETRY_PREFIX, SYSTEM_GROUP_PREFIX, TOOLS_GROUP, is_internal_topic};
 use runtime::{Instant, TimeSlice};
@@ -194,6 +195,12 @@ impl CoreShard {
         (offsets, cause): (Range<i64>, Cause),
         count: impl Fn(Range<i64>) -> i64,
     ) -> bool {
+        let kind = if cause == Cause::Expiry {
+            Kind::Expired
+        } else {
+            Kind::Lost
+        };
+        self.note_gone(group, queue, offsets.clone(), kind);
         let (topic, queue_id) = self.engine.queue_name(queue);
         let Some(queue_id) = QueueId::new(queue_id) else {
             return false;

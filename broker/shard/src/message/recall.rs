@@ -64,6 +64,12 @@ impl Handle {
     }
 }
 
+/// The key under which the recall of a message is indexed.
+#[must_use]
+pub fn key_of(unique_id: &str) -> String {
+    format!("%RECALL%{unique_id}")
+}
+
 impl OwnedMessage {
     /// The encoded recall handle; `None` unless this is a timer message.
     #[must_use]

@@ -12,7 +12,12 @@ use protocol::header::pull::{PullHeader, pull_flag};
 use protocol::model::names::RETRY_PREFIX;
 use std::sync::Arc;
 
-pub(super) fn of_pull(core: &Core, header: &PullHeader<'_>, group: &SubscriptionGroup) -> Result<Arc<Filter>, Refused> {
+/// Also returns whether the client is known to have that filter. If not, it may discard messages of the response.
+pub(super) fn of_pull(
+    core: &Core,
+    header: &PullHeader<'_>,
+    group: &SubscriptionGroup,
+) -> Result<(Arc<Filter>, bool), Refused> {
     let config = &core.settings().config;
     let expression_type = header.expression_type.as_deref().unwrap_or_default();
     if header.sys_flag & pull_flag::SUBSCRIPTION != 0 {
@@ -24,18 +29,19 @@ pub(super) fn of_pull(core: &Core, header: &PullHeader<'_>, group: &Subscription
         let filter = Filter::parse(expression_type, &expression).map(Arc::new);
         let filter = allowed(config, filter)?;
         core.note_subscription(&header.consumer_group, &header.topic, expression_type, &expression);
-        return Ok(filter);
+        return Ok((filter, true));
     }
-    let tables = core.tables.borrow();
+    // No client filters its retry topic.
+    let (tables, is_retry) = (core.tables.borrow(), header.topic.starts_with(RETRY_PREFIX));
     let Some(registered) = tables.subscriptions(&header.consumer_group) else {
         // A consumer can reach a new master before its heartbeat does. It filters by tag itself, so its pull is served
         // unless the heartbeat could restrict it in another way.
         let may_be_restricted = !is_tag_type(expression_type)
             || !group.consume_broadcast_enable
             || tables.forbidden(&header.consumer_group, &header.topic)
-            || (config.filter_support_retry && header.topic.starts_with(RETRY_PREFIX));
+            || (config.filter_support_retry && is_retry);
         if !may_be_restricted && counterpart::awaits_heartbeats(core) {
-            return Ok(Arc::new(Filter::All));
+            return Ok((Arc::new(Filter::All), is_retry));
         }
         return Err(Error::GroupInfoNotExist(header.consumer_group.to_string()).into());
     };
@@ -61,15 +67,15 @@ pub(super) fn of_pull(core: &Core, header: &PullHeader<'_>, group: &Subscription
         // another one. Until then the client gets all messages and filters by tag itself, as it always does. Clients do
         // not re-evaluate SQL filters, so those pulls are rejected.
         if is_tag_type(expression_type) {
-            return Ok(Arc::new(Filter::All));
+            return Ok((Arc::new(Filter::All), is_retry));
         }
         return Err(Error::SubscriptionNotLatest(header.consumer_group.to_string()).into());
     }
     let filter = allowed(config, subscription.filter.clone())?;
-    if config.filter_support_retry && header.topic.starts_with(RETRY_PREFIX) {
-        return Ok(of_retries(registered).unwrap_or(filter));
+    if config.filter_support_retry && is_retry {
+        return Ok((of_retries(registered).unwrap_or(filter), true));
     }
-    Ok(filter)
+    Ok((filter, is_retry || subscription.agreement.includes(header.sub_version)))
 }
 
 /// Builds the filter for a retry topic, which matches each message against the group's filter for the message's

@@ -1,9 +1,10 @@
-//! Decides whether a message belongs to a lane or to its base, and corrects the standings of both.
+//! Adds what the read histories of a lane and its base cannot show: the rule of an open lane, and returned messages.
 
 use super::Group;
-use super::lookup::{self, Origin};
-use super::verdict::Standing;
+use super::lookup::{self, Found, Origin};
+use super::verdict;
 use crate::core::Core;
+use metadata::error::Error;
 use metadata::lanes::{Lane, State};
 use metadata::story::{Note, Verdict};
 use protocol::message::record::RecordView;
@@ -22,31 +23,42 @@ pub(super) fn of_message(core: &Core, record: &RecordView<'_>, topic: &str) -> V
     tables.lanes().filter(may_own).cloned().collect()
 }
 
-/// A message from before the opening went to the lane only if the base had not consumed it by then.
+/// `owners` are the lanes [`of_message`].
 pub(super) async fn correct(
     core: &Core,
-    lanes: &[Arc<Lane>],
-    (origin, store_ms): (&Origin, i64),
+    owners: &[Arc<Lane>],
+    (origin, found): (&Origin, &Found),
     groups: &mut [Group],
-) {
-    for lane in lanes {
-        let is_awaited = |group: &Group| *lane.name == group.name && !group.original.is_passed;
-        let is_certain = lane.opened_ms.is_some_and(|opened_ms| opened_ms <= store_ms) || groups.iter().any(is_awaited);
-        let copies = lookup::copies(core, origin, &[&lane.base]).await;
-        let has_returned = copies.iter().any(|copies| !copies.stored.is_empty());
-        for group in groups.iter_mut().filter(|group| group.is_wanted != Some(false)) {
-            let (is_lane, standing) = (*lane.name == group.name, &mut group.original);
-            if !is_lane && *lane.base != group.name {
-                continue;
-            }
-            let has_passed = standing.is_passed && !standing.is_popped;
-            let is_skipped = lane.state == State::Open && standing.verdict == Verdict::Waiting;
-            match (is_lane, has_passed) {
-                (_, true) if !is_certain => *standing = Standing::of(Verdict::Consumed, Some(Note::LaneOrBase)),
-                (true, true) if has_returned => *standing = Standing::of(Verdict::Returned, None),
-                (false, _) if has_passed || is_skipped => *standing = Standing::of(Verdict::InLane, None),
-                _ => {}
-            }
+) -> Result<(), Error> {
+    for Group { name, original, .. } in groups {
+        let is_waiting = original.verdict == Verdict::Waiting && original.note != Some(Note::Rewound);
+        if is_waiting
+            && owners
+                .iter()
+                .any(|lane| *lane.base == **name && lane.state == State::Open)
+        {
+            (original.verdict, original.note) = (Verdict::InLane, None);
+        }
+        let Some(lane) = core.tables.borrow().lane(name) else {
+            continue;
+        };
+        if is_waiting && !owners.contains(&lane) {
+            (original.verdict, original.note) = (Verdict::FilteredOut, None);
+        }
+        if !original.is_passed || original.note == Some(Note::StartedLater) {
+            continue;
+        }
+        // The base retries what its lane fails, and those copies look like its own.
+        let copies = lookup::copies(core, origin, &[&lane.base]).await.remove(0);
+        let of_base = vec![(lane.base.to_string(), found.stored.clone())];
+        let base = verdict::of_all(core, of_base, Some(&found.record)).await?.remove(0);
+        let is_lanes =
+            base.verdict != Verdict::Consumed && (owners.contains(&lane) || original.verdict == Verdict::Consumed);
+        if is_lanes && !copies.stored.is_empty() {
+            (original.verdict, original.note) = (Verdict::Returned, None);
+        } else if original.verdict == Verdict::Consumed && (copies.is_partial || !copies.stored.is_empty()) {
+            (original.verdict, original.note) = (Verdict::Unknown, Some(Note::RetriesUnchecked));
         }
     }
+    Ok(())
 }

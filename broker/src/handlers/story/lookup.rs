@@ -1,12 +1,14 @@
-//! Finds a message by either of its IDs, and its retries and dead letters by its unique ID.
+//! Finds a message by a key or either of its IDs, and its retries and dead letters by its unique ID.
 
+use super::waiting;
 use crate::core::Core;
 use crate::handlers::query::{self, Removed};
 use auth::Permit;
 use bytes::Bytes;
 use engine::{KeyRequest, Position, QueueBounds};
 use metadata::error::Error;
-use metadata::story::{Event, EventKind, State, Subject};
+use metadata::redelivery::SOURCE_PROPERTY;
+use metadata::story::{Event, EventKind, Matches, State, Subject};
 use protocol::access::Action;
 use protocol::lite_topic;
 use protocol::message::id::OffsetMessageId;
@@ -26,6 +28,8 @@ use std::sync::Arc;
 
 /// The most messages with one unique ID that are read from a shard.
 const DUPLICATES_MAX: usize = 8;
+/// The most messages that a request by key returns.
+const MATCHES_MAX: usize = 32;
 /// The most copies that a core reads in one search.
 const INSPECTED_MAX: usize = 8192;
 /// The older copies of a group are omitted.
@@ -94,6 +98,10 @@ impl Stored {
             None if self.topic.starts_with(topics::DLQ_PREFIX) => EventKind::DeadLettered,
             None => EventKind::RetryQueued,
         }
+    }
+
+    pub(super) fn is_first_attempt(&self) -> bool {
+        self.reconsume_times == 0 && self.kind() == EventKind::RetryQueued
     }
 
     pub(super) fn event(&self) -> Event {
@@ -169,32 +177,41 @@ pub(super) async fn message(
         Err(_unique_id) => None,
     };
     let view = named.as_ref().map(|record| decode(record)).transpose()?;
-    let mut records = Vec::new();
+    let (mut records, mut has_ended) = (Vec::new(), false);
     if view.as_ref().is_none_or(|view| WAITING_TOPICS.contains(&view.topic)) {
         let key = view.as_ref().map_or(Some(id), |view| view.property(names::UNIQ_KEY));
-        let key = key.filter(|_key| has_key_index(core)).ok_or_else(|| {
-            let fix = "use the offset message ID of a delivered message, or set messageIndexEnable=true";
-            Error::InvalidParameter(format!(
-                "message {id:.64} needs a lookup by unique ID, which is not indexed; fix: {fix}"
-            ))
-        })?;
+        let key = key.filter(|_key| has_key_index(core)).ok_or_else(|| needs_index(id))?;
+        let is_named = |record: &Bytes| {
+            decode(record).is_ok_and(|found| {
+                found.property(names::UNIQ_KEY) == Some(key)
+                    && view
+                        .as_ref()
+                        .is_none_or(|named| named.born_timestamp == found.born_timestamp)
+            })
+        };
         records = by_unique_id(core, permit, key).await?;
-        if let Some(named) = &view {
-            records.retain(|record| decode(record).is_ok_and(|view| view.born_timestamp == named.born_timestamp));
+        records.retain(is_named);
+        has_ended = records.is_empty();
+        if has_ended {
+            // A transaction can commit to a timer, which then is the newest.
+            let ended = waiting::records(core, permit, key, DUPLICATES_MAX).await?.into_iter();
+            let order = |record: &Bytes| {
+                decode(record)
+                    .ok()
+                    .map(|view| (view.store_timestamp, view.topic == topics::TIMER_TOPIC))
+            };
+            records.extend(ended.filter(is_named).max_by_key(order));
         }
     }
-    let is_found_by_key = !records.is_empty();
-    let mut records = records
-        .into_iter()
-        .chain(named.clone().filter(|_named| !is_found_by_key));
-    let Some(record) = records.next() else { return Ok(None) };
+    let mut records = records.into_iter();
+    let Some(record) = records.next().or_else(|| named.clone()) else {
+        return Ok(None);
+    };
     let duplicates = records.filter_map(|record| Some(offset_id(&decode(&record).ok()?).to_string()));
     let view = decode(&record)?;
-    let state = match view.topic {
-        topic if !WAITING_TOPICS.contains(&topic) => state_in_queue(core, Stored::of(&view, None)).await?,
-        _ if !is_found_by_key => State::Withdrawn,
-        topics::TRANS_HALF_TOPIC => State::Uncommitted,
-        _ => State::Delayed,
+    let state = match WAITING_TOPICS.contains(&view.topic) {
+        true => waiting::state(core, permit, &view, !has_ended).await?,
+        false => state_in_queue(core, Stored::of(&view, None)).await?,
     };
     let subject = Subject {
         message_id: view.property(names::UNIQ_KEY).map(str::to_owned),
@@ -212,6 +229,49 @@ pub(super) async fn message(
         stored,
         subject,
     }))
+}
+
+/// The IDs of the newest messages with a key, including those that have expired or never reached their queue.
+pub(super) async fn by_key(core: &Core, permit: &Permit<Arc<str>>, key: &str) -> Result<Matches, Error> {
+    if !has_key_index(core) {
+        return Err(needs_index(key));
+    }
+    let (mut records, mut matches) = (
+        waiting::records(core, permit, key, MATCHES_MAX + 1).await?,
+        Matches::default(),
+    );
+    let (permit, key) = (permit.clone(), Arc::<str>::from(key));
+    let of_cores = core.call_all(move |core: Rc<Core>| {
+        let (permit, key) = (permit.clone(), Arc::clone(&key));
+        async move { query::query_core(&core, &permit, &key, (0, i64::MAX), MATCHES_MAX + 1, Removed::Included).await }
+    });
+    for found in of_cores.await {
+        let (found, is_partial) = found?;
+        matches.is_partial |= is_partial;
+        records.extend(found.records);
+    }
+    let mut stored_ms = BTreeMap::new();
+    for record in &records {
+        let view = decode(record)?;
+        let id = match view.property(names::UNIQ_KEY) {
+            Some(id) => id.to_owned(),
+            None if WAITING_TOPICS.contains(&view.topic) => continue,
+            None => offset_id(&view).to_string(),
+        };
+        stored_ms.entry(id).or_insert(view.store_timestamp);
+    }
+    matches.messages = stored_ms.into_iter().map(|(id, time_ms)| (time_ms, id)).collect();
+    matches.messages.sort();
+    let older = matches.messages.len().saturating_sub(MATCHES_MAX);
+    matches.is_partial |= matches.messages.drain(..older).count() > 0;
+    Ok(matches)
+}
+
+fn needs_index(name: &str) -> Error {
+    let fix = "use the offset message ID of a delivered message, or set messageIndexEnable=true";
+    Error::InvalidParameter(format!(
+        "message {name:.64} needs a lookup by unique ID or key, which is not indexed; fix: {fix}"
+    ))
 }
 
 async fn at_offset(
@@ -322,16 +382,23 @@ pub(super) async fn copies(core: &Core, origin: &Origin, groups: &[&str]) -> Vec
     }
     let (search, mut all) = (Arc::new((origin.clone(), owners)), Vec::new());
     all.resize_with(groups.len(), Copies::default);
+    let mut to_topic = Copies::default();
     // A retry that becomes due in between is then found twice, instead of never.
     for is_waiting in [true, false].into_iter().filter(|_| !search.1.is_empty()) {
         let shared = Arc::clone(&search);
         let of_cores = core.call_all(move |core| search_core(core, Arc::clone(&shared), is_waiting));
         for (index, stored) in of_cores.await.into_iter().flatten() {
-            all[index].is_partial |= stored.is_none();
-            all[index].stored.extend(stored);
+            let copies = index.map_or(&mut to_topic, |index| &mut all[index]);
+            copies.is_partial |= stored.is_none();
+            copies.stored.extend(stored);
         }
     }
     for Copies { stored, .. } in &mut all {
+        // A dead letter that is redelivered to its topic is a new message for the groups that have not given up on it.
+        let dead = stored.iter().filter(|copy| copy.kind() == EventKind::DeadLettered);
+        if let Some(dead_ms) = dead.map(|copy| copy.store_ms).min() {
+            stored.extend(to_topic.stored.iter().filter(|copy| copy.store_ms >= dead_ms).cloned());
+        }
         stored.sort_by_key(|copy| (copy.store_ms, copy.reconsume_times, copy.kind()));
         stored.drain(..stored.len().saturating_sub(COPIES_MAX));
     }
@@ -341,16 +408,17 @@ pub(super) async fn copies(core: &Core, origin: &Origin, groups: &[&str]) -> Vec
 /// The origin, and the index of the group to which each retry or dead letter topic belongs.
 type Search = (Origin, BTreeMap<String, usize>);
 
-/// Returns the copies with the index of their group, and `None` for each group whose copies may be incomplete.
-async fn search_core(core: Rc<Core>, search: Arc<Search>, is_waiting: bool) -> Vec<(usize, Option<Stored>)> {
+/// Returns the copies with the index of their group, and `None` for each group whose copies may be incomplete. A
+/// dead letter that was redelivered to its topic has no group.
+async fn search_core(core: Rc<Core>, search: Arc<Search>, is_waiting: bool) -> Vec<(Option<usize>, Option<Stored>)> {
     let (origin, owners) = &*search;
-    let all_partial = || owners.values().map(|&index| (index, None)).collect();
+    let all_partial = || owners.values().map(|&index| (Some(index), None)).collect();
     let Some(key) = origin.unique_id.as_deref().filter(|_id| has_key_index(&core)) else {
         return all_partial();
     };
     let indexed = match is_waiting {
         true => vec![topics::SCHEDULE_TOPIC, topics::TIMER_TOPIC],
-        false => owners.keys().map(String::as_str).collect(),
+        false => owners.keys().chain([&origin.topic]).map(String::as_str).collect(),
     };
     let (mut found, mut inspected) = (Vec::new(), 0);
     for shard in core.own_shards() {
@@ -358,8 +426,13 @@ async fn search_core(core: Rc<Core>, search: Arc<Search>, is_waiting: bool) -> V
             let mut select = |record: &RecordView<'_>| {
                 inspected += 1;
                 let stored = Stored::of(record, is_waiting.then(|| is_pending(&core, shard, record)));
-                if let Some(&index) = owners.get(&stored.topic).filter(|_index| origin.has_copy(record)) {
-                    found.push((index, Some(stored)));
+                let owner = owners.get(&stored.topic).copied();
+                // Lite groups read another copy of it.
+                let is_redelivery = record.topic == origin.topic
+                    && record.property(SOURCE_PROPERTY).is_some()
+                    && record.property(names::LITE_TOPIC).is_none();
+                if (owner.is_some() || is_redelivery) && origin.has_copy(record) {
+                    found.push((owner, Some(stored)));
                 }
                 match inspected < INSPECTED_MAX {
                     true => ControlFlow::Continue(false),
@@ -379,14 +452,14 @@ async fn search_core(core: Rc<Core>, search: Arc<Search>, is_waiting: bool) -> V
             if let Some(&index) = owners.get(topic)
                 && may_miss(shard, topic, origin.store_ms).await
             {
-                found.push((index, None));
+                found.push((Some(index), None));
             }
         }
     }
     found
 }
 
-fn has_key_index(core: &Core) -> bool {
+pub(super) fn has_key_index(core: &Core) -> bool {
     let config = &core.settings().config;
     config.message_index_enable && config.reads_key_index()
 }

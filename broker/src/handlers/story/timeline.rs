@@ -1,7 +1,7 @@
 //! Scans the log of a message's shard, from the message on, for the pops and offset commits that concern it.
 //!
-//! A group's timeline ends when it first passes the message. That event can settle a verdict that today's state leaves
-//! open. The scan counts as a cold read of `TOOLS_CONSUMER`.
+//! A group's timeline ends when it first passes the message. The scan never changes a verdict. It counts as a cold read
+//! of `TOOLS_CONSUMER`.
 
 use super::Group;
 use super::lookup::Stored;
@@ -10,7 +10,7 @@ use engine::Position;
 use metadata::error::Error;
 use metadata::meta::pop::PopEvent;
 use metadata::meta::{Meta, OffsetState, Restorability};
-use metadata::story::{Event, EventKind, Note, Story, Verdict};
+use metadata::story::{Event, EventKind, Story, Verdict};
 use protocol::model::names::TOOLS_GROUP;
 use runtime::{Instant, TimeSlice};
 use serde::{Deserialize, Serialize};
@@ -59,7 +59,7 @@ pub(super) async fn scan(
     groups: &mut [Group],
     story: &mut Story,
 ) -> Result<(), Error> {
-    let has_events = |group: &&Group| group.unknown.is_none() && (group.original.is_passed || group.original.is_popped);
+    let has_events = |group: &&Group| group.original.is_passed || group.original.is_popped;
     let open = groups.iter().filter(has_events).filter_map(|group| {
         let state = cursor
             .as_ref()
@@ -96,25 +96,13 @@ pub(super) async fn scan(
     Ok(())
 }
 
-/// Adds an event, and corrects the verdict if the event shows how the group has passed the message.
+/// The log has the same record for an acknowledgement and for the broker's removal of a message.
 fn add(group: &mut Group, mut event: Event, is_late: bool) {
-    let standing = &mut group.original;
-    let may_have_expired = standing.note == Some(Note::MayHaveExpired);
-    match event.kind {
-        _ if !standing.is_passed || standing.note == Some(Note::MayRepeat) => {}
-        EventKind::Acknowledged if is_late && may_have_expired => event.kind = EventKind::AcknowledgedOrExpired,
-        // A due message is also removed if it no longer matches the filter.
-        EventKind::Acknowledged if is_late => {}
-        EventKind::Acknowledged => (standing.verdict, standing.note) = (Verdict::Consumed, None),
-        EventKind::OffsetPassed if may_have_expired && !standing.has_later_gap && !is_late => {
-            standing.verdict = Verdict::Consumed;
-            standing.note = group.is_wanted.is_none().then_some(Note::FilterUnknown);
-        }
-        EventKind::Skipped | EventKind::ResetPast if standing.verdict == Verdict::Consumed => {
-            (standing.verdict, standing.note) = (Verdict::Unknown, Some(Note::Skipped));
-        }
-        _ => {}
-    }
+    event.kind = match (event.kind, group.original.verdict) {
+        (EventKind::Acknowledged, Verdict::Expired | Verdict::Lost | Verdict::Skipped) => EventKind::Removed,
+        (EventKind::Acknowledged, Verdict::Unknown) if is_late => EventKind::AcknowledgedOrExpired,
+        (kind, _verdict) => kind,
+    };
     group.scanned.push(event);
 }
 

@@ -1,19 +1,18 @@
-//! Derives a group's verdict on one stored message from the state of that message's shard.
+//! Derives a group's verdict on one stored message from its progress and its [read history](metadata::read_history).
 
-use super::Group;
 use super::lookup::Stored;
 use crate::core::Core;
+use bytes::Bytes;
 use delivery::pop::PopShard;
 use delivery::pop::message_state::PopState;
 use metadata::error::Error;
+use metadata::read_history::Fate;
 use metadata::story::{EventKind, Note, Verdict};
+use protocol::message::record::RecordView;
 use runtime::TimeSlice;
 use shard::context::PerCore;
+use shard::message::decode;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// A pull consumer without heartbeats counts as running for this long after a pull.
-const READER_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Standing {
@@ -23,8 +22,6 @@ pub(super) struct Standing {
     pub(super) is_passed: bool,
     /// Whether the group has popped the message and not acknowledged it.
     pub(super) is_popped: bool,
-    /// Whether the group has skipped expired or lost messages at or after this one.
-    pub(super) has_later_gap: bool,
 }
 
 impl Standing {
@@ -34,13 +31,13 @@ impl Standing {
             note,
             is_passed: false,
             is_popped: false,
-            has_later_gap: false,
         }
     }
 
     /// Converts the standing of a retry into that of its original.
     pub(super) fn of_retry(self) -> Standing {
         match self.verdict {
+            Verdict::Waiting if self.note == Some(Note::Rewound) => self,
             Verdict::Waiting | Verdict::InFlight => Standing::of(Verdict::Retrying, None),
             _ => self,
         }
@@ -58,94 +55,116 @@ pub(super) fn of_unqueued_copy(copy: &Stored) -> Option<Standing> {
     })
 }
 
-/// For each group that has a message in `places`, with whether its filter matches: its index and its standing.
+/// The standing of each group with its message, in the same order. Without `record`, each message is read from the log.
 pub(super) async fn of_all(
     core: &Core,
-    groups: &[Group],
-    places: Vec<Option<(Stored, Option<bool>)>>,
-) -> Result<Vec<(usize, Standing)>, Error> {
-    let named = groups.iter().zip(places).enumerate();
-    let wanted: Arc<[_]> = named
-        .filter_map(|(index, (group, place))| Some((index, group.name.clone(), place?)))
-        .collect();
-    let count = wanted.len();
+    places: Vec<(String, Stored)>,
+    record: Option<&Bytes>,
+) -> Result<Vec<Standing>, Error> {
+    let (count, places, record) = (places.len(), Arc::new(places), record.cloned());
     let of_cores = core.call_all(move |core| {
-        let wanted = Arc::clone(&wanted);
+        let (places, record) = (Arc::clone(&places), record.clone());
         async move {
             let (mut standings, mut slice) = (Vec::new(), TimeSlice::start());
-            for (index, group, (stored, is_wanted)) in wanted.iter() {
-                if let Some(shard) = core.shard(core.map.home(&stored.topic, stored.queue_id)) {
-                    standings.push((*index, judge(&core.delivery.of(shard).pop, group, stored, *is_wanted)));
-                }
+            for (index, (group, stored)) in places.iter().enumerate() {
+                let Some(shard) = core.shard(core.map.home(&stored.topic, stored.queue_id)) else {
+                    continue;
+                };
+                let record = match record.clone() {
+                    // Only the verdict leaves the store.
+                    None => (shard.engine.unchecked().record_at(stored.id.physical_offset).await)
+                        .map_err(|error| Error::store("reading a retry", &error))?,
+                    known => known,
+                };
+                let standing = match record {
+                    Some(record) => judge(&core.delivery.of(shard).pop, group, stored, &decode(&record)?),
+                    None => Standing::of(Verdict::Unknown, Some(Note::RetriesUnchecked)),
+                };
+                standings.push((index, standing));
                 slice.step().await;
             }
-            standings
+            Ok::<_, Error>(standings)
         }
     });
-    let standings = of_cores.await.concat();
+    let mut standings = of_cores.await.into_iter().collect::<Result<Vec<_>, _>>()?.concat();
+    standings.sort_by_key(|(index, _standing)| *index);
+    let standings = Vec::from_iter(standings.into_iter().map(|(_index, standing)| standing));
     (standings.len() == count)
         .then_some(standings)
         .ok_or_else(Error::stopping)
 }
 
-fn judge(shard: &PopShard, group: &str, stored: &Stored, is_wanted: Option<bool>) -> Standing {
+fn judge(shard: &PopShard, group: &str, stored: &Stored, record: &RecordView<'_>) -> Standing {
     let (topic, queue_id, queue_offset) = (stored.topic.as_str(), stored.queue_id, stored.queue_offset);
     let Some(slot) = shard.engine.find_queue(topic, queue_id.get()) else {
         return Standing::of(Verdict::Lost, None);
     };
+    let histories = shard.read_histories.borrow();
+    let history = histories.get((topic, group, queue_id));
+    if history.is_some_and(|history| history.is_broadcast()) {
+        return Standing::of(Verdict::Unknown, Some(Note::Broadcasting));
+    }
+    let mut fates = Vec::from_iter(
+        history
+            .into_iter()
+            .flat_map(|history| history.fates(queue_offset, record)),
+    );
+    // Whether a read delivers the copy that compaction has made depends on its original.
+    if record.property(filter::KEPT_FROM).is_some() {
+        fates.retain(|fate| !matches!(fate, Fate::Delivered | Fate::ConsumedEarlier));
+    }
+    let uncommitted = fates
+        .iter()
+        .any(|fate| matches!(fate, Fate::Abandoned | Fate::Dropped | Fate::Delivered));
+    let uncommitted = uncommitted.then_some(Note::Uncommitted);
     let is_expired = queue_offset < shard.engine.start_offset(slot).0;
     let committed = shard.consumer_offsets.borrow().offset(topic, group, queue_id);
-    let is_reset = shard.consumer_offsets.borrow().is_reset_pending(topic, group, queue_id);
-    let mut pull_offsets = shard.pull_offsets.borrow_mut();
-    let latest_read = pull_offsets.reads(group, slot).and_then(|reads| reads.latest.as_ref());
-    let pulled_ago = latest_read.filter(|read| !read.is_pop).map(|read| read.time.elapsed());
-    let filter_note = is_wanted.is_none().then_some(Note::FilterUnknown);
     let popped = shard.pop_state((topic, group), queue_id, queue_offset);
-    match popped {
-        Some(PopState::Unacknowledged {
-            deliveries,
-            visible_at_ms,
-        }) => {
-            let verdict = match deliveries {
-                _ if visible_at_ms > runtime::wall_clock_ms() => Verdict::InFlight,
-                _ if is_expired => Verdict::Expired,
-                0 => Verdict::Waiting,
-                _ => Verdict::Retrying,
-            };
-            Standing {
-                is_popped: true,
-                ..Standing::of(verdict, None)
-            }
+    if let Some(PopState::Unacknowledged {
+        deliveries,
+        visible_at_ms,
+    }) = popped
+    {
+        let (verdict, note) = match deliveries {
+            _ if visible_at_ms > runtime::wall_clock_ms() => (Verdict::InFlight, None),
+            _ if is_expired => (Verdict::Expired, uncommitted),
+            0 => (Verdict::Waiting, None),
+            _ => (Verdict::Retrying, None),
+        };
+        return Standing {
+            is_popped: true,
+            ..Standing::of(verdict, note)
+        };
+    }
+    let is_passed = !matches!(popped, Some(PopState::Undelivered) | None) || committed > Some(queue_offset);
+    let is_gone = queue_offset < shard.engine.queue_bounds(slot).min.0;
+    // Until the group passes the message again, it waits whatever happened before.
+    fates.retain(|&fate| is_passed || is_gone || fate != Fate::Forgotten);
+    let (verdict, note) = match fates.iter().copied().min().unwrap_or(Fate::Unrecorded) {
+        Fate::Delivered if popped == Some(PopState::AcknowledgedAfterHead) => {
+            (Verdict::Consumed, Some(Note::MayRepeat))
         }
-        Some(PopState::Undelivered) | None if committed <= Some(queue_offset) => {
-            let is_online = shard.context.tables.borrow().subscriptions(group).is_some();
-            let is_pulled = pulled_ago.is_some_and(|ago| is_online || ago < READER_TIMEOUT)
-                && pull_offsets.get(group, slot.index()) > queue_offset
-                && !is_reset;
-            match is_wanted {
-                Some(false) => Standing::of(Verdict::FilteredOut, None),
-                _ if is_expired => Standing::of(Verdict::Expired, None),
-                _ if queue_offset < shard.engine.queue_bounds(slot).min.0 => Standing::of(Verdict::Lost, None),
-                _ if is_pulled => Standing::of(Verdict::InFlight, filter_note),
-                _ if committed < Some(0) => Standing::of(Verdict::Waiting, Some(Note::NoOffset)),
-                _ => Standing::of(Verdict::Waiting, filter_note),
-            }
-        }
-        _passed => {
-            let has_later_gap = queue_offset < shard.unread_losses.borrow().get(topic, group, queue_id).counted_to;
-            // A popped message that expires unacknowledged is removed without such a mark.
-            let may_have_expired = has_later_gap || is_expired && pulled_ago.is_none();
-            let (verdict, note) = match is_wanted {
-                _ if popped == Some(PopState::AcknowledgedAfterHead) => (Verdict::Consumed, Some(Note::MayRepeat)),
-                Some(false) => (Verdict::FilteredOut, None),
-                _ if may_have_expired => (Verdict::Unknown, Some(Note::MayHaveExpired)),
-                _ => (Verdict::Consumed, filter_note),
-            };
-            Standing {
-                is_passed: true,
-                has_later_gap,
-                ..Standing::of(verdict, note)
-            }
-        }
+        Fate::Delivered | Fate::ConsumedEarlier if is_passed => (Verdict::Consumed, None),
+        _ if is_gone && fates.contains(&Fate::ConsumedEarlier) => (Verdict::Consumed, None),
+        Fate::ConsumedEarlier => (Verdict::Waiting, Some(Note::Rewound)),
+        Fate::PossiblyFiltered => (Verdict::Unknown, Some(Note::FiltersDiffered)),
+        Fate::Forgotten => (Verdict::Unknown, Some(Note::Unrecorded)),
+        Fate::Excluded => (Verdict::FilteredOut, uncommitted),
+        Fate::LeftToLane => (Verdict::InLane, uncommitted),
+        Fate::Expired => (Verdict::Expired, uncommitted),
+        Fate::Lost => (Verdict::Lost, uncommitted),
+        Fate::Dropped => (Verdict::Skipped, Some(Note::Dropped)),
+        Fate::Reset => (Verdict::Skipped, Some(Note::Reset)),
+        Fate::BeforeStart => (Verdict::Skipped, Some(Note::StartedLater)),
+        Fate::Abandoned | Fate::Unrecorded if is_passed => (Verdict::Unknown, uncommitted.or(Some(Note::Unrecorded))),
+        _ if is_expired => (Verdict::Expired, uncommitted),
+        _ if is_gone => (Verdict::Lost, uncommitted),
+        Fate::Delivered => (Verdict::InFlight, None),
+        Fate::Unrecorded if committed < Some(0) => (Verdict::Waiting, Some(Note::NoOffset)),
+        Fate::Abandoned | Fate::Unrecorded => (Verdict::Waiting, uncommitted),
+    };
+    Standing {
+        is_passed,
+        ..Standing::of(verdict, note)
     }
 }

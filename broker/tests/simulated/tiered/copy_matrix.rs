@@ -79,9 +79,12 @@ fn every_kind_of_state_survives_every_way_of_copying_a_store() {
         for kind in KINDS {
             let optional: &[&str] = match kind.kept {
                 Kept::UnlessExported if ways == [Way::Export] => &["evicted", "local"],
+                Kept::UnlessRebuilt if ways.iter().any(|way| matches!(way, Way::Bucket | Way::Export)) => {
+                    &["evicted", "local"]
+                }
                 Kept::Always | Kept::UnlessExported => &[],
-                Kept::IfTiered if is_tiered => &[],
-                Kept::IfTiered | Kept::WhileLocal => &["evicted"],
+                Kept::IfTiered | Kept::UnlessRebuilt if is_tiered => &[],
+                Kept::IfTiered | Kept::UnlessRebuilt | Kept::WhileLocal => &["evicted"],
             };
             let found = (kind.read)(&world);
             let is_expected = |label: &&str| !optional.contains(label) || found.iter().any(|found| found == label);

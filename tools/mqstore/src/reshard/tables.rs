@@ -7,6 +7,7 @@
 use super::placement::{Copies, Layout, home_of};
 use super::waiting_groups::WaitingGroups;
 use engine::MetaRecord;
+use metadata::meta::history::HistoryRecord;
 use metadata::meta::pop::{PopChange, PopEvent};
 use metadata::meta::{
     DelayProgress, GroupActivity, GroupOffsets, MemberStart, Meta, OffsetChanges, OffsetsRemoved, QueueStart,
@@ -49,6 +50,7 @@ pub(super) struct Tables {
 enum ConsumerRecord {
     Offsets(Vec<GroupOffsets>),
     Pop(PopChange),
+    History(HistoryRecord),
 }
 
 /// The removals that follow a record.
@@ -144,6 +146,8 @@ impl Tables {
                 Meta::UnreadLoss(loss) => tables.losses.push(loss),
                 Meta::Redelivered(one) if removals.cover(&one.topic, topics::TOOLS_GROUP) => {}
                 Meta::Redelivered(one) => tables.redelivered.push(one),
+                Meta::ReadHistory(one) if removals.cover(&one.topic, &one.consumer_group) => {}
+                Meta::ReadHistory(one) => tables.consumers.push(ConsumerRecord::History(one)),
                 // It describes ranges of the old log. The new master begins another.
                 Meta::ExpiryClock(_) => {}
                 Meta::GroupActivity(one) if removals.cover(&one.topic, &one.consumer_group) => {}
@@ -218,7 +222,7 @@ impl Tables {
     pub(super) fn transaction_offset(&self, topic: &str, queue_id: QueueId) -> i64 {
         let groups = self.consumers.iter().flat_map(|record| match record {
             ConsumerRecord::Offsets(groups) => &groups[..],
-            ConsumerRecord::Pop(_) => &[],
+            ConsumerRecord::Pop(_) | ConsumerRecord::History(_) => &[],
         });
         let own = groups.filter(|group| group.topic == topic && group.consumer_group == TRANSACTIONS_GROUP);
         let last = own
@@ -230,7 +234,7 @@ impl Tables {
     /// The queue offset of each relocated in-flight message's copy, with the topic and queue of the original.
     pub(super) fn in_flight_copies(&self) -> impl Iterator<Item = (i64, &str, QueueId)> {
         let changes = self.consumers.iter().filter_map(|record| match record {
-            ConsumerRecord::Offsets(_) => None,
+            ConsumerRecord::Offsets(_) | ConsumerRecord::History(_) => None,
             ConsumerRecord::Pop(change) => Some(change),
         });
         changes.flat_map(|change| {
@@ -289,7 +293,13 @@ impl Tables {
                     let home = home_of(&change.topic, change.queue_id.get(), shards);
                     push(home, Meta::Pop(self.with_new_copies(change, copies)));
                 }
-                ConsumerRecord::Pop(_) => {}
+                ConsumerRecord::History(one) if Layout::of(&one.topic, one.queue_id.get()) == Layout::Kept => {
+                    push(
+                        home_of(&one.topic, one.queue_id.get(), shards),
+                        Meta::ReadHistory(one.clone()),
+                    );
+                }
+                ConsumerRecord::Pop(_) | ConsumerRecord::History(_) => {}
             }
         }
         let levels = self.levels.iter().map(|&level| {

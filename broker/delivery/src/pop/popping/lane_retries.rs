@@ -1,6 +1,6 @@
 //! Passes the retries of a lane to its base, so that the stable version repeats what a canary has failed.
 
-use crate::lanes::{Receiver, subscribes};
+use crate::lanes::Receiver;
 use crate::pop::popping::{QueuePoll, Taken};
 use metadata::lanes::Lane;
 use shard::message::decode;
@@ -19,7 +19,12 @@ impl QueuePoll<'_> {
         };
         let copies = taken.redelivered.iter().filter_map(|(at, _times, record)| {
             let view = decode(record).ok()?;
-            let stays = is_untried(*at) && self.poll.filter.as_deref().is_none_or(|own| subscribes(own, &view));
+            let stays = is_untried(*at)
+                && self
+                    .poll
+                    .filter
+                    .as_deref()
+                    .is_none_or(|own| own.reaches_listener(&view));
             Some((*at, receiver.copy_of(&view).filter(|_copy| !stays)?))
         });
         let (passed, copies): (Vec<i64>, Vec<_>) = copies.unzip();

@@ -63,7 +63,11 @@ impl QueuePoll<'_> {
 
     async fn is_removed_copy(&self, record: &Bytes) -> Result<bool, Error> {
         Ok(self.pops.may_have_removed_copies(self.topic)
-            && self.pops.drop_removed_copies(&mut vec![record.clone()]).await? > 0)
+            && !self
+                .pops
+                .drop_removed_copies(&mut vec![record.clone()])
+                .await?
+                .is_empty())
     }
 
     fn group_queue(&self) -> GroupQueue<'_> {
@@ -80,6 +84,7 @@ impl QueuePoll<'_> {
         let queue = self.group_queue();
         let expired = queue_offsets.iter().filter(|&&at| queue.has_left_the_queue(at)).count();
         let hidden = queue_offsets.iter().filter(|&&at| queue.is_hidden(at)).count();
+        (self.shard).note_unacknowledged((self.topic, &self.poll.consumer_group, self.queue_id), &queue_offsets);
         self.log_and_apply(&[PopEvent::Acked { queue_offsets }])?;
         queue.report_expired(expired);
         queue.report_hidden(hidden);

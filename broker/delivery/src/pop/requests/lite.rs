@@ -575,10 +575,7 @@ async fn reset_offset(pops: &Rc<Pops>, lmq: &Arc<str>, group: &str, option: Offs
         if let Some(target) = target {
             let target = target.clamp(min, max);
             shard.check_offsets_writable()?;
-            shard
-                .consumer_offsets
-                .borrow_mut()
-                .reset(&topic, &group, QueueId::ZERO, target);
+            shard.reset_offset((&topic, &group, QueueId::ZERO), target);
             shard.save_consumer_offsets().await?;
         }
         Ok(())

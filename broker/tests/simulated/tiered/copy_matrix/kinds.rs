@@ -4,6 +4,7 @@ use crate::admin::{create_group, create_topic, delete_topic, lists, ok};
 use crate::pending_messages::{COMMIT, end, half};
 use crate::pop::{acknowledge, pop};
 use crate::static_topics::map_to_brokers;
+use crate::story;
 use crate::tiered::{bodies, query, read_all};
 use crate::world::{Response, World};
 use protocol::message::record::RecordView;
@@ -31,6 +32,8 @@ pub(super) enum Kept {
     Always,
     /// Apache RocketMQ lacks the feature, and the export reports that.
     UnlessExported,
+    /// Like `IfTiered`, but a restore from the bucket and an export omit it.
+    UnlessRebuilt,
     IfTiered,
     WhileLocal,
 }
@@ -143,6 +146,17 @@ pub(super) const KINDS: &[Kind] = &[
             ok(world.request(Code::CONSUMER_SEND_MSG_BACK, &fields, b""));
         },
         read: |world| read_all(world, "%DLQ%g"),
+    },
+    Kind {
+        name: "read history",
+        kept: Kept::UnlessRebuilt,
+        store: |world, label| {
+            let sent = send(world, "Told", ("UNIQ_KEY", label), label);
+            // The retries of the group g could not all be checked once the log has lost its start.
+            ok(world.pull("reader", "Told", 0, sent.number("queueOffset")));
+            ok(world.commit("reader", "Told", 0, sent.number("queueOffset") + 1));
+        },
+        read: |world| labels(|label| story::is_consumed(world, "Told", label)),
     },
     Kind {
         name: "consumer offset",

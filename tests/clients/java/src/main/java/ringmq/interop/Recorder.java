@@ -1,5 +1,6 @@
 package ringmq.interop;
 
+import java.nio.charset.StandardCharsets;
 import java.util.Scanner;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
@@ -26,8 +27,9 @@ public final class Recorder {
         DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(group, World.hook(), new AllocateMessageQueueAveragely());
         consumer.setNamesrvAddr(arguments[0]);
         consumer.setMqClientApiTimeout(REQUEST_TIMEOUT_MS);
-        consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
-        consumer.subscribe(arguments[1], "*");
+        String tags = System.getenv("RINGMQ_TAGS");
+        consumer.setConsumeFromWhere(tags == null ? ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET : ConsumeFromWhere.CONSUME_FROM_LAST_OFFSET);
+        consumer.subscribe(arguments[1], tags == null ? "*" : tags);
         if (Boolean.getBoolean("ringmq.assigned")) {
             consumer.setClientRebalance(false);
         }
@@ -38,6 +40,12 @@ public final class Recorder {
             });
         } else {
             consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
+                // By default, a batch has one message.
+                String key = new String(messages.get(0).getBody(), StandardCharsets.UTF_8);
+                if (tags != null && key.endsWith(messages.get(0).getReconsumeTimes() == 0 ? "7" : "77")) {
+                    System.out.println("BEGAN " + group + " " + key);
+                    return ConsumeConcurrentlyStatus.RECONSUME_LATER;
+                }
                 Listeners.consume(group, messages);
                 return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
             });
