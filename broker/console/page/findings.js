@@ -2,6 +2,7 @@
 // code and fields.
 import { el } from "./parts.js";
 import { language, t } from "./words.js";
+import { explained } from "./explain.js";
 import "./words-diagnosis.js";
 
 const SLAVES_FIX = "启动已停止的从节点，或等待其追上主节点；getSyncStateSet 可列出这些节点";
@@ -162,7 +163,8 @@ const partsOf = (fix) => (/^mqadmin [^`;]*$/.test(fix) ? ["", fix] : fix.split("
 
 /** With a `headline`, the cause and its queues are folded away. */
 export function findingNote(finding, headline) {
-  const { about, cause, fix } = translated(finding), parts = partsOf(fix);
+  const { about, cause: text, fix } = translated(finding), parts = partsOf(fix), { error } = finding.fields ?? {};
+  const cause = error ? text.replace(error, () => explained(error, "")) : text;
   const untranslated = parts.length > 1 ? [] : partsOf(finding.fix).filter((text, at) => at % 2 && !fix.includes(text));
   return el("div", { class: `note ${STYLES[finding.severity]}`, "data-code": finding.code },
     headline ? el("details", {}, el("summary", {}, el("b", {}, headline)), cause) : [el("b", {}, about), `: ${cause}`],

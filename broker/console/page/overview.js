@@ -5,6 +5,7 @@ import { t } from "./words.js";
 import { runQuery, brokers, metrics } from "./ask.js";
 import { Plot, Percentiles } from "./plots.js";
 import { findingNote } from "./findings.js";
+import { explained } from "./explain.js";
 import { rateChart } from "./rates.js";
 
 const REFRESH_MS = 3000;
@@ -123,7 +124,7 @@ function brokerList() {
     [t("Out / s"), (row) => number(row.outTps, 1), "n", (row) => row.outTps],
     [t("Disk"), (row) => `${number(row.diskRatio * 100)} %`, "n", (row) => row.diskRatio],
     [t("Oldest message"), (row) => (row.hours > AGE_MAX_HOURS ? "–" : span(row.hours * 3600000)), "n", (row) => (row.hours > AGE_MAX_HOURS ? null : row.hours)],
-    [t("State"), (row) => (row.error ? el("span", { class: "bad" }, row.error.split("\n")[0]) : row.active ? t("active") : el("span", { class: "warn" }, t("inactive")))],
+    [t("State"), (row) => (row.error ? el("span", { class: "bad" }, explained(row.error.split("\n")[0])) : row.active ? t("active") : el("span", { class: "warn" }, t("inactive")))],
   ], { whenEmpty: t("No broker is registered.") });
 }
 

@@ -1,6 +1,7 @@
 // A message's story: one verdict per group, each with a folded timeline, from `mqadmin message story`.
 import { el, fill, time, span, link, number, errorNote, denialNote } from "./parts.js";
 import { t } from "./words.js";
+import { explained } from "./explain.js";
 import { runQuery, isRestricted } from "./ask.js";
 import { topicOf, waitingText } from "./results.js";
 import "./words-story.js";
@@ -138,12 +139,12 @@ export async function storyView(one, loadingTraces) {
     const none = isRestricted() ? t("None of your groups subscribes to this topic.") : t("No group subscribes to this topic.");
     fill(node,
       state && el("p", { class: "note warn" }, state),
-      error && one.tracksError && el("p", { class: "note warn" }, t("The consumption status is unknown."), el("span", { class: "fix" }, one.tracksError)),
+      error && one.tracksError && el("p", { class: "note warn" }, t("The consumption status is unknown."), el("span", { class: "fix" }, explained(one.tracksError, ""))),
       groups.length === 0 && !state && !(error && one.tracksError) && el("p", { class: "soft" }, none),
       el("ul", { class: "verdicts" }, groups.map((group) => groupRow(group, traces, open.includes(group.consumerGroup)))),
       duplicates.length > 0 && el("p", {}, t("Also stored as:"), duplicates.map((id) => [" ", el("a", { href: link("message", query.topic, id) }, el("code", {}, id))])),
-      error && (denialNote(error.message) ?? el("p", { class: "soft" }, `${t("Only the status of online push consumers is known:")} ${error.message}`)),
-      scanError && el("p", { class: "soft" }, `${t("Some times are missing.")} ${scanError}`),
+      error && (denialNote(error.message) ?? el("p", { class: "soft" }, `${t("Only the status of online push consumers is known:")} ${explained(error.message, "")}`)),
+      scanError && el("p", { class: "soft" }, `${t("Some times are missing.")} ${explained(scanError, "")}`),
       cursor && el("div", { class: "bar" }, el("span", { class: "soft" }, t("Some times are missing.")), el("button", { click: scanMore }, t("Scan further"))),
       failure && errorNote(failure));
   };
