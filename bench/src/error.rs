@@ -27,6 +27,16 @@ pub enum Error {
         /// `writable` or `readable`.
         wanted: &'static str,
     },
+    #[error(
+        "--verify cannot read the messages back as group {group}: {error}; create the group with `mqadmin updateSubGroup`, or choose a --group that may read the topic"
+    )]
+    Unreadable { group: String, error: Box<client::Error> },
+    #[error("failed to send the backlog: {count} requests failed with {cause}")]
+    Backlog { count: u64, cause: String },
+    #[error("interrupted")]
+    Interrupted,
+    #[error("failed to install the signal handlers: {0}")]
+    Signals(#[source] io::Error),
     #[error("the run was cancelled because another event loop failed to start")]
     Cancelled,
     /// A file could not be read or written.

@@ -178,12 +178,12 @@ pub(crate) fn warn_of_missing_masters(routes: &[std::rc::Rc<client::Route>]) {
         .collect();
     if !missing.is_empty() {
         let names = Vec::from_iter(missing).join(", ");
-        WARNED.call_once(|| {
-            print_line(&format!(
-                "warning: the run skips replica groups without a master: {names}"
-            ))
-        });
+        WARNED.call_once(|| warn(&format!("the run skips replica groups without a master: {names}")));
     }
+}
+
+pub(crate) fn warn(text: &str) {
+    print_line(&format!("warning: {text}"));
 }
 
 #[expect(clippy::print_stderr, reason = "progress goes to standard error")]

@@ -13,9 +13,11 @@ use crate::scenario::{self, Mode};
 use crate::{Error, self_test};
 use clap::{CommandFactory as _, Parser, Subcommand};
 use std::path::PathBuf;
+use std::pin::pin;
 use std::process::ExitCode;
+use std::task::{Context, Poll, Waker};
 
-/// Exit code of a run that completed, but missed an objective or failed verification.
+/// Exit code of a run that completed, but had errors, missed an objective or failed verification.
 const CHECK_FAILED: u8 = 3;
 
 const EXAMPLES: &str = "Examples:
@@ -34,7 +36,8 @@ const EXAMPLES: &str = "Examples:
   mqbench produce --verify                       report lost, duplicated, reordered and modified messages
 
 Name servers: --namesrv or NAMESRV_ADDR. Credentials: RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY. TLS: RINGMQ_TLS=true.
-Exit codes: 0 success, 1 the run failed, 2 invalid arguments, 3 an objective was missed or verification failed.
+Exit codes: 0 success, 1 the run failed, 2 invalid arguments, 3 errors, a missed objective or a failed verification.
+To tolerate errors, set their limit: --slo 'errors<100'.
 For guidance on measuring, see docs/reference/mqbench.md.";
 
 #[derive(Debug, Parser)]
@@ -157,7 +160,14 @@ fn execute(command: Command) -> Result<(String, bool), Error> {
         Command::Consume { options, from_first } => measured(Mode::Consume { from_first }, options),
         Command::E2e { options } => measured(Mode::EndToEnd, options),
         Command::Mixed { options } => measured(Mode::Mixed, options),
-        Command::Mix(mix) => publish(&scenario::mix(&mix)?, &mix.run_options()?.output),
+        Command::Mix(mix) => {
+            // While this waits, a signal only asks the run to stop, so that it can delete its topics and groups.
+            let mut signal = pin!(runtime::signal::terminated());
+            if let Poll::Ready(Err(error)) = signal.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                return Err(Error::Signals(error));
+            }
+            publish(&scenario::mix(&mix)?, &mix.run_options()?.output)
+        }
         Command::CatchUp { options, backlog } => measured(Mode::CatchUp { backlog }, options),
         Command::Sweep {
             options,

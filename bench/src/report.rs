@@ -11,6 +11,7 @@ pub mod table;
 
 use crate::error::Error;
 use crate::measure::Measured;
+use crate::options::slo::Metric;
 use crate::options::{Format, Options};
 use comparison::Comparison;
 use serde::Serialize;
@@ -45,6 +46,8 @@ pub struct Findings {
     pub comparison: Option<Comparison>,
     /// Set by a rate search.
     pub sweep: Option<Sweep>,
+    /// The failures to delete what the command had created.
+    pub leftovers: Vec<String>,
     pub origin: Origin,
 }
 
@@ -100,10 +103,15 @@ pub fn publish(findings: &Findings, output: &crate::options::Output) -> Result<(
         Format::Json => json,
         Format::Table => table::text(findings, &summaries),
     };
-    // A sweep searches for the rate that misses the objectives, so a miss is not a failure.
-    let good = summaries
-        .iter()
-        .all(|summary| summary.is_verified() && (findings.sweep.is_some() || summary.meets_objectives()));
+    // A sweep searches for the rate that misses the objectives, so it fails only if no rate meets them.
+    let passed = match &findings.sweep {
+        Some(sweep) => sweep.knee.is_some(),
+        None => findings.entries.iter().zip(&summaries).all(|(entry, summary)| {
+            let limits_errors = entry.options.checks.slo.iter().any(|slo| slo.metric == Metric::Errors);
+            summary.meets_objectives() && (summary.errors == 0 || limits_errors)
+        }),
+    };
+    let good = passed && summaries.iter().all(Summary::is_verified) && findings.leftovers.is_empty();
     Ok((text, good))
 }
 

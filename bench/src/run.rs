@@ -63,6 +63,9 @@ pub fn run(plan: Plan, progress: Progress) -> Result<Measured, Error> {
     shared.end_usage();
     let joined = (aggregator.join(), watcher.join(), pacer.join());
     let outcomes = first_cause(outcomes.map_err(Error::Loops)?)?;
+    if runtime::signal::stop_requested() {
+        return Err(Error::Interrupted);
+    }
     let (Ok(Ok(mut measured)), Ok((server, own)), Ok(())) = joined else {
         return Err(Error::Cancelled);
     };

@@ -5,9 +5,10 @@ mod sweep;
 
 use crate::error::Error;
 use crate::load::mix::MixOptions;
+use crate::load::mix::added::Added;
 use crate::load::plan::{Plan, ReadFrom};
 use crate::measure::lag::Lag;
-use crate::monitor::Progress;
+use crate::monitor::{self, Progress};
 use crate::options::Options;
 use crate::report::machine::{COMMIT, Machine, brokers};
 use crate::report::summary::Origin;
@@ -97,6 +98,7 @@ pub fn measure(mode: Mode, options: &Options) -> Result<Findings, Error> {
         entries,
         comparison,
         sweep: None,
+        leftovers: Vec::new(),
         origin,
     })
 }
@@ -115,14 +117,26 @@ pub fn sweep(options: &Options, from: f64, precision: f64) -> Result<Findings, E
     search(options, goal)
 }
 
-/// Runs the production mix at a fixed rate, or searches for its highest rate.
+/// Runs the production mix at a fixed rate, or searches for its highest rate. However it ends, it then deletes the topics
+/// and groups that it has created.
 ///
 /// # Errors
 /// When the options do not apply to the mix, or a run fails.
 pub fn mix(mix: &MixOptions) -> Result<Findings, Error> {
-    let (mode, options) = (Mode::Mix(mix.lag()), mix.run_options()?);
+    let options = mix.run_options()?;
+    options.check()?;
+    let added = Added::find(&options)?;
+    let findings = run_mix(mix, &options);
+    let leftovers = added.delete();
+    // An error of the run must not hide them.
+    leftovers.iter().for_each(|text| monitor::warn(text));
+    findings.map(|findings| Findings { leftovers, ..findings })
+}
+
+fn run_mix(mix: &MixOptions, options: &Options) -> Result<Findings, Error> {
+    let mode = Mode::Mix(mix.lag());
     if !mix.search {
-        return measure(mode, &options);
+        return measure(mode, options);
     }
     let goal = Goal {
         mode,
@@ -130,7 +144,7 @@ pub fn mix(mix: &MixOptions) -> Result<Findings, Error> {
         precision: MIX_PRECISION,
         time_limit: Some(mix.time_limit()),
     };
-    search(&options, goal)
+    search(options, goal)
 }
 
 fn search(options: &Options, goal: Goal) -> Result<Findings, Error> {
@@ -140,6 +154,7 @@ fn search(options: &Options, goal: Goal) -> Result<Findings, Error> {
         entries,
         comparison: None,
         sweep: Some(sweep),
+        leftovers: Vec::new(),
         origin,
     })
 }
@@ -199,9 +214,10 @@ fn fill_backlog(options: &Options, backlog: u64, progress: &Progress) -> Result<
     let filled = run(plan, progress.clone())?;
     match filled.total.causes().next() {
         None => Ok(()),
-        Some((cause, count)) => Err(Error::Arguments(format!(
-            "failed to send the backlog: {count} requests failed with {cause}"
-        ))),
+        Some((cause, count)) => Err(Error::Backlog {
+            count,
+            cause: cause.to_owned(),
+        }),
     }
 }
 

@@ -48,6 +48,8 @@ pub(crate) struct Faults {
     pub(crate) flip: Option<u64>,
     /// Respond to sends with this code instead of SUCCESS.
     pub(crate) code: Option<ResponseCode>,
+    /// Refuse all pulls once this many messages have arrived.
+    pub(crate) refuse_pulls: Option<u64>,
 }
 
 /// Counters of the fake broker.
@@ -341,6 +343,12 @@ fn write_response(request: &Frame, code: ResponseCode, offset: Option<i64>, out:
     writer.finish(0).unwrap();
 }
 
+fn write_body(request: &Frame, body: &[u8], out: &mut BytesMut) {
+    let writer = HeaderWriter::response(out, Serialize::Json, ResponseCode::SUCCESS, request.opaque());
+    writer.finish(body.len()).unwrap();
+    out.extend_from_slice(body);
+}
+
 impl Handler for Node {
     fn on_request(&self, connection: &Rc<Connection>, request: Frame) {
         match request.request_code() {
@@ -377,6 +385,14 @@ impl Handler for Node {
                     self.counts.commits.fetch_add(1, Ordering::Relaxed);
                 }
             }
+            RequestCode::PULL_MESSAGE
+                if self
+                    .faults
+                    .refuse_pulls
+                    .is_some_and(|count| self.received.get() >= count) =>
+            {
+                connection.reply(|out| write_response(&request, ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST, None, out));
+            }
             RequestCode::PULL_MESSAGE => self.pull(connection, &request),
             RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => {
                 self.counts.groups.fetch_add(1, Ordering::Relaxed);
@@ -390,13 +406,11 @@ impl Handler for Node {
                 let end = self.end(self.queue_index(&field("topic"), field("queueId").parse().unwrap()));
                 connection.reply(|out| write_response(&request, ResponseCode::SUCCESS, Some(end), out));
             }
-            RequestCode::GET_ROUTEINFO_BY_TOPIC => connection.reply(|out| {
-                let body = self.route();
-                HeaderWriter::response(out, Serialize::Json, ResponseCode::SUCCESS, request.opaque())
-                    .finish(body.len())
-                    .unwrap();
-                out.extend_from_slice(&body);
-            }),
+            RequestCode::GET_ROUTEINFO_BY_TOPIC => connection.reply(|out| write_body(&request, &self.route(), out)),
+            // Empty tables.
+            RequestCode::GET_BROKER_CLUSTER_INFO | RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => {
+                connection.reply(|out| write_body(&request, b"{}", out));
+            }
             _ => connection.reply(|out| write_response(&request, ResponseCode::REQUEST_CODE_NOT_SUPPORTED, None, out)),
         }
     }

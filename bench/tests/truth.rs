@@ -293,3 +293,35 @@ fn a_fault_in_one_message_of_many_is_reported_with_its_offset() {
     let pair = |one: &u64| offsets.iter().any(|other| one.abs_diff(*other) == 1);
     assert_eq!(offsets.iter().filter(|offset| pair(offset)).count(), 2, "{lines:#?}");
 }
+
+fn refusing_pulls_from(count: u64) -> Faults {
+    Faults {
+        refuse_pulls: Some(count),
+        ..Faults::default()
+    }
+}
+
+#[test]
+fn messages_that_cannot_be_read_back_are_not_lost() {
+    let verdict = verdict(200, refusing_pulls_from(1));
+    assert!(
+        !verdict.is_good() && verdict.violations.is_empty(),
+        "{:#?}",
+        verdict.lines()
+    );
+    assert_eq!(verdict.unverified, 200);
+
+    let fake = Fake::start(1, refusing_pulls_from(0));
+    let error = measure(Mode::Produce, &options(&fake, "--quantity 1 --verify")).unwrap_err();
+    assert!(matches!(error, bench::Error::Unreadable { .. }), "{error}");
+}
+
+#[test]
+fn errors_fail_a_run_unless_an_objective_allows_them() {
+    let fake = Fake::start(1, refusing_pulls_from(0));
+    for (objective, is_good) in [("", false), ("--slo errors<1000", true)] {
+        let options = options(&fake, &format!("--duration 0.3 --warmup 0 {objective}"));
+        let findings = measure(Mode::Consume { from_first: true }, &options).unwrap();
+        assert_eq!(publish(&findings, &options.output).unwrap().1, is_good);
+    }
+}

@@ -1,6 +1,7 @@
 //! The programs from an operator's view: their output, shutdown and startup errors.
 
 mod grpc_load;
+mod mix;
 mod quotas;
 mod tiered;
 

@@ -2,10 +2,11 @@
 
 use crate::error::Error;
 use client::{Admin, Client, RouteQueue, environment};
+use protocol::body::group::SubscriptionGroupConfig;
 use remoting::{Connection, Connections, Limits, NoRequests};
 use runtime::Instant;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -164,4 +165,36 @@ pub async fn all_queues(
         }
     }
     Ok(queues)
+}
+
+/// Creates consumer groups on the masters of `queues`, which often have `autoCreateSubscriptionGroup=false`. An existing
+/// group keeps its settings.
+///
+/// # Errors
+/// When a request fails.
+pub async fn create_missing_groups(
+    admin: &Admin,
+    names: &[String],
+    queues: &[(RouteQueue, String)],
+) -> Result<(), Error> {
+    for master in BTreeSet::from_iter(queues.iter().map(|(_queue, master)| master)) {
+        for group_name in missing_groups(admin, master, names).await? {
+            let config = SubscriptionGroupConfig {
+                group_name,
+                ..SubscriptionGroupConfig::default()
+            };
+            admin.create_group(master, &config).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Reads the whole table, because RocketMQ's request for one group creates it.
+pub(crate) async fn missing_groups(admin: &Admin, master: &str, names: &[String]) -> Result<Vec<String>, Error> {
+    let existing = admin.all_group_config(master).await?.subscription_group_table;
+    Ok(names
+        .iter()
+        .filter(|name| !existing.contains_key(*name))
+        .cloned()
+        .collect())
 }

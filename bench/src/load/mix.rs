@@ -2,6 +2,7 @@
 //!
 //! This file has the workload's options and the rule for keeping up. [`groups`] reads the messages.
 
+pub mod added;
 pub mod groups;
 mod history;
 

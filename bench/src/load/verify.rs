@@ -19,7 +19,7 @@ use protocol::message::record::Records;
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -244,7 +244,7 @@ impl Ledger {
     /// Adds the sends to a history that already has the reads.
     ///
     /// A proxy chooses among the `proxied` queues of a topic and reports only the offset. Such a message must have been
-    /// read at that offset in one of them. Otherwise it is reported as missing from an arbitrary one.
+    /// read at that offset in one of them. Otherwise it is assigned to the first, which is the least read of any unread.
     fn enter(self, history: &mut History, proxied: &BTreeMap<&str, Vec<QueueIndex>>) {
         let queues: Vec<_> = self
             .queues
@@ -264,9 +264,9 @@ impl Ledger {
             history.send_began(id, sent.began_ns, target, key);
             if sent.queue_offset != UNKNOWN {
                 let queue_offset = sent.queue_offset;
-                let mut choices = choices.into_iter().flat_map(|(_topic, queues)| queues).copied();
-                let found = choices.find(|&queue| history.was_read_at(id, queue, queue_offset));
-                let queue = found.unwrap_or(queue);
+                let choices = || choices.into_iter().flat_map(|(_topic, queues)| queues).copied();
+                let found = choices().find(|&queue| history.was_read_at(id, queue, queue_offset));
+                let queue = found.or(choices().next()).unwrap_or(queue);
                 let outcome = Outcome::Acknowledged { queue, queue_offset };
                 history.send_ended(id, sent.ended_ns, outcome);
             }
@@ -277,13 +277,21 @@ impl Ledger {
 /// Returns the current end offset of every queue of the run's topics.
 ///
 /// # Errors
-/// When a request to a name server or broker fails.
+/// When a request to a name server or broker fails. That includes a pull, which the check needs after the run.
 pub async fn ends(options: &Options) -> Result<Ends, Error> {
     let client = channel::client(&options.namesrv)?;
     let consumer = PullConsumer::new(&client, &options.group);
-    let mut ends = Ends::new();
-    for (queue, _address) in all_queues(&client, options).await? {
-        ends.push((QueueName::of(&queue), consumer.max_offset(&queue).await?));
+    let (mut ends, mut pulled) = (Ends::new(), BTreeSet::new());
+    for (queue, address) in all_queues(&client, options).await? {
+        let end = consumer.max_offset(&queue).await?;
+        if pulled.insert(address) {
+            let pull = consumer.pull(&queue, end, &PullOptions::default()).await;
+            pull.map_err(|error| Error::Unreadable {
+                group: options.group.clone(),
+                error: Box::new(error),
+            })?;
+        }
+        ends.push((QueueName::of(&queue), end));
     }
     Ok(ends)
 }
@@ -298,7 +306,9 @@ pub fn check(options: &Options, ledgers: Vec<Ledger>, begins: &Ends) -> Result<V
     let (mut history, unread) = read.map_err(Error::Loops)??;
     let mut proxied: BTreeMap<&str, Vec<QueueIndex>> = BTreeMap::new();
     if options.grpc.proxy.is_some() {
-        for (name, _end) in begins {
+        let mut names = Vec::from_iter(begins.iter().map(|(name, _end)| name));
+        names.sort_by_key(|name| unread.get(name).map_or(i64::MAX, |(next, _why)| *next));
+        for name in names {
             let queue = name.in_history(&mut history);
             proxied.entry(&name.topic).or_default().push(queue);
         }
@@ -306,18 +316,30 @@ pub fn check(options: &Options, ledgers: Vec<Ledger>, begins: &Ends) -> Result<V
     for ledger in ledgers {
         ledger.enter(&mut history, &proxied);
     }
-    Ok(Verdict::of(&history.check(), unread, began))
+    let mut described = Vec::new();
+    for (name, (next, why)) in unread {
+        let queue = name.in_history(&mut history);
+        history.drain_abandoned(queue, u64::try_from(next).unwrap_or(0));
+        described.push(format!(
+            "{}/{}/{} from offset {next}: {why}",
+            name.broker, name.topic, name.queue_id
+        ));
+    }
+    Ok(Verdict::of(&history.check(), described, began))
 }
+
+/// The queues that were not read to their end, each with its first unread offset and the cause.
+type Unread = BTreeMap<QueueName, (i64, String)>;
 
 /// Reads back all queues, as a single unfiltered reader.
 struct ReadBack {
     consumer: PullConsumer,
     history: RefCell<History>,
     reader: ReaderIndex,
-    unread: RefCell<Vec<String>>,
+    unread: RefCell<Unread>,
 }
 
-async fn read_back(options: Options, begins: Ends) -> Result<(History, Vec<String>), Error> {
+async fn read_back(options: Options, begins: Ends) -> Result<(History, Unread), Error> {
     let client = channel::client(&options.namesrv)?;
     let mut history = History::new();
     let reader = history.reader(&options.group, true);
@@ -326,16 +348,19 @@ async fn read_back(options: Options, begins: Ends) -> Result<(History, Vec<Strin
         consumer: PullConsumer::new(&client, &options.group),
         history: RefCell::new(history),
         reader,
-        unread: RefCell::new(Vec::new()),
+        unread: RefCell::default(),
     });
-    let begins: BTreeMap<QueueName, i64> = begins.into_iter().collect();
+    let mut begins: BTreeMap<QueueName, i64> = begins.into_iter().collect();
     let mut tasks = Vec::new();
     for (queue, _address) in all_queues(&client, &options).await? {
         let name = QueueName::of(&queue);
         // A queue that was created during the run starts at offset 0.
-        let begin = begins.get(&name).copied().unwrap_or(0);
+        let begin = begins.remove(&name).unwrap_or(0);
         let reading = Rc::clone(&read_back_state).read_queue(queue, name, begin);
         tasks.push(runtime::spawn(reading));
+    }
+    for (name, begin) in begins {
+        read_back_state.abandon(&name, begin, "the route no longer has this queue or its master");
     }
     for task in tasks {
         task.await;
@@ -385,11 +410,7 @@ impl ReadBack {
     }
 
     fn abandon(&self, name: &QueueName, next: i64, why: &str) {
-        let text = format!(
-            "{}/{}/{} from offset {next}: {why}",
-            name.broker, name.topic, name.queue_id
-        );
-        self.unread.borrow_mut().push(text);
+        self.unread.borrow_mut().insert(name.clone(), (next, why.to_owned()));
     }
 
     async fn pull(

@@ -16,6 +16,8 @@ pub struct Verdict {
     pub unknown: u64,
     /// Messages that were read back.
     pub read: u64,
+    /// Acknowledged messages in the part of a queue that could not be read. They need not be lost.
+    pub unverified: u64,
     /// Extra copies of messages. They are allowed only after a retried send.
     pub duplicates: u64,
     /// Violation counts by class.
@@ -35,6 +37,7 @@ impl Verdict {
             acknowledged: report.acknowledged,
             unknown: report.unknown,
             read: report.reads,
+            unverified: report.unseen,
             duplicates: report.duplicates.values().sum(),
             violations: report
                 .violations
@@ -63,10 +66,10 @@ impl Verdict {
             self.unknown,
             self.read,
             self.seconds,
-            if self.is_good() {
-                "nothing lost, duplicated, reordered or modified"
-            } else {
-                "FAILED"
+            match (self.violations.is_empty(), self.unread.is_empty()) {
+                (true, true) => "nothing lost, duplicated, reordered or modified".to_owned(),
+                (true, false) => format!("INCOMPLETE, {} could not be checked", self.unverified),
+                (false, _) => "FAILED".to_owned(),
             }
         )];
         lines.extend(

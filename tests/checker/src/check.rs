@@ -190,7 +190,7 @@ impl History {
         let broker = &self.brokers[state.broker];
         let offset = ack.queue_offset;
         let limit = state.drained_to.unwrap_or(state.seen_end);
-        let unread = !self.draining && offset >= limit;
+        let unread = !self.draining && offset >= limit || state.abandoned_at.is_some_and(|at| offset >= at);
         if offset < state.kept_from() {
             self.report.expired += 1;
             return;

@@ -281,6 +281,11 @@ impl History {
         self.queues[queue.index()].drained_to = Some(end);
     }
 
+    /// Records that the drain could not read a queue from `offset` on. Those messages count as unseen, and not as lost.
+    pub fn drain_abandoned(&mut self, queue: QueueIndex, offset: u64) {
+        self.queues[queue.index()].abandoned_at = Some(offset);
+    }
+
     pub(crate) fn epoch_at(&self, queue: QueueIndex, tick: Tick) -> u16 {
         self.brokers[self.queues[queue.index()].broker].epoch_at(tick)
     }

@@ -81,6 +81,8 @@ pub(crate) struct Queue {
     pub(crate) seen_end: u64,
     /// The offset at which the drain reached the end of the queue.
     pub(crate) drained_to: Option<u64>,
+    /// The offset from which the drain could not read the queue.
+    pub(crate) abandoned_at: Option<u64>,
     pub(crate) ends: Vec<EndSeen>,
     pub(crate) holes: Vec<Hole>,
     /// For each group, one past the highest offset delivered to it.
@@ -100,6 +102,7 @@ impl Queue {
             deleted: false,
             seen_end: 0,
             drained_to: None,
+            abandoned_at: None,
             ends: Vec::new(),
             holes: Vec::new(),
             delivered: BTreeMap::new(),

@@ -6,7 +6,6 @@
 use crate::error::Error;
 use crate::load::plan::ReadFrom;
 use client::{Admin, ResetTarget, RouteQueue};
-use protocol::body::group::SubscriptionGroupConfig;
 use std::collections::BTreeSet;
 
 const PREFIX: &str = "mqbench-";
@@ -18,25 +17,6 @@ pub(crate) fn check_name(group: &str) -> Result<(), Error> {
     Err(Error::Arguments(format!(
         "--grpc would reset the offsets of group {group} and consume its messages; use a --group that starts with {PREFIX}"
     )))
-}
-
-pub(super) async fn create_if_missing(
-    admin: &Admin,
-    group: &str,
-    queues: &[(RouteQueue, String)],
-) -> Result<(), Error> {
-    let config = SubscriptionGroupConfig {
-        group_name: group.to_owned(),
-        ..SubscriptionGroupConfig::default()
-    };
-    let masters: BTreeSet<_> = queues.iter().map(|(_queue, master)| master).collect();
-    for master in masters {
-        let existing = admin.all_group_config(master).await?.subscription_group_table;
-        if !existing.contains_key(group) {
-            admin.create_group(master, &config).await?;
-        }
-    }
-    Ok(())
 }
 
 pub(super) async fn reset_offsets(

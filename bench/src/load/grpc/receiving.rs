@@ -10,7 +10,7 @@ use super::wire::{
 };
 use super::{CallError, Channel, group};
 use crate::error::Error;
-use crate::load::channel::all_queues;
+use crate::load::channel::{all_queues, create_missing_groups};
 use crate::load::compose::due_of;
 use crate::load::consume::{HOLD, PAUSE};
 use crate::load::plan::{Clock, GRACE_PERIOD, ReadFrom, Shared};
@@ -49,7 +49,7 @@ impl Receivers {
         let client = crate::load::channel::client(&options.namesrv)?;
         let (admin, all) = (Admin::new(&client), all_queues(&client, options).await?);
         // Every event loop does this before it connects, because a proxy caches the absence of a group.
-        group::create_if_missing(&admin, &options.group, &all).await?;
+        create_missing_groups(&admin, std::slice::from_ref(&options.group), &all).await?;
         if index == 0 {
             group::reset_offsets(&admin, &options.group, &all, from).await?;
         }

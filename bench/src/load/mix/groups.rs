@@ -7,17 +7,16 @@
 use super::history::History;
 use super::{GROUPS, LAGGING, Lag, group_names};
 use crate::error::Error;
-use crate::load::channel::{self, Channel, ChannelPool, all_queues};
+use crate::load::channel::{self, Channel, ChannelPool, all_queues, create_missing_groups};
 use crate::load::compose::due_of;
 use crate::load::plan::{Clock, GRACE_PERIOD, Shared};
 use crate::load::start::next_offset;
 use crate::measure::{Recorder, number};
 use client::{Admin, PullConsumer, PullOptions, RouteQueue};
-use protocol::body::group::SubscriptionGroupConfig;
 use protocol::message::record::Records;
 use runtime::Instant;
+use runtime::signal::stop_requested;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,6 +28,7 @@ const HOLD: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How often to check whether the run has finished, once the measurement has ended.
 const END_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The three consumer groups, restricted to the queues assigned to one event loop.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl Groups {
         let names = group_names(options);
         let all = all_queues(&client, options).await?;
         if index == 0 {
-            create_groups(&Admin::new(&client), &names, &all).await?;
+            create_missing_groups(&Admin::new(&client), &names, &all).await?;
         }
         let consumers = names.map(|name| PullConsumer::new(&client, &name));
         let mut pools = [(); GROUPS].map(|()| ChannelPool::new(options.connections_of(index)));
@@ -100,7 +100,12 @@ impl Groups {
                 tasks.push(runtime::spawn(reader.read()));
             }
         }
-        runtime::sleep_until(clock.window.until).await;
+        while Instant::now() < clock.window.until && !stop_requested() {
+            runtime::sleep_until(clock.window.until.min(Instant::now() + SIGNAL_POLL_INTERVAL)).await;
+        }
+        if stop_requested() {
+            self.shared.stop();
+        }
         let deadline = clock.window.until + GRACE_PERIOD;
         // An earlier drain would add to the latency of the last measured messages.
         self.wait_for(0..LAGGING, deadline).await;
@@ -120,7 +125,7 @@ impl Groups {
         let is_done = || {
             shared.sending.load(Ordering::Acquire) == 0 && groups.clone().all(|group| shared.totals.missing(group) == 0)
         };
-        while !is_done() && Instant::now() < deadline {
+        while !is_done() && Instant::now() < deadline && !stop_requested() {
             runtime::sleep(END_POLL_INTERVAL).await;
         }
     }
@@ -131,21 +136,6 @@ impl Groups {
             recorder.unsent(self.shared.totals.missing(group), &cause);
         }
     }
-}
-
-/// Creates the consumer groups explicitly, because production brokers often have `autoCreateSubscriptionGroup=false`.
-async fn create_groups(admin: &Admin, names: &[String], queues: &[(RouteQueue, String)]) -> Result<(), Error> {
-    let masters: BTreeSet<&String> = queues.iter().map(|(_queue, master)| master).collect();
-    for master in masters {
-        for name in names {
-            let config = SubscriptionGroupConfig {
-                group_name: name.clone(),
-                ..SubscriptionGroupConfig::default()
-            };
-            admin.create_group(master, &config).await?;
-        }
-    }
-    Ok(())
 }
 
 /// Reads one queue for one group.

@@ -139,7 +139,8 @@ impl Pair {
         let until = Instant::now() + LIMIT;
         loop {
             let done = command.output().expect("mqbench runs");
-            if done.status.success() {
+            // With exit code 3, the report lists the errors.
+            if matches!(done.status.code(), Some(0 | 3)) {
                 break;
             }
             let printed = String::from_utf8_lossy(&done.stderr).into_owned();

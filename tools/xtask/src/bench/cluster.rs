@@ -130,7 +130,11 @@ impl<'a> Cluster<'a> {
     }
 
     fn report_of(&self, name: &str, command: &mut Command) -> Result<Value, String> {
-        let output = output_of(name, self.sandbox.output(command))?;
+        let output = match self.sandbox.output(command) {
+            // The run had errors, which its report lists.
+            Ok(output) if output.status.code() == Some(3) => output.stdout,
+            output => output_of(name, output)?,
+        };
         serde_json::from_slice(&output).map_err(|error| format!("{name} printed no JSON: {error}"))
     }
 

@@ -1,0 +1,116 @@
+//! The topics and groups that the production mix adds to a cluster, and removes again.
+//!
+//! They are listed before anything is created, so that a run that fails halfway leaves nothing behind either.
+
+use super::group_names;
+use crate::error::Error;
+use crate::load::channel::{self, missing_groups};
+use crate::load::plan::no_files;
+use crate::options::Options;
+use client::Admin;
+use protocol::response_code::ResponseCode;
+use runtime::core::run_here;
+use std::collections::BTreeSet;
+
+#[derive(Debug)]
+pub struct Added(Vec<OfTarget>);
+
+/// The additions behind one name server address.
+#[derive(Debug, Default)]
+struct OfTarget {
+    namesrv: String,
+    clusters: BTreeSet<String>,
+    /// Neither a route nor a master had these topics.
+    topics: Vec<String>,
+    /// Each with the address of a master that lacked it.
+    groups: Vec<(String, String)>,
+}
+
+impl Added {
+    /// Finds the topics and groups that do not exist yet.
+    ///
+    /// # Errors
+    /// When a request fails.
+    pub fn find(options: &Options) -> Result<Added, Error> {
+        let mut targets = BTreeSet::from_iter(options.output.against.iter().map(|target| &target.namesrv));
+        if targets.is_empty() {
+            targets.insert(&options.namesrv);
+        }
+        let find = |namesrv: &String| run_here(&no_files(), OfTarget::find(namesrv.clone(), options.clone()));
+        let all = targets.into_iter().map(|namesrv| find(namesrv).map_err(Error::Loops)?);
+        Ok(Added(all.collect::<Result<_, _>>()?))
+    }
+
+    /// Deletes them. Returns a description of each failure.
+    #[must_use]
+    pub fn delete(self) -> Vec<String> {
+        let delete = |target: OfTarget| {
+            let namesrv = target.namesrv.clone();
+            let deleted = run_here(&no_files(), target.delete());
+            deleted
+                .unwrap_or_else(|error| vec![format!("failed to delete the topics and groups at {namesrv}: {error}")])
+        };
+        self.0.into_iter().flat_map(delete).collect()
+    }
+}
+
+impl OfTarget {
+    async fn find(namesrv: String, options: Options) -> Result<OfTarget, Error> {
+        let client = channel::client(&namesrv)?;
+        let admin = Admin::new(&client);
+        let mut added = OfTarget {
+            namesrv,
+            ..OfTarget::default()
+        };
+        for topic in options.topic_names() {
+            match client.fresh_route(&topic).await {
+                Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => added.topics.push(topic),
+                route => drop(route?),
+            }
+        }
+        for group in admin.cluster_info().await?.broker_addr_table.into_values() {
+            let Some(master) = group.broker_addrs.get(&0) else {
+                continue;
+            };
+            if !added.topics.is_empty() {
+                // A topic without a route can still have messages.
+                let existing = admin.all_topic_config(master).await?.topic_config_table;
+                added.topics.retain(|topic| !existing.contains_key(topic));
+            }
+            let missing = missing_groups(&admin, master, &group_names(&options)).await?;
+            added
+                .groups
+                .extend(missing.into_iter().map(|name| (name, master.clone())));
+            added.clusters.insert(group.cluster);
+        }
+        Ok(added)
+    }
+
+    async fn delete(self) -> Vec<String> {
+        let admin = match channel::client(&self.namesrv) {
+            Ok(client) => Admin::new(&client),
+            Err(error) => return vec![error.to_string()],
+        };
+        let mut failures = Vec::new();
+        for (group, master) in &self.groups {
+            if let Err(error) = admin.delete_group(master, group, true).await {
+                failures.push(format!(
+                    "failed to delete group {group}: {error}; run `mqadmin deleteSubGroup`"
+                ));
+            }
+        }
+        for cluster in &self.clusters {
+            for (done, topic) in self.topics.iter().enumerate() {
+                // The others would fail too, perhaps each after a timeout.
+                if let Err(error) = admin.delete_topic(cluster, topic).await {
+                    let others = self.topics.len() - done - 1;
+                    failures.push(format!(
+                        "failed to delete topic {topic} and {others} more in {cluster}: {error}; run `mqadmin deleteTopic`"
+                    ));
+                    break;
+                }
+            }
+        }
+        failures
+    }
+}
