@@ -6,7 +6,7 @@
 
 use crate::error::Error;
 use filter::{Filter, Sql};
-use protocol::attributes::{LANE_BASE, LANE_CLOSED, LANE_OPENED, LANE_TOPICS, LANE_WHERE};
+use protocol::attributes::{LANE_BASE, LANE_CLOSED, LANE_OPENED, LANE_TOPICS, LANE_WHERE, LITE_BIND_TOPIC};
 use protocol::body::group::SubscriptionGroupConfig;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -84,6 +84,11 @@ impl Lane {
         self.state != State::Closed && self.topics.contains(topic)
     }
 
+    /// Whether the lane is in use, and needs this group.
+    fn holds(&self, group: &str) -> bool {
+        self.state != State::Closed && [&*self.name, &*self.base].contains(&group)
+    }
+
     /// The error for a change that must wait until the lane is closed.
     #[must_use]
     pub fn refusal(&self, change: &str) -> Error {
@@ -97,6 +102,44 @@ impl Lane {
 #[must_use]
 pub fn is_lane(config: &SubscriptionGroupConfig) -> bool {
     config.attributes.contains_key(LANE_BASE)
+}
+
+/// Checks that an update of a group neither switches a lane, nor keeps a lane or its base from reading retries.
+///
+/// # Errors
+/// One of `lanes` forbids the update.
+pub fn check_update(
+    before: &SubscriptionGroupConfig,
+    after: &SubscriptionGroupConfig,
+    mut lanes: impl Iterator<Item = Lane>,
+) -> Result<(), Error> {
+    let group = &after.group_name;
+    if is_lane(before) && before.consume_enable != after.consume_enable {
+        return Err(Error::InvalidParameter(format!(
+            "group {group} is a lane, so its consumeEnable must stay {}; fix: use `mqadmin lane open` or \
+             `mqadmin lane close`",
+            before.consume_enable
+        )));
+    }
+    let is_ordered = |config: &SubscriptionGroupConfig| {
+        config.consume_message_orderly || config.attributes.contains_key(LITE_BIND_TOPIC)
+    };
+    if is_ordered(after)
+        && !is_ordered(before)
+        && let Some(lane) = lanes.find(|lane| lane.holds(group))
+    {
+        return Err(lane.refusal(&format!("make group {group} a FIFO or lite group")));
+    }
+    Ok(())
+}
+
+/// Checks that a group is neither a lane in use nor its base.
+///
+/// # Errors
+/// One of `lanes` forbids the deletion.
+pub fn check_deletion<'a>(group: &str, mut lanes: impl Iterator<Item = &'a Lane>) -> Result<(), Error> {
+    let in_use = lanes.find(|lane| lane.holds(group));
+    in_use.map_or(Ok(()), |lane| Err(lane.refusal(&format!("delete group {group}"))))
 }
 
 /// Closes a lane that is new on this broker. A copy from another broker, or a user without permissions on the base,

@@ -7,7 +7,7 @@
 use crate::attributes;
 use crate::copies::{LiteGroup, SubscriptionGroup, TableUpdate};
 use crate::error::Error;
-use crate::lanes::{self, Lane, State, is_lane};
+use crate::lanes::{self, Lane};
 use crate::limits::Limit;
 use crate::meta::{Deletion, GroupChange, GroupForbidden, Meta};
 use crate::table_memory::{TableMemory, attribute_bytes, bytes};
@@ -307,33 +307,13 @@ impl SubscriptionGroups {
         let before = self.table.get(&wanted.group_name);
         let after = edited(before.map(|config| &config.attributes), wanted)?;
         if let Some(before) = before {
-            self.check_lanes(before, &after)?;
+            lanes::check_update(
+                before,
+                &after,
+                self.table.values().filter_map(|config| Lane::of(config)),
+            )?;
         }
         Ok(before.is_none_or(|before| **before != after).then_some(after))
-    }
-
-    /// Checks that an update neither switches a lane, nor keeps its base from reading retries.
-    fn check_lanes(&self, before: &SubscriptionGroupConfig, after: &SubscriptionGroupConfig) -> Result<(), Error> {
-        let group = &after.group_name;
-        if is_lane(before) && before.consume_enable != after.consume_enable {
-            return Err(Error::InvalidParameter(format!(
-                "group {group} is a lane, so its consumeEnable must stay {}; fix: use `mqadmin lane open` or \
-                 `mqadmin lane close`",
-                before.consume_enable
-            )));
-        }
-        let is_ordered = |config: &SubscriptionGroupConfig| {
-            config.consume_message_orderly || config.attributes.contains_key(attributes::LITE_BIND_TOPIC)
-        };
-        if is_ordered(after) && !is_ordered(before) {
-            let mut lanes = self.table.values().filter_map(|config| Lane::of(config));
-            let is_affected =
-                |lane: &Lane| lane.state != State::Closed && [&*lane.name, &*lane.base].contains(&&**group);
-            if let Some(lane) = lanes.find(is_affected) {
-                return Err(lane.refusal(&format!("make group {group} a FIFO or lite group")));
-            }
-        }
-        Ok(())
     }
 
     /// Stores the whole configuration of a lane, which no update can change.

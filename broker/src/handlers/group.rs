@@ -97,9 +97,7 @@ pub(super) async fn delete_one(
     let group = core.tables.borrow().group(name);
     let lane = core.tables.borrow().lane(name);
     let in_use = lane.clone().or_else(|| core.tables.borrow().lane_of_base(name));
-    if let Some(lane) = in_use.filter(|lane| lane.state != metadata::lanes::State::Closed) {
-        return Err(lane.refusal(&format!("delete group {name}")));
-    }
+    metadata::lanes::check_deletion(name, in_use.as_deref().into_iter())?;
     let clean_offsets = clean_offsets || lane.is_some() || group.is_some_and(|group| group.lite.is_some());
     let deletion_record = control
         .subscription_groups

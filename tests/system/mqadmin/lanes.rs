@@ -121,6 +121,17 @@ fn a_lane_is_completed_on_a_new_master_and_closed_after_an_outage() {
         assert!(!exported.contains("lane.base"), "{exported}");
         write(site.home.path(), "groups.yaml", "groups:\n  shop: {}\n");
         site.expect("apply -c DefaultCluster -f groups.yaml --prune --dry-run", true, &[]);
+        for (groups, refusal) in [
+            ("other: {}", "cannot delete group shop while lane gray"),
+            ("shop: {consumeMessageOrderly: true}", "cannot make group shop a FIFO"),
+        ] {
+            write(site.home.path(), "groups.yaml", &format!("groups:\n  {groups}\n"));
+            site.expect(
+                "apply -c DefaultCluster -f groups.yaml --prune --dry-run",
+                false,
+                &[refusal],
+            );
+        }
         site.expect("updateSubGroup -c DefaultCluster -g gray -r 3", true, &[]);
         site.expect("lane list", true, &["open        a,b"]);
 
@@ -155,5 +166,29 @@ fn no_lane_is_opened_while_a_master_or_slave_lacks_lanes() {
         let cause = format!("{} does not support lanes", old.1);
         site.expect(OPEN, false, &["nothing was changed", &cause]);
         assert!(!site.expect("lane list", true, &[]).contains("gray"));
+    }
+}
+
+#[test]
+#[ignore = "ci: runs earlier releases"]
+fn a_master_without_lanes_gets_all_other_metadata() {
+    let site = Site::new();
+    let (a, (b, address)) = (site.broker("a", 0), site.broker("b", 0));
+    let _a = site.boot(&a);
+    site.expect("updateTopic -c DefaultCluster -t orders -r 1 -w 1", true, &[]);
+    let work = async {
+        let client = Client::new(&site.ports.namesrv_address()).expect("the address is valid");
+        join(&client, &a.1, "shop", "*").await;
+        site.expect(OPEN, true, &[]);
+    };
+    runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), work).expect("an event loop starts");
+    let _b = site.boot(&(b.using(&Programs::Released(Release::previous())), address));
+    site.expect(
+        "broker copy-metadata --brokerName b",
+        false,
+        &["it lacks the lanes gray"],
+    );
+    for settings in ["topic settings --name orders", "group settings --name shop"] {
+        site.expect(settings, true, &[r#""brokerName": "b""#]);
     }
 }

@@ -8,6 +8,7 @@ mod users;
 
 use super::context::Context;
 use super::error::Error;
+use super::gaps::{Gap, Warning};
 use super::registry::{Entry, Run};
 use super::replica_groups::{find, master_of, some_of};
 use super::state::{Cluster, Goal, Goals, Kind, Object, Plan, Scope, State, Step, Writer};
@@ -170,6 +171,31 @@ async fn read_masters(
     Ok(masters)
 }
 
+/// Takes the steps. Lanes that the target refuses are reported and removed from them, because it works without those.
+async fn write(context: &Context, masters: &Cluster, target: &Broker, steps: &mut Vec<Step>) -> Result<(), Error> {
+    let is_lane =
+        |step: &mut Step| matches!(&step.after, Some(Object::Group(group)) if metadata::lanes::is_lane(group));
+    let (writer, mut lanes) = (
+        Writer::new(context, masters),
+        Vec::from_iter(steps.extract_if(.., is_lane)),
+    );
+    // They precede the topics, or a canary that finds those would create its lane as an ordinary group.
+    let place = steps.partition_point(|step| step.key.kind <= Kind::Group);
+    writer.write(target, &steps[..place]).await?;
+    if let Err(error) = writer.write(target, &lanes).await {
+        let names = Vec::from_iter(lanes.drain(..).map(|step| step.key.name));
+        let text = format!(
+            "it lacks the lanes {}; close them, or upgrade it and repeat this command: {}",
+            some_of(&names),
+            error.summary()
+        );
+        context.gaps.fail(Warning::new(&target.name, Gap::Notice, text));
+    }
+    writer.write(target, &steps[place..]).await?;
+    steps.splice(place..place, lanes);
+    Ok(())
+}
+
 /// Adds what the targets lack, and reports it.
 async fn complete(
     context: &Context,
@@ -210,8 +236,8 @@ async fn complete(
             users::superseded(context, masters, (target, present)).await?,
         );
     }
-    for (target, steps) in plan.0.iter().filter(|_target| !options.dry_run) {
-        let written = Writer::new(context, masters).write(target, steps).await;
+    for (target, steps) in plan.0.iter_mut().filter(|_target| !options.dry_run) {
+        let written = write(context, masters, target, steps).await;
         written.map_err(|error| error.with_prefix(&format!("{} is incomplete", target.name)))?;
     }
     let report = |target| {

@@ -5,8 +5,10 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::gaps::{Gap, Warning};
 use crate::passwords;
+use crate::permitted::unless_denied;
 use crate::replica_groups::some_of;
 use crate::state::{Cluster, Goal, Kind, Object, Plan, Step, hosts};
+use metadata::lanes::{self, Lane};
 use protocol::attributes::{GROUP_ATTRIBUTES, TOPIC_ATTRIBUTES};
 
 pub(super) fn check_broker_names(file: &ClusterFile, known: &[&str]) -> Result<(), Error> {
@@ -48,6 +50,7 @@ pub(super) async fn complete(
             let text = format!("it does not support {}", some_of(&skipped));
             context.gaps.fail(Warning::new(&broker.name, Gap::Notice, text));
         }
+        check_lanes(context, file, &broker.address, steps).await?;
         for step in steps {
             check_update(context, file, step)?;
             if let (None, Some(Object::User(user))) = (&step.before, &mut step.after)
@@ -82,6 +85,30 @@ fn check_update(context: &Context, file: &ClusterFile, step: &Step) -> Result<()
     edited
         .map(drop)
         .map_err(|error| file.error(&step.key, &error.to_string(), fix))
+}
+
+/// Fails if a lane makes the broker refuse one of these steps. The files need not list that lane.
+async fn check_lanes(context: &Context, file: &ClusterFile, broker: &str, steps: &[Step]) -> Result<(), Error> {
+    let changes = Vec::from_iter(steps.iter().filter_map(|step| match &step.before {
+        Some(Object::Group(before)) => Some((step, before)),
+        _ => None,
+    }));
+    let mut all = Vec::new();
+    if !changes.is_empty() {
+        let add = |config| all.extend(Lane::of(&config));
+        unless_denied(context.admin.visit_permitted_groups(broker, add).await)?;
+    }
+    for (step, before) in changes {
+        let checked = match &step.after {
+            Some(Object::Group(after)) => lanes::check_update(before, after, all.iter().cloned()),
+            _ => lanes::check_deletion(&step.key.name, all.iter()),
+        };
+        if let Err(text) = checked.map_err(|error| error.to_string()) {
+            let (cause, fix) = text.split_once("; fix: ").unwrap_or((&text, "close the lane"));
+            return Err(file.error(&step.key, cause, fix));
+        }
+    }
+    Ok(())
 }
 
 async fn password(context: &Context, file: &ClusterFile, name: &str) -> Result<String, Error> {

@@ -5,7 +5,7 @@ use crate::state::{Kind, Object, Rule, Step, User};
 use auth::Account;
 use metadata::subscription_groups::{GroupSettings, SubscriptionGroups};
 use metadata::topics::{TopicSettings, Topics};
-use protocol::attributes::{Attribute, Attributes, GROUP_ATTRIBUTES, TOPIC_ATTRIBUTES};
+use protocol::attributes::{Attribute, Attributes, GROUP_ATTRIBUTES, TOPIC_ATTRIBUTES, is_temporary};
 use protocol::body::access::{PolicyEntryInfo, PolicyInfo, UserInfo};
 use protocol::body::group::{CustomizedRetryPolicy, ExponentialRetryPolicy, GroupRetryPolicy, SubscriptionGroupConfig};
 use protocol::body::topic::TopicConfig;
@@ -416,7 +416,7 @@ impl QuotaFields {
 
 fn attributes(known: &[Attribute], entries: Entries<String>) -> Result<Attributes, Mistake> {
     let checked = entries.0.into_iter().map(|(key, value)| {
-        if known.iter().any(|one| one.is_temporary && one.key == key.value) {
+        if is_temporary(&key.value) {
             let fix = "remove it, and use `mqadmin group pause` or `mqadmin group exclude`";
             return Err(Mistake::new(
                 key.referenced,
