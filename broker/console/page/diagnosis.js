@@ -22,6 +22,8 @@ const kinds = () => [
   ["paused", t("Consumption paused"), "paused"],
   ["no_master", t("Master unavailable"), "no_master"],
   ["subscription_refused", t("Requests refused"), "refused"],
+  ["awaits_memory", t("Broker short of memory"), "broker_memory"],
+  ["reads_failing", t("Messages cannot be read")],
   ["denied", t("Access denied")],
   ["missing", t("Missing on a broker")],
   ["retries_refused", t("Retries cannot be stored")],
@@ -41,7 +43,7 @@ const loadProgress = (groupName, cluster) => runQuery("consumerProgress", { grou
   return { queues: [], diffTotal: 0, inflightTotal: 0, consumeTps: 0 };
 });
 
-/** Only the progress lists every queue and its offset, and only the diagnosis has LMQs and queues without an offset. */
+/** Only the progress lists every queue and its offset, and only the diagnosis has LMQs. */
 function merged(queues) {
   const rows = new Map();
   for (const queue of queues) {
@@ -117,12 +119,14 @@ export function diagnosis(groupName, clusters, reset) {
     const results = await Promise.allSettled([runQuery("group-diagnose", { groupName }), Promise.all(clusters.map((cluster) => loadProgress(groupName, cluster)))]);
     isLoading = false;
     const [found, progress] = results.map((result) => result.value), committed = progress?.flatMap((part) => part.queues) ?? [];
-    const sum = (key) => progress?.reduce((all, part) => all + part[key], 0) ?? null, backlog = found?.diffTotal ?? sum("diffTotal");
+    const sum = (key) => progress?.reduce((all, part) => all + part[key], 0) ?? null;
+    const isBroadcasting = found?.notices.some(({ code }) => code === "lag_broadcasting");
+    const [backlog, inFlight] = ["diffTotal", "inflightTotal"].map((key) => (isBroadcasting ? null : found?.[key] ?? sum(key)));
     topics = [...new Set(committed.map((queue) => queue.topic))].filter((topic) => !topic.startsWith("%RETRY%"));
-    fill(tiles, tile(number(backlog), t("messages in backlog")), tile(number(sum("inflightTotal")), t("in flight")),
+    fill(tiles, tile(number(backlog), t("messages in backlog")), tile(number(inFlight), t("in flight")),
       tile(number(sum("consumeTps"), 1), t("consumed / s")), tile(number(found?.lostTotal), t("messages lost unread"), found?.lostTotal > 0 && "bad"));
     showFindings(notes, found, results.flatMap((result) => result.reason ?? []).slice(0, 1));
-    if (lag.points.length === 0 && backlog !== null) lag.replace(earlierLag(await history, backlog, Math.min(backlog, sum("inflightTotal") ?? 0)));
+    if (lag.points.length === 0 && backlog !== null) lag.replace(earlierLag(await history, backlog, Math.min(backlog, inFlight ?? 0)));
     lag.add([backlog]);
     queues.show(merged([...committed, ...found?.queues ?? []]));
   };

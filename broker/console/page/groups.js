@@ -25,7 +25,7 @@ export function groups() {
 /** `selection` returns the options that narrow the list. */
 export const groupList = (selection) => commandList("groups", [
   [t("Group"), (row) => el("a", { href: link("group", row.consumerGroup) }, row.consumerGroup), "name", "group"],
-  [t("Lag"), (row) => number(row.diffTotal), "n", "lag"],
+  [t("Lag"), (row) => (row.broadcasting ? el("span", { class: "soft" }, t("broadcasting")) : number(row.diffTotal)), "n", "lag"],
   [t("In flight"), (row) => number(row.inflightTotal), "n", "inflight"],
   [t("Topics"), (row) => number(row.topicCount), "n", "topics"],
   [t("Consumed up to"), (row) => time(row.lastTimestamp), "time", "time"],

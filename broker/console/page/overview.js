@@ -11,8 +11,6 @@ import { rateChart } from "./rates.js";
 const REFRESH_MS = 3000;
 /** Doctor reads every topic and group, so it runs less often than the checks of the servers. */
 const DOCTOR_MS = 60000;
-/** The findings that only doctor has. */
-const DOCTOR_CODES = /^(accounts_|quotas_|broker_settings_|topic_|consumer_group_|name_server_topics_|tables_|findings_|io_uring_|open_file_)/;
 /** An age in hours above this means that there are no messages: such a broker reports the Unix epoch. */
 const AGE_MAX_HOURS = 400000;
 const LATENCY = "rocketmq_rpc_latency_milliseconds";
@@ -31,7 +29,7 @@ export function overview() {
     health.refresh();
     try {
       const found = await brokers();
-      fill(tiles, summary(found, health.tile));
+      fill(tiles, summary(found, health));
       fill(failure);
       known.show(found).hidden = false;
       rates.refresh();
@@ -66,15 +64,15 @@ function buckets(series) {
   return found;
 }
 
-function summary(found, online) {
+function summary(found, health) {
   const fullest = Math.max(0, ...found.map((broker) => broker.diskRatio));
   const tile = (value, name, kind) => el("div", { class: "tile" }, el("b", { class: kind }, value), el("span", {}, name));
   return [
     tile(number(sum(found, "inTps")), t("messages in / s")),
     tile(number(sum(found, "outTps")), t("messages out / s")),
     tile(number(sum(found, "inToday")), t("messages in today, since broker start")),
-    online,
-    tile(`${number(fullest * 100)} %`, t("highest disk usage"), fullest > 0.8 ? "bad" : ""),
+    health.tile,
+    tile(`${number(fullest * 100)} %`, t("highest disk usage"), health.has("disk_usage_high") || health.has("disk_full") ? "bad" : ""),
   ];
 }
 
@@ -84,7 +82,7 @@ function healthView() {
   const tile = el("div", { class: "tile online" });
   const showCount = (text, kind) => fill(tile, el("b", { class: kind }, text), el("span", {}, t("brokers online")));
   const notes = {}, running = new Set();
-  let doctorDue = 0;
+  let doctorDue = 0, codes = [], state;
   const update = async (name, query) => {
     if (running.has(name)) return;
     running.add(name);
@@ -102,16 +100,21 @@ function healthView() {
     });
     const [online, expected] = ["online", "expected"].map((name) => sum(Object.values(replicaGroups), name));
     showCount(`${number(online)} / ${number(expected)}`, online < expected || !expected ? "bad" : "");
+    codes = findings.map(({ code }) => code);
+    // After a failure or a failover, doctor's findings and its warnings in the banner are out of date.
+    const current = JSON.stringify([replicaGroups, findings.map(({ code, about }) => [code, about])]);
+    if (state && state !== current) doctorDue = 0;
+    state = current;
     return findings;
   };
   const refresh = () => {
     update("servers", checkServers);
-    if (Date.now() < doctorDue) return;
+    if (Date.now() < doctorDue || running.has("doctor")) return;
     doctorDue = Date.now() + DOCTOR_MS;
-    update("doctor", async () => (await runQuery("doctor")).filter(({ code }) => DOCTOR_CODES.test(code)));
+    update("doctor", () => runQuery("doctor", { "no-health": true }));
   };
   showCount("–");
-  return { node, tile, refresh };
+  return { node, tile, refresh, has: (code) => codes.includes(code) };
 }
 
 function brokerList() {

@@ -2,6 +2,8 @@
 import { addWords } from "./words.js";
 
 addWords({
+  "Broker short of memory": "Broker 内存不足",
+  "Messages cannot be read": "无法读取消息",
   "Access denied": "访问被拒绝",
   "Age of oldest": "最早消息已等待",
   "Awaiting retry": "等待重试",

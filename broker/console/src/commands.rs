@@ -49,7 +49,7 @@ const COMMANDS: &[Command] = &[
     read_only("brokerStatus", &["brokerAddr"]),
     read_only("getBrokerConfig", &["brokerAddr"]),
     read_only("haStatus", &["brokerAddr", "clusterName"]),
-    read_only("doctor", &["lag"]),
+    read_only("doctor", &["lag", "no-health"]),
     read_only("cluster-health", &["timeout"]),
     read_only("getUser", &["clusterName", "username"]),
     read_only("topicList", &[]),

@@ -36,9 +36,11 @@ pub struct GroupBacklog {
     pub members: BTreeMap<String, Member>,
     /// LMQs and lite topics are listed only while they have lag.
     pub queues: Vec<QueueBacklog>,
-    /// The number of queues beyond the size limit of a report, and their total lag.
+    /// The number of queues beyond the size limit of a report, and their totals.
     pub omitted_queues: usize,
     pub omitted_lag: i64,
+    #[serde(default)]
+    pub omitted_in_flight: i64,
     /// Whether the group consumes topics for which the requester has no permission.
     pub has_hidden_topics: bool,
     /// A lower bound of the messages that pull consumers have sent back in the last hour. They are no lag until due.
@@ -63,6 +65,18 @@ pub struct GroupBacklog {
     /// `None` if the broker has no configuration of the group.
     #[serde(default)]
     pub suspension: Option<Suspension>,
+}
+
+impl GroupBacklog {
+    #[must_use]
+    pub fn lag(&self) -> i64 {
+        (self.queues.iter().map(|queue| queue.lag)).fold(self.omitted_lag, i64::saturating_add)
+    }
+
+    #[must_use]
+    pub fn in_flight(&self) -> i64 {
+        (self.queues.iter().map(|queue| queue.in_flight)).fold(self.omitted_in_flight, i64::saturating_add)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +125,8 @@ pub enum RefusalKind {
     Subscription,
     /// A failed message cannot be stored for a retry.
     SendBack,
+    /// The broker cannot read the next messages from its disk or bucket.
+    Read,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -181,7 +197,7 @@ pub struct Period {
 pub struct PoppedHead {
     pub deliveries: u32,
     pub is_orderly: bool,
-    /// Whether its invisible time was changed after its latest delivery.
+    /// Whether its client has changed its invisible time since its latest delivery. A proxy's renewal does not count.
     pub is_postponed: bool,
 }
 

@@ -26,6 +26,8 @@ const DELIVERIES_MAX: usize = 2048;
 pub struct QueueReads {
     /// The offset after the last pulled message.
     pub(crate) pull_offset: i64,
+    /// The lowest offset at which a client began to pull; `i64::MAX` before any pull.
+    first_pulled: i64,
     /// The client has consumed all that it pulled once it commits this offset. A filter skipped the rest.
     delivered_end: i64,
     /// The number of offsets before `pull_offset` that consecutive pulls have scanned without a match.
@@ -70,7 +72,7 @@ pub struct Read {
 pub struct Delivery {
     pub reader: Reader,
     pub time: Instant,
-    /// The end of the invisible time that the pop requested, in Unix milliseconds.
+    /// The end of the invisible time that the pop or its renewal requested, in Unix milliseconds.
     pub visible_at_ms: i64,
 }
 
@@ -89,6 +91,7 @@ impl QueueReads {
     pub(crate) fn new() -> QueueReads {
         QueueReads {
             pull_offset: 0,
+            first_pulled: i64::MAX,
             delivered_end: 0,
             unmatched: 0,
             held_until: None,
@@ -103,7 +106,7 @@ impl QueueReads {
     }
 
     /// Forgets the history, which says nothing about the client's present state.
-    pub(crate) fn restart(&mut self, now: Instant) {
+    pub fn restart(&mut self, now: Instant) {
         (self.moved, self.samples) = (now, VecDeque::new());
     }
 
@@ -126,6 +129,7 @@ impl QueueReads {
                     time: arrived,
                     is_pop: false,
                 });
+                self.first_pulled = self.first_pulled.min(scanned.start);
                 self.delivered_end = 0;
                 self.restart(arrived);
             }
@@ -137,6 +141,11 @@ impl QueueReads {
         self.unmatched = u32::try_from(unmatched.max(0)).unwrap_or(u32::MAX);
         self.delivered_end = delivered_end.unwrap_or(self.delivered_end.min(scanned.start));
         (self.pull_offset, self.held_until) = (scanned.end, held_until);
+    }
+
+    #[must_use]
+    pub fn first_pulled(&self) -> Option<i64> {
+        Some(self.first_pulled).filter(|&offset| offset < i64::MAX)
     }
 
     /// The first offset from `committed` on that the group's pulls have not scanned without a match.
@@ -168,16 +177,36 @@ impl QueueReads {
             self.forget_acknowledged(is_in_flight);
         }
         for range in ranges {
-            self.deliveries.insert(range, delivery.clone());
-            if self.deliveries.len() > DELIVERIES_MAX {
-                self.deliveries.pop_last();
-            }
+            self.add_delivery(range, delivery.clone());
         }
         self.latest = Some(Read {
             reader: delivery.reader,
             time: delivery.time,
             is_pop: true,
         });
+    }
+
+    /// Records that a proxy has extended a delivery, whose client is still working on the message.
+    pub fn note_renewal(&mut self, queue_offset: i64, visible_at_ms: i64) {
+        let Some(reader) = self.delivery_of(queue_offset).map(|delivery| delivery.reader.clone()) else {
+            return;
+        };
+        let time = Instant::now();
+        self.add_delivery(
+            (queue_offset, queue_offset),
+            Delivery {
+                reader,
+                time,
+                visible_at_ms,
+            },
+        );
+    }
+
+    fn add_delivery(&mut self, range: (i64, i64), delivery: Delivery) {
+        self.deliveries.insert(range, delivery);
+        if self.deliveries.len() > DELIVERIES_MAX {
+            self.deliveries.pop_last();
+        }
     }
 
     pub fn forget_acknowledged(&mut self, is_in_flight: impl Fn(RangeInclusive<i64>) -> bool) {

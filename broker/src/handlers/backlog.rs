@@ -4,7 +4,8 @@ pub(crate) mod losses;
 mod queues;
 
 use crate::core::Core;
-use crate::handlers::{has_members, is_broadcasting, listing};
+use crate::handlers::lag_scope::LagScope;
+use crate::handlers::{has_members, listing};
 use auth::Need;
 use delivery::pop::requests::lite::home_of;
 use metadata::backlog::{
@@ -13,7 +14,7 @@ use metadata::backlog::{
 use metadata::clients::Channel;
 use metadata::error::Error;
 use protocol::access::Action;
-use protocol::body::heartbeat::{ConsumeType, MessageModel};
+use protocol::body::heartbeat::ConsumeType;
 use protocol::header::group::GetConsumerConnectionListRequest;
 use protocol::lite_topic;
 use protocol::model::names::TOOLS_GROUP;
@@ -41,11 +42,12 @@ pub(crate) async fn of_group(
     call: Call<GetConsumerConnectionListRequest>,
 ) -> Outcome {
     let group: Arc<str> = call.parameters.consumer_group.into();
+    let scope = LagScope::of(&core, &control, &group).await;
     let elected_at = core.replica.elected_at.get();
     let mut report = GroupBacklog {
         is_slave: core.is_slave(),
         awaits_clients: elected_at.is_some_and(|time| time.elapsed() < CLIENTS_RETURN),
-        is_broadcasting: is_broadcasting(&core, &control, &group),
+        is_broadcasting: scope.is_broadcasting,
         full_share: super::memory::share_holding_back_consumers(&core),
         members: members(&control, &group).await,
         refusals: refusals(&core, Some(Arc::clone(&group)))
@@ -68,15 +70,13 @@ pub(crate) async fn of_group(
     let mut losses = losses::of_group(&core, Arc::clone(&group)).await;
     losses.retain(|topic, _loss| admission::allows(&core, &call.request.principal, Need::Topic(Action::Use, topic)));
     report.losses = losses;
-    let mut selection = Selection {
+    let selection = Selection {
         group: Arc::clone(&group),
         principal: call.request.principal.clone(),
-        subscribed: std::collections::BTreeSet::new(),
-        hides_unsubscribed: control.consumer_groups.borrow().subscriptions(&group).next().is_some(),
+        scope,
     };
     let mut slice = TimeSlice::start();
     for all in report.members.values_mut().flat_map(|member| &mut member.subscriptions) {
-        selection.subscribed.extend(all.keys().cloned());
         all.retain(|topic, _filter| admission::allows(&core, &selection.principal, Need::Topic(Action::Use, topic)));
         slice.step().await;
     }
@@ -126,7 +126,7 @@ async fn refusals(core: &Rc<Core>, group: Option<Arc<str>>) -> Vec<(String, Refu
 async fn sent_back(core: &Rc<Core>, control: &Control, selection: &Selection) -> u64 {
     super::admin::gather_stats(core, control).await;
     let (mut count, mut slice) = (0, TimeSlice::start());
-    for topic in &selection.subscribed {
+    for topic in &selection.scope.subscribed {
         let key = format!("{topic}@{}", selection.group);
         let windows = control.stats.borrow().windows(StatName::SNDBCK_PUT_NUMS, &key);
         // The window of the hour lacks its last minutes.
@@ -221,20 +221,18 @@ async fn with_lite_subscriptions(
 
 /// GET_LMQ_LAG: supplements RocketMQ's progress requests, which omit LMQs, lite topics and groups without offsets.
 pub(crate) async fn of_lmqs(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
-    let mut listed = online_groups(&control).await;
-    listed.extend(
-        refusals(&core, None)
-            .await
-            .into_iter()
-            .map(|(group, _refusal)| group.into()),
-    );
-    listed.extend(losses::all(&core).await.into_keys().map(|(group, _topic)| group.into()));
-    let of_cores = core.call_all(queues::lmq_lag).await;
+    let online = Arc::new(LagScope::of_online_groups(&core, &control).await);
+    let committing = online
+        .iter()
+        .filter(|(group, scope)| !scope.is_broadcasting && *group != TOOLS_GROUP);
+    let mut listed = Vec::from_iter(committing.map(|(group, _scope)| group.clone()));
+    listed.extend(refusals(&core, None).await.into_iter().map(|(group, _refusal)| group));
+    listed.extend(losses::all(&core).await.into_keys().map(|(group, _topic)| group));
+    let of_cores = core
+        .call_all(move |core| queues::lmq_lag(core, Arc::clone(&online)))
+        .await;
     let body = listing::encode("groups with LMQs", "delete unused groups", move || {
-        let mut all: LmqLag = listed
-            .iter()
-            .map(|group| (group.to_string(), BTreeMap::new()))
-            .collect();
+        let mut all: LmqLag = listed.into_iter().map(|group| (group, BTreeMap::new())).collect();
         for ((group, parent), lag) in of_cores.into_iter().flatten() {
             *all.entry(group).or_default().entry(parent).or_default() += lag;
         }
@@ -243,26 +241,4 @@ pub(crate) async fn of_lmqs(core: Rc<Core>, control: Rc<Control>, _call: Call<No
         all.into_iter().take(LMQ_GROUPS_MAX).collect::<LmqLag>()
     });
     Ok(Response::body(body.await?))
-}
-
-/// The online groups that are expected to commit offsets. A name can occur twice.
-async fn online_groups(control: &Control) -> Vec<Arc<str>> {
-    let mut names = Vec::from_iter(control.consumer_groups.borrow().names().cloned());
-    names.extend(
-        control
-            .proxied_clients
-            .borrow()
-            .consumer_groups()
-            .into_iter()
-            .map(Arc::from),
-    );
-    let (mut committing, mut slice) = (Vec::new(), TimeSlice::start());
-    for group in names {
-        let model = control.consumer_groups.borrow().message_model(&group);
-        if model != Some(MessageModel::Broadcasting) && *group != *TOOLS_GROUP {
-            committing.push(group);
-        }
-        slice.step().await;
-    }
-    committing
 }

@@ -64,7 +64,7 @@ impl<T> Page<T> {
 }
 
 /// Visits the topics after a name, in order, until `visit` returns false.
-pub(super) async fn each_topic(control: &Control, after: &str, mut visit: impl FnMut(&Arc<TopicConfig>) -> bool) {
+pub(crate) async fn each_topic(control: &Control, after: &str, mut visit: impl FnMut(&Arc<TopicConfig>) -> bool) {
     let mut last = Arc::new(TopicConfig {
         topic_name: after.to_owned(),
         ..TopicConfig::default()

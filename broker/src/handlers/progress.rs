@@ -4,9 +4,11 @@
 //! therefore the stored one plus the messages that were consumed after it.
 
 use crate::core::Core;
+use crate::handlers::lag_scope::{self, LagScope};
 use crate::handlers::listing;
 use auth::Need;
 use delivery::pop::PopShard;
+use delivery::progress::Progress;
 use engine::{QueueBounds, QueueSlot};
 use metadata::error::Error;
 use metadata::topic_gaps::{self, OffsetGaps, TopicGaps};
@@ -32,7 +34,7 @@ use shard::admission;
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::core_shard::CoreShard;
-use shard::requests::{Call, Nothing};
+use shard::requests::{Call, Nothing, Request};
 use shard::response::{Outcome, Response};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -55,8 +57,28 @@ struct Pair {
     queues: u32,
     /// The offset to report for queues in which the group has none.
     no_offset: i64,
-    /// Whether to report the stored offset of an unordered pop group.
-    as_stored: bool,
+    view: View,
+}
+
+/// What the consumer offsets in a response mean.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum View {
+    /// As Apache's tools expect them, whose lag includes deleted messages and omits topics without an offset.
+    Apache,
+    /// `storedOffsets=true`: no unacknowledged message is below an offset, so that tools can copy it.
+    Stored,
+    /// `asLag=true`: the queues are those of [`lag_scope`], and the offsets yield [`Progress::queue_lag`].
+    Lag,
+}
+
+impl View {
+    fn of(request: &Request) -> View {
+        match (request.has_flag("storedOffsets"), request.has_flag("asLag")) {
+            (true, _) => View::Stored,
+            (false, true) => View::Lag,
+            (false, false) => View::Apache,
+        }
+    }
 }
 
 /// Whether progress includes store times, which may need disk reads.
@@ -160,8 +182,7 @@ async fn last_used_queue(core: &Rc<Core>, topic: &str) -> Option<i32> {
     per_core.await.into_iter().flatten().max()
 }
 
-/// GET_CONSUME_STATS: returns a group's progress in the named topics, or in all topics that it consumes. With
-/// `storedOffsets=true`, no unacknowledged message is below a consumer offset, so that tools can copy it.
+/// GET_CONSUME_STATS: returns a group's progress in the named topics, or in all topics that it consumes.
 pub(crate) async fn consume_stats(core: Rc<Core>, call: Call<GetConsumeStatsRequest>) -> Outcome {
     let header = call.parameters;
     let requested = header.topic.filter(|topic| !topic.is_empty()).map(|topic| vec![topic]);
@@ -169,7 +190,9 @@ pub(crate) async fn consume_stats(core: Rc<Core>, call: Call<GetConsumeStatsRequ
         .topic_list
         .filter(|list| !list.is_empty())
         .map(|list| list.split(';').map(str::to_owned).collect::<Vec<_>>());
-    let topics = match listed.or(requested) {
+    let named = listed.or(requested);
+    let is_named = named.is_some();
+    let topics = match named {
         Some(topics) => {
             let needs: Vec<Need<'_>> = topics.iter().map(|topic| Need::Topic(Action::Use, topic)).collect();
             admission::require(&core, &call.request, &needs)?;
@@ -179,16 +202,13 @@ pub(crate) async fn consume_stats(core: Rc<Core>, call: Call<GetConsumeStatsRequ
     };
     let control = super::control_of(&core)?;
     let group: Arc<str> = header.consumer_group.into();
-    let as_stored = call.request.has_flag("storedOffsets");
-    let (mut pairs, mut slice) = (Vec::new(), TimeSlice::start());
-    for topic in topics {
+    let mut pairs = reported_pairs(&core, &control, (&group, View::of(&call.request)), topics, is_named).await;
+    let mut slice = TimeSlice::start();
+    for pair in &mut pairs {
         // In a static topic, -1 makes tools take the offset from an older part of the logical queue.
-        let no_offset = if core.tables.borrow().static_topic(&topic).is_some() {
-            -1
-        } else {
-            0
-        };
-        pairs.extend(reported_pair(&control, &group, &topic, no_offset).map(|pair| Pair { as_stored, ..pair }));
+        if core.tables.borrow().static_topic(&pair.topic).is_some() {
+            pair.no_offset = -1;
+        }
         slice.step().await;
     }
     let (what, fix) = ("the group's queues", "request one topic at a time");
@@ -214,6 +234,7 @@ pub(crate) async fn all_consume_stats(
     control: Rc<Control>,
     call: Call<protocol::header::admin::GetConsumeStatsInBrokerRequest>,
 ) -> Outcome {
+    let view = View::of(&call.request);
     let skips_times = call.request.has_flag("skipTimes");
     let times = if skips_times { Times::Skipped } else { Times::Read };
     let after = listing::after_name(&call.request);
@@ -244,12 +265,11 @@ pub(crate) async fn all_consume_stats(
         let topics = topics_of_groups(&core, Arc::clone(&groups)).await;
         let (mut pairs, mut slice) = (Vec::new(), TimeSlice::start());
         for (group, topics) in groups.iter().zip(topics) {
-            for topic in topics {
-                let pair = reported_pair(&control, group, &topic, 0).filter(is_wanted);
-                queues += queue_count(pair.as_slice());
-                pairs.extend(pair);
-                slice.step().await;
-            }
+            let mut own = reported_pairs(&core, &control, (group, view), topics, false).await;
+            own.retain(is_wanted);
+            queues += queue_count(&own);
+            pairs.extend(own);
+            slice.step().await;
             (last, groups_left) = (Arc::clone(group), groups_left - 1);
             if queues >= queues_max {
                 break;
@@ -290,9 +310,42 @@ fn append_stats(list: &mut ConsumeStatsList, group: &str, stats: ConsumeStats) {
     }
 }
 
-/// Returns `None` if a group's progress in a topic is not reported.
-fn reported_pair(control: &Control, group: &Arc<str>, topic: &str, no_offset: i64) -> Option<Pair> {
-    let queues = u32::try_from(control.topics.borrow().get(topic)?.read_queue_nums).unwrap_or(0);
+/// The topics in which a group's progress is reported. `topics` are named in the request, or have offsets of the group.
+async fn reported_pairs(
+    core: &Core,
+    control: &Control,
+    (group, view): (&Arc<str>, View),
+    topics: impl IntoIterator<Item = String>,
+    is_named: bool,
+) -> Vec<Pair> {
+    let scope = match view {
+        View::Lag => Some(LagScope::of(core, control, group).await),
+        View::Apache | View::Stored => None,
+    };
+    let topics = match scope.as_ref().filter(|_scope| !is_named) {
+        Some(scope) => Vec::from_iter(scope.topics(core, group, topics).await),
+        None => Vec::from_iter(topics),
+    };
+    let (mut pairs, mut slice) = (Vec::new(), TimeSlice::start());
+    for topic in topics {
+        let is_reported = match &scope {
+            Some(scope) => scope.includes(core, (&topic, group)),
+            None => is_reported_by_apache(control, group, &topic),
+        };
+        let queues = control.topics.borrow().get(&topic).map(|config| config.read_queue_nums);
+        pairs.extend(queues.filter(|_queues| is_reported).map(|queues| Pair {
+            group: Arc::clone(group),
+            topic: topic.into(),
+            queues: u32::try_from(queues).unwrap_or(0),
+            no_offset: 0,
+            view,
+        }));
+        slice.step().await;
+    }
+    pairs
+}
+
+fn is_reported_by_apache(control: &Control, group: &str, topic: &str) -> bool {
     // A dropped subscription leaves its offsets, which Apache's tools expect to be hidden. Old pull consumers register
     // no subscriptions at all.
     let groups = control.consumer_groups.borrow();
@@ -303,13 +356,7 @@ fn reported_pair(control: &Control, group: &Arc<str>, topic: &str, no_offset: i6
         .get(group)
         .is_some_and(|config| has_members(config));
     let is_idle_lane = control.store.tables.borrow().is_idle_lane(group, topic);
-    (!unsubscribed && !broadcasts && !is_idle_lane && !is_redelivery_position(topic, group)).then(|| Pair {
-        group: Arc::clone(group),
-        topic: topic.into(),
-        queues,
-        no_offset,
-        as_stored: false,
-    })
+    !unsubscribed && !broadcasts && !is_idle_lane && !is_redelivery_position(topic, group)
 }
 
 fn queue_count(pairs: &[Pair]) -> usize {
@@ -441,7 +488,7 @@ pub(crate) async fn time_span(
         topic: header.topic.as_str().into(),
         queues: u32::try_from(config.write_queue_nums).unwrap_or(0),
         no_offset: 0,
-        as_stored: false,
+        view: View::Apache,
     };
     for state in group_states(&core, Arc::new([pair]), Times::Read).await?.concat() {
         let next = QueueOffset(state.next).max(state.min);
@@ -702,11 +749,14 @@ async fn group_states(core: &Rc<Core>, pairs: Arc<[Pair]>, times: Times) -> Resu
         async move {
             let (mut states, mut slice) = (Vec::new(), TimeSlice::start());
             for (index, pair) in pairs.iter().enumerate() {
-                for (shard, queue_id) in own_queues(&core, &pair.topic, pair.queues) {
-                    states.push((
-                        index,
-                        group_state(&core.delivery.of(shard).pop, pair, queue_id, times).await?,
-                    ));
+                let queues = match pair.view {
+                    View::Lag => lag_scope::own_queues(&core, (&pair.topic, &pair.group)),
+                    View::Apache | View::Stored => own_queues(&core, &pair.topic, pair.queues)
+                        .map(|(shard, queue_id)| (&*core.delivery.of(shard).progress, queue_id))
+                        .collect(),
+                };
+                for (shard, queue_id) in queues {
+                    states.push((index, group_state(shard, pair, queue_id, times).await?));
                     slice.step().await;
                 }
             }
@@ -764,8 +814,8 @@ async fn queue_state(shard: &CoreShard, topic: &str, queue_id: QueueId) -> Resul
     })
 }
 
-async fn group_state(shard: &PopShard, pair: &Pair, queue_id: QueueId, times: Times) -> Result<GroupState, Error> {
-    let (group, topic) = (&*pair.group, &*pair.topic);
+async fn group_state(shard: &Progress, pair: &Pair, queue_id: QueueId, times: Times) -> Result<GroupState, Error> {
+    let (group, topic, as_stored) = (&*pair.group, &*pair.topic, pair.view == View::Stored);
     let queue = shard.engine.find_queue(topic, queue_id.get());
     let bounds = queue.map(|queue| shard.engine.queue_bounds(queue)).unwrap_or_default();
     let (min, max) = without_forwarded(shard, topic, queue_id, bounds);
@@ -775,9 +825,7 @@ async fn group_state(shard: &PopShard, pair: &Pair, queue_id: QueueId, times: Ti
         .offset(topic, group, queue_id)
         .filter(|&offset| offset >= 0);
     let popped = shard.pop_progress((topic, group), queue_id);
-    let (mut consumer_offset, mut next, unfinished) = match popped
-        .filter(|popped| !popped.is_orderly && !pair.as_stored)
-    {
+    let (mut consumer_offset, mut next, unfinished) = match popped.filter(|popped| !popped.is_orderly && !as_stored) {
         Some(popped) => {
             let mut shown = popped.next - popped.unfinished;
             // Apache's `cloneGroupOffset` copies this offset, and from inside a gap the copy would skip messages.
@@ -792,10 +840,7 @@ async fn group_state(shard: &PopShard, pair: &Pair, queue_id: QueueId, times: Ti
     };
     // Tools would count the expired messages as lag.
     let start = queue.map_or(0, |queue| shard.engine.start_offset(queue).0);
-    if let Some(shown) = consumer_offset
-        .as_mut()
-        .filter(|_shown| next < start && !pair.as_stored)
-    {
+    if let Some(shown) = consumer_offset.as_mut().filter(|_shown| next < start && !as_stored) {
         (*shown, next) = (start - unfinished, start);
     }
     let mut consumed_ms = 0;
@@ -808,7 +853,7 @@ async fn group_state(shard: &PopShard, pair: &Pair, queue_id: QueueId, times: Ti
     }
     // Apache's tools subtract this offset from that of the logical queue's last part, which lies after the gaps here.
     let moved_end = shard.context.tables.borrow().moved_queue_end(topic, queue_id);
-    if let Some((queue, end)) = queue.zip(moved_end).filter(|_moved| !pair.as_stored)
+    if let Some((queue, end)) = queue.zip(moved_end).filter(|_moved| !as_stored)
         && let Some(shown) = consumer_offset.as_mut().filter(|_shown| next <= end)
     {
         *shown = end - unfinished - shard.engine.backlog(queue, next..end).await.count;
@@ -821,7 +866,15 @@ async fn group_state(shard: &PopShard, pair: &Pair, queue_id: QueueId, times: Ti
             *end = consumer_offset.unwrap_or(0) + unfinished + owned;
         }
     }
-    let [broker_offset, pull_offset] = ends;
+    let [broker_offset, mut pull_offset] = ends;
+    let mut in_flight = popped.map_or(0, |popped| popped.invisible);
+    if let Some(queue) = queue.filter(|_queue| pair.view == View::Lag) {
+        let lag = shard.queue_lag((topic, group), (queue_id, queue)).await;
+        // Deleted messages are no lag, nor are those before the first pull of a group without an offset.
+        let shown = Some(broker_offset - lag.count).filter(|&shown| shown > 0);
+        consumer_offset = consumer_offset.max(shown);
+        (in_flight, pull_offset) = (lag.in_flight, consumer_offset.unwrap_or(0) + lag.in_flight);
+    }
     Ok(GroupState {
         queue_id,
         min,
@@ -829,7 +882,7 @@ async fn group_state(shard: &PopShard, pair: &Pair, queue_id: QueueId, times: Ti
         broker_offset,
         consumer_offset,
         next,
-        in_flight: popped.map_or(0, |popped| popped.invisible),
+        in_flight,
         pull_offset,
         consumed_ms,
     })

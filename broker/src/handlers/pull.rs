@@ -234,7 +234,9 @@ pub(crate) fn check(core: &Core, request: &Request) -> Result<(), Error> {
 
 fn authorize<'h>(core: &Core, request: &Request, header: &'h PullHeader<'_>) -> Result<Permit<&'h str>, Error> {
     if super::permitted::is_viewing(core, request, header) {
-        return admission::permit(core, request, Action::Sub, &*header.topic);
+        let permit = admission::permit(core, request, Action::Sub, &*header.topic)?;
+        admission::require(core, request, &[auth::Need::Topic(Action::Get, &header.topic)])?;
+        return Ok(permit);
     }
     admission::permit_consumer(core, request, &header.topic, &header.consumer_group)
 }
@@ -569,7 +571,12 @@ fn read(core: &Rc<Core>, mut accepted: Accepted, on_read: impl FnOnce(&ReadResul
                 on_read(&result);
                 respond(&core, accepted, result);
             }
-            Err(error) => core.refuse(&accepted.request.reply_to(), &Error::store("reading messages", &error)),
+            Err(error) => {
+                let error = Error::store("reading messages", &error);
+                core.group_refusals
+                    .note(&accepted.group.name, RefusalKind::Read, &error);
+                core.refuse(&accepted.request.reply_to(), &error);
+            }
         }
     });
 }

@@ -93,11 +93,7 @@ impl Snapshot {
             (config.enable_request_metrics, &[Part::Counters], Self::requests),
             (config.enable_connection_metrics, &[Part::Clients], Self::connections),
             (true, &[Part::Losses], Self::unread_losses),
-            (
-                config.enable_lag_and_dlq_metrics,
-                &[Part::Clients, Part::Lag],
-                Self::lag,
-            ),
+            (config.enable_lag_and_dlq_metrics, &[Part::Lag], Self::lag),
             (config.enable_lag_and_dlq_metrics, &[Part::Counters], Self::unconsumed),
             (config.enable_transaction_metrics, &[Part::Counters], Self::transactions),
             (config.enable_remoting_metrics, &[], Self::rpc_latency),
@@ -321,13 +317,9 @@ impl Snapshot {
     fn lag(&self, page: &mut Page<'_>) {
         let mut all: BTreeMap<(bool, &str, &str), Lag> = BTreeMap::new();
         for lag in &self.lag {
-            // Skip the leftover offsets of an online group that no longer subscribes to the topic.
-            let subscribed = self.subscriptions.get(&lag.group);
-            if subscribed.is_none_or(|topics| topics.contains(&lag.topic)) {
-                all.entry((is_implicit(&lag.topic), &lag.topic, &lag.group))
-                    .or_default()
-                    .merge(lag);
-            }
+            all.entry((is_implicit(&lag.topic), &lag.topic, &lag.group))
+                .or_default()
+                .merge(lag);
         }
         let age = |since: Option<i64>| since.map_or(0, |since| self.now_ms.saturating_sub(since).max(0));
         let metrics: [LagFamily; 5] = [

@@ -1,15 +1,20 @@
 //! Consumer lag. Each core scans its own queues.
 
 use crate::core::Core;
+use crate::handlers::lag_scope::{LagScope, own_queues};
+use crate::handlers::listing::each_topic;
 use crate::metrics::Slices;
 use delivery::progress::Progress;
 use engine::QueueSlot;
 use protocol::body::topic::TopicConfig;
-use protocol::model::names::is_redelivery_position;
+use protocol::model::names::LMQ_PREFIX;
 use protocol::model::{QueueId, QueueOffset};
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
+use shard::context::PerCore;
+use shard::control::Control;
 use stats::StoredAt;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +23,7 @@ use std::time::Duration;
 /// the rest.
 const READ_TIME_MAX: Duration = Duration::from_millis(250);
 
-/// The lag of a group in a topic, over the queues of one shard.
+/// The lag of a group in a topic, over the queues of one core.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lag {
     pub topic: String,
@@ -34,7 +39,7 @@ pub struct Lag {
 }
 
 impl Lag {
-    /// Merges in the lag from another shard's queues.
+    /// Merges in the lag from another core's queues.
     pub fn merge(&mut self, other: &Lag) {
         self.behind += other.behind;
         self.in_flight += other.in_flight;
@@ -56,8 +61,57 @@ struct Scan {
     read: HashMap<StoredAt, i64>,
 }
 
-/// Computes the lag of every group that has an offset in any of this core's queues for `topics`.
-pub(super) async fn of_core(core: Rc<Core>, topics: Arc<Vec<Arc<TopicConfig>>>) -> Vec<Lag> {
+/// Computes the lag of every group in the topics of its [`LagScope`], with one entry for each core.
+pub(super) async fn gather(core: &Rc<Core>, control: &Control) -> Vec<Lag> {
+    let mut online = LagScope::of_online_groups(core, control).await;
+    let (mut by_group, mut slices) = (BTreeMap::<String, BTreeSet<String>>::new(), Slices::default());
+    by_group.extend(online.keys().map(|group| (group.clone(), BTreeSet::new())));
+    let topics = every_topic(control).await;
+    let of_cores = core.call_all(move |core| with_offsets(core, Arc::clone(&topics))).await;
+    for (topic, group) in of_cores.into_iter().flatten() {
+        by_group.entry(group).or_default().insert(topic);
+        slices.advance(1).await;
+    }
+    let mut pairs = Vec::new();
+    for (group, with_offsets) in by_group {
+        let mut scope = online.remove(&group).unwrap_or_default();
+        // The group's configuration then selects its topics.
+        scope.is_complete &= !core.settings().config.use_static_subscription;
+        let topics = scope.topics(core, &group, with_offsets).await;
+        slices.advance(1 + topics.len()).await;
+        // There can be millions of LMQs, so they have no series.
+        let topics = topics.into_iter().filter(|topic| !topic.starts_with(LMQ_PREFIX));
+        pairs.extend(topics.map(|topic| (topic, group.clone())));
+    }
+    let pairs = Arc::new(pairs);
+    let of_cores = core.call_all(move |core| of_core(core, Arc::clone(&pairs))).await;
+    of_cores.into_iter().flatten().collect()
+}
+
+async fn every_topic(control: &Control) -> Arc<Vec<Arc<TopicConfig>>> {
+    let mut topics = Vec::new();
+    each_topic(control, "", |topic| {
+        topics.push(Arc::clone(topic));
+        true
+    })
+    .await;
+    Arc::new(topics)
+}
+
+/// The topics and groups that have offsets on this core.
+async fn with_offsets(core: Rc<Core>, topics: Arc<Vec<Arc<TopicConfig>>>) -> Vec<(String, String)> {
+    let (mut pairs, mut slices) = (Vec::new(), Slices::default());
+    for shard in core.delivery.shards().map(|features| &*features.progress) {
+        for topic in topics.iter().map(|topic| &topic.topic_name) {
+            let groups = shard.existing_groups(topic);
+            slices.advance(1 + groups.len()).await;
+            pairs.extend(groups.into_iter().map(|group| (topic.clone(), group)));
+        }
+    }
+    pairs
+}
+
+async fn of_core(core: Rc<Core>, pairs: Arc<Vec<(String, String)>>) -> Vec<Lag> {
     let mut scan = Scan {
         slices: Slices::default(),
         began: Instant::now(),
@@ -65,38 +119,25 @@ pub(super) async fn of_core(core: Rc<Core>, topics: Arc<Vec<Arc<TopicConfig>>>) 
         read: hash_map(),
     };
     let mut found = Vec::new();
-    for shard in core.delivery.shards().map(|features| &*features.progress) {
-        for topic in topics.iter().map(|topic| topic.topic_name.as_str()) {
-            scan.slices.advance(1).await;
-            let groups = groups_of(shard, topic);
-            for group in groups {
-                let queues = offsets_of(shard, topic, &group);
-                found.push(scan.group_lag(shard, (topic, &group), &queues).await);
-            }
+    for (topic, group) in pairs.iter() {
+        scan.slices.advance(1).await;
+        let queues = own_queues(&core, (topic, group));
+        if !queues.is_empty() {
+            found.push(scan.group_lag((topic, group), queues).await);
         }
     }
     core.stats.store_times.replace(scan.read);
     found
 }
 
-pub(super) fn groups_of(shard: &Progress, topic: &str) -> Vec<String> {
-    let mut groups = shard.existing_groups(topic);
-    groups.retain(|group| !is_redelivery_position(topic, group));
-    groups
-}
-
-pub(super) fn offsets_of(shard: &Progress, topic: &str, group: &str) -> Vec<(QueueId, i64)> {
-    shard.consumer_offsets.borrow().offsets_of(topic, group).collect()
-}
-
 impl Scan {
-    async fn group_lag(&mut self, shard: &Progress, (topic, group): (&str, &str), queues: &[(QueueId, i64)]) -> Lag {
+    async fn group_lag(&mut self, (topic, group): (&str, &str), queues: Vec<(&Progress, QueueId)>) -> Lag {
         let mut lag = Lag {
             topic: topic.to_owned(),
             group: group.to_owned(),
             ..Lag::default()
         };
-        for &(queue_id, _consumer_offset) in queues {
+        for (shard, queue_id) in queues {
             self.slices.advance(1).await;
             let Some(slot) = shard.engine.find_queue(topic, queue_id.get()) else {
                 continue;
@@ -105,11 +146,10 @@ impl Scan {
             lag.behind += queue.count;
             lag.in_flight += queue.in_flight;
             if let Some(oldest) = queue.oldest {
-                lag.oldest_ms = earlier(lag.oldest_ms, self.store_time(shard, slot, oldest).await);
+                let stored_ms = self.store_time(shard, slot, oldest).await;
+                lag.oldest_ms = earlier(lag.oldest_ms, queue.oldest_since_ms(stored_ms));
             }
             if let Some(popped) = queue.popped {
-                // A relocated message has no store time in its queue.
-                lag.oldest_ms = earlier(lag.oldest_ms, popped.first_popped_at_ms);
                 lag.oldest_ready_ms = earlier(lag.oldest_ready_ms, popped.due_since_ms);
             }
             let ready = queue.undelivered;

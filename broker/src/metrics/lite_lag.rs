@@ -2,7 +2,7 @@
 
 use crate::core::Core;
 use crate::metrics::Slices;
-use crate::metrics::lag::{self, Lag};
+use crate::metrics::lag::Lag;
 use delivery::progress::Progress;
 use engine::{Position, QueueBounds, QueueSlot};
 use protocol::lite_topic;
@@ -73,7 +73,7 @@ async fn of_shard(shard: &Progress, reads_times: bool) -> Vec<Lag> {
         else {
             continue;
         };
-        for group in lag::groups_of(shard, name) {
+        for group in shard.existing_groups(name) {
             let lag = shard.queue_lag((name, &group), (QueueId::ZERO, slot)).await;
             let QueueBounds { min, max, .. } = shard.engine.queue_bounds(slot);
             let next = lag.oldest.map_or(max.0, |oldest| oldest.max(min.0));

@@ -10,7 +10,6 @@ use metadata::limits::Usage;
 use protocol::attributes::MESSAGE_TYPE;
 use protocol::body::group::ProducerTableInfo;
 use protocol::body::heartbeat::ConsumeType;
-use protocol::body::topic::TopicConfig;
 use protocol::language::Language;
 use protocol::model::names;
 use protocol::quota::QuotaStatus;
@@ -22,7 +21,7 @@ use shard::control::Control;
 use stats::counters::TopicCounters;
 use stats::responses::ResponseLatencies;
 use stats::stages::Stages;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,9 +78,7 @@ pub struct Snapshot {
     pub message_types: BTreeMap<String, String>,
     /// The number of connected clients of each kind.
     pub clients: BTreeMap<ClientKind, u64>,
-    /// The subscribed topics of each online group.
-    pub subscriptions: BTreeMap<String, BTreeSet<String>>,
-    /// Consumer lag, with separate entries for each shard.
+    /// Consumer lag, with separate entries for each core.
     pub lag: Vec<Lag>,
     pub lite_lag: LiteLag,
     /// On a master: the messages lost unread, by group and topic.
@@ -143,7 +140,6 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &MetricFi
         counters: Vec::new(),
         message_types: BTreeMap::new(),
         clients: BTreeMap::new(),
-        subscriptions: BTreeMap::new(),
         lag: Vec::new(),
         lite_lag: LiteLag::default(),
         losses: std::collections::BTreeMap::new(),
@@ -179,9 +175,7 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &MetricFi
         snapshot.losses = crate::handlers::backlog::losses::all(core).await;
     }
     if needed.contains(&Part::Lag) {
-        let topics = every_topic(control).await;
-        let found = core.call_all(move |core| lag::of_core(core, Arc::clone(&topics))).await;
-        snapshot.lag = found.into_iter().flatten().collect();
+        snapshot.lag = lag::gather(core, control).await;
         subscribed_lag::apply(core, control, &mut snapshot).await;
         snapshot.lite_lag = lite_lag::gather(core).await;
     }
@@ -252,8 +246,6 @@ impl Snapshot {
                 let consumer = Some((&*name, connection.consume_type));
                 self.count("remoting", consumer, client.language, client.version);
             }
-            let topics = connection.subscription_table.into_keys().collect();
-            self.subscriptions.insert(name.to_string(), topics);
         }
         let producers = connections::producer_table(control).await;
         for producer in producers.data.into_values().flatten() {
@@ -265,8 +257,7 @@ impl Snapshot {
         self.copy_proxied_clients(control, &mut slices).await;
     }
 
-    /// Counts the clients that proxies have reported. Their subscriptions are not copied: a proxy may know only some of
-    /// a group's subscriptions, which would hide the lag in its other topics.
+    /// Counts the clients that proxies have reported.
     async fn copy_proxied_clients(&mut self, control: &Control, slices: &mut Slices) {
         let table = &control.proxied_clients;
         let names: Vec<String> = table
@@ -320,19 +311,6 @@ pub(super) fn is_implicit(topic: &str) -> bool {
     [names::RETRY_PREFIX, names::DLQ_PREFIX, names::LMQ_PREFIX]
         .iter()
         .any(|prefix| topic.starts_with(prefix))
-}
-
-/// Copies all topics in chunks, yielding between them.
-async fn every_topic(control: &Control) -> Arc<Vec<Arc<TopicConfig>>> {
-    let mut topics: Vec<Arc<TopicConfig>> = Vec::new();
-    loop {
-        let more = control.topics.borrow().page_after(topics.last(), COPY_CHUNK);
-        if more.is_empty() {
-            return Arc::new(topics);
-        }
-        topics.extend(more);
-        runtime::yield_now().await;
-    }
 }
 
 async fn store_stats(core: Rc<Core>) -> StoreStats {

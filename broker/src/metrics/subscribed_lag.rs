@@ -2,8 +2,8 @@
 //! (estimateAccumulation). As in RocketMQ, SQL92 filters are not applied, because that would read every message.
 
 use crate::core::Core;
+use crate::handlers::lag_scope::own_queues;
 use crate::metrics::Slices;
-use crate::metrics::lag;
 use crate::metrics::snapshot::Snapshot;
 use delivery::progress::Progress;
 use engine::QueueSlot;
@@ -46,7 +46,7 @@ pub(super) async fn apply(core: &Rc<Core>, control: &Control, snapshot: &mut Sna
     for lag in &mut snapshot.lag {
         // After a read error the unfiltered lag stays, because it is an upper bound.
         if let Some(Some(sum)) = sums.get_mut(&(lag.group.clone(), lag.topic.clone())) {
-            // The entries of all shards are summed later, so the first one takes the total.
+            // The entries of all cores are summed later, so the first one takes the total.
             (lag.behind, lag.in_flight) = std::mem::take(sum);
         }
     }
@@ -54,20 +54,20 @@ pub(super) async fn apply(core: &Rc<Core>, control: &Control, snapshot: &mut Sna
 
 async fn use_static_topics(control: &Control, snapshot: &mut Snapshot) {
     let mut slices = Slices::default();
-    snapshot.subscriptions.clear();
-    for lag in &snapshot.lag {
+    for lag in std::mem::take(&mut snapshot.lag) {
         slices.advance(1).await;
-        snapshot.subscriptions.entry(lag.group.clone()).or_insert_with(|| {
-            let groups = control.subscription_groups.borrow();
-            let configured = groups
-                .get(&lag.group)
-                .and_then(|group| group.subscription_data_set.as_ref());
-            let mut topics: BTreeSet<String> = configured.into_iter().flatten().map(|one| one.topic.clone()).collect();
-            if !topics.is_empty() {
-                topics.insert(names::retry_topic(&lag.group));
-            }
-            topics
-        });
+        let groups = control.subscription_groups.borrow();
+        let configured = groups
+            .get(&lag.group)
+            .and_then(|group| group.subscription_data_set.as_ref());
+        let is_retry = lag.topic == names::retry_topic(&lag.group);
+        if configured
+            .into_iter()
+            .flatten()
+            .any(|one| is_retry || one.topic == lag.topic)
+        {
+            snapshot.lag.push(lag);
+        }
     }
 }
 
@@ -132,25 +132,23 @@ struct Sampler {
 impl Sampler {
     async fn of_group(&mut self, core: &Core, (group, topic): &Pair, filter: &Filter) -> Option<(i64, i64)> {
         let (mut behind, mut in_flight) = (0, 0);
-        for shard in core.delivery.shards().map(|features| &*features.progress) {
+        for (shard, queue_id) in own_queues(core, (topic, group)) {
             self.slices.advance(1).await;
-            for (queue_id, _consumer_offset) in lag::offsets_of(shard, topic, group) {
-                let Some(slot) = shard.engine.find_queue(topic, queue_id.get()) else {
-                    continue;
-                };
-                let queue = shard.queue_lag((topic, group), (queue_id, slot)).await;
-                let (delivered, max) = (queue.undelivered.first, shard.engine.queue_bounds(slot).max);
-                let sent = match (queue.popped, queue.oldest) {
-                    // A pop delivers only messages that match.
-                    (Some(popped), _) => popped.unfinished,
-                    (None, Some(oldest)) if oldest < delivered => {
-                        self.matches(shard, slot, oldest..delivered, filter).await?
-                    }
-                    (None, _) => 0,
-                };
-                behind += sent + self.matches(shard, slot, delivered..max.0, filter).await?;
-                in_flight += queue.in_flight.min(sent);
-            }
+            let Some(slot) = shard.engine.find_queue(topic, queue_id.get()) else {
+                continue;
+            };
+            let queue = shard.queue_lag((topic, group), (queue_id, slot)).await;
+            let (delivered, max) = (queue.undelivered.first, shard.engine.queue_bounds(slot).max);
+            let sent = match (queue.popped, queue.oldest) {
+                // A pop delivers only messages that match.
+                (Some(popped), _) => popped.unfinished,
+                (None, Some(oldest)) if oldest < delivered => {
+                    self.matches(shard, slot, oldest..delivered, filter).await?
+                }
+                (None, _) => 0,
+            };
+            behind += sent + self.matches(shard, slot, delivered..max.0, filter).await?;
+            in_flight += queue.in_flight.min(sent);
         }
         Some((behind, in_flight))
     }

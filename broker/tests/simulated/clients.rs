@@ -1,5 +1,6 @@
 //! Clients: offset commits, heartbeat timeouts, and the groups and topics that heartbeats create.
 
+mod lag;
 mod progress;
 mod retry_policy;
 pub(crate) mod send_backs;

@@ -9,7 +9,7 @@ use runtime::sim::{MILLION, Transient};
 use std::time::Duration;
 
 /// Restarts the broker after enough other messages that earlier ones must be read from closed segments.
-fn evict(world: &World) {
+pub(crate) fn evict(world: &World) {
     for number in 0..16 {
         ok(world.send("filling", number % 4, &[7; 400_000]));
     }

@@ -4,6 +4,7 @@ use super::Admin;
 use super::topics::PhysicalQueue;
 use crate::core::NoFields;
 use crate::error::Error;
+use crate::flagged::Flagged;
 use bytes::Bytes;
 use protocol::body::assignment::SetMessageRequestModeRequestBody;
 use protocol::body::group::{
@@ -16,7 +17,6 @@ use protocol::body::running_info::ConsumerRunningInfo;
 use protocol::body::stats::ConsumeMessageDirectlyResult;
 use protocol::body::to_java_json;
 use protocol::body::topic::TopicList;
-use protocol::ext::ExtFields;
 use protocol::header::group::{
     ConsumeMessageDirectlyRequest, DeleteSubscriptionGroupRequest, GetConsumeStatsRequest,
     GetConsumerConnectionListRequest, GetConsumerListByGroupRequest, GetConsumerRunningInfoRequest,
@@ -25,8 +25,6 @@ use protocol::header::group::{
 use protocol::header::offset::{
     ResetOffsetRequest, SearchOffsetRequest, SearchOffsetResponse, UpdateConsumerOffsetRequest,
 };
-use protocol::header::{Header, HeaderError};
-use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,21 +37,6 @@ pub enum ResetTarget {
     End,
     /// An offset in one queue.
     Offset { queue_id: i32, offset: i64 },
-}
-
-/// Requests the stored offsets. Apache's brokers ignore the field, and always report those.
-#[derive(Debug)]
-struct StoredStatsRequest(GetConsumeStatsRequest);
-
-impl Header for StoredStatsRequest {
-    fn decode(ext: ExtFields<'_>) -> Result<Self, HeaderError> {
-        GetConsumeStatsRequest::decode(ext).map(StoredStatsRequest)
-    }
-
-    fn encode(&self, writer: &mut HeaderWriter<'_>) {
-        self.0.encode(writer);
-        writer.put_bool("storedOffsets", true);
-    }
 }
 
 impl Admin {
@@ -150,15 +133,7 @@ impl Admin {
     /// # Errors
     /// Same as [`Client::invoke`](crate::Client::invoke).
     pub async fn consume_stats(&self, broker: &str, group: &str, topic: Option<&str>) -> Result<ConsumeStats, Error> {
-        let (consumer_group, topic) = (group.to_owned(), topic.map(str::to_owned));
-        let header = GetConsumeStatsRequest {
-            consumer_group,
-            topic,
-            topic_list: None,
-        };
-        self.0
-            .invoke_for_body(broker, RequestCode::GET_CONSUME_STATS, &header)
-            .await
+        self.flagged_stats(broker, (group, topic), &["asLag"]).await
     }
 
     /// Like [`Admin::consume_stats`], but a pop group's consumer offset is its first unacknowledged message. Use this
@@ -172,11 +147,21 @@ impl Admin {
         group: &str,
         topic: Option<&str>,
     ) -> Result<ConsumeStats, Error> {
-        let header = StoredStatsRequest(GetConsumeStatsRequest {
+        self.flagged_stats(broker, (group, topic), &["storedOffsets"]).await
+    }
+
+    async fn flagged_stats(
+        &self,
+        broker: &str,
+        (group, topic): (&str, Option<&str>),
+        flags: &'static [&'static str],
+    ) -> Result<ConsumeStats, Error> {
+        let header = GetConsumeStatsRequest {
             consumer_group: group.to_owned(),
             topic: topic.map(str::to_owned),
             topic_list: None,
-        });
+        };
+        let header = Flagged(header, flags);
         self.0
             .invoke_for_body(broker, RequestCode::GET_CONSUME_STATS, &header)
             .await
@@ -311,7 +296,7 @@ impl Admin {
             all.total_diff = all.total_diff.saturating_add(page.total_diff);
             all.total_inflight_diff = all.total_inflight_diff.saturating_add(page.total_inflight_diff);
         };
-        let flags = [("isOrder", is_order)];
+        let flags = [("isOrder", is_order), ("asLag", true)];
         self.visit_pages(broker, RequestCode::GET_BROKER_CONSUME_STATS, &flags, add)
             .await?;
         Ok(all)
@@ -333,7 +318,7 @@ impl Admin {
                 visit(group, topics);
             }
         };
-        let flags = [("isOrder", false), ("skipTimes", true)];
+        let flags = [("isOrder", false), ("skipTimes", true), ("asLag", true)];
         self.visit_pages(broker, RequestCode::GET_BROKER_CONSUME_STATS, &flags, visit_page)
             .await
     }

@@ -14,7 +14,8 @@ module.exports = [async function the_open_overview_follows_the_cluster() {
     const notes = await page.locator('[data-code]').evaluateAll((all) => all.map((note) => [note.dataset.code, note.textContent]));
     for (const [code, text] of notes) check(/[\u4e00-\u9fff]/.test(text) && !text.includes('undefined'), `${code} is shown as ${text}`);
     const online = await page.locator('.tile.online b').textContent();
-    console.log(`${request} ${online.replaceAll(' ', '')} ${notes.map(([code]) => code).join(' ')}`);
+    const banner = await page.locator('#gaps .note').count() > 0 ? ['banner'] : [];
+    console.log(`${request} ${online.replaceAll(' ', '')} ${[...notes.map(([code]) => code), ...banner].join(' ')}`);
   }
   check(seen.problems.length === 0, seen.problems.join('; '));
   await seen.close();

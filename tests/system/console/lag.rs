@@ -256,6 +256,7 @@ fn the_lag_in_lmqs_is_reported_and_survives_the_master() {
             found["diffTotal"] == 2 && found["queues"][1]["oldestAgeMs"].is_u64(),
             "{found}"
         );
+        assert_eq!(mqadmin.json("group summary")["diffTotal"], 2);
         found
     };
     assert!(check(OFFLINE)["warnings"].is_null());
@@ -298,8 +299,66 @@ fn a_user_sees_only_the_lag_of_their_own_groups_and_topics() {
         found["diffTotal"] == 1 && !found.to_string().contains("salaries"),
         "{found}"
     );
+    assert_eq!(shop.json("group summary")["diffTotal"], 1);
     assert_eq!(codes(&found["causes"], "shop"), OFFLINE.1);
     assert_eq!(codes(&found["notices"], "shop"), "lag_topics_hidden");
     assert!(!shop.run("group diagnose -g other").status.success());
     assert!(!root.run("group diagnose -g misspelled").status.success());
+}
+
+#[test]
+fn a_denial_names_the_narrowest_permission_that_helps() {
+    let cluster = tests::harness::Secured::start(tests::harness::Acl::Users);
+    let namesrv = &cluster.namesrv();
+    let [root, shop] = ["root", "shop"].map(|user| Mqadmin { namesrv, user });
+    cluster.admin("createUser -u shop -p shop-secret");
+    cluster.admin("createAcl -s User:shop -r Topic:orders -a Sub -d Allow");
+    cluster.admin("updateTopic -t orders -r 1 -w 1");
+    root.change("sendMessage -t orders -p x");
+    let denials = run_on_loop(async {
+        let client = client::Client::new(namesrv).expect("a valid address");
+        client.sign_as(client::Credentials::new("shop", "shop-secret"));
+        let route = client.fresh_route("orders").await.expect("a route");
+        let queue = &route.read_queues[0];
+        let master = route.master(&queue.broker_name).expect("a master");
+        let viewer = client::PullConsumer::new(&client, "TOOLS_CONSUMER");
+        let viewed = viewer.pull(queue, 0, &client::PullOptions::default()).await.map(drop);
+        let rate = Admin::new(&client).stats(master, "TOPIC_PUT_NUMS", "orders").await;
+        [viewed, rate.map(drop)].map(|denied| denied.expect_err("a denial").to_string())
+    });
+    for text in denials {
+        assert!(
+            text.contains("access Topic:orders") && text.contains("needs Get"),
+            "{text}"
+        );
+    }
+    let text = String::from_utf8_lossy(&shop.run("group settings --name other").stderr).into_owned();
+    assert!(text.contains("Group:other") && !text.contains("Group:*"), "{text}");
+}
+
+#[test]
+fn one_frame_of_top_shows_the_current_rate_of_a_topic() {
+    let servers = Separate::start(FlushMode::Async);
+    let namesrv = &servers.ports.namesrv_address();
+    let mqadmin = Mqadmin { namesrv, user: "root" };
+    mqadmin.change("updateTopic -t steady -r 1 -w 1 -c DefaultCluster");
+    mqadmin.change("topicRoute -t steady");
+    let sent = run_on_loop(async {
+        let producer = Producer::new(&client::Client::new(namesrv)?, "producer");
+        producer.send_batch(&vec![Message::new("steady", "x"); 100]).await
+    });
+    sent.expect("the batch is stored");
+    let rate = || {
+        let frame = String::from_utf8_lossy(&mqadmin.run("top --once --view topics").stdout).into_owned();
+        let mut words = frame.split(['│', ' ']).filter(|word| !word.is_empty());
+        words
+            .find(|word| *word == "steady")
+            .and(words.next())
+            .expect("a row")
+            .to_owned()
+    };
+    await_that("the broker's average has the batch", LIMIT, || {
+        mqadmin.json("topicStatus -t steady")["putTps"].as_f64() > Some(0.0)
+    });
+    assert_eq!(rate(), "0.0");
 }

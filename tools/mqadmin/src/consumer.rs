@@ -3,6 +3,7 @@
 use super::clients::connection_of;
 use super::context::{Context, Target, request_all};
 use super::error::Error;
+use super::group_lag::GroupLag;
 use super::outcomes::addresses;
 use super::registry::{Entry, Run};
 use super::selection::Selection;
@@ -192,8 +193,8 @@ impl ConsumerProgress {
         } else {
             None
         };
-        let sum = |of: fn(&OffsetWrapper) -> i64| stats.offset_table.values().map(of).fold(0, i64::saturating_add);
-        let (diff_total, inflight_total) = (sum(diff), sum(inflight));
+        let total = GroupLag::of_stats(&stats);
+        let (diff_total, inflight_total) = (total.lag, total.in_flight);
         if context.wants_document() {
             let queues = stats.offset_table.iter();
             let queues: Vec<_> = queues
@@ -283,12 +284,13 @@ pub(super) fn consumed(offset: &OffsetWrapper) -> i64 {
     offset.consumer_offset.max(0)
 }
 
+/// An offset beyond the end of its queue must not hide the lag of other queues.
 pub(super) fn diff(offset: &OffsetWrapper) -> i64 {
-    offset.broker_offset.saturating_sub(consumed(offset))
+    offset.broker_offset.saturating_sub(consumed(offset)).max(0)
 }
 
 pub(super) fn inflight(offset: &OffsetWrapper) -> i64 {
-    offset.pull_offset.max(0).saturating_sub(consumed(offset))
+    offset.pull_offset.saturating_sub(consumed(offset)).max(0)
 }
 
 fn merged(parts: impl Iterator<Item = ConsumeStats>) -> ConsumeStats {
@@ -322,9 +324,8 @@ async fn list(context: &Context, selection: &Selection, out: &mut dyn Write) -> 
                 .into_iter()
                 .max_by_key(|found| found.connection_set.len())
                 .unwrap_or_default();
-            let stats = merged(stats.into_iter());
-            let diff_total = stats.offset_table.values().map(diff).fold(0, i64::saturating_add);
-            Ok((group, connection, stats.consume_tps, diff_total))
+            let total = GroupLag::of_stats(&merged(stats.into_iter()));
+            Ok((group, connection, total.consume_tps, total.lag))
         }
     })
     .await;

@@ -119,6 +119,10 @@ pub(super) struct Doctor {
     /// Skip the checks of this machine
     #[arg(long)]
     no_machine: bool,
+    /// Skip the findings that `cluster health` reports
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", default_value_t = false)]
+    #[arg(action = clap::ArgAction::Set)]
+    no_health: bool,
     /// List at most N errors and N warnings about topics, and as many about groups; count the others
     #[arg(long, value_name = "N", default_value_t = 50)]
     limit: usize,
@@ -126,8 +130,11 @@ pub(super) struct Doctor {
 
 impl Run for Doctor {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        let snapshot = collect::snapshot(context, self.limits.groups).await;
+        let servers = collect::servers(&context.client).await;
+        let skipped = self.no_health.then(|| checks::servers(&servers, &self.limits.servers));
+        let snapshot = collect::complete(context, servers, self.limits.groups).await;
         let mut findings = checks::evaluate(&snapshot, &self.limits);
+        findings.retain(|finding| !skipped.iter().flatten().any(|other| other == finding));
         if !self.no_machine {
             findings.extend(machine::findings());
         }
@@ -217,7 +224,9 @@ impl Run for StartMonitoring {
         let mut known = BTreeSet::new();
         let mut round = 0;
         loop {
-            let findings = checks::evaluate(&collect::snapshot(context, self.limits.groups).await, &self.limits);
+            let servers = collect::servers(&context.client).await;
+            let snapshot = collect::complete(context, servers, self.limits.groups).await;
+            let findings = checks::evaluate(&snapshot, &self.limits);
             let now = local(runtime::wall_clock_ms());
             for finding in findings.iter().filter(|finding| !known.contains(&name(finding))) {
                 write!(out, "{now} ")?;

@@ -3,10 +3,10 @@
 //! It reads the progress of all groups in pages, and makes further requests only for the groups that it lists, unless
 //! it sorts by their results.
 
-use super::consumer::{diff, inflight};
 use super::context::{Context, Target, request_all};
 use super::dead_letters::counts::{self, Count};
 use super::error::Error;
+use super::group_lag::{self, GroupLag};
 use super::paging::{Paging, SortKey};
 use super::permitted::unless_denied;
 use super::registry::{Entry, Run};
@@ -14,10 +14,10 @@ use super::selection::name_filter;
 use super::time_text::local_or;
 use crate::output::counted;
 use clap::{Args, ValueEnum};
-use protocol::body::offset::ConsumeStats;
+use protocol::body::group::SubscriptionGroupConfig;
+use protocol::broadcast_member::has_members;
 use protocol::model::names::{DLQ_PREFIX, PREDEFINED_GROUPS, RETRY_PREFIX, SYSTEM_GROUP_PREFIX};
-use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
@@ -52,61 +52,68 @@ pub(super) struct GroupSummary {
     limit: usize,
 }
 
-#[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Default)]
 struct Row {
     consumer_group: String,
-    diff_total: i64,
-    inflight_total: i64,
-    /// Without the group's retry topics.
-    #[serde(rename = "topicCount", serialize_with = "count")]
-    topics: BTreeSet<String>,
+    lag: GroupLag,
+    /// Only its clients know the lag of such a group.
+    is_broadcasting: bool,
     /// The store time of the newest consumed message, or 0.
     last_timestamp: i64,
-    has_dead_letter_topic: bool,
     /// `None` if the user may not read it.
     dead_letter_count: Option<i64>,
-    /// The addresses of the brokers on which the group has offsets.
-    #[serde(skip)]
-    with_offsets: Vec<String>,
-    #[serde(skip)]
+    /// The addresses of the brokers that have the group, and of those on which it has topics.
+    brokers: BTreeSet<String>,
+    with_topics: Vec<String>,
     with_dead_letters: Vec<String>,
-}
-
-fn count<S: serde::Serializer>(topics: &BTreeSet<String>, serializer: S) -> Result<S::Ok, S::Error> {
-    topics.len().serialize(serializer)
 }
 
 impl Row {
     fn key(&self, column: Column) -> SortKey {
         match column {
             Column::Group => SortKey::text(&self.consumer_group),
-            Column::Lag => SortKey::number(self.diff_total),
-            Column::Inflight => SortKey::number(self.inflight_total),
-            Column::Topics => SortKey::number(self.topics.len()),
+            Column::Lag => SortKey::number(self.lag.lag),
+            Column::Inflight => SortKey::number(self.lag.in_flight),
+            Column::Topics => SortKey::number(self.topic_count()),
             Column::Time => SortKey::number(self.last_timestamp),
             Column::Dead => SortKey::Number(self.dead_letter_count),
         }
     }
 
+    fn topic_count(&self) -> usize {
+        self.lag
+            .topics
+            .iter()
+            .filter(|topic| !topic.starts_with(RETRY_PREFIX))
+            .count()
+    }
+
     /// Adds the group's row of another replica group.
     fn merge(&mut self, other: Row) {
-        self.diff_total = self.diff_total.saturating_add(other.diff_total);
-        self.inflight_total = self.inflight_total.saturating_add(other.inflight_total);
-        self.topics.extend(other.topics);
-        self.with_offsets.extend(other.with_offsets);
+        self.lag.merge(other.lag);
+        self.is_broadcasting |= other.is_broadcasting;
+        self.brokers.extend(other.brokers);
+        self.with_topics.extend(other.with_topics);
         self.with_dead_letters.extend(other.with_dead_letters);
     }
 
-    fn add(&mut self, broker: &str, topics: Vec<ConsumeStats>) {
-        self.with_offsets.push(broker.to_owned());
-        for (queue, offset) in topics.into_iter().flat_map(|stats| stats.offset_table) {
-            self.diff_total = self.diff_total.saturating_add(diff(&offset));
-            self.inflight_total = self.inflight_total.saturating_add(inflight(&offset));
-            if !queue.topic.starts_with(RETRY_PREFIX) {
-                self.topics.insert(queue.topic);
-            }
-        }
+    fn add(&mut self, broker: &str, lag: GroupLag) {
+        self.with_topics
+            .extend((!lag.topics.is_empty()).then(|| broker.to_owned()));
+        self.lag.merge(lag);
+    }
+
+    fn json(&self) -> Value {
+        json!({
+            "consumerGroup": self.consumer_group,
+            "diffTotal": self.lag.lag,
+            "inflightTotal": self.lag.in_flight,
+            "broadcasting": self.is_broadcasting,
+            "topicCount": self.topic_count(),
+            "lastTimestamp": self.last_timestamp,
+            "hasDeadLetterTopic": !self.with_dead_letters.is_empty(),
+            "deadLetterCount": self.dead_letter_count,
+        })
     }
 }
 
@@ -129,19 +136,24 @@ impl GroupSummary {
                     .push(broker.to_owned());
             }
         }
-        let add = |group: String, topics| {
-            if accepts(&group) {
-                rows.entry(group).or_default().add(broker, topics);
+        let lags = unless_denied(group_lag::of_all_groups(&context.client, broker).await)?;
+        let has_progress = lags.is_some();
+        for (group, lag) in lags.into_iter().flatten() {
+            if accepts(&group) && !lag.topics.is_empty() {
+                rows.entry(group).or_default().add(broker, lag);
+            }
+        }
+        let add = |config: SubscriptionGroupConfig| {
+            if accepts(&config.group_name) {
+                let row = rows.entry(config.group_name.clone()).or_default();
+                row.is_broadcasting = has_members(&config);
+                row.brokers.insert(broker.to_owned());
             }
         };
-        let has_progress = unless_denied(context.admin.visit_group_progress(broker, add).await)?.is_some();
-        let listed = match context.admin.permitted_groups(broker).await {
+        match context.admin.visit_permitted_groups(broker, add).await {
             // Brokers that cannot filter the list deny it. It only adds the groups without offsets then.
             listed if has_progress => unless_denied(listed)?.unwrap_or_default(),
             listed => listed?,
-        };
-        for group in listed.into_iter().filter(|group| accepts(group)) {
-            rows.entry(group).or_default();
         }
         match has_progress {
             true => Ok(rows),
@@ -174,9 +186,9 @@ async fn with_own_progress(
     rows: BTreeMap<String, Row>,
 ) -> Result<BTreeMap<String, Row>, Error> {
     let rows = request_all(rows, |(group, mut row)| {
-        let (admin, broker) = (context.admin.clone(), broker.to_owned());
+        let (client, broker) = (context.client.clone(), broker.to_owned());
         async move {
-            row.add(&broker, vec![admin.consume_stats(&broker, &group, None).await?]);
+            row.add(&broker, group_lag::of_group(&client, &broker, &group).await?);
             Ok((group, row))
         }
     });
@@ -191,7 +203,11 @@ async fn with_details(context: &Context, rows: Vec<Row>) -> Result<Vec<Row>, Err
     let rows = request_all(rows, |mut row| {
         let (admin, client) = (context.admin.clone(), context.client.clone());
         async move {
-            for broker in &row.with_offsets {
+            for broker in row.brokers.iter().filter(|_broker| row.with_topics.is_empty()) {
+                row.is_broadcasting =
+                    row.is_broadcasting || group_lag::is_broadcasting(&admin, broker, &row.consumer_group).await?;
+            }
+            for broker in &row.with_topics {
                 let stats = unless_denied(admin.consume_stats(broker, &row.consumer_group, None).await)?;
                 let queues = stats.iter().flat_map(|stats| stats.offset_table.values());
                 row.last_timestamp = queues
@@ -203,7 +219,6 @@ async fn with_details(context: &Context, rows: Vec<Row>) -> Result<Vec<Row>, Err
                 let queues = unless_denied(counts::queues(&client, broker, &row.consumer_group).await)?;
                 dead = dead.zip(queues).map(|(dead, queues)| dead.with(&queues));
             }
-            row.has_dead_letter_topic = !row.with_dead_letters.is_empty();
             row.dead_letter_count = dead.map(|dead| dead.stored);
             Ok(row)
         }
@@ -216,7 +231,7 @@ impl Run for GroupSummary {
         let (all, unreachable) = self.all_rows(context).await?;
         let (total, diff_total) = (
             all.len(),
-            all.iter().map(|row| row.diff_total).fold(0, i64::saturating_add),
+            all.iter().map(|row| row.lag.lag).fold(0, i64::saturating_add),
         );
         let page = |rows| self.paging.page(rows, self.limit, |row: &Row| row.key(self.sort));
         let rows = match self.sort {
@@ -228,7 +243,7 @@ impl Run for GroupSummary {
                 "groupCount": total,
                 "diffTotal": diff_total,
                 "unreachableMasters": unreachable,
-                "groups": rows,
+                "groups": Vec::from_iter(rows.iter().map(Row::json)),
             });
             return context.document(out, &document);
         }
@@ -247,12 +262,16 @@ impl Run for GroupSummary {
             dead("#DeadLetters")
         )?;
         for row in &rows {
-            let (group, lag, in_flight) = (&row.consumer_group, row.diff_total, row.inflight_total);
+            let (group, in_flight) = (&row.consumer_group, row.lag.in_flight);
+            let lag = match row.is_broadcasting {
+                true => "broadcasting".to_owned(),
+                false => row.lag.lag.to_string(),
+            };
             let last = local_or(row.last_timestamp, "N/A");
             writeln!(
                 out,
                 "{group:<64}  {lag:>14}  {in_flight:>10}  {:>7}  {}{last}",
-                row.topics.len(),
+                row.topic_count(),
                 dead(
                     &row.dead_letter_count
                         .map_or_else(|| "N/A".to_owned(), |count| count.to_string())

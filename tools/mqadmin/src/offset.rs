@@ -5,13 +5,13 @@ mod unblock;
 
 use super::context::{Context, Target};
 use super::error::Error;
-use super::flagged::Flagged;
 use super::gaps::{Gap, Warning};
 use super::registry::{Entry, Run};
 use super::targets::{Broker, Targets};
 use bytes::Bytes;
 use clap::{ArgAction, Args};
 use client::Client;
+use client::Flagged;
 use protocol::body::queue::WireQueue;
 use protocol::header::offset::{QueryConsumerOffsetRequest, QueryConsumerOffsetResponse, UpdateConsumerOffsetRequest};
 use protocol::request_code::RequestCode;

@@ -1,8 +1,8 @@
 //! The `statsAll` command: rates of topics and their consumer groups.
 
-use super::consumer::diff;
 use super::context::{Context, request_all};
 use super::error::Error;
+use super::group_lag::{GroupLag, is_broadcasting};
 use super::registry::{Entry, Run};
 use super::selection::Selection;
 use super::targets::Broker;
@@ -11,7 +11,6 @@ use super::topic_groups::existing_groups;
 use super::topology::Topology;
 use clap::Args;
 use client::Admin;
-use protocol::body::heartbeat::MessageModel;
 use protocol::body::stats::BrokerStatsData;
 use protocol::model::names::{DLQ_PREFIX, RETRY_PREFIX};
 use protocol::response_code::ResponseCode;
@@ -53,7 +52,7 @@ struct Row {
     in_day: i64,
     #[serde(rename = "outMsg24Hour")]
     out_day: i64,
-    /// Set for an online broadcasting group with lag, which is meaningless because its clients keep their offsets.
+    /// Set for an online broadcasting group, whose lag is unknown because its clients keep their offsets.
     broadcasting: bool,
 }
 
@@ -164,22 +163,16 @@ async fn rows_of(context: &Context, topology: &Topology, topic: &str) -> Result<
             let (tps, day) = rate(admin, address, "GROUP_GET_NUMS", &format!("{topic}@{group}")).await?;
             (row.out_tps, row.out_day) = (row.out_tps + tps, row.out_day.saturating_add(day));
             let stats = admin.consume_stats(address, &group, Some(topic)).await?;
-            row.lag = stats.offset_table.values().map(diff).fold(row.lag, i64::saturating_add);
-            if row.lag > 0 && !row.broadcasting && context.wants_document() {
+            let part = GroupLag::of_stats(&stats);
+            row.lag = row.lag.saturating_add(part.lag);
+            // RingMQ reports no queues for a broadcasting group, and Apache's broker all their messages as lag.
+            if (part.queues == 0 || part.lag > 0) && !row.broadcasting && context.wants_document() {
                 row.broadcasting = is_broadcasting(admin, address, &group).await?;
             }
         }
         rows.push(row);
     }
     Ok(rows)
-}
-
-async fn is_broadcasting(admin: &Admin, broker: &str, group: &str) -> Result<bool, Error> {
-    match admin.consumer_connection(broker, group).await {
-        Ok(connection) => Ok(connection.message_model == MessageModel::Broadcasting),
-        Err(error) if error.code().is_some() => Ok(false),
-        Err(error) => Err(error.into()),
-    }
 }
 
 /// Returns a statistic's rate over the last minute, and its total over the longest available window (at most one day).

@@ -50,7 +50,7 @@ pub(super) struct Top {
     /// Refresh interval in seconds
     #[arg(long, value_name = "S", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     every: u64,
-    /// Print one frame and exit
+    /// Measure the rates for a second, print one frame and exit
     #[arg(long)]
     once: bool,
     /// Frame size for --once, in columns and lines

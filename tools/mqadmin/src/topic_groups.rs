@@ -1,9 +1,9 @@
 //! The consumer groups of a topic on one broker.
 
 use crate::error::Error;
-use crate::flagged::Flagged;
 use bytes::Bytes;
 use client::Client;
+use client::Flagged;
 use protocol::body::group::GroupList;
 use protocol::header::group::QueryTopicConsumeByWhoRequest;
 use protocol::request_code::RequestCode;

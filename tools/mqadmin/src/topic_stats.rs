@@ -1,8 +1,8 @@
 //! A topic's queues on one broker, with the offsets that they have skipped.
 
-use crate::flagged::Flagged;
 use bytes::Bytes;
 use client::Client;
+use client::Flagged;
 use metadata::topic_gaps::{self, TopicGaps};
 use protocol::body::from_slice;
 use protocol::body::topic::TopicStatsTable;

@@ -2,11 +2,11 @@
 
 use super::context::{Context, Target};
 use super::error::Error;
-use super::flagged::Flagged;
 use super::gaps::{Gap, Warning};
 use super::targets::{Group, Targets};
 use crate::permitted;
 use bytes::Bytes;
+use client::Flagged;
 use client::NoFields;
 use protocol::body::route::{BrokerData, ClusterInfo};
 use protocol::request_code::RequestCode;

@@ -23,6 +23,7 @@ use auth::Permit;
 use bytes::Bytes;
 use engine::{Position, QueueBounds, QueueSlot, ReadRequest, ReadStatus};
 use filter::Filter;
+use metadata::backlog::RefusalKind;
 use metadata::copies::SubscriptionGroup;
 use metadata::error::Error;
 use metadata::meta::pop::PopEvent;
@@ -745,7 +746,12 @@ impl QueuePoll<'_> {
                 Ok(result) => result,
                 Err(error) => {
                     let resume_at = self.shard.skip_corrupt(self.slot, request.from, &error);
-                    let resume_at = resume_at.ok_or_else(|| Error::store("reading messages", &error))?;
+                    let resume_at = resume_at.ok_or_else(|| {
+                        let (error, group) = (Error::store("reading messages", &error), &self.poll.consumer_group);
+                        let refusals = &self.shard.context.group_refusals;
+                        refusals.note(protocol::broadcast_member::owner_of(group), RefusalKind::Read, &error);
+                        error
+                    })?;
                     if self.poll.invisible_ms.is_some() {
                         self.shard
                             .note_skipped(&self.poll.consumer_group, self.slot, &error, resume_at.0);

@@ -4,6 +4,7 @@ use crate::pop::Pops;
 use crate::progress::Progress;
 use engine::QueueSlot;
 use metadata::backlog::{Activity, PoppedHead, millis};
+use protocol::lite_topic;
 use protocol::model::QueueId;
 use protocol::model::names::LMQ_PREFIX;
 use runtime::{Instant, TimeSlice};
@@ -54,6 +55,10 @@ impl Progress {
         let ledger = self.pop_ledger.borrow();
         let queue = ledger.queue(&topic, &group, queue_id);
         reads.forget_acknowledged(|offsets| queue.is_some_and(|queue| queue.has_in_flight_in(offsets)));
+        // The client must not look stuck when it may read again.
+        if self.is_disabled((&topic, &group), queue_id) || self.context.tables.borrow().is_paused(&group) {
+            reads.restart(Instant::now());
+        }
         let is_watched = reads.sample(self.group_position((&topic, &group), (queue_id, slot)), Instant::now());
         if !is_watched && queue.is_none() && reads.is_pop() && topic.starts_with(LMQ_PREFIX) {
             // There can be millions of lite topics, and only those with lag are reported.
@@ -61,6 +66,17 @@ impl Progress {
         } else {
             table.set_watched(group, slot, is_watched);
         }
+    }
+
+    /// Whether the settings of the broker, topic or group forbid reading a queue.
+    #[must_use]
+    pub fn is_disabled(&self, (topic, group): (&str, &str), queue_id: QueueId) -> bool {
+        let tables = self.context.tables.borrow();
+        let topic = lite_topic::of_light_queue(topic).map_or(topic, |(parent, _name)| parent);
+        !self.context.settings().readable()
+            || tables.forbidden(group, topic)
+            || tables.group(group).is_some_and(|group| !group.consume_enable)
+            || (tables.topic(topic)).is_some_and(|topic| !topic.readable() || queue_id.get() >= topic.read_queues)
     }
 
     fn group_position(&self, (topic, group): (&str, &str), (queue_id, slot): (QueueId, QueueSlot)) -> Position {

@@ -8,7 +8,7 @@ use crate::pop::in_flight::PopProgress;
 use crate::progress::Progress;
 use engine::archive::Backlog;
 use engine::{QueueBounds, QueueSlot};
-use protocol::model::QueueId;
+use protocol::model::{QueueId, QueueOffset};
 
 /// The unconsumed messages of a pull or pop group in a queue.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +21,16 @@ pub struct QueueLag {
     /// The messages that have never been delivered.
     pub undelivered: Backlog,
     pub popped: Option<PopProgress>,
+}
+
+impl QueueLag {
+    /// Since when the oldest unconsumed message has waited, given its store time. A relocated message has none in its
+    /// queue, but is older than its first delivery.
+    #[must_use]
+    pub fn oldest_since_ms(&self, stored_ms: Option<i64>) -> Option<i64> {
+        let popped_ms = self.popped.and_then(|popped| popped.first_popped_at_ms);
+        stored_ms.into_iter().chain(popped_ms).min()
+    }
 }
 
 impl Progress {
@@ -40,9 +50,12 @@ impl Progress {
         backlog
     }
 
-    /// A group without an offset has the whole queue as lag.
+    /// A group without an offset lags from where it began to pull, or else by the whole queue.
     pub async fn queue_lag(&self, (topic, group): (&str, &str), (queue_id, slot): (QueueId, QueueSlot)) -> QueueLag {
         let QueueBounds { min, max, .. } = self.engine.queue_bounds(slot);
+        // Consumers read the messages after the end of a moved queue from its new broker.
+        let moved_end = self.context.tables.borrow().moved_queue_end(topic, queue_id);
+        let max = moved_end.map_or(max, QueueOffset).clamp(min, max);
         let stored = self.consumer_offsets.borrow().offset(topic, group, queue_id);
         if let Some(popped) = self.pop_progress((topic, group), queue_id) {
             let undelivered = self
@@ -56,7 +69,8 @@ impl Progress {
                 popped: Some(popped),
             };
         }
-        let next = stored.unwrap_or(0).clamp(min.0, max.0);
+        let first_pulled = || self.pull_offsets.borrow_mut().reads(group, slot)?.first_pulled();
+        let next = stored.or_else(first_pulled).unwrap_or(0).clamp(min.0, max.0);
         let pulled = self.pull_offsets.borrow().get(group, slot.index()).clamp(next, max.0);
         let unconsumed = self.owned((topic, group), slot, next..max.0).await;
         QueueLag {

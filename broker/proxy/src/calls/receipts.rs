@@ -13,6 +13,7 @@ use crate::cluster::receipt::{Source, check_receipt_response, checked, parsed};
 use crate::cluster::scope::Scope;
 use crate::service::Proxy;
 use bytes::Bytes;
+use client::Flagged;
 use protocol::broadcast_member::owner_of;
 use protocol::header::Header;
 use protocol::header::pop::{ChangeInvisibleTimeRequest, ChangeInvisibleTimeResponse};
@@ -107,21 +108,40 @@ pub(crate) async fn change_invisible_duration(
     let invisible_ms = retry_delays::invisible_ms(proxy, caller, &request, (&source, handle)).await?;
     let newest = proxy.in_flight().take(&source, handle);
     let handle = newest.as_deref().unwrap_or(handle);
-    let suspend = request.suspend.unwrap_or(false);
-    let receipt_handle = change(proxy, &source, handle, (invisible_ms, suspend)).await?;
+    let reason = Reason::returned(request.suspend.unwrap_or(false));
+    let receipt_handle = change(proxy, &source, handle, (invisible_ms, reason)).await?;
     Ok(ChangeInvisibleDurationResponse {
         status: ok(),
         receipt_handle: source.handle_for_client(receipt_handle),
     })
 }
 
-/// Changes the invisible time and returns the new receipt handle. With `suspend`, the delivery does not count as an
-/// attempt.
+/// Why the invisible time of a message changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reason {
+    /// The client still has the message.
+    Renewal,
+    Retry,
+    /// Like a retry, but the delivery does not count as an attempt.
+    Suspension,
+}
+
+impl Reason {
+    pub(crate) fn returned(is_suspended: bool) -> Reason {
+        if is_suspended {
+            Reason::Suspension
+        } else {
+            Reason::Retry
+        }
+    }
+}
+
+/// Changes the invisible time and returns the new receipt handle.
 pub(crate) async fn change(
     proxy: &Rc<Proxy>,
     source: &Source,
     handle: &str,
-    (invisible_ms, suspend): (i64, bool),
+    (invisible_ms, reason): (i64, Reason),
 ) -> Outcome<String> {
     let receipt = parsed(handle)?;
     let address = proxy
@@ -136,8 +156,9 @@ pub(crate) async fn change(
         offset: receipt.queue_offset,
         invisible_time: invisible_ms,
         lite_topic: source.lite_topic(),
-        suspend,
+        suspend: reason == Reason::Suspension,
     };
+    let header = Flagged(header, if reason == Reason::Renewal { &["renewal"] } else { &[] });
     let code = RequestCode::CHANGE_MESSAGE_INVISIBLETIME;
     let pending = proxy.brokers.invoke(&address, code, &header, Bytes::new());
     let response = check_receipt_response(pending.await?)?;
@@ -186,7 +207,7 @@ pub(crate) async fn forward_to_dead_letters(
 /// Whether an orderly delivery is still current. The test renews it, which keeps such a receipt handle valid.
 async fn is_in_flight(proxy: &Rc<Proxy>, source: &Source, handle: &str) -> Outcome<bool> {
     let invisible_ms = i64::try_from(proxy.options.limits.invisible_default.as_millis()).unwrap_or(i64::MAX);
-    match change(proxy, source, handle, (invisible_ms, false)).await {
+    match change(proxy, source, handle, (invisible_ms, Reason::Renewal)).await {
         Err(refusal) if refusal.code == Code::InvalidReceiptHandle => Ok(false),
         outcome => outcome.map(|_handle| true),
     }

@@ -1,7 +1,7 @@
 //! Renews the invisible time of push consumers' messages, and releases the messages of clients that are gone.
 
 use crate::api::wire::Code;
-use crate::calls::receipts::change;
+use crate::calls::receipts::{Reason, change};
 use crate::clients::in_flight::{InFlightMessage, Key};
 use crate::cluster::receipt::Source;
 use crate::service::Proxy;
@@ -63,7 +63,14 @@ async fn renew_one(proxy: &Rc<Proxy>, key: &Key) -> Option<Code> {
     // The client may have finished with the message since the round began.
     let held = proxy.in_flight().get(key)?.clone();
     let until = Instant::now() + proxy.options.limits.invisible_default;
-    let handle = match change(proxy, &held.source, &held.handle, (invisible_ms(proxy), false)).await {
+    let handle = match change(
+        proxy,
+        &held.source,
+        &held.handle,
+        (invisible_ms(proxy), Reason::Renewal),
+    )
+    .await
+    {
         Ok(handle) => Some(handle),
         Err(refusal) if refusal.code == Code::InvalidReceiptHandle => None,
         Err(refusal) => return Some(refusal.code),
@@ -97,7 +104,7 @@ pub(crate) fn release_all(proxy: &Rc<Proxy>, messages: Vec<(Source, String)>, un
 /// Like [`release_all`], but waits for the brokers.
 pub(crate) async fn release_now(proxy: &Rc<Proxy>, messages: &[(Source, String)], undelivered: bool) {
     let delay_ms = proxy.options.limits.invisible_when_cleared_ms;
-    let time = (if undelivered { 0 } else { delay_ms }, undelivered);
+    let time = (if undelivered { 0 } else { delay_ms }, Reason::returned(undelivered));
     for messages in messages.chunks(REQUESTS_AT_ONCE) {
         let changes = messages
             .iter()

@@ -1,6 +1,7 @@
 //! Inspects a group's queues on their home cores. All queues are counted, but only those with the highest lag are read.
 
 use crate::core::Core;
+use crate::handlers::lag_scope::{LagScope, own_queues};
 use crate::handlers::unblock::registered_filter;
 use auth::{Need, Principal};
 use delivery::progress::Progress;
@@ -9,8 +10,7 @@ use metadata::backlog::{GroupBacklog, QueueBacklog};
 use metadata::error::Error;
 use protocol::access::Action;
 use protocol::lite_topic;
-use protocol::message::receipt::PopTopic;
-use protocol::model::names::{LMQ_PREFIX, RETRY_PREFIX};
+use protocol::model::names::LMQ_PREFIX;
 use protocol::model::{QueueId, QueueOffset};
 use runtime::TimeSlice;
 use shard::context::PerCore;
@@ -33,10 +33,7 @@ pub(super) type Found = (QueueBacklog, Option<Reader>);
 pub(super) struct Selection {
     pub(super) group: Arc<str>,
     pub(super) principal: Principal,
-    /// The topics to which any client subscribes, without retry topics.
-    pub(super) subscribed: BTreeSet<String>,
-    /// Whether the offsets of dropped subscriptions are hidden, as in GET_CONSUME_STATS.
-    pub(super) hides_unsubscribed: bool,
+    pub(super) scope: LagScope,
 }
 
 /// Returns the group's queues, and notes in `report` what was skipped.
@@ -48,18 +45,8 @@ pub(super) async fn gather(
     let (mut topics, mut slice) = (BTreeSet::new(), TimeSlice::start());
     let with_offsets = crate::handlers::progress::topics_of_group(core, &selection.group).await;
     report.exists = !with_offsets.is_empty();
-    let is_kept = |topic: &String| {
-        let is_implied = topic.starts_with(RETRY_PREFIX) || lite_topic::of_light_queue(topic).is_some();
-        !selection.subscribed.contains(topic) && (is_implied || !selection.hides_unsubscribed)
-    };
-    let others = with_offsets.into_iter().filter(is_kept);
-    for topic in others.chain(selection.subscribed.iter().cloned()) {
+    for topic in selection.scope.topics(core, &selection.group, with_offsets).await {
         if admission::allows(core, &selection.principal, Need::Topic(Action::Use, &topic)) {
-            // Redelivered dead letters wait there, and the group has no offset in it before its next pop.
-            let retry = PopTopic::RetryV2.name(&topic, &selection.group);
-            if core.tables.borrow().topic(&retry).is_some() {
-                topics.insert(retry);
-            }
             topics.insert(topic);
         } else {
             report.has_hidden_topics = true;
@@ -74,6 +61,7 @@ pub(super) async fn gather(
         all.extend(part.found);
         report.omitted_queues += part.omitted_queues;
         report.omitted_lag += part.omitted_lag;
+        report.omitted_in_flight += part.omitted_in_flight;
     }
     Ok(all)
 }
@@ -83,61 +71,50 @@ struct Part {
     found: Vec<Found>,
     omitted_queues: usize,
     omitted_lag: i64,
+    omitted_in_flight: i64,
 }
 
 async fn of_core(core: Rc<Core>, group: Arc<str>, topics: Arc<BTreeSet<String>>) -> Result<Part, Error> {
     let (mut part, mut highest, mut slice) = (Part::default(), BinaryHeap::new(), TimeSlice::start());
-    let own_shard =
-        |topic: &str, queue_id| Some(&core.delivery.of(core.shard(core.map.home(topic, queue_id))?).progress);
     for topic in topics.iter() {
-        for queue_id in (0..queue_count(&core, topic, &group)).filter_map(QueueId::new) {
+        for (shard, queue_id) in own_queues(&core, (topic, &group)) {
             slice.step().await;
-            let Some(shard) = own_shard(topic, queue_id) else {
-                continue;
-            };
-            let lag = lag_of(shard, (topic, &group), queue_id).await;
+            let (lag, in_flight) = lag_of(shard, (topic, &group), queue_id).await;
             if lag > 0 || !topic.starts_with(LMQ_PREFIX) {
-                highest.push((Reverse(lag), topic, queue_id));
+                highest.push((Reverse(lag), topic, queue_id, in_flight));
             }
             if highest.len() > QUEUES_PER_CORE_MAX
-                && let Some((Reverse(lowest), ..)) = highest.pop()
+                && let Some((Reverse(lowest), .., in_flight)) = highest.pop()
             {
                 part.omitted_queues += 1;
                 part.omitted_lag += lowest;
+                part.omitted_in_flight += in_flight;
             }
         }
     }
-    for (_lag, topic, queue_id) in highest {
-        let shard = own_shard(topic, queue_id).ok_or_else(Error::stopping)?;
+    for (_lag, topic, queue_id, _in_flight) in highest {
+        let shard = core.shard(core.map.home(topic, queue_id)).ok_or_else(Error::stopping)?;
+        let shard = &core.delivery.of(shard).progress;
         part.found.push(inspect(&core, shard, (topic, &group), queue_id).await?);
         slice.step().await;
     }
     Ok(part)
 }
 
-/// A lite group subscribes to its parent topic, but reads only the lite topics.
-fn queue_count(core: &Core, topic: &str, group: &str) -> u32 {
-    let tables = core.tables.borrow();
-    let lite = tables.group(group).and_then(|group| group.lite.clone());
-    let is_read = lite.is_none_or(|lite| *lite.parent != *topic) && !tables.is_idle_lane(group, topic);
-    tables
-        .topic(topic)
-        .filter(|_topic| is_read)
-        .map_or(0, |topic| topic.read_queues)
-}
-
-async fn lag_of(shard: &Progress, names: (&str, &str), queue_id: QueueId) -> i64 {
-    match shard.engine.find_queue(names.0, queue_id.get()) {
-        Some(slot) => shard.queue_lag(names, (queue_id, slot)).await.count,
-        None => 0,
-    }
+/// The unconsumed messages, and those of them that are in flight.
+async fn lag_of(shard: &Progress, names: (&str, &str), queue_id: QueueId) -> (i64, i64) {
+    let Some(slot) = shard.engine.find_queue(names.0, queue_id.get()) else {
+        return (0, 0);
+    };
+    let lag = shard.queue_lag(names, (queue_id, slot)).await;
+    (lag.count, lag.in_flight)
 }
 
 async fn inspect(core: &Core, shard: &Progress, names: (&str, &str), queue_id: QueueId) -> Result<Found, Error> {
     let mut queue = QueueBacklog {
         topic: names.0.to_owned(),
         queue_id: queue_id.to_wire(),
-        is_disabled: is_disabled(core, names),
+        is_disabled: shard.is_disabled(names, queue_id),
         ..QueueBacklog::default()
     };
     let Some(slot) = shard.engine.find_queue(names.0, queue_id.get()) else {
@@ -149,7 +126,7 @@ async fn inspect(core: &Core, shard: &Progress, names: (&str, &str), queue_id: Q
     if let Some(head) = lag.oldest {
         if let Some((popped, first_ready)) = shard.popped_head(names, (queue_id, slot), head) {
             queue.popped_head = Some(popped);
-            queue.ready_age_ms = age_ms(shard, slot, first_ready).await?;
+            queue.ready_age_ms = age_ms(stored_ms(shard, slot, first_ready).await?);
         }
         // The lag of a lane or its base omits the other's messages, which says nothing about acknowledgements.
         let is_divided = lag.popped.is_none() && core.tables.borrow().divided_group(names.1).is_some();
@@ -161,7 +138,7 @@ async fn inspect(core: &Core, shard: &Progress, names: (&str, &str), queue_id: Q
                     .await
                     .count;
         queue.head_offset = Some(first_wanted(core, shard, slot, &queue, (names, head)).await);
-        queue.head_age_ms = age_ms(shard, slot, head).await?;
+        queue.head_age_ms = age_ms(lag.oldest_since_ms(stored_ms(shard, slot, head).await?));
     }
     Ok((queue, reader))
 }
@@ -187,38 +164,52 @@ async fn first_wanted(
     }
 }
 
-fn is_disabled(core: &Core, (topic, group): (&str, &str)) -> bool {
-    let tables = core.tables.borrow();
-    let topic = lite_topic::of_light_queue(topic).map_or(topic, |(parent, _name)| parent);
-    !core.settings().readable()
-        || tables.forbidden(group, topic)
-        || tables.group(group).is_some_and(|group| !group.consume_enable)
-        || tables.topic(topic).is_some_and(|topic| !topic.readable())
-}
-
 /// A relocated message is below the start of its queue, and at least as old as the first message there.
-async fn age_ms(shard: &Progress, slot: QueueSlot, queue_offset: i64) -> Result<Option<u64>, Error> {
+async fn stored_ms(shard: &Progress, slot: QueueSlot, queue_offset: i64) -> Result<Option<i64>, Error> {
     let QueueBounds { min, max, .. } = shard.engine.queue_bounds(slot);
     let queue_offset = QueueOffset(shard.engine.backlog(slot, queue_offset.max(min.0)..max.0).await.first);
     if queue_offset >= max {
         return Ok(None);
     }
     let stored_ms = shard.engine.approximate_store_time_of(slot, queue_offset).await;
-    let stored_ms = stored_ms.map_err(|error| Error::store("reading a queue", &error))?;
-    Ok(stored_ms.map(|time| u64::try_from(runtime::wall_clock_ms().saturating_sub(time)).unwrap_or(0)))
+    stored_ms.map_err(|error| Error::store("reading a queue", &error))
+}
+
+fn age_ms(since_ms: Option<i64>) -> Option<u64> {
+    since_ms.map(|time| u64::try_from(runtime::wall_clock_ms().saturating_sub(time)).unwrap_or(0))
 }
 
 /// The lag in this core's LMQs, by group and parent topic.
-pub(super) async fn lmq_lag(core: Rc<Core>) -> BTreeMap<(String, String), i64> {
+pub(super) async fn lmq_lag(
+    core: Rc<Core>,
+    online: Arc<BTreeMap<String, LagScope>>,
+) -> BTreeMap<(String, String), i64> {
     let (mut sums, mut slice) = (BTreeMap::new(), TimeSlice::start());
+    let mut subscribers: BTreeMap<&String, Vec<&String>> = BTreeMap::new();
+    for (group, scope) in online.iter() {
+        for lmq in scope.subscribed.iter().filter(|topic| topic.starts_with(LMQ_PREFIX)) {
+            subscribers.entry(lmq).or_default().push(group);
+        }
+        slice.step().await;
+    }
+    let offline = LagScope::default();
     for shard in core.delivery.shards().map(|features| &*features.progress) {
         let mut lmqs = Vec::new();
         let visit = |_slot, topic: &str, _bounds| lmqs.extend(topic.starts_with(LMQ_PREFIX).then(|| topic.to_owned()));
         queue_scan::each_queue(&shard.engine, visit).await;
         for lmq in lmqs {
             let parent = lite_topic::of_light_queue(&lmq).map_or(LMQ_PREFIX, |(parent, _name)| parent);
-            for group in shard.existing_groups(&lmq) {
-                let lag = lag_of(shard, (&lmq, &group), QueueId::ZERO).await;
+            let mut groups = BTreeSet::from_iter(shard.existing_groups(&lmq));
+            groups.extend(
+                subscribers
+                    .get(&lmq)
+                    .into_iter()
+                    .flatten()
+                    .map(|group| String::clone(group)),
+            );
+            groups.retain(|group| online.get(group).unwrap_or(&offline).includes(&core, (&lmq, group)));
+            for group in groups {
+                let (lag, _in_flight) = lag_of(shard, (&lmq, &group), QueueId::ZERO).await;
                 if lag > 0 {
                     *sums.entry((group, parent.to_owned())).or_default() += lag;
                 }

@@ -97,7 +97,6 @@ fn an_online_group_without_offsets_is_listed_for_doctor_unless_it_broadcasts() {
     }));
     let listed: LmqLag = from_slice(ok(world.request(RequestCode::GET_LMQ_LAG, &[], b"")).0.body()).unwrap();
     assert_eq!(Vec::from_iter(listed.keys()), ["g"]);
-    // The group may have started at the end of the queue, so the earlier messages must not count toward `--lag`.
     assert!(listed["g"].is_empty());
 }
 

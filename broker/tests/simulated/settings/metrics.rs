@@ -39,7 +39,7 @@ fn lag_counts_the_messages_that_match_a_groups_tags() {
             .len(),
         1
     );
-    assert_eq!(["push", "g", "offline"].map(lag), [Some(4), Some(6), Some(6)]);
+    assert_eq!(["push", "g", "offline"].map(lag), [Some(4), Some(6), Some(12)]);
     assert_eq!(metric(&world, "ready_messages", "T", "g"), Some(5));
     set(&world, "maxConsumeQueueScan=4");
     assert_eq!(lag("push"), Some(6), "half of the sample matches");
@@ -53,7 +53,7 @@ fn lag_counts_the_messages_that_match_a_groups_tags() {
     let group =
         br#"{"groupName":"offline","subscriptionDataSet":[{"topic":"T","expressionType":"TAG","expression":"c"}]}"#;
     ok(world.request(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], group));
-    assert_eq!(["push", "offline"].map(lag), [None, Some(1)]);
+    assert_eq!(["push", "offline"].map(lag), [None, Some(2)]);
 }
 
 #[test]

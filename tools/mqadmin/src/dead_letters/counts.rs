@@ -2,13 +2,13 @@
 
 use crate::context::{Context, Target, request_all};
 use crate::error::Error;
-use crate::flagged::Flagged;
 use crate::permitted::unless_denied;
 use crate::registry::Run;
 use crate::settings::Settings as _;
 use crate::topic_stats::TopicStats;
 use bytes::Bytes;
 use clap::Args;
+use client::Flagged;
 use client::{Client, body_of};
 use metadata::intervals::Intervals;
 use metadata::redelivery::QUERY_FLAG;

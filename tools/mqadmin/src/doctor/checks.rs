@@ -140,7 +140,7 @@ pub(super) fn unless_denied(finding: Finding, failure: &crate::error::Error) -> 
         return finding.with("error", reason);
     }
     let cause = format!("it was not checked: {reason}");
-    let fix = "authenticate as a user with Get on the cluster, and Get and List on all topics and groups";
+    let fix = "check the credentials, and grant this user the permission that the error names";
     warning("permission_denied", finding.about, cause, fix).with("error", reason)
 }
 
@@ -683,8 +683,7 @@ fn consumer_group(snapshot: &Snapshot, name: &str, parts: &[(&BrokerState, &Grou
         let topics = first_names(topics.into_iter());
         let cause = format!("it is {} behind ({topics})", counted(lag, "message"));
         let fix = format!(
-            "find the lagging queue and client with `mqadmin group diagnose -g {}`; \
-             add consumers (up to one per queue) or speed them up",
+            "find the lagging queues, their clients and the cause with `mqadmin group diagnose -g {}`",
             shell_word(name)
         );
         let finding = warning("consumer_group_lag", format!("consumer group {name}"), cause, fix);

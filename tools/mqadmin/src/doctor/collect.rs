@@ -2,16 +2,15 @@
 
 use super::controllers::{self, Controllers};
 use super::lag::causes::{Report, STUCK_AFTER_S};
-use super::lag::reports::{Source, lmq_lag};
+use super::lag::reports::Source;
 use super::listeners::Listeners;
-use crate::consumer::diff;
 use crate::context::{Context, Target, request_all};
 use crate::error::Error;
+use crate::group_lag::{self, GroupLag};
 use crate::output::counted;
 use bytes::Bytes;
 use client::{Admin, Client, NoFields};
 use protocol::body::members::ExpectedBrokers;
-use protocol::body::offset::ConsumeStats;
 use protocol::body::route::ClusterInfo;
 use protocol::body::stats::KvTable;
 use protocol::body::topic::TopicConfig;
@@ -288,9 +287,8 @@ async fn query_broker(admin: &Admin, address: &str) -> Result<(BrokerState, i64)
     Ok((state, request_ms))
 }
 
-/// Queries all servers, their topics and groups, and the clients of at most `groups_max` groups.
-pub(super) async fn snapshot(context: &Context, groups_max: usize) -> Snapshot {
-    let mut snapshot = servers(&context.client).await;
+/// Adds topics, groups and accounts to the result of [`servers`], with the clients of at most `groups_max` groups.
+pub(super) async fn complete(context: &Context, mut snapshot: Snapshot, groups_max: usize) -> Snapshot {
     snapshot.probed = probe(&context.admin, snapshot.listeners.to_probe()).await;
     add_topics(&context.admin, &mut snapshot.name_servers).await;
     add_progress(context, &mut snapshot.brokers).await;
@@ -353,18 +351,14 @@ async fn add_progress(context: &Context, brokers: &mut [Broker]) {
 }
 
 async fn progress_of(context: &Context, address: &str) -> Result<BTreeMap<String, Group>, Error> {
-    let mut groups = BTreeMap::new();
-    let add = |group, topics: Vec<ConsumeStats>| drop(groups.insert(group, group_of(&topics)));
-    context.admin.visit_group_progress(address, add).await?;
-    for (name, parents) in lmq_lag(&context.client, address).await?.into_iter().flatten() {
-        let group = groups.entry(name).or_insert_with(|| Group {
-            is_receiving: true,
-            ..Group::default()
-        });
-        group.lag = parents.values().copied().fold(group.lag, i64::saturating_add);
-        group.topics.extend(parents.into_keys());
-    }
-    Ok(groups)
+    let lags = group_lag::of_all_groups(&context.client, address).await?.into_iter();
+    let group = |lag: GroupLag| Group {
+        lag: lag.lag,
+        is_receiving: lag.consume_tps > 0.0 || lag.queues == 0,
+        topics: lag.topics,
+        report: None,
+    };
+    Ok(lags.map(|(name, lag)| (name, group(lag))).collect())
 }
 
 async fn add_tables(admin: &Admin, brokers: &mut [Broker]) {
@@ -452,16 +446,5 @@ async fn add_reports(
             Ok(report) => group.report = Some(report),
             Err(error) => state.incomplete = Some(error),
         }
-    }
-}
-
-fn group_of(topics: &[ConsumeStats]) -> Group {
-    let queues = || topics.iter().flat_map(|stats| &stats.offset_table);
-    let behind = queues().map(|(_queue, offset)| diff(offset));
-    Group {
-        lag: behind.fold(0, i64::saturating_add),
-        is_receiving: topics.iter().any(|stats| stats.consume_tps > 0.0),
-        topics: queues().map(|(queue, _offset)| queue.topic.clone()).collect(),
-        report: None,
     }
 }

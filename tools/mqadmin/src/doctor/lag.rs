@@ -16,6 +16,7 @@ use crate::registry::Run;
 use crate::targets::Broker;
 use causes::{Cause, Report, STUCK_AFTER_S, Verdict};
 use clap::Args;
+use metadata::backlog::GroupBacklog;
 use protocol::user_text::one_line;
 use reports::Source;
 use serde::Serialize;
@@ -40,6 +41,7 @@ pub(super) struct Diagnose {
 struct Document<'a> {
     consumer_group: &'a str,
     diff_total: i64,
+    inflight_total: i64,
     /// The messages that the group has lost unread.
     lost_total: i64,
     causes: Vec<Finding>,
@@ -160,13 +162,16 @@ impl Run for Diagnose {
         let suspensions = suspensions::of_group(&self.group, &Vec::from_iter(masters)).into_iter();
         let (suspended, exclusions): (Vec<_>, Vec<_>) = suspensions.partition(Finding::is_problem);
         let diagnosis = causes::diagnose(&Vec::from_iter(&reports), self.stuck_after * 1000);
-        let listed = diagnosis.queues.iter().map(|one| one.queue.lag);
-        let omitted = reports.iter().map(|report| report.backlog.omitted_lag);
+        let total = |of: fn(&GroupBacklog) -> i64| {
+            let parts = reports.iter().map(|report| of(&report.backlog));
+            parts.fold(0, i64::saturating_add)
+        };
         let findings = diagnosis.findings(&self.group).into_iter();
         let failures = failures::failures(&self.group, &Vec::from_iter(&reports));
         let document = Document {
             consumer_group: &self.group,
-            diff_total: listed.chain(omitted).fold(0, i64::saturating_add),
+            diff_total: total(GroupBacklog::lag),
+            inflight_total: total(GroupBacklog::in_flight),
             lost_total: reports
                 .iter()
                 .flat_map(|report| report.backlog.losses.values())

@@ -1,10 +1,10 @@
 //! Cluster data for `top`. Rates are computed from the difference between two polls, so they are current.
 
 use super::state::{State, View};
-use crate::consumer::{consumed, diff};
 use crate::context::{Context, request_all};
 use crate::error::Error;
 use crate::gaps::{Gap, Warning};
+use crate::group_lag::{self, GroupLag};
 use crate::message_read::replicas;
 use crate::outcomes::addresses;
 use crate::runtime_info;
@@ -13,7 +13,7 @@ use crate::topic_stats::TopicStats;
 use crate::topology::Topology;
 use client::{ReceivedMessage, RouteQueue};
 use metadata::topic_gaps::is_restore_gap;
-use protocol::body::offset::{ConsumeStats, OffsetWrapper};
+use protocol::body::offset::OffsetWrapper;
 use protocol::body::queue::WireQueue;
 use runtime::Instant;
 use std::collections::BTreeMap;
@@ -24,6 +24,8 @@ use std::time::Duration;
 const TAIL: usize = 200;
 /// Keys have no effect during a poll, so it must not wait long for a quota.
 const TAIL_PATIENCE: Duration = Duration::from_secs(10);
+/// The time between the first two polls of a view.
+const FIRST_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of rows in the topics and groups views. Each topic needs its own requests.
 pub(super) const ROWS_MAX: usize = 1_000;
 /// How long a list of more topics than that is reused.
@@ -59,9 +61,8 @@ pub(super) struct Group {
     pub(super) name: String,
     pub(super) topics: usize,
     pub(super) lag: i64,
-    pub(super) consumed: i64,
     pub(super) rate: f64,
-    pub(super) queues: Vec<(WireQueue, OffsetWrapper)>,
+    pub(super) queues: usize,
 }
 
 /// The results of the latest poll, and the counters needed to compute rates.
@@ -72,6 +73,8 @@ pub(super) struct Model {
     /// Topics that match the filter, but are not polled.
     pub(super) omitted_topics: usize,
     pub(super) groups: Vec<Group>,
+    /// The queues of the selected group.
+    pub(super) queues: BTreeMap<WireQueue, OffsetWrapper>,
     pub(super) tail: Vec<(RouteQueue, ReceivedMessage)>,
     /// The error of the latest poll, if it failed.
     pub(super) failure: Option<String>,
@@ -83,6 +86,7 @@ pub(super) struct Model {
     /// The masters of each topic, and when they were listed.
     topic_masters: BTreeMap<String, Vec<String>>,
     topics_listed: Option<Instant>,
+    last_poll: Option<(View, Instant)>,
     /// Counters by kind and name, and when they were read.
     counters: BTreeMap<(char, String), (Instant, i64)>,
 }
@@ -92,7 +96,7 @@ impl Model {
         self.polled_ms == 0
     }
 
-    /// Returns messages per second since the previous poll, or `otherwise` on the first poll.
+    /// Returns messages per second since the previous poll, or `otherwise` for a row that is new.
     #[expect(clippy::cast_precision_loss, reason = "the rate is only displayed")]
     fn rate(&mut self, kind: char, name: &str, count: i64, otherwise: f64) -> f64 {
         let now = Instant::now();
@@ -106,12 +110,21 @@ impl Model {
         }
     }
 
-    /// Fetches the data that the current view needs.
+    /// Fetches the data that the current view needs. Without a recent poll of that view it polls twice, because the
+    /// brokers' own rates are up to a minute old.
     pub(super) async fn refresh(&mut self, context: &Context, state: &State) {
-        self.failure = None;
-        if let Err(error) = self.fetch(context, state).await {
-            self.failure = Some(error.summary());
+        let age_max = 2 * Duration::from_secs(state.every);
+        let is_recent = |(view, time): (View, Instant)| view == state.view && time.elapsed() < age_max;
+        let shows_rates = !matches!(state.view, View::Queues | View::Tail);
+        if shows_rates && !self.last_poll.is_some_and(is_recent) {
+            self.counters.clear();
+            // The second poll reports the error.
+            if self.fetch(context, state).await.is_ok() {
+                runtime::sleep(FIRST_INTERVAL).await;
+            }
         }
+        self.failure = self.fetch(context, state).await.err().map(|error| error.summary());
+        self.last_poll = Some((state.view, Instant::now()));
         self.polled_ms = runtime::wall_clock_ms();
     }
 
@@ -145,8 +158,11 @@ impl Model {
             let number = |key: &str| runtime_info::number(&statistics, key);
             let reported = |key: &str| runtime_info::rate(&statistics, key);
             let (puts, gets) = (number("msgPutTotalTodayNow"), number("msgGetTotalTodayNow"));
-            let in_rate = self.rate('p', &address, puts, reported("putTps"));
-            let out_rate = self.rate('g', &address, gets, reported("getTransferredTps"));
+            let [in_rate, out_rate] =
+                [('p', puts, "putTps"), ('g', gets, "getTransferredTps")].map(|(kind, count, key)| match failure {
+                    None => self.rate(kind, &address, count, reported(key)),
+                    Some(_) => 0.0,
+                });
             brokers.push(Broker {
                 cluster,
                 name,
@@ -169,47 +185,38 @@ impl Model {
     fn set_sources(&mut self, sources: Vec<String>) {
         if self.sources != sources {
             (self.sources, self.topics_listed) = (sources, None);
+            // The sums of topics and groups now cover other brokers.
+            self.counters.retain(|(kind, _name), _count| matches!(kind, 'p' | 'g'));
         }
     }
 
     async fn fetch_groups(&mut self, context: &Context) -> Result<(), Error> {
-        let mut groups: BTreeMap<String, Group> = BTreeMap::new();
-        let mut add = |name, topics: Vec<ConsumeStats>| {
-            let group = groups.entry(name).or_default();
-            group.topics = group.topics.max(topics.len());
-            for stats in topics {
-                group.rate += stats.consume_tps;
-                for (queue, offset) in stats.offset_table {
-                    group.lag = group.lag.saturating_add(diff(&offset));
-                    group.consumed = group.consumed.saturating_add(consumed(&offset));
-                    group.queues.push((queue, offset));
-                }
-            }
-        };
+        let mut groups: BTreeMap<String, GroupLag> = BTreeMap::new();
         for master in self.sources.clone() {
-            context.admin.visit_group_progress(&master, &mut add).await?;
+            let lags = group_lag::of_all_groups(&context.client, &master).await?;
+            for (name, lag) in lags.into_iter().filter(|(_name, lag)| !lag.topics.is_empty()) {
+                groups.entry(name).or_default().merge(lag);
+            }
         }
         self.groups = Vec::new();
-        for (name, mut group) in groups {
-            group.rate = self.rate('c', &name, group.consumed, group.rate);
-            group.queues.sort_by(|one, other| one.0.cmp(&other.0));
-            group.name = name;
+        for (name, lag) in groups {
+            let group = Group {
+                topics: lag.topics.len(),
+                queues: lag.queues,
+                lag: lag.lag,
+                rate: self.rate('c', &name, lag.delivered, lag.consume_tps),
+                name,
+            };
             self.groups.push(group);
         }
         Ok(())
     }
 
-    /// Adds the store times, which the list of all groups lacks, to the queues of one group.
-    async fn fetch_queue_times(&mut self, context: &Context, name: &str) -> Result<(), Error> {
-        let mut queues = BTreeMap::new();
-        let Some(place) = self.groups.iter().position(|group| group.name == name) else {
-            return Ok(());
-        };
+    async fn fetch_queues(&mut self, context: &Context, group: &str) -> Result<(), Error> {
+        self.queues.clear();
         for master in self.sources.clone() {
-            queues.extend(context.admin.consume_stats(&master, name, None).await?.offset_table);
-        }
-        for (queue, offset) in &mut self.groups[place].queues {
-            offset.last_timestamp = queues.get(queue).map_or(0, |found| found.last_timestamp);
+            let stats = context.admin.consume_stats(&master, group, None).await?;
+            self.queues.extend(stats.offset_table);
         }
         Ok(())
     }
@@ -312,17 +319,13 @@ impl Model {
     pub(super) async fn refresh_selection(&mut self, context: &Context, state: &State) {
         let fetched = match (state.view, &state.topic, &state.group) {
             (View::Tail, Some(topic), _) => newest(context, topic).await.map(|tail| self.tail = tail),
-            (View::Queues, _, Some(group)) => self.fetch_queue_times(context, group).await,
+            (View::Queues, _, Some(group)) => self.fetch_queues(context, group).await,
             _ => Ok(()),
         };
         self.warnings = context.gaps.take();
         if let Err(error) = fetched {
             self.failure = Some(error.summary());
         }
-    }
-
-    pub(super) fn group(&self, name: &str) -> Option<&Group> {
-        self.groups.iter().find(|group| group.name == name)
     }
 }
 

@@ -278,7 +278,7 @@ fn groups_view(frame: &mut Frame<'_>, area: Rect, model: &Model, state: &mut Sta
             right(rate(group.rate)),
             right(left),
             right(group.topics.to_string()),
-            right(group.queues.len().to_string()),
+            right(group.queues.to_string()),
         ])
     });
     let columns = [
@@ -316,7 +316,7 @@ fn time_left(group: &Group) -> String {
 
 fn queues_view(frame: &mut Frame<'_>, area: Rect, model: &Model, state: &mut State) {
     let name = state.group.clone().unwrap_or_default();
-    let mut queues = model.group(&name).map(|group| group.queues.clone()).unwrap_or_default();
+    let mut queues = Vec::from_iter(&model.queues);
     queues.retain(|(queue, _offset)| state.accepts(&queue.topic));
     if state.by_size {
         queues.sort_by_key(|(_queue, offset)| std::cmp::Reverse(diff(offset)));

@@ -146,7 +146,8 @@ async fn done_here(pops: &Rc<Pops>, topic: &str, ack: &BatchAck) -> Result<usize
     Ok(done)
 }
 
-/// CHANGE_MESSAGE_INVISIBLETIME: extends or shortens the invisible time of a message.
+/// CHANGE_MESSAGE_INVISIBLETIME: extends or shortens the invisible time of a message. A proxy sets `renewal=true`
+/// if the client still has the message, so that the lag diagnosis can tell that from a retry delay.
 pub async fn change_invisible_time(pops: Rc<Pops>, call: Call<ChangeInvisibleTimeRequest>) -> Outcome {
     // The Java client reads these fields regardless of the response code.
     let nothing = ChangeInvisibleTimeResponse {
@@ -154,7 +155,8 @@ pub async fn change_invisible_time(pops: Rc<Pops>, call: Call<ChangeInvisibleTim
         invisible_time: 0,
         revive_queue_id: 0,
     };
-    Ok(match change_at_home(&pops, call.parameters).await {
+    let is_renewal = call.request.has_flag("renewal");
+    Ok(match change_at_home(&pops, call.parameters, is_renewal).await {
         Ok(changed) => Response::header(changed),
         Err(error) => Response::header(nothing).with_code(error.response_code(), error.to_string()),
     })
@@ -163,18 +165,23 @@ pub async fn change_invisible_time(pops: Rc<Pops>, call: Call<ChangeInvisibleTim
 async fn change_at_home(
     pops: &Rc<Pops>,
     mut header: ChangeInvisibleTimeRequest,
+    is_renewal: bool,
 ) -> Result<ChangeInvisibleTimeResponse, Error> {
     let Some(lmq) = take_lmq(&mut header.lite_topic, &header.topic)? else {
-        return change(pops, &header).await;
+        return change(pops, &header, is_renewal).await;
     };
     header.topic = lmq;
     let result = pops.call(home_of(pops, &header.topic), move |pops| async move {
-        change(&pops, &header).await
+        change(&pops, &header, is_renewal).await
     });
     result.await.unwrap_or_else(|| Err(Error::stopping()))
 }
 
-async fn change(pops: &Rc<Pops>, header: &ChangeInvisibleTimeRequest) -> Result<ChangeInvisibleTimeResponse, Error> {
+async fn change(
+    pops: &Rc<Pops>,
+    header: &ChangeInvisibleTimeRequest,
+    is_renewal: bool,
+) -> Result<ChangeInvisibleTimeResponse, Error> {
     let target = ReceiptQueue::find(pops, &header.topic, &header.consumer_group, header.queue_id)?;
     let receipt = read(&header.extra_info)?;
     let popped = Popped::of(&receipt);
@@ -197,6 +204,15 @@ async fn change(pops: &Rc<Pops>, header: &ChangeInvisibleTimeRequest) -> Result<
     let visible_at_ms = || target.queue(|queue| queue.visible_at_ms(header.offset));
     let before_ms = visible_at_ms();
     target.log_and_apply(target.queue(|queue| queue.change_time(header.offset, time, header.suspend)))?;
+    if let Some(visible_at_ms) = visible_at_ms().filter(|_time| is_renewal)
+        && let Some(reads) = target
+            .shard
+            .pull_offsets
+            .borrow_mut()
+            .reads(target.consumer_group, target.slot)
+    {
+        reads.note_renewal(header.offset, visible_at_ms);
+    }
     // Held pops wait for the first deadline of a queue, and orderly ones for the last.
     let is_first = || visible_at_ms() == target.queue(QueueLedger::first_deadline_ms);
     if visible_at_ms() < before_ms && (popped.ordered || is_first()) {

@@ -85,7 +85,7 @@ type Pool<'a> = Option<&'a str>;
 struct Subscribers<'a> {
     /// The time since the newest one joined; `None` if there is none.
     joined_ms: Option<u64>,
-    /// One that reads no queue of the topic.
+    /// One that reads no queue of the topic, although it is not excluded.
     idle: Option<&'a str>,
     is_popped: bool,
 }
@@ -155,8 +155,12 @@ impl<'a> Group<'a> {
                 .or_default()
                 .extend(&queue.activity);
         }
+        let suspensions = reports.iter().flat_map(|report| &report.backlog.suspension);
+        let excluded = BTreeSet::from_iter(suspensions.flat_map(|one| &one.excluded).map(String::as_str));
         for (topic, readers) in readers {
-            group.subscribers.insert(topic, group.subscribers_of(topic, &readers));
+            group
+                .subscribers
+                .insert(topic, group.subscribers_of(topic, &readers, &excluded));
         }
         for queue in reports.iter().flat_map(|report| &report.backlog.queues) {
             let is_moving = |one: &&Activity| one.periods.iter().any(|period| period.consumed > 0);
@@ -167,7 +171,7 @@ impl<'a> Group<'a> {
         group
     }
 
-    fn subscribers_of(&self, topic: &str, readers: &[&Activity]) -> Subscribers<'a> {
+    fn subscribers_of(&self, topic: &str, readers: &[&Activity], excluded: &BTreeSet<&str>) -> Subscribers<'a> {
         let reading: BTreeSet<&str> = readers.iter().map(|one| one.client.as_str()).collect();
         let mut found = Subscribers {
             is_popped: readers.iter().any(|one| one.is_pop),
@@ -178,7 +182,7 @@ impl<'a> Group<'a> {
             if subscribes != Some(false) || topic.starts_with(RETRY_PREFIX) {
                 found.joined_ms = Some(member.joined_ms.min(found.joined_ms.unwrap_or(u64::MAX)));
             }
-            if subscribes == Some(true) && !reading.contains(client_id) {
+            if subscribes == Some(true) && !reading.contains(client_id) && !excluded.contains(client_id) {
                 found.idle.get_or_insert(client_id);
             }
         }
@@ -194,14 +198,6 @@ impl<'a> Group<'a> {
         })
     }
 
-    /// Whether a client has returned the head, or failed to acknowledge it in time.
-    fn has_failed(&self, queue: &'a QueueBacklog) -> bool {
-        let is_returned = |is_postponed: bool| is_postponed && !self.is_renewed(queue);
-        queue
-            .popped_head
-            .is_some_and(|head| head.deliveries > 1 || is_returned(head.is_postponed))
-    }
-
     fn is_renewed(&self, queue: &QueueBacklog) -> bool {
         let member = queue
             .activity
@@ -213,7 +209,7 @@ impl<'a> Group<'a> {
     /// Whether the head waits for its next delivery without blocking later messages.
     fn awaits_retry(&self, queue: &'a QueueBacklog) -> bool {
         queue.popped_head.is_some_and(|head| !head.is_orderly)
-            && (self.has_failed(queue) && !is_unanswered(queue) || self.live_activity(queue).is_none())
+            && (has_failed(queue) && !is_unanswered(queue) || self.live_activity(queue).is_none())
     }
 
     /// The age of the message that the group should consume next.
@@ -274,13 +270,13 @@ impl<'a> Group<'a> {
                 .filter(|cause| !matches!(cause, Cause::StuckClient | Cause::SlowConsumption)),
             _ => self.obstacle(report, queue),
         };
-        let is_refused = report
-            .backlog
-            .refusals
-            .iter()
-            .any(|one| one.kind != RefusalKind::SendBack);
+        let refusals = &report.backlog.refusals;
         let cause = match cause {
-            Some(Cause::StuckClient | Cause::NoConsumer) if is_refused => Some(Cause::Refused),
+            // A client cannot commit past a failed message that the broker does not take back.
+            Some(Cause::StuckClient) if !refusals.is_empty() => Some(Cause::Refused),
+            Some(Cause::NoConsumer) if refusals.iter().any(|one| one.kind != RefusalKind::SendBack) => {
+                Some(Cause::Refused)
+            }
             other => other,
         };
         let suspect = subscribers.idle.filter(|_client| cause == Some(Cause::StuckClient));
@@ -301,8 +297,8 @@ impl<'a> Group<'a> {
         let stalled_ms = self.stalled_ms(queue);
         let is_stuck = stalled_ms >= self.stuck_ms * if is_busy { BUSY_FACTOR } else { 1 };
         let fifo_head = queue.popped_head.filter(|head| head.is_orderly && live.is_some());
-        let has_failed = fifo_head.is_some() && self.has_failed(queue)
-            || report.failing.contains(&(queue.topic.clone(), queue.queue_id));
+        let is_failing =
+            fifo_head.is_some() && has_failed(queue) || report.failing.contains(&(queue.topic.clone(), queue.queue_id));
         // A gRPC push consumer retries a FIFO message by itself. Only its pops show that it is still running.
         let polled_ms = live
             .and_then(|one| one.polled_ms)
@@ -310,7 +306,7 @@ impl<'a> Group<'a> {
         let may_retry_locally = fifo_head.is_some() && polled_ms.is_some_and(|time| time < POLL_INTERVAL_MAX_MS);
         let is_held_by_client = is_stuck && queue.in_flight > 0 && !self.awaits_retry(queue);
         if fifo_head.is_some_and(|head| head.deliveries >= FAILING_DELIVERIES)
-            || has_failed && stalled_ms >= self.stuck_ms
+            || is_failing && stalled_ms >= self.stuck_ms
             || may_retry_locally && is_stuck
         {
             Some(Cause::FailingFifoHead)
@@ -387,6 +383,11 @@ impl<'a> Group<'a> {
 fn is_positive_in_both_halves(queues: &[&mut Verdict<'_>], value: fn(Period) -> i64) -> bool {
     let activities = || queues.iter().filter_map(|one| one.queue.activity.as_ref());
     (0..2).all(|half| activities().map(|one| value(one.periods[half])).sum::<i64>() > 0)
+}
+
+/// Whether a client has returned the head, or failed to acknowledge it in time.
+fn has_failed(queue: &QueueBacklog) -> bool {
+    (queue.popped_head).is_some_and(|head| head.deliveries > 1 || head.is_postponed)
 }
 
 /// Whether the clients neither acknowledge nor return messages. A hung client pops its own expired messages again.

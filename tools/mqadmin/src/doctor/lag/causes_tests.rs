@@ -2,7 +2,7 @@
 
 use super::Cause::*;
 use super::*;
-use metadata::backlog::PoppedHead;
+use metadata::backlog::{PoppedHead, Refusal};
 use protocol::quota::{Direction, QuotaKind};
 
 const LONG_MS: u64 = 100_000;
@@ -156,16 +156,17 @@ fn a_failing_fifo_head_differs_from_a_hung_client() {
 }
 
 #[test]
-fn a_renewal_by_the_proxy_is_no_failure() {
-    let of_grpc_push = |is_orderly, polled_ms| {
-        let mut report = report(&["x"], [popped(1, is_orderly, true)]);
+fn a_push_consumer_is_stuck_if_its_head_is_renewed_but_not_if_it_awaits_a_retry() {
+    let of_grpc_push = |is_orderly, is_postponed, polled_ms| {
+        let mut report = report(&["x"], [popped(1, is_orderly, is_postponed)]);
         activity(&mut report.backlog.queues[0]).polled_ms = Some(polled_ms);
         report.backlog.members.get_mut("x").unwrap().is_renewed = true;
         causes(&report)[0]
     };
-    assert_eq!(of_grpc_push(false, 1_000), Some(StuckClient));
-    assert_eq!(of_grpc_push(true, LONG_MS), Some(StuckClient));
-    assert_eq!(of_grpc_push(true, 1_000), Some(FailingFifoHead));
+    assert_eq!(of_grpc_push(false, false, 1_000), Some(StuckClient));
+    assert_eq!(of_grpc_push(false, true, 1_000), Some(AwaitingRetry));
+    assert_eq!(of_grpc_push(true, false, LONG_MS), Some(StuckClient));
+    assert_eq!(of_grpc_push(true, false, 1_000), Some(FailingFifoHead));
 }
 
 #[test]
@@ -278,4 +279,26 @@ fn no_client_is_blamed_for_the_state_of_a_broker() {
     );
     assert_eq!(with(|report| report.backlog.awaits_clients = true), None);
     assert_eq!(with(|report| report.is_limited = true), None);
+}
+
+#[test]
+fn a_client_is_not_stuck_while_its_broker_cannot_read_or_store_retries() {
+    for kind in [RefusalKind::Read, RefusalKind::SendBack] {
+        let mut report = report(&["x"], [stalled("x")]);
+        let (count, remark) = (9, String::new());
+        report.backlog.refusals.push(Refusal { kind, count, remark });
+        assert_eq!(causes(&report), [Some(Refused)]);
+    }
+}
+
+#[test]
+fn an_excluded_client_is_not_blamed_for_an_unassigned_queue() {
+    let mut report = report(&["x", "y"], [stalled("gone"), current("x")]);
+    report
+        .backlog
+        .suspension
+        .get_or_insert_default()
+        .excluded
+        .insert("y".to_owned());
+    assert_eq!(causes(&report), [Some(NoConsumer), None]);
 }

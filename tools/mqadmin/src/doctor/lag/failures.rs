@@ -56,6 +56,11 @@ fn refused(group: &str, all: &[(&Report, &Refusal)]) -> Finding {
                 "correct the clients' filter, or check enablePropertyFilter and the group's consumeBroadcastEnable";
             error("consumer_group_subscription_refused", about, cause, fix)
         }
+        RefusalKind::Read => {
+            let cause = format!("{brokers} cannot read its next messages: {remark}");
+            let fix = "check the broker's disk or bucket; the clients retry, and skip no message";
+            error("consumer_group_reads_failing", about, cause, fix)
+        }
         RefusalKind::SendBack => {
             let cause = format!("{brokers} cannot store its failed messages for a retry: {remark}");
             let fix = "resolve this cause on the broker; until then, the clients repeat these messages themselves";

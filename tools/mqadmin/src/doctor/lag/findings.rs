@@ -141,7 +141,7 @@ impl Affected<'_> {
             "it may not read {topics} on {masters}, and is {} behind there",
             self.messages()
         );
-        let fix = "check the group's consumeEnable and forbidden topics, the topic's perm, and brokerPermission";
+        let fix = "check the group's consumeEnable and forbidden topics, the topic's perm and readQueueNums, and brokerPermission";
         let finding = warning("consumer_group_forbidden", self.about(), cause, fix);
         finding.with("topics", topics).with("masters", masters)
     }

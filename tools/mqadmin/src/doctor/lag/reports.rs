@@ -6,12 +6,13 @@ use super::held_queues;
 use crate::consumer::{diff, inflight};
 use crate::context::request_all;
 use crate::error::{Error, is_unsupported};
+use crate::group_lag;
 use client::{Admin, Client};
-use metadata::backlog::{Activity, GroupBacklog, LmqLag, Member, QueueBacklog, expressions};
+use metadata::backlog::{Activity, GroupBacklog, Member, QueueBacklog, expressions};
 use protocol::body::heartbeat::MessageModel;
 use protocol::body::offset::QueryConsumeTimeSpanBody;
 use protocol::body::running_info::ConsumerRunningInfo;
-use protocol::header::group::{GetConsumerConnectionListRequest, QueryConsumeTimeSpanRequest};
+use protocol::header::group::QueryConsumeTimeSpanRequest;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,11 +31,7 @@ pub(in crate::doctor) struct Source<'a> {
 
 impl Source<'_> {
     pub(in crate::doctor) async fn report(&self, stuck_ms: u64) -> Result<Report, Error> {
-        let header = GetConsumerConnectionListRequest {
-            consumer_group: self.group.to_owned(),
-        };
-        let code = RequestCode::GET_GROUP_BACKLOG;
-        let backlog: GroupBacklog = match self.client.invoke_for_body(self.address, code, &header).await {
+        let backlog = match group_lag::backlog(self.client, self.address, self.group).await {
             Err(error) if is_unsupported(&error) => return self.limited_report().await,
             backlog => backlog?,
         };
@@ -128,16 +125,5 @@ impl Source<'_> {
             }
         }
         Ok(())
-    }
-}
-
-/// Returns `None` if the broker cannot report the lag in LMQs.
-pub(in crate::doctor) async fn lmq_lag(client: &Client, address: &str) -> Result<Option<LmqLag>, Error> {
-    match client
-        .invoke_for_body(address, RequestCode::GET_LMQ_LAG, &client::NoFields)
-        .await
-    {
-        Err(error) if is_unsupported(&error) => Ok(None),
-        lag => Ok(Some(lag?)),
     }
 }

@@ -5,7 +5,8 @@ use protocol::header::{Header, HeaderError};
 use protocol::header_writer::HeaderWriter;
 
 /// A header, and the names of the fields that are sent as `true` with it.
-pub(crate) struct Flagged<H>(pub(crate) H, pub(crate) &'static [&'static str]);
+#[derive(Debug)]
+pub struct Flagged<H>(pub H, pub &'static [&'static str]);
 
 impl<H: Header> Header for Flagged<H> {
     fn decode(ext: ExtFields<'_>) -> Result<Self, HeaderError> {
