@@ -100,7 +100,7 @@ const CHINESE = {
   name_server_topics_differ: ["其主题与 {other} 的不一致，例如 {topics}", REGISTER_FIX],
   name_server_unreachable: ["请求失败：{error}", "启动它，或将其从 Broker 和客户端的 namesrvAddr 中移除"],
   open_file_limit_low: ["打开文件数上限只有 {limit}", "在 systemd 单元中设置 LimitNOFILE=655350，或运行 ulimit -n 655350"],
-  permission_denied: ["未能检查：{error}", "检查凭据，并为该用户授予错误信息中指出的权限"],
+  permission_denied: ["未能检查：{error}", "使用拥有错误信息所指权限的用户"],
   old_password_accepted: ["用户已更换的旧密码仍是服务器之间的密钥，因此依然有效", "在所有服务器上用 innerClientAuthenticationCredentials 设置服务器专用账号"],
   protection_off: ["由于 {key} 的设置，一项已配置的保护未生效：{cause}", "{fix}"],
   rules_only_for_proxies: ["它保存了 ACL 规则，但自身不执行", "除非客户端只能访问启用了鉴权的 Proxy，否则请设置 authenticationEnabled=true 和 authorizationEnabled=true"],

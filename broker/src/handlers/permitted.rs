@@ -4,7 +4,7 @@
 
 use crate::core::Core;
 use crate::handlers::{group, listing, topic};
-use auth::Need;
+use auth::{Need, Refusal};
 use protocol::access::{Access, Action, PERMITTED_ONLY};
 use protocol::body::group::SubscriptionGroupWrapper;
 use protocol::body::topic::TopicConfigAndMappingSerializeWrapper;
@@ -28,66 +28,90 @@ use std::sync::Arc;
 pub(crate) struct Alternative {
     /// The condition, for the reference page.
     pub(crate) text: &'static str,
-    pub(crate) applies: fn(&Core, &Request) -> bool,
+    /// Returns `None` if the request is not of that kind. Its refusal names a narrower permission than the row's.
+    pub(crate) check: fn(&Core, &Request) -> Option<Result<(), Refusal>>,
 }
 
 /// The handler must omit the entries that the sender may not see.
 pub(crate) const OWN_ENTRIES: Alternative = Alternative {
     text: "`permittedOnly=true`, which lists only the sender's own",
-    applies: |_core, request| request.has_flag(PERMITTED_ONLY),
+    check: |_core, request| request.has_flag(PERMITTED_ONLY).then_some(Ok(())),
 };
 
 pub(crate) const OWN_RATE: Alternative = Alternative {
     text: "Get on the topic for TOPIC_PUT_NUMS, and on the group for GROUP_GET_NUMS",
-    applies: |core, request| {
-        ViewBrokerStatsDataRequest::read(request).is_ok_and(|header| {
-            match (
-                StatName::from_name(&header.stats_name),
-                header.stats_key.split_once('@'),
-            ) {
-                (Some(StatName::TOPIC_PUT_NUMS), None) => sees_topic(core, request, &header.stats_key),
-                (Some(StatName::GROUP_GET_NUMS), Some((_topic, group))) => sees_group(core, request, group),
-                _ => false,
+    check: |core, request| {
+        let header = ViewBrokerStatsDataRequest::read(request).ok()?;
+        match (
+            StatName::from_name(&header.stats_name)?,
+            header.stats_key.split_once('@'),
+        ) {
+            (StatName::TOPIC_PUT_NUMS, None) => Some(check_topic(core, request, &header.stats_key)),
+            (StatName::GROUP_GET_NUMS, Some((_topic, group))) => {
+                Some(check(core, request, &[Need::Group(Action::Get, group)]))
             }
-        })
+            _ => None,
+        }
     },
 };
 
 pub(crate) const OWN_DEAD_LETTER_COUNT: Alternative = Alternative {
     text: "Get on the group of a dead letter topic",
-    applies: |core, request| {
-        GetTopicStatsInfoRequest::read(request).is_ok_and(|header| sees_topic(core, request, &header.topic))
+    check: |core, request| {
+        Some(check_topic(
+            core,
+            request,
+            &GetTopicStatsInfoRequest::read(request).ok()?.topic,
+        ))
     },
 };
 
 pub(crate) const READ_REDELIVERY: Alternative = Alternative {
     text: "for TOOLS_CONSUMER in a dead letter topic, Get on that topic or on its group",
-    applies: |core, request| {
-        QueryConsumerOffsetRequest::read(request).is_ok_and(|header| {
-            is_redelivery_position(&header.topic, &header.consumer_group) && sees_topic(core, request, &header.topic)
-        })
+    check: |core, request| {
+        let header = QueryConsumerOffsetRequest::read(request).ok()?;
+        is_redelivery_position(&header.topic, &header.consumer_group).then(|| check_topic(core, request, &header.topic))
     },
 };
 
 pub(crate) const SAVE_REDELIVERY: Alternative = Alternative {
     text: "for TOOLS_CONSUMER in a dead letter topic, Sub on that topic and on its group",
-    applies: |core, request| {
+    check: |core, request| {
         // The header of a commit has these fields too.
-        QueryConsumerOffsetRequest::read(request).is_ok_and(|header| {
-            let may = |need| allows(core, &request.principal, need);
-            is_redelivery_position(&header.topic, &header.consumer_group)
-                && may(Need::Topic(Action::Sub, &header.topic))
-                && may(Need::Group(Action::Sub, &header.topic[DLQ_PREFIX.len()..]))
+        let header = QueryConsumerOffsetRequest::read(request).ok()?;
+        is_redelivery_position(&header.topic, &header.consumer_group).then(|| {
+            let group = &header.topic[DLQ_PREFIX.len()..];
+            check(
+                core,
+                request,
+                &[Need::Topic(Action::Sub, &header.topic), Need::Group(Action::Sub, group)],
+            )
         })
     },
 };
 
-/// Whether a pull only views messages that its sender could also fetch by ID. It then needs no permission on a group.
+/// Whether a pull only views messages, and needs Get on their topic instead of a permission on a group. That applies
+/// unless its sender may use the tools' group, so that no denial advises that shared group.
 pub(super) fn is_viewing(core: &Core, request: &Request, header: &PullHeader<'_>) -> bool {
     &*header.consumer_group == TOOLS_GROUP
         && header.sys_flag & !pull_flag::SUSPEND == pull_flag::SUBSCRIPTION
         && header.request_source.is_none()
-        && allows(core, &request.principal, Need::Topic(Action::Get, &header.topic))
+        && !allows(core, &request.principal, Need::Group(Action::Sub, TOOLS_GROUP))
+        // ACL 1.0 has no Get.
+        && !core.settings().guard.is_plain
+}
+
+/// A denial is not logged.
+fn check(core: &Core, request: &Request, needs: &[Need<'_>]) -> Result<(), Refusal> {
+    let acl = &core.tables.borrow().acl;
+    core.settings().guard.require(acl, &request.principal, needs)
+}
+
+fn check_topic(core: &Core, request: &Request, topic: &str) -> Result<(), Refusal> {
+    match sees_topic(core, request, topic) {
+        true => Ok(()),
+        false => check(core, request, &[Need::Topic(Action::Get, topic)]),
+    }
 }
 
 /// Whether the sender has a permission that names no topic or group. A denial is not logged.

@@ -18,7 +18,7 @@ pub(super) fn admit(core: &Core, row: &Row, request: &mut Request, peer: Peer) -
         guard.authenticate(rights, &request.frame, peer, row.access)
     })?;
     if matches!(row.access, Access::Cluster(_) | Access::Topics(_) | Access::Groups(_))
-        && !row.admits_otherwise(core, request)
+        && !row.admits_otherwise(core, request)?
     {
         decide(core, request, |guard, rights| {
             guard.authorize(rights, &request.principal, row.access, &())

@@ -157,9 +157,19 @@ impl Row {
     }
 
     /// Whether the request is served without the permission in `access`.
-    pub(crate) fn admits_otherwise(&self, core: &Core, request: &Request) -> bool {
-        self.alternative
-            .is_some_and(|alternative| core.settings().guard.authorization && (alternative.applies)(core, request))
+    ///
+    /// # Errors
+    /// The sender lacks both that permission and the narrower one of the alternative, which the error names.
+    pub(crate) fn admits_otherwise(&self, core: &Core, request: &Request) -> Result<bool, Error> {
+        let alternative = self.alternative.filter(|_one| core.settings().guard.authorization);
+        match alternative.and_then(|alternative| (alternative.check)(core, request)) {
+            None => Ok(false),
+            Some(Ok(())) => Ok(true),
+            Some(Err(narrower)) => admission::decide(core, request, |guard, acl| {
+                let usual = guard.authorize(acl, &request.principal, self.access, &request.frame);
+                usual.map(|()| false).map_err(|_wider| narrower)
+            }),
+        }
     }
 
     const fn or(self, alternative: Alternative) -> Row {
@@ -509,7 +519,7 @@ fn check<P: Parameters>(core: &Core, request: &Request) -> Result<(), Error> {
 
 fn decode<P: Parameters>(core: &Core, request: &Request) -> Result<(&'static Row, P), Error> {
     let row = row_of(request.code()).ok_or(Error::NotSupported(request.code()))?;
-    let parameters = if row.is_authorized_by_record() || row.admits_otherwise(core, request) {
+    let parameters = if row.is_authorized_by_record() || row.admits_otherwise(core, request)? {
         P::read(request).map_err(|error| admission::malformed(core, request, error))?
     } else {
         admission::decode(core, request)?

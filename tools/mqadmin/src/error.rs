@@ -167,6 +167,20 @@ pub(super) fn fix(error: &ClientError) -> String {
         {
             "edit that server's configuration file, then restart it".to_owned()
         }
+        // RocketMQ also uses this code for settings, which no permission of a user overrides.
+        ClientError::Refused { code, remark, .. }
+            if *code == ResponseCode::NO_PERMISSION
+                && (remark.contains("is forbidden") || remark.contains("subscription group no permission")) =>
+        {
+            "a setting forbids this for every user: check the topic's perm, the group's consumeEnable and the broker's \
+             configuration"
+                .to_owned()
+        }
+        ClientError::Refused { code, remark, .. }
+            if *code == ResponseCode::NO_PERMISSION && remark.contains("check signature failed") =>
+        {
+            "check the access key and the secret key, and that the user exists and is enabled on that server".to_owned()
+        }
         ClientError::Refused { code, .. } if *code == ResponseCode::NO_PERMISSION => DENIED_FIX.to_owned(),
         ClientError::Refused { address, code, .. } if *code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED => format!(
             "{address} does not support this request: check that -n is a name server address (default port 9876) \

@@ -140,7 +140,7 @@ pub(super) fn unless_denied(finding: Finding, failure: &crate::error::Error) -> 
         return finding.with("error", reason);
     }
     let cause = format!("it was not checked: {reason}");
-    let fix = "check the credentials, and grant this user the permission that the error names";
+    let fix = "authenticate as a user with the permission that the error names";
     warning("permission_denied", finding.about, cause, fix).with("error", reason)
 }
 
