@@ -234,6 +234,7 @@ async fn send_queue(
         // Offsets can lack a message, for example if it has expired meanwhile.
         let remaining_after = run.remaining - queue.gaps.count(waiting.clone());
         let mut scan = master.scan(queue.id.queue_id, waiting.clone());
+        scan.awaits_restart = false;
         while let Some(letters) = scan.next().await? {
             let mut rest = letters.as_slice();
             while !rest.is_empty() {

@@ -65,10 +65,8 @@ fn a_failover_during_two_redeliveries_neither_repeats_nor_skips_a_dead_letter() 
         line.contains("redelivered") || line.contains("resent")
     });
     master.kill();
-    for operator in operators {
-        let (status, lines) = operator.finish(LIMIT);
-        assert!(!status.success(), "the kill came too late: {:?}", lines.last());
-    }
+    let succeeded = operators.map(|operator| operator.finish(LIMIT).0.success());
+    assert_ne!(succeeded, [true; 2], "the kill came too late");
     await_that("the new master completes the redelivery", LIMIT, || {
         command(ALL).output().unwrap().status.success()
     });

@@ -14,6 +14,7 @@ use protocol::message::record::Records;
 use protocol::model::names::{LMQ_PREFIX, RETRY_PREFIX};
 use protocol::response_code::ResponseCode;
 use protocol::user_text::shell_word;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -30,6 +31,8 @@ pub(crate) struct Replica {
     pub(crate) skipped: TopicGaps,
     /// Set if queues above the topic's queue counts retain messages.
     pub(super) removed_queues: Option<Warning>,
+    /// Whether a scan has read from it, so that an outage is worth a wait.
+    pub(super) has_served: Cell<bool>,
 }
 
 impl Replica {
@@ -55,6 +58,7 @@ impl Replica {
             queues,
             skipped: TopicGaps::default(),
             removed_queues: None,
+            has_served: Cell::new(false),
         }
     }
 

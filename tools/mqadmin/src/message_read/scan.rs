@@ -41,7 +41,8 @@ pub(crate) struct Scan<'a> {
     pub(super) tags: &'a str,
     /// Whether offsets without a message are expected, and so are no failure.
     pub(super) is_probe: bool,
-    has_advanced: bool,
+    /// Unset by a caller that can continue after an error, for example with a new master.
+    pub(crate) awaits_restart: bool,
 }
 
 impl Replica {
@@ -54,7 +55,7 @@ impl Replica {
             group: TOOLS_GROUP,
             tags: subscription::ALL,
             is_probe: false,
-            has_advanced: false,
+            awaits_restart: true,
         }
     }
 
@@ -86,14 +87,12 @@ impl Scan<'_> {
         while !self.unread.is_empty() {
             match self.step().await {
                 Ok(Some(messages)) => {
-                    self.has_advanced = true;
+                    self.replica.has_served.set(true);
                     return Ok(Some(messages));
                 }
                 Ok(None) => {}
                 // The broker may be restarting, and a long read would have to start over.
-                Err(Error::Client(client::Error::NoAnswer { .. }))
-                    if self.has_advanced && began.elapsed() < patience =>
-                {
+                Err(Error::Client(client::Error::NoAnswer { .. })) if self.keeps_waiting(began) => {
                     runtime::sleep(RETRY_PAUSE).await;
                     continue;
                 }
@@ -116,6 +115,15 @@ impl Scan<'_> {
             runtime::sleep(RETRY_PAUSE).await;
         }
         Ok(None)
+    }
+
+    /// Once one scan has given up on a broker, the scans of its other queues do not wait again.
+    fn keeps_waiting(&self, began: Instant) -> bool {
+        let replica = self.replica;
+        if began.elapsed() >= replica.context.scan_patience {
+            replica.has_served.set(false);
+        }
+        self.awaits_restart && replica.has_served.get()
     }
 
     fn describe_rest(&self) -> String {

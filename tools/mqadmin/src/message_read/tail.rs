@@ -129,6 +129,7 @@ impl Tail {
             let expression = self.expression.clone();
             async move {
                 let (mut rows, mut scan) = (Vec::new(), replica.scan(queue_id, offsets.clone()));
+                scan.awaits_restart = false;
                 while let Some(messages) = scan.next().await? {
                     let wanted = messages.iter().filter(|message| has_tag(message, &expression));
                     rows.extend(wanted.map(message_text::preview));
