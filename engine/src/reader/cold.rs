@@ -132,25 +132,6 @@ impl Reader {
     ) -> Result<Option<(Bytes, Range<usize>)>, ReadError> {
         self.budget.spend(&[(position, size)]).await;
         let end = position.saturating_add(size as u64);
-        let is_stored =
-            || self.log.min() <= position && end <= self.log.confirmed() && self.log.segments().get(position).is_some();
-        let was_stored = is_stored();
-        match self.checked_in_blocks(position, size).await? {
-            None if was_stored && is_stored() => {
-                let reason = "its segment's file ends before its batch does".to_owned();
-                Err(self.damaged(position, position..end, reason))
-            }
-            found => Ok(found),
-        }
-    }
-
-    /// Also returns `None` if the file is too short.
-    async fn checked_in_blocks(
-        &self,
-        position: Position,
-        size: usize,
-    ) -> Result<Option<(Bytes, Range<usize>)>, ReadError> {
-        let end = position.saturating_add(size as u64);
         let Some(mut blocks) = self.readable_blocks(position, end).await? else {
             return Ok(None);
         };
@@ -283,17 +264,21 @@ impl Reader {
         }
     }
 
-    /// The blocks that hold a range of the log; `None` if the range was deleted or the file is too short.
+    /// The blocks that hold a range of the log; `None` if the range was deleted.
     async fn blocks(&self, from: Position, to: Position) -> Result<Option<Vec<Block>>, ReadError> {
         let mut blocks = Vec::with_capacity(1);
         let mut at = from;
         while at < to {
-            let found = self.block(self.block_start(at)).await?;
-            let Some(block) = found.filter(|block| block.end() > at) else {
-                return Ok(None);
-            };
-            at = block.end();
-            blocks.push(block);
+            match self.block(self.block_start(at)).await? {
+                Some(block) if block.end() > at => {
+                    at = block.end();
+                    blocks.push(block);
+                }
+                Some(_short) if self.log.min() <= at && at < self.log.confirmed() => {
+                    return Err(self.damaged(from, from..to, format!("its segment's file ends before {at}")));
+                }
+                _ => return Ok(None),
+            }
         }
         Ok(Some(blocks))
     }

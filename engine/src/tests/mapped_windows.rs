@@ -176,6 +176,8 @@ fn a_segment_that_is_truncated_under_its_mapping_serves_what_is_left_and_reports
             let lost = pull(&shard, 0, served).await;
             assert!(matches!(lost, Err(ReadError::Damaged { .. })), "{lost:?}");
         }
+        let lost = shard.record_at(shard.physical_offset(entries[20].start())).await;
+        assert!(matches!(lost, Err(ReadError::Damaged { .. })), "{lost:?}");
     };
     runtime::core::run_here(&runtime::probe::probe(), test).unwrap();
 }
