@@ -16,6 +16,7 @@ use metadata::name_index::NameIndex;
 use metadata::split_map::SplitMap;
 use protocol::lite_topic;
 use protocol::model::ShardId;
+use runtime::TimeSlice;
 use runtime::collections::{HashMap, hash_map};
 use shard::map::QueueKey;
 use std::collections::BTreeSet;
@@ -136,6 +137,9 @@ impl Interests {
 
     /// Returns the pops to wake for the messages of one group commit, each at most once per queue. `record_of` reads a
     /// message from memory.
+    ///
+    /// Sends wait meanwhile, so filters by properties are evaluated only for one time slice. The remaining groups are
+    /// woken, and their pops evaluate the filters in tasks of their own.
     pub(super) fn on_messages(
         &mut self,
         shard: ShardId,
@@ -147,9 +151,12 @@ impl Interests {
             return woken;
         }
         self.commits = self.commits.checked_add(1).unwrap_or(1);
+        let mut slice = None;
+        let mut is_late =
+            |filter: &Filter| filter.reads_properties() && slice.get_or_insert_with(TimeSlice::start).is_over();
         for run in arrivals.chunk_by(|before, after| before.queue == after.queue) {
             let slot = run[0].queue.index();
-            let waiters = self.on_run(QueueKey { shard, slot }, run, &record_of);
+            let waiters = self.on_run(QueueKey { shard, slot }, run, &record_of, &mut is_late);
             if !waiters.is_empty() {
                 woken.push((QueueKey { shard, slot }, waiters));
             }
@@ -157,7 +164,13 @@ impl Interests {
         woken
     }
 
-    fn on_run(&mut self, queue: QueueKey, run: &[Arrival], record_of: &impl Fn(&Arrival) -> Option<Bytes>) -> Waiters {
+    fn on_run(
+        &mut self,
+        queue: QueueKey,
+        run: &[Arrival],
+        record_of: &impl Fn(&Arrival) -> Option<Bytes>,
+        is_late: &mut impl FnMut(&Filter) -> bool,
+    ) -> Waiters {
         let (mut waiters, mut departed, mut begins_to_ignore) = (Vec::new(), Vec::new(), false);
         let Some(interested) = self.queues.get_mut(&queue) else {
             return waiters;
@@ -166,7 +179,8 @@ impl Interests {
             let mut is_settled = true;
             match_arrival(arrival, record_of, |matches| {
                 for (key, interest) in interested.iter_mut().filter(|(_key, one)| one.woken_in != self.commits) {
-                    let is_wanted = interest.mode == Mode::Waiting && interest.filter.as_deref().is_none_or(matches);
+                    let may_match = |filter: &Filter| is_late(filter) || matches(filter);
+                    let is_wanted = interest.mode == Mode::Waiting && interest.filter.as_deref().is_none_or(may_match);
                     begins_to_ignore |= !is_wanted && interest.mode == Mode::Waiting && !interest.has_ignored;
                     if !is_wanted && interest.ignore() {
                         is_settled = false;

@@ -72,6 +72,27 @@ fn a_message_wakes_only_the_groups_that_want_it() {
 }
 
 #[test]
+fn a_commit_evaluates_filters_for_one_time_slice_and_leaves_the_others_to_their_pops() {
+    let world = worlds(1).next().unwrap();
+    let groups = (0..100).map(|number| format!("g{number}"));
+    let hold_for = |group: String| {
+        hold(
+            &world,
+            RequestCode::POP_MESSAGE,
+            &[SQL[0], SQL[1], ("consumerGroup", &group)],
+        )
+    };
+    let held: Vec<Held> = groups.map(hold_for).collect();
+    let woken = visits(&world, || send_others(&world, 1));
+    assert!((1..50).contains(&woken), "{woken} visits");
+    assert!(held.iter().all(|held| held.borrow().is_none()));
+    ok(world.send_tagged("T", 0, "own"));
+    for held in &held {
+        assert_woken(&world, held);
+    }
+}
+
+#[test]
 fn the_offset_of_a_held_group_follows_in_steps_and_reaches_the_end_within_seconds() {
     for world in worlds(4) {
         let held = hold(
