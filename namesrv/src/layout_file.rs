@@ -14,19 +14,19 @@ use std::time::Duration;
 const SAVE_PAUSE: Duration = Duration::from_millis(200);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Reads the file. A failure does not keep the name server from serving routes.
-pub(crate) async fn load(path: &Path) -> Layouts {
-    let read = async {
-        if !remoting::config_file::is_present(path).await? {
-            return Ok(Layouts::default());
-        }
-        Layouts::from_bytes(&file::read(path).await?).map_err(io::Error::other)
-    };
-    read.await.unwrap_or_else(|error: io::Error| {
+/// Reads the file, and starts anew if it is corrupt.
+///
+/// # Errors
+/// The file cannot be read. It may be intact, and the next save would replace it.
+pub(crate) async fn load(path: &Path) -> io::Result<Layouts> {
+    if !remoting::config_file::is_present(path).await? {
+        return Ok(Layouts::default());
+    }
+    Ok(Layouts::from_bytes(&file::read(path).await?).unwrap_or_else(|error| {
         let path = path.display();
         tracing::warn!(%path, %error, "failed to read the queues of ordered topics; rebuilding them from registrations");
         Layouts::default()
-    })
+    }))
 }
 
 /// Saves the layouts after each change, until the task is dropped.

@@ -89,7 +89,7 @@ impl NameServer {
     /// `variable` resolves an environment variable.
     ///
     /// # Errors
-    /// The port is in use, a path is unusable, or the KV config cannot be read.
+    /// The port is in use, a path is unusable, or a stored file cannot be read.
     pub async fn start(
         settings: Settings,
         config_file: Option<PathBuf>,
@@ -106,7 +106,11 @@ impl NameServer {
         let expected_brokers = BrokerList::open(list_file).await;
         let layout_path = kv_file.with_file_name(format!("{}-ordered-topics.json", settings.get().text("listenPort")));
         let mut routes = RouteTable::default();
-        routes.layouts = layout_file::load(&layout_path).await;
+        routes.layouts = layout_file::load(&layout_path).await.map_err(|error| Error::File {
+            what: "failed to read the queues of ordered topics from",
+            path: layout_path.display().to_string(),
+            error,
+        })?;
         let controller = if settings.get().bool("enableControllerInNamesrv") {
             Some(start_controller(&settings, &variable).await?)
         } else {

@@ -325,6 +325,17 @@ fn the_kv_config_outlives_a_restart() {
 }
 
 #[test]
+fn a_file_of_ordered_topics_that_cannot_be_read_is_not_taken_for_an_empty_one() {
+    run("layouts", "", |world| async move {
+        world.server.stop().await;
+        std::fs::create_dir_all(world.folder.join("0-ordered-topics.json")).unwrap();
+        let refused = NameServer::start(settings(&world.folder, ""), None, |_name| None).await;
+        let refused = refused.unwrap_err().to_string();
+        assert!(refused.contains("0-ordered-topics.json"), "{refused}");
+    });
+}
+
+#[test]
 fn deleted_values_are_gone() {
     run("kv-delete", "", |world| async move {
         let key = [("namespace", "n"), ("key", "k"), ("value", "v")];
