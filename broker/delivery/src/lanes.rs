@@ -38,7 +38,7 @@ pub fn divide(
     own: Option<Arc<Filter>>,
 ) -> Option<Arc<Filter>> {
     let Some(lane) = &group.lane else { return own };
-    let (is_lane, is_covered) = (lane.name == group.name, lane.topics.contains(topic));
+    let (is_lane, is_covered) = (group.own_lane().is_some(), lane.topics.contains(topic));
     let broadcasts = || (context.tables.borrow().subscriptions(&group.name)).is_some_and(|all| all.broadcasting);
     if is_lane && !is_covered {
         // The base consumes all of this topic, so each message would be processed twice.
