@@ -12,8 +12,6 @@ const SAMPLES: u64 = 1000;
 /// The messages of a lot share a key, by which one command finds their stories.
 const LOT: u64 = 20;
 const PHASE: usize = 500;
-/// A new group starts at the newest message only if the first one does not count as in memory.
-const LINES: &str = "accessMessageInMemoryMaxRatio=0\ninitPopOffsetByCheckMsgInMem=false";
 
 fn tag_of(key: u64) -> &'static str {
     ["A", "B", "C"][usize::try_from(key % 3).unwrap()]
@@ -46,7 +44,7 @@ impl Application {
             "CONSUMED" => consumed,
             "DEAD_LETTER" => began && !consumed,
             "FILTERED_OUT" => is_unseen && tag_of(key) != "A",
-            "SKIPPED" => is_unseen,
+            "SKIPPED" | "EXPIRED" => is_unseen,
             _ => verdict == "UNKNOWN",
         }
     }
@@ -98,7 +96,7 @@ fn the_stories_agree_with_the_records_of_the_applications() {
         program,
         runs: Vec::new(),
     }));
-    let mut pairs = Pairs::start(LINES);
+    let mut pairs = Pairs::start("");
     pairs.admin("updateTopic -t orders -r 2 -w 2 -c DefaultCluster");
     for Application { program: (name, _), .. } in &all {
         pairs.admin(&format!(
@@ -112,6 +110,10 @@ fn the_stories_agree_with_the_records_of_the_applications() {
             .property("KEYS", &format!("lot{}", key / LOT))
     });
     await_phase(&sender, &mut []);
+    // A new group starts at the newest message only if the queue has lost its first one.
+    pairs.admin("topic purge -t orders");
+    await_phase(&sender, &mut []);
+    let purged_below = sender.acknowledged().into_iter().max().unwrap();
     for tags in ["A", "A || B"] {
         all.iter_mut().for_each(|application| application.start(&pairs, tags));
         await_phase(&sender, &mut all);
@@ -162,6 +164,11 @@ fn the_stories_agree_with_the_records_of_the_applications() {
         "{} messages, {} verdicts, {unknown} unknown",
         keys.len(),
         verdicts.len()
+    );
+    wrong.extend(
+        verdicts
+            .iter()
+            .filter(|told| told.2 == "EXPIRED" && told.0 >= purged_below),
     );
     assert!(wrong.is_empty(), "{wrong:?}");
     assert!(keys.len() as u64 >= SAMPLES && verdicts.len() == keys.len() * all.len());
