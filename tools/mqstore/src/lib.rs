@@ -33,7 +33,7 @@ pub mod repair;
 pub mod resend;
 pub mod reshard;
 pub mod retries;
-mod scan;
+pub mod scan;
 pub mod stats;
 #[cfg(test)]
 mod tests;
