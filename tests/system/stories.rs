@@ -9,8 +9,9 @@ use tests::harness::{Client, Pairs, Recorder, Sender, await_that};
 /// Allows for a route refresh, a heartbeat and a rebalance, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(300);
 const SAMPLES: u64 = 1000;
-/// The messages of a lot share a key, by which one command finds their stories.
-const LOT: u64 = 20;
+/// The messages of a lot share a key, by which one command finds their stories. A prime size puts failed
+/// messages into the sample.
+const LOT: u64 = 23;
 const PHASE: usize = 500;
 
 fn tag_of(key: u64) -> &'static str {
