@@ -88,8 +88,8 @@ pub enum Error {
     },
     /// An import into the store has not finished.
     #[error(
-        "{} holds an unfinished import; run the same mqstore import or mqstore reshard again to resume it, or delete \
-         the directory, as you must after a failed mqstore backup restore",
+        "{} holds an unfinished import; run the same mqstore import, reshard or restore again to resume it, or delete \
+         the directory",
         directory.display()
     )]
     UnfinishedImport { directory: PathBuf },

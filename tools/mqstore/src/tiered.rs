@@ -295,9 +295,11 @@ impl Command<'_> {
         }
         let plan = Plan::read(&restore.prefix, &restore.users, report.configured).await?;
         if let Err(refusal) = plan.check_losses(accepted) {
+            destination.delete_work()?;
             report.write(self.out, &plan.report)?;
             return Err(refusal.into());
         }
+        destination.begin(plan.report.store_id)?;
         let progress = &mut |done, all| self.reporter.report("restoring", done, all);
         let restored = restore.apply(plan, accepted, progress).await?;
         destination.finish()?;

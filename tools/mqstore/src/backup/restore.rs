@@ -2,21 +2,23 @@
 //!
 //! The store gets a new id ([`engine::backup`]), and none of the files that make a broker a member of its group. It is
 //! marked as an unfinished import until everything is verified and durable, so no broker starts on a part of it.
-//! A later run with the same backup keeps the id and the segments that are durable.
+//! A later run with the same backup keeps the id, and the finished segments that are still intact.
 
 use super::destination::{Destination, SOURCE};
 use super::manifest::{Chunk, DataFile, Manifest, ShardCopy, Summary};
 use super::repository::{Repository, create_private_directory, private_file, write_private};
 use super::verify::{read_chunk, read_file};
 use super::{Error, Progress};
-use crate::files::{CHECKPOINTS, exists, read_if_exists, sync_directory};
+use crate::files::{CHECKPOINTS, read_if_exists, sync_directory};
 use crate::overlap::check_separate;
 use engine::store_files::QUEUE_FLOORS;
 use engine::{StoreIdentity, StoreLayout, StoreOptions};
 use protocol::model::ShardId;
 use runtime::probe::{IoPath, Refusal};
 use serde::Serialize;
-use std::io::{BufWriter, Seek as _, SeekFrom, Write as _};
+use std::fs::File;
+use std::io::{self, BufWriter, Seek as _, SeekFrom, Write as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 /// The parameters of a restore.
@@ -92,17 +94,16 @@ impl Restore {
         );
         let source = format!("{:016x} {id} {} {commitlog}\n", manifest.store_id, manifest.started_ms);
         let path = destination.work.join(SOURCE);
-        let text = String::from_utf8(read_if_exists(&path)?.unwrap_or_default()).unwrap_or_default();
-        let known = text
-            .strip_prefix(&source)
-            .and_then(|rest| rest.strip_suffix('\n')?.parse().ok());
-        if let Some(store_id) = known {
+        if let Some(store_id) = destination.begun
+            && read_if_exists(&path)?.is_some_and(|known| known == source.as_bytes())
+        {
             return Ok(store_id);
         }
-        destination.delete_work()?;
         destination.delete_store()?;
+        destination.delete_work()?;
         let store_id = runtime::rng::random_u64();
-        write_private(&path, format!("{source}{store_id}\n").as_bytes())?;
+        destination.begin(store_id)?;
+        write_private(&path, source.as_bytes())?;
         Ok(store_id)
     }
 
@@ -126,7 +127,7 @@ struct StoreWriter<'a> {
     repository: &'a Repository,
     manifest: &'a Manifest,
     layout: &'a StoreLayout,
-    /// It has an empty file for each durable segment.
+    /// It has a file with the checksum of each finished segment.
     work: &'a Path,
     progress: Progress<'a>,
     /// The bytes written, and their total.
@@ -153,12 +154,16 @@ impl StoreWriter<'_> {
                 commitlog.join(format!("{base:020}")),
                 self.work.join(format!("{shard}-{base}")),
             );
-            if exists(&mark)? && exists(&path)? {
+            if let Some(written) = read_if_exists(&mark)?
+                && self
+                    .checksum_of(&path, chunks)
+                    .is_ok_and(|crc| written == crc.to_be_bytes())
+            {
                 self.bytes.0 += chunks.iter().map(|chunk| chunk.file.bytes).sum::<u64>();
                 continue;
             }
-            self.write_segment(&path, chunks, &restored)?;
-            private_file(&mark)?;
+            let crc = self.write_segment(&path, chunks, &restored)?;
+            write_private(&mark, &crc.to_be_bytes())?;
         }
         if let Some(file) = &copy.checkpoint {
             // Only a checkpoint has the metadata of deleted segments, so recovery needs one to fall back to.
@@ -184,27 +189,48 @@ impl StoreWriter<'_> {
         write_private(to, &converted)
     }
 
+    /// The checksum of the chunks' ranges in a segment.
+    fn checksum_of(&self, path: &Path, chunks: &[Chunk]) -> io::Result<u32> {
+        let (file, mut crc, mut buffer) = (File::open(path)?, crc32fast::Hasher::new(), vec![0; 1 << 20]);
+        if file.metadata()?.len() != self.manifest.segment_size {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        for chunk in chunks {
+            let start = chunk.from % self.manifest.segment_size;
+            let end = start + chunk.file.bytes;
+            for at in (start..end).step_by(buffer.len()) {
+                let length = usize::try_from(end - at).map_or(buffer.len(), |rest| rest.min(buffer.len()));
+                file.read_exact_at(&mut buffer[..length], at)?;
+                crc.update(&buffer[..length]);
+            }
+        }
+        Ok(crc.finalize())
+    }
+
+    /// Returns the result that [`StoreWriter::checksum_of`] must have.
     fn write_segment(
         &mut self,
         path: &Path,
         chunks: &[Chunk],
         restored: &engine::backup::Restored,
-    ) -> Result<(), Error> {
+    ) -> Result<u32, Error> {
         let (file, segment_size) = (private_file(path)?, self.manifest.segment_size);
         file.set_len(segment_size).map_err(Error::io("write", path))?;
-        let mut file = BufWriter::with_capacity(1 << 20, file);
+        let (mut file, mut crc) = (BufWriter::with_capacity(1 << 20, file), crc32fast::Hasher::new());
         for chunk in chunks {
             let sought = file.seek(SeekFrom::Start(chunk.from % segment_size));
             sought.map_err(Error::io("write", path))?;
             read_chunk(self.repository, self.manifest, restored.shard, chunk, |seal, batch| {
                 let length = usize::try_from(seal.length).unwrap_or(usize::MAX);
                 restored.seal(batch.get_mut(length..).unwrap_or_default());
+                crc.update(batch);
                 file.write_all(batch).map_err(Error::io("write", path))
             })?;
             self.bytes.0 += chunk.file.bytes;
             (self.progress)(self.bytes.0, self.bytes.1);
         }
         let synced = file.flush().and_then(|()| file.get_ref().sync_all());
-        synced.map_err(Error::io("write", path))
+        synced.map_err(Error::io("write", path))?;
+        Ok(crc.finalize())
     }
 }

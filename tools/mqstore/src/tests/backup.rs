@@ -201,6 +201,43 @@ fn an_interrupted_backup_and_its_restore_continue_after_their_finished_segments(
     }
 }
 
+fn interrupted_restore(store: &TestStore, work: &Path) -> Restore {
+    back_up(store.directory.path(), work);
+    let restore = Restore {
+        from: work.join("backups"),
+        id: None,
+        to: work.join("restored"),
+        commitlog: None,
+    };
+    interrupt(SEGMENT_SIZE * 5 / 4, |progress| restore.run(progress));
+    restore
+}
+
+#[test]
+fn a_resumed_restore_copies_a_segment_again_that_is_no_longer_intact() {
+    let damages: [fn(&mut Vec<u8>); 2] = [|bytes| bytes[100] ^= 1, |bytes| bytes.truncate(100)];
+    for damage in damages {
+        let (store, work) = (TestStore::new(), tempfile::tempdir().unwrap());
+        let restore = interrupted_restore(&store, work.path());
+        let segment = restore.to.join("shard-00/commitlog/00000000000000000000");
+        let intact = fs::read(&segment).unwrap();
+        let mut bytes = intact.clone();
+        damage(&mut bytes);
+        fs::write(&segment, bytes).unwrap();
+        restore.run(&mut |_, _| {}).unwrap();
+        assert!(fs::read(&segment).unwrap() == intact);
+    }
+}
+
+#[test]
+fn a_store_that_was_copied_over_an_interrupted_restore_is_not_deleted() {
+    let (store, work) = (TestStore::new(), tempfile::tempdir().unwrap());
+    let restore = interrupted_restore(&store, work.path());
+    fs::copy(store.directory.path().join("store.json"), restore.to.join("store.json")).unwrap();
+    let opened = crate::backup::destination::Destination::open(&restore.to, None);
+    assert!(matches!(opened, Err(Error::NotEmpty(_))), "{opened:?}");
+}
+
 #[test]
 fn a_restore_replaces_only_the_unfinished_store_of_another_restore() {
     let (store, work) = (TestStore::new(), tempfile::tempdir().unwrap());
