@@ -8,10 +8,10 @@
 use crate::error::Error;
 use crate::load::consume::Readers;
 use crate::load::grpc::group;
-use crate::load::grpc::receiving::{self, Receivers};
+use crate::load::grpc::receiving::Receivers;
 use crate::load::mix::groups::Groups;
 use crate::load::pace;
-use crate::load::plan::{Clock, Plan, ReadFrom, Shared, no_files, schedule};
+use crate::load::plan::{Clock, GRACE_PERIOD, Plan, ReadFrom, Shared, no_files, schedule};
 use crate::load::produce::Senders;
 use crate::load::verify::{self, Ledger};
 use crate::measure::account::Usage;
@@ -207,8 +207,9 @@ async fn one_loop(shared: Arc<Shared>, index: usize, reports: Sender<Report>) ->
         ended.push(at);
         ledger = kept;
     }
-    if shared.running.fetch_sub(1, Ordering::AcqRel) == 1 && shared.plan.receives_over_grpc() {
-        receiving::report_missing(&shared, &mut recorder.borrow_mut());
+    if shared.running.fetch_sub(1, Ordering::AcqRel) == 1 {
+        let cause = format!("not received within {GRACE_PERIOD:?} of the end");
+        recorder.borrow_mut().unsent(shared.missing(), &cause);
     }
     rotation.abort();
     recorder.borrow_mut().finish_interval();

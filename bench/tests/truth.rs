@@ -145,6 +145,21 @@ fn every_transaction_is_committed_the_last_ones_too() {
 }
 
 #[test]
+fn a_message_that_is_never_delivered_is_an_error() {
+    for mode in [Mode::EndToEnd, Mode::Mixed] {
+        let faults = Faults {
+            drop: Some(20),
+            ..Faults::default()
+        };
+        let fake = Fake::start(2, faults);
+        let options = options(&fake, "--rate 100 --duration 0.5 --warmup 0");
+        let findings = measure(mode, &options).unwrap();
+        assert_eq!(findings.entries[0].measured.total.errors(), 1);
+        assert!(!publish(&findings, &options.output).unwrap().1);
+    }
+}
+
+#[test]
 fn delivery_counts_from_when_a_message_was_due_and_nothing_stays_unread() {
     let fake = Fake::start(4, Faults::default());
     let line = "--open-loop --rate 500 --duration 2 --warmup 0.2 --connections 2";

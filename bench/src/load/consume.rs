@@ -142,7 +142,7 @@ impl Reading {
         let mut end = source.until;
         while self.should_continue(source, next, &mut end).await {
             let due = Instant::now();
-            match self.pull(source, next).await {
+            match self.pull(source, next, end).await {
                 Ok(offset) => next = offset,
                 Err(why) => {
                     self.recorder.borrow_mut().failed(due, &why);
@@ -174,7 +174,7 @@ impl Reading {
     }
 
     /// Sends one pop request. Returns this consumer's view of the group's offset.
-    async fn pop(&self, source: &Source, offset: i64) -> Result<i64, String> {
+    async fn pop(&self, source: &Source, offset: i64, end: Option<i64>) -> Result<i64, String> {
         let (options, queue) = (&self.all.shared.plan.options, &source.queue);
         let connection = source.channel.connection();
         match popping::pop(&connection, queue, options).await? {
@@ -190,18 +190,15 @@ impl Reading {
                 }
                 Ok(offset)
             }
-            // All messages of the queue have been delivered.
-            None => {
-                let end = self.all.consumer.max_offset(queue).await;
-                end.map_err(|error| error.to_string())
-            }
+            // All messages that were stored before this pop have been delivered.
+            None => Ok(end.unwrap_or(offset)),
         }
     }
 
-    async fn pull(&self, source: &Source, offset: i64) -> Result<i64, String> {
+    async fn pull(&self, source: &Source, offset: i64, end: Option<i64>) -> Result<i64, String> {
         let all = &self.all;
         if all.shared.plan.options.popping.pop {
-            return self.pop(source, offset).await;
+            return self.pop(source, offset, end).await;
         }
         let connection = source.channel.connection();
         let pull = all

@@ -143,6 +143,20 @@ impl Shared {
         }
     }
 
+    /// The number of acknowledged messages that the run's consumers should have received, and have not.
+    pub(crate) fn missing(&self) -> u64 {
+        let (plan, messages) = (&self.plan, &self.plan.options.messages);
+        // Remoting consumers stop at the end of each queue, which such messages may reach later.
+        let is_queued = messages.delay_level == 0 && messages.timer.is_none() && !messages.transactions;
+        let received = match plan.reads {
+            _ if plan.receives_over_grpc() => &self.consumed_over_grpc,
+            Some(ReadFrom::End) if plan.lag.is_none() && is_queued && plan.options.sql.is_none() => &self.read,
+            _ => return 0,
+        };
+        let sent = self.totals.acknowledged.load(Ordering::Relaxed);
+        sent.saturating_sub(received.load(Ordering::Relaxed))
+    }
+
     /// Ends the measurement of resource usage.
     pub fn end_usage(&self) {
         // The watcher may already have taken its last sample.

@@ -95,19 +95,6 @@ impl Receivers {
     }
 }
 
-/// Counts the messages that were sent but not received as errors. Call it after all event loops have finished.
-pub(crate) fn report_missing(shared: &Shared, recorder: &mut Recorder) {
-    recorder.unsent(
-        missing(shared),
-        &format!("not received within {GRACE_PERIOD:?} of the end"),
-    );
-}
-
-fn missing(shared: &Shared) -> u64 {
-    let sent = shared.totals.acknowledged.load(Ordering::Relaxed);
-    sent.saturating_sub(shared.consumed_over_grpc.load(Ordering::Relaxed))
-}
-
 fn settings(options: &Options) -> Settings {
     let entry = |topic: String| SubscriptionEntry {
         topic: Resource::named(topic),
@@ -187,7 +174,7 @@ impl Receiver {
             return false;
         }
         shared.sending.load(Ordering::Acquire) > 0
-            || (missing(shared) > 0 && now < *idle_since.get_or_insert(now) + GRACE_PERIOD)
+            || (shared.missing() > 0 && now < *idle_since.get_or_insert(now) + GRACE_PERIOD)
     }
 
     async fn receive(&self) -> Result<Vec<Message>, CallError> {

@@ -10,7 +10,7 @@ use crate::options::Options;
 use client::Admin;
 use protocol::response_code::ResponseCode;
 use runtime::core::run_here;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug)]
 pub struct Added(Vec<OfTarget>);
@@ -19,7 +19,8 @@ pub struct Added(Vec<OfTarget>);
 #[derive(Debug, Default)]
 struct OfTarget {
     namesrv: String,
-    clusters: BTreeSet<String>,
+    /// The names of each cluster's replica groups that had a master.
+    clusters: BTreeMap<String, Vec<String>>,
     /// Neither a route nor a master had these topics.
     topics: Vec<String>,
     /// Each with the address of a master that lacked it.
@@ -81,7 +82,7 @@ impl OfTarget {
             added
                 .groups
                 .extend(missing.into_iter().map(|name| (name, master.clone())));
-            added.clusters.insert(group.cluster);
+            added.clusters.entry(group.cluster).or_default().push(group.broker_name);
         }
         Ok(added)
     }
@@ -99,7 +100,20 @@ impl OfTarget {
                 ));
             }
         }
-        for cluster in &self.clusters {
+        // A deletion passes over the replica groups that are not registered.
+        let registered = admin
+            .cluster_info()
+            .await
+            .map(|info| info.broker_addr_table)
+            .unwrap_or_default();
+        for (cluster, broker_names) in &self.clusters {
+            let absent = broker_names.iter().filter(|name| !registered.contains_key(*name));
+            for (name, first) in absent.filter_map(|name| Some((name, self.topics.first()?))) {
+                let others = self.topics.len() - 1;
+                failures.push(format!(
+                    "failed to delete topic {first} and {others} more on {name}, which is not registered; run `mqadmin deleteTopic`"
+                ));
+            }
             for (done, topic) in self.topics.iter().enumerate() {
                 // The others would fail too, perhaps each after a timeout.
                 if let Err(error) = admin.delete_topic(cluster, topic).await {
