@@ -11,6 +11,7 @@ import { unblockDialog } from "./unblock.js";
 /** Each entry has the end of a finding's code, its headline, and the cause that it marks in a queue. */
 const kinds = () => [
   ["offline", t("No consumer"), "no_consumer"],
+  ["awaits_lock", t("Awaiting a lock"), "awaiting_lock"],
   ["stuck", t("Stuck client"), "stuck_client"],
   ["fifo_head_failing", t("Failing FIFO head"), "failing_fifo_head"],
   ["messages_failing", t("Failing messages"), "failing_messages"],

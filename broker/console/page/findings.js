@@ -58,6 +58,7 @@ const CHINESE = {
   consumer_group_messages_lost: ["在 {topics} 中有 {count} 条消息在消费之前已被删除或损坏，最近一次在 {minutes} 分钟前", "从消息来源、备份或仍保有这些消息的副本重新发送；然后检查每个副本的磁盘使用率、fileReservedTime 和时钟"],
   consumer_group_stuck: ["客户端 {clients} 已卡住：{queues} 已有 {seconds} 秒没有进展，积压 {lag} 条消息", "用 `{exclude}` 将其队列转给该组的其他客户端；然后检查其日志中是否有被拒绝的请求，在线程转储（`{command}`）中查找被阻塞的监听器，或重启该客户端"],
   consumer_group_subscriptions_differ: ["其客户端订阅的主题或 Tag 不一致，部分消息不会被消费：{clients}；主题 {topic} 的订阅：{filters}", "同一消费组的所有客户端应使用相同的订阅，或改用不同的消费组"],
+  consumer_group_awaits_lock: ["客户端 {clients} 已离开，但未释放 {queues} 的锁，{lag} 条消息因此延迟", "请等待：锁在最后一次续期 60 秒后过期，其他客户端会在随后 20 秒内接管；正常关闭的消费者会释放其持有的锁"],
   consumer_group_awaits_memory: ["在 {brokers} 上已积压 {lag} 条消息，消费者正在等待内存份额 {share}", "运行 `mqadmin doctor` 查找该份额的最大占用者，或为 Broker 增加内存"],
   consumer_group_throttled: ["已积压 {lag} 条消息，在 {brokers} 上受配额限制：{quota}", "如非有意设置，请在配额页面或用 `mqadmin quota update` 调高配额；增加消费者没有帮助"],
   controller_no_quorum: ["未形成多数派（{all} 个中有 {responding} 个响应），主节点故障时无法切换", "使用原有存储启动多数 Controller，并检查它们之间的网络"],

@@ -6,6 +6,7 @@ addWords({
   "Messages cannot be read": "无法读取消息",
   "Access denied": "访问被拒绝",
   "Age of oldest": "最早消息已等待",
+  "Awaiting a lock": "等待队列锁",
   "Awaiting retry": "等待重试",
   "Cause": "原因",
   "Clients share an ID": "客户端 ID 重复",

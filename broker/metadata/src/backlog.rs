@@ -164,6 +164,9 @@ pub struct QueueBacklog {
     pub activity: Option<Activity>,
     /// Set if the head was popped.
     pub popped_head: Option<PoppedHead>,
+    /// The client that has left the group without releasing the queue's lock, until a successor can have taken it over.
+    #[serde(default)]
+    pub departed_holder: Option<String>,
 }
 
 /// The recent consumption of a queue.

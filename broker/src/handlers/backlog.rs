@@ -17,10 +17,11 @@ use protocol::access::Action;
 use protocol::body::heartbeat::ConsumeType;
 use protocol::header::group::GetConsumerConnectionListRequest;
 use protocol::lite_topic;
+use protocol::model::QueueId;
 use protocol::model::names::TOOLS_GROUP;
 use protocol::suspension::Suspension;
 use queues::{Found, Selection};
-use runtime::TimeSlice;
+use runtime::{Instant, TimeSlice};
 use shard::admission;
 use shard::context::PerCore;
 use shard::control::Control;
@@ -89,6 +90,7 @@ pub(crate) async fn of_group(
         let found = queues::gather(&core, selection, &mut report).await?;
         report.queues = with_clients(&core, &control, &group, found).await;
         add_quotas(&core, &group, &mut report.queues).await;
+        add_departed_holders(&core, &group, &mut report).await;
         report.queues = with_lite_subscriptions(&core, &group, report.queues).await?;
     }
     report.exists |= !report.members.is_empty()
@@ -194,6 +196,20 @@ async fn add_quotas(core: &Rc<Core>, group: &Arc<str>, queues: &mut [QueueBacklo
     for queue in queues {
         let of_parent = || by_topic.get(lite_topic::of_light_queue(&queue.topic)?.0);
         queue.quota = by_topic.get(queue.topic.as_str()).or_else(of_parent).cloned();
+    }
+}
+
+async fn add_departed_holders(core: &Core, group: &str, report: &mut GroupBacklog) {
+    let (locks, mut slice) = (&core.delivery.locks.table, TimeSlice::start());
+    for queue in report.queues.iter_mut().filter(|queue| queue.lag > 0) {
+        let holder = QueueId::from_wire(queue.queue_id).and_then(|queue_id| {
+            locks
+                .borrow()
+                .last_holder((&queue.topic, group), queue_id, Instant::now())
+        });
+        let departed = holder.filter(|holder| !report.members.contains_key(&**holder));
+        queue.departed_holder = departed.map(|holder| holder.to_string());
+        slice.step().await;
     }
 }
 

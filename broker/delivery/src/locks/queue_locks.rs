@@ -20,6 +20,8 @@ use std::time::Duration;
 
 /// How long a lock is valid after its last renewal.
 pub const HOLD_TIME: Duration = Duration::from_secs(60);
+/// A waiting client repeats its request at each rebalance, every 20 s.
+const TAKEOVER_TIME: Duration = Duration::from_secs(30);
 /// Maximum queues per record, so that a record fits into the smallest segment.
 const RECORD_QUEUES_MAX: usize = 64;
 
@@ -36,6 +38,8 @@ pub struct QueueLocks {
 struct Lock {
     client_id: Arc<str>,
     renewed: Instant,
+    /// Whether another client was refused. The lock then explains the idle queue until that client has taken it over.
+    is_awaited: bool,
 }
 
 impl Default for QueueLocks {
@@ -93,9 +97,13 @@ impl QueueLocks {
                     *lock = Lock {
                         client_id: Arc::clone(&client_id),
                         renewed: now,
+                        is_awaited: false,
                     };
                 }
-                Some(_held_by_another) => continue,
+                Some(of_another) => {
+                    of_another.is_awaited = true;
+                    continue;
+                }
                 None => {
                     self.lock_bytes += lock_bytes(&client_id, &queue);
                     locks.insert(
@@ -103,6 +111,7 @@ impl QueueLocks {
                         Lock {
                             client_id: Arc::clone(&client_id),
                             renewed: now,
+                            is_awaited: false,
                         },
                     );
                 }
@@ -186,6 +195,14 @@ impl QueueLocks {
         held.map(|(_queue, lock)| Arc::clone(&lock.client_id))
     }
 
+    /// Like [`QueueLocks::holder`], and also of a lock that has just expired and is about to be taken over.
+    #[must_use]
+    pub fn last_holder(&self, (topic, group): (&str, &str), queue_id: QueueId, now: Instant) -> Option<Arc<str>> {
+        let mut locks = self.pairs.get(topic, group)?.iter();
+        let held = locks.find(|(queue, lock)| queue.queue_id == queue_id && !lock.is_obsolete(now, self.hold_time));
+        held.map(|(_queue, lock)| Arc::clone(&lock.client_id))
+    }
+
     /// Whether the group holds an unexpired lock.
     #[must_use]
     pub(crate) fn is_locked(&self, consumer_group: &str, now: Instant) -> bool {
@@ -196,7 +213,7 @@ impl QueueLocks {
     pub(crate) fn forget_expired_after(&mut self, last: Option<&Pair>, now: Instant) -> Option<Pair> {
         let key = self.pairs.after(last).next()?.0.clone();
         let locks = self.pairs.get_mut(&key.0, &key.1)?;
-        for (queue, lock) in locks.extract_if(|_queue, lock| lock.is_expired(now, self.hold_time)) {
+        for (queue, lock) in locks.extract_if(|_queue, lock| lock.is_obsolete(now, self.hold_time)) {
             self.lock_bytes -= lock_bytes(&lock.client_id, &queue);
         }
         if locks.is_empty() {
@@ -258,6 +275,17 @@ fn queues_of(recorded: Vec<WireQueue>) -> Vec<MessageQueue> {
 }
 
 impl Lock {
+    fn is_obsolete(&self, now: Instant, hold_time: Duration) -> bool {
+        self.is_expired(
+            now,
+            if self.is_awaited {
+                hold_time + TAKEOVER_TIME
+            } else {
+                hold_time
+            },
+        )
+    }
+
     fn is_expired(&self, now: Instant, hold_time: Duration) -> bool {
         now - self.renewed > hold_time
     }

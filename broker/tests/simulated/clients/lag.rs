@@ -159,3 +159,35 @@ fn reads_that_keep_failing_are_reported_as_the_brokers_refusals() {
     let kinds = Vec::from_iter(report(&world, "g").refusals.iter().map(|refusal| refusal.kind));
     assert_eq!(kinds, [RefusalKind::Read]);
 }
+
+#[test]
+fn the_lock_of_a_departed_client_is_reported_until_its_successor_can_have_taken_it() {
+    let world = with_messages();
+    let lock = |client_id: &str, queue_id: i32| {
+        let queue = format!(r#"{{"topic":"T","brokerName":"broker-a","queueId":{queue_id}}}"#);
+        let body = format!(r#"{{"consumerGroup":"g","clientId":"{client_id}","mqSet":[{queue}]}}"#);
+        ok(world.request(RequestCode::LOCK_BATCH_MQ, &[], body.as_bytes()));
+    };
+    let departed = || {
+        ok(world.heartbeat(consumer("g", "T", "*")));
+        let holders = report(&world, "g")
+            .queues
+            .into_iter()
+            .flat_map(|queue| queue.departed_holder);
+        Vec::from_iter(holders)
+    };
+    assert!(departed().is_empty());
+    let successor = report(&world, "g").members.into_keys().next().unwrap();
+    for queue_id in 0..2 {
+        lock("dead", queue_id);
+        lock(&successor, queue_id);
+    }
+    for seconds in [40, 39] {
+        world.run_for(seconds);
+        assert_eq!(departed(), ["dead", "dead"]);
+    }
+    lock(&successor, 0);
+    assert_eq!(departed(), ["dead"]);
+    world.run_for(15);
+    assert!(departed().is_empty());
+}

@@ -105,6 +105,7 @@ fn label(cause: Cause) -> &'static str {
         Cause::Refused => "requests refused",
         Cause::NoMaster => "no master",
         Cause::NoConsumer => "no consumer",
+        Cause::AwaitingLock => "awaiting a lock",
         Cause::StuckClient => "stuck client",
         Cause::FailingFifoHead => "failing FIFO head",
         Cause::FailingMessages => "failing messages",

@@ -48,6 +48,7 @@ pub(in crate::doctor) enum Cause {
     Refused,
     NoMaster,
     NoConsumer,
+    AwaitingLock,
     StuckClient,
     FailingFifoHead,
     FailingMessages,
@@ -316,6 +317,8 @@ impl<'a> Group<'a> {
         } else if live.is_none() && queue.popped_head.is_some_and(|head| head.is_orderly) && queue.in_flight > 0 {
             // The client that held the head is gone, and no other gets it before its invisible time ends.
             is_stuck.then_some(Cause::AwaitingRetry)
+        } else if live.is_none() && queue.departed_holder.is_some() {
+            is_stuck.then_some(Cause::AwaitingLock)
         } else if is_stuck && (live.is_some() || subscribers.idle.is_some()) {
             Some(Cause::StuckClient)
         } else if is_stuck && !is_busy {

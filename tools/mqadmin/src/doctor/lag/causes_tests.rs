@@ -103,6 +103,17 @@ fn a_growing_backlog_is_slow_unless_the_client_gains_more_elsewhere() {
 }
 
 #[test]
+fn the_successor_of_a_dead_orderly_client_is_not_stuck_while_it_waits_for_the_lock() {
+    let mut queue = stalled("dead");
+    assert_eq!(cause(queue.clone()), Some(StuckClient));
+    queue.departed_holder = Some("dead".to_owned());
+    let report = report(&["x"], [queue]);
+    let (cause, finding) = diagnose(&[&report], 30_000).findings("g").remove(0);
+    assert_eq!(cause, AwaitingLock);
+    assert_eq!(finding.fields["clients"], "dead");
+}
+
+#[test]
 fn only_the_hung_one_of_two_clients_is_stuck_and_its_id_is_quoted() {
     let report = report(&["x';rm", "y"], [stalled("x';rm"), current("y")]);
     assert_eq!(causes(&report), [Some(StuckClient), None]);

@@ -35,6 +35,7 @@ impl Diagnosis<'_> {
                 Cause::Paused | Cause::Refused => return None,
                 Cause::NoMaster => affected.no_master(),
                 Cause::NoConsumer => affected.no_consumer(!self.members.is_empty()),
+                Cause::AwaitingLock => affected.awaiting_lock(),
                 Cause::StuckClient => affected.stuck(),
                 Cause::FailingFifoHead => affected.failing_head(),
                 Cause::FailingMessages => affected.failing_messages(),
@@ -172,6 +173,19 @@ impl Affected<'_> {
             "start a consumer, and check its name server address and permissions"
         };
         warning("consumer_group_offline", self.about(), cause, fix).with("topics", topics)
+    }
+
+    fn awaiting_lock(&self) -> Finding {
+        let holders = self.queues.iter().filter_map(|one| one.queue.departed_holder.clone());
+        let (clients, queues) = (listed(holders), self.names());
+        let cause = format!(
+            "client {clients} has left without releasing its lock of {queues}, which delays {}",
+            self.messages()
+        );
+        let fix = "wait: the lock expires 60 s after its last renewal, and another client takes it within 20 s more; \
+                   a consumer that shuts down cleanly releases its locks";
+        let finding = warning("consumer_group_awaits_lock", self.about(), cause, fix);
+        finding.with("clients", clients).with("queues", queues)
     }
 
     fn stuck(&self) -> Finding {
