@@ -26,7 +26,7 @@ const notes = () => ({
   RESET: t("A reset moved the group's offset past it."),
   DROPPED: t("It was delivered, and the broker gave up on it without an acknowledgement."),
   UNCOMMITTED: t("A consumer received it and may have processed it, but did not commit it."),
-  FILTERS_DIFFERED: t("A consumer received it, but may have had another filter than its group."),
+  FILTERS_DIFFERED: t("A consumer received it, but the broker could not confirm that consumer's filter."),
   UNRECORDED: t("The group has passed it, but the broker has no record of a delivery."),
   REDELIVERED: t("Its dead letter was redelivered, but that copy was not found."),
   RETRIES_UNCHECKED: t("The group has passed it, but its retries and dead letters could not all be checked."),

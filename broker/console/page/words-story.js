@@ -3,7 +3,7 @@ import { addWords } from "./words.js";
 
 addWords({
   "A consumer received it and may have processed it, but did not commit it.": "消费者收到过该消息，可能已处理，但没有提交。",
-  "A consumer received it, but may have had another filter than its group.": "消费者收到过该消息，但它的过滤条件可能与消费组不同。",
+  "A consumer received it, but the broker could not confirm that consumer's filter.": "消费者收到过该消息，但 Broker 无法确认该消费者的过滤条件。",
   "A reset moved the group's offset past it.": "位点重置使消费组越过了该消息。",
   "It is no longer pending, and was not found in its queue.": "它已不再等待投递，队列中也未找到它。",
   "It was delivered, and the broker gave up on it without an acknowledgement.": "消息曾被投递，但未获确认，Broker 已不再投递。",

@@ -117,11 +117,11 @@ pub enum Note {
     Dropped,
     /// A consumer received the message, and has not committed it.
     Uncommitted,
-    /// A consumer received the message, but may have had another filter than its group.
+    /// A consumer received the message, and its filter is not known to be that of its group.
     FiltersDiffered,
     /// The group has passed the message, and nothing shows how.
     Unrecorded,
-    /// A retry or dead letter may have been missed, for example because a broker of the topic is unavailable.
+    /// A retry or dead letter may have been missed, for example because a broker is unavailable or its topic was deleted.
     RetriesUnchecked,
     /// Its dead letter was redelivered, and that copy was not found.
     Redelivered,

@@ -17,6 +17,7 @@ use metadata::error::Error;
 use metadata::story::{Event, EventKind, GroupStory, Note, State, Story, Verdict};
 use protocol::access::{Access, Action};
 use protocol::header::query::GetMessageStoryRequest;
+use protocol::model::check_group;
 use protocol::model::names::TOOLS_GROUP;
 use runtime::Instant;
 use shard::context::PerCore;
@@ -71,11 +72,13 @@ async fn story(core: &Rc<Core>, control: &Control, call: &Call<GetMessageStoryRe
     let id = header.msg_id.as_deref().unwrap_or_default();
     let cursor = header.cursor.as_deref().map(timeline::Cursor::parse).transpose()?;
     if let Some(since_ms) = header.copies_since {
-        let names = group_names(core, control, &header.topic).await;
-        let mut groups = select_groups(core, call, names, &mut story);
-        follow_copies(core, &lookup::Origin::remote(&header.topic, id, since_ms), &mut groups).await?;
-        groups.retain(|group| !group.copies.stored.is_empty() || group.copies.is_partial);
-        story.groups = groups.into_iter().map(Group::conclude).collect();
+        story.groups = remote_copies(
+            core,
+            control,
+            call,
+            &lookup::Origin::remote(&header.topic, id, since_ms),
+        )
+        .await?;
         return Ok(story);
     }
     let Some(found) = lookup::message(core, &call.request, &permit, id).await? else {
@@ -106,6 +109,30 @@ async fn story(core: &Rc<Core>, control: &Control, call: &Call<GetMessageStoryRe
     Ok(story)
 }
 
+/// The groups that have or may have copies of another broker's message. This broker may lack the message's topic, so
+/// the body of the request names the groups, one per line.
+async fn remote_copies(
+    core: &Rc<Core>,
+    control: &Control,
+    call: &Call<GetMessageStoryRequest>,
+    origin: &lookup::Origin,
+) -> Result<Vec<GroupStory>, Error> {
+    let request = &call.request;
+    let named = std::str::from_utf8(request.frame.body()).map_err(|error| Error::body(request.code(), error))?;
+    let named = named.lines().take(GROUPS_MAX);
+    let named = named.map(|name| check_group(name).map(|()| Group::new(name.to_owned())));
+    let named = (named.collect::<Result<Vec<_>, _>>()).map_err(|error| Error::body(request.code(), error))?;
+    let (mut groups, hidden): (Vec<_>, Vec<_>) =
+        named.into_iter().partition(|group| may_see(core, request, &group.name));
+    if request.frame.body().is_empty() {
+        let names = group_names(core, control, &call.parameters.topic).await;
+        groups = select_groups(core, call, names, &mut Story::default());
+    }
+    follow_copies(core, origin, &mut groups).await?;
+    groups.retain(|group| !group.copies.stored.is_empty() || group.copies.is_partial);
+    Ok(groups.into_iter().chain(hidden).map(Group::conclude).collect())
+}
+
 /// The groups that the request names and its user may see.
 fn select_groups(
     core: &Core,
@@ -121,14 +148,7 @@ fn select_groups(
     names.retain(|name| may_see(core, &call.request, name));
     story.lacks_group = only.is_some() && names.is_empty();
     story.omitted_groups = names.len().saturating_sub(GROUPS_MAX);
-    let group = |name| Group {
-        name,
-        original: Standing::of(Verdict::Unknown, Some(Note::RetriesUnchecked)),
-        copies: Copies::default(),
-        latest: None,
-        scanned: Vec::new(),
-    };
-    names.into_iter().take(GROUPS_MAX).map(group).collect()
+    names.into_iter().take(GROUPS_MAX).map(Group::new).collect()
 }
 
 /// The same permissions let a user read the group's offsets.
@@ -193,7 +213,12 @@ async fn follow_copies(core: &Rc<Core>, origin: &lookup::Origin, groups: &mut [G
                 .last()
                 .filter(|last| group.copies.stored.last() != Some(last))
             {
-                group.latest = verdict::of_unqueued_copy(last);
+                let is_deleted =
+                    last.is_pending.is_none() && lookup::state_in_queue(core, last.clone()).await? == State::Deleted;
+                group.latest = match is_deleted {
+                    true => Some(Standing::of(Verdict::Unknown, Some(Note::RetriesUnchecked))),
+                    false => verdict::of_unqueued_copy(last),
+                };
                 if group.latest.is_none() {
                     queued.push(index);
                     places.push((group.name.clone(), last.clone()));
@@ -229,6 +254,16 @@ async fn follow_copies(core: &Rc<Core>, origin: &lookup::Origin, groups: &mut [G
 }
 
 impl Group {
+    fn new(name: String) -> Group {
+        Group {
+            name,
+            original: Standing::of(Verdict::Unknown, Some(Note::RetriesUnchecked)),
+            copies: Copies::default(),
+            latest: None,
+            scanned: Vec::new(),
+        }
+    }
+
     fn conclude(self) -> GroupStory {
         let standing = match self.original.note {
             Some(Note::Broadcasting) => self.original,

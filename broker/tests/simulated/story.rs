@@ -180,6 +180,62 @@ fn a_message_that_was_sent_back_follows_its_latest_copy() {
 }
 
 #[test]
+fn a_failed_message_is_not_consumed_after_the_topic_of_its_copy_was_deleted() {
+    let unchecked = (Verdict::Unknown, Some(Note::RetriesUnchecked));
+    for index in ["", "messageIndexEnable=false\n"] {
+        for (topic, level) in [("%DLQ%g", "-1"), ("%RETRY%g", "1")] {
+            let config = format!("{SHARDS}{index}");
+            let world = World::on_cores(2, &config, &[]);
+            create_topic(&world, "T", 4, "");
+            create_group(&world, "g");
+            let consumed = send(&world, "consumed", "");
+            consume(&world, "T", 1, 0);
+            let failed = send(&world, "failed", "");
+            fail(&world, ("T", 1), level);
+            world.run_for(3);
+            let check = |stage: &str| {
+                assert_eq!(told(&world, "T", &failed, "g"), unchecked, "{index} {topic} {stage}");
+                assert_eq!(
+                    verdict(&world, &consumed) == Verdict::Consumed,
+                    index.is_empty(),
+                    "{stage}"
+                );
+            };
+            delete_topic(&world, topic);
+            check("deleted");
+            world.run_for(300);
+            check("released");
+            world.restart_with(&config);
+            check("restarted");
+            create_topic(&world, topic, 1, "");
+            ok(world.send(topic, 0, b"other"));
+            consume(&world, topic, 0, 0);
+            check("recreated");
+        }
+    }
+}
+
+#[test]
+fn a_broker_without_the_topic_finds_the_copies_of_the_named_groups() {
+    let world = world();
+    create_topic(&world, "%DLQ%g", 1, "");
+    ok(world.send_with(
+        "%DLQ%g",
+        0,
+        &(id_property("id") + "RETRY_TOPIC\u{1}Elsewhere\u{2}"),
+        b"body",
+    ));
+    let fields = [("topic", "Elsewhere"), ("msgId", "id"), ("copiesSince", "0")];
+    let request = |groups: &[u8]| world.request(RequestCode::GET_MESSAGE_STORY, &fields, groups);
+    let story: Story = protocol::body::from_slice(ok(request(b"other\ng")).0.body()).unwrap();
+    let found = Vec::from_iter(story.groups.iter().map(|group| (&*group.consumer_group, group.verdict)));
+    assert_eq!(found, [("g", Verdict::DeadLetter)]);
+    for invalid in [&b"\xff"[..], &[b'g'; 1000]] {
+        assert_ne!(request(invalid).code(), ResponseCode::SUCCESS);
+    }
+}
+
+#[test]
 fn without_the_key_index_a_group_with_retries_is_not_called_consumed() {
     let world = World::new("messageIndexEnable=false\n", &[]);
     create_group(&world, "g");

@@ -34,6 +34,11 @@ impl ConsumeQueues {
         topic.map_or(Position::ZERO, |&topic| state.deleted_below(topic, queue_id))
     }
 
+    /// See [`crate::Shard::may_have_deleted`].
+    pub(crate) fn may_have_deleted(&self, topic: &str, since: Position) -> bool {
+        self.deleted_at(topic, 0).max(self.state.borrow().released_below) > since
+    }
+
     /// Whether the queue was deleted after it had indexed the message at this position. The deletion itself may be
     /// released, but a queue indexes all its messages from the start of the log on.
     pub(crate) fn was_deleted_after(&self, topic: &str, queue_id: u32, position: Position) -> bool {

@@ -76,6 +76,12 @@ impl Shard {
         self.0.indexes.queues().deleted_at(topic, queue_id)
     }
 
+    /// Whether the log may have a deletion of this topic. The names of released topics are unknown.
+    #[must_use]
+    pub fn may_have_deleted(&self, topic: &str) -> bool {
+        self.0.indexes.queues().may_have_deleted(topic, self.log_start())
+    }
+
     /// The age that retention assumes for data with this store time; see [`crate::checkpointer::ages`]. `None` if the
     /// time is too far in the future to be valid.
     #[must_use]

@@ -10,6 +10,15 @@ use tests::harness::{Config, FlushMode, PortBlock, Separate, Setup};
 
 #[test]
 fn a_dead_letter_on_another_broker_counts_and_an_unchecked_broker_prevents_consumed() {
+    check_dead_letter_on_another_broker(true);
+}
+
+#[test]
+fn a_dead_letter_on_a_broker_without_the_topic_counts() {
+    check_dead_letter_on_another_broker(false);
+}
+
+fn check_dead_letter_on_another_broker(has_topic: bool) {
     let lines = "cores=1\nmappedFileSizeCommitLog=8388608";
     let servers = Separate::with(&Setup::new(FlushMode::Async).line(lines));
     let (namesrv, folder) = (servers.ports.namesrv_address(), tempfile::tempdir().unwrap());
@@ -23,7 +32,12 @@ fn a_dead_letter_on_another_broker_counts_and_an_unchecked_broker_prevents_consu
     until(&namesrv, "clusterList", |list| {
         list.contains("broker-a") && list.contains("broker-b")
     });
-    run("updateTopic -c DefaultCluster -t shop -r 1 -w 1").unwrap();
+    let hosts = if has_topic {
+        "-c DefaultCluster"
+    } else {
+        &format!("-b {home}")
+    };
+    run(&format!("updateTopic {hosts} -t shop -r 1 -w 1")).unwrap();
     run(&format!(
         "updateTopic -b {} -t %DLQ%orderly -r 1 -w 1",
         ports.broker_address()
@@ -33,7 +47,7 @@ fn a_dead_letter_on_another_broker_counts_and_an_unchecked_broker_prevents_consu
         run(&format!("updateSubGroup -c DefaultCluster -g {group}")).unwrap();
     }
     until(&namesrv, "topicRoute -t shop", |route| {
-        route.contains("broker-a") && route.contains("broker-b")
+        route.contains("broker-a") && route.contains("broker-b") == has_topic
     });
     until(&namesrv, "topicRoute -t %DLQ%orderly", |_route| true);
     let sent = json(run("sendMessage -t shop -p order -b broker-a"));
@@ -52,7 +66,8 @@ fn a_dead_letter_on_another_broker_counts_and_an_unchecked_broker_prevents_consu
         let queues = billing.queues("shop").await.unwrap();
         let queue = queues.iter().find(|queue| &*queue.broker_name == "broker-a").unwrap();
         billing.pull(queue, 0, &PullOptions::default()).await.unwrap();
-        for (broker, commit_offset) in [(&home, 1), (&ports.broker_address(), 0)] {
+        let other = ports.broker_address();
+        for (broker, commit_offset) in [(&home, 1)].into_iter().chain(has_topic.then_some((&other, 0))) {
             for group in ["billing", "orderly"] {
                 let header = UpdateConsumerOffsetRequest {
                     consumer_group: group.to_owned(),
@@ -87,7 +102,9 @@ fn a_dead_letter_on_another_broker_counts_and_an_unchecked_broker_prevents_consu
 
     drop(other);
     let unchecked = json(run(&command));
-    assert_eq!(verdicts(&unchecked), ["UNKNOWN", "UNKNOWN"], "{unchecked}");
+    assert_eq!(verdicts(&unchecked)[1], "UNKNOWN", "{unchecked}");
+    // Without the topic, the broker is unrelated to billing only while its routes are known.
+    assert!(!has_topic || verdicts(&unchecked)[0] == "UNKNOWN", "{unchecked}");
     assert_eq!(unchecked["warnings"][0]["brokerName"], "broker-b");
 }
 

@@ -6,13 +6,18 @@ use super::gaps::{Gap, Warning};
 use super::registry::{Entry, Run};
 use super::targets::{Broker, Targets};
 use super::time_text::local_with_millis;
+use super::topology::Topology;
+use bytes::Bytes;
 use clap::Args;
 use metadata::story::{Event, EventKind, GroupStory, Note, State, Story, Subject, Verdict};
 use protocol::header::query::GetMessageStoryRequest;
 use protocol::message::id::OffsetMessageId;
+use protocol::model::names::{dlq_topic, retry_topic};
 use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
 use protocol::user_text::shell_word;
 use runtime::Instant;
+use runtime::sync::join_all;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -160,7 +165,8 @@ impl MessageStory {
     async fn gather(&self, context: &Context, id: &str, began: Instant) -> Result<(Broker, Subject, Story), Error> {
         let (topic, mut header) = (self.topic.trim(), self.header());
         header.msg_id = Some(id.to_owned());
-        let targets = context.targets_of_topic(topic).await?;
+        let topology = Topology::read_if_provided(context).await?;
+        let targets = topology.of_topic(context, topic).await?;
         let find = async |broker: &Broker| {
             let mut header = header.clone();
             header.msg_id = own_id(&targets, broker, id).or(header.msg_id);
@@ -168,7 +174,6 @@ impl MessageStory {
         };
         let outcomes = targets.read(find).await;
         let (gaps, responses) = (outcomes.gaps(), outcomes.partial(context)?);
-        let has_others = responses.len() + gaps.len() > 1;
         let found = responses.into_iter();
         let mut found =
             Vec::from_iter(found.filter_map(|(broker, story)| Some((broker, story.message.clone()?, story))));
@@ -185,20 +190,9 @@ impl MessageStory {
             (header.cursor, header.scan_bytes) = (story.cursor.take(), (budget - story.scanned_bytes).try_into().ok());
             continue_with(&mut story, request(context, &home, &header).await?);
         }
-        if has_others && subject.state == State::Queued {
+        if subject.state == State::Queued && !story.groups.is_empty() {
             (header.msg_id, header.copies_since) = (subject.message_id.clone(), Some(subject.store_timestamp));
-            let of_other = async |broker: &Broker| match broker.name == home.name {
-                true => Ok(Story::default()),
-                false => request(context, broker, &header).await,
-            };
-            let outcomes = targets.read(of_other).await;
-            let is_partial = !outcomes.gaps().is_empty() || subject.message_id.is_none();
-            let others = outcomes.available(context).into_iter();
-            add_copies(
-                &mut story.groups,
-                others.flat_map(|(_broker, other)| other.groups),
-                is_partial,
-            );
+            add_remote_copies(context, (&topology, targets), &home, &header, &mut story.groups).await;
         }
         if story.omitted_groups > 0 {
             let text = format!(
@@ -220,13 +214,22 @@ fn own_id(targets: &Targets, broker: &Broker, id: &str) -> Option<String> {
 }
 
 async fn request(context: &Context, broker: &Broker, header: &GetMessageStoryRequest) -> Result<Story, Error> {
+    request_with(context, broker, header, Bytes::new()).await
+}
+
+async fn request_with(
+    context: &Context,
+    broker: &Broker,
+    header: &GetMessageStoryRequest,
+    body: Bytes,
+) -> Result<Story, Error> {
     let (address, code) = (&broker.address, RequestCode::GET_MESSAGE_STORY);
-    match context.client.invoke_for_body(address, code, header).await {
+    match context.client.invoke(address, code, header, body).await {
         Err(error) if is_unsupported(&error) => Err(Error::other(
             format!("broker {address} does not support message stories"),
             "upgrade it, or run `mqadmin queryMsgById`, which shows the status of online push consumers",
         )),
-        story => Ok(story?),
+        response => Ok(client::body_of(code, address, &response?)?),
     }
 }
 
@@ -259,8 +262,60 @@ fn continue_with(story: &mut Story, next: Story) {
     }
 }
 
-/// Adds the retries and dead letters on other brokers, where Java consumers may send their own copies.
-fn add_copies(groups: &mut [GroupStory], others: impl Iterator<Item = GroupStory>, is_partial: bool) {
+/// Adds the retries and dead letters on other brokers: Java consumers send their own copies to any broker with the
+/// group's retry topic. A deleted topic has no route, so the rest of the cluster is searched too, as far as it responds.
+async fn add_remote_copies(
+    context: &Context,
+    (topology, of_topic): (&Topology, Targets),
+    home: &Broker,
+    header: &GetMessageStoryRequest,
+    groups: &mut [GroupStory],
+) {
+    let holders = groups
+        .iter()
+        .map(|group| holders(context, topology, &of_topic, &group.consumer_group));
+    let holders = join_all(holders).await;
+    let cluster = topology.of_cluster(context, Some(&home.cluster));
+    let all = holders.iter().chain([&cluster]).flatten().cloned();
+    let others = all.fold(of_topic, Targets::and).without(&home.name);
+    let names = Vec::from_iter(groups.iter().map(|group| group.consumer_group.as_str()));
+    let names = Bytes::from(names.join("\n"));
+    let search = async |broker: &Broker| match header.msg_id {
+        Some(_) => request_with(context, broker, header, names.clone()).await,
+        None => Err(Error::other(
+            "the message has no unique ID by which to find its retries",
+            "check the consumer's log",
+        )),
+    };
+    let (responses, rest) = others.read(search).await.split();
+    let gaps = rest.gaps();
+    add_copies(groups, responses.into_iter().flat_map(|(_broker, other)| other.groups));
+    for (group, holders) in groups.iter_mut().zip(holders) {
+        let missing = match holders {
+            Ok(holders) => Vec::from_iter(gaps.iter().filter(|gap| holders.has(&gap.broker_name)).cloned()),
+            Err(error) => vec![Warning::new("name server", Gap::Unchecked, error.summary())],
+        };
+        for gap in missing {
+            group.doubt_consumption();
+            context.gaps.warn(gap);
+        }
+    }
+}
+
+/// The replica groups without which a group's verdict is unknown.
+async fn holders(context: &Context, topology: &Topology, of_topic: &Targets, group: &str) -> Result<Targets, Error> {
+    // The lookup of the message's topic has reported the groups that are down.
+    let (context, mut holders) = (&context.with_own_gaps(), of_topic.clone());
+    for topic in [retry_topic(group), dlq_topic(group)] {
+        match topology.of_topic(context, &topic).await {
+            Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => {}
+            hosts => holders = holders.and(hosts?),
+        }
+    }
+    Ok(holders)
+}
+
+fn add_copies(groups: &mut [GroupStory], others: impl Iterator<Item = GroupStory>) {
     let mut unchecked = Vec::new();
     for other in others {
         if other.note == Some(Note::RetriesUnchecked) {
@@ -279,7 +334,7 @@ fn add_copies(groups: &mut [GroupStory], others: impl Iterator<Item = GroupStory
     }
     for group in groups
         .iter_mut()
-        .filter(|group| is_partial || unchecked.contains(&group.consumer_group))
+        .filter(|group| unchecked.contains(&group.consumer_group))
     {
         group.doubt_consumption();
     }
@@ -382,7 +437,7 @@ fn note_text(note: Note) -> &'static str {
         Note::Reset => "a reset moved the group's offset past it",
         Note::Dropped => "it was delivered, and the broker gave up on it without an acknowledgement",
         Note::Uncommitted => "a consumer received it and may have processed it, but did not commit it",
-        Note::FiltersDiffered => "a consumer received it, but may have had another filter than its group",
+        Note::FiltersDiffered => "a consumer received it, but the broker could not confirm that consumer's filter",
         Note::Unrecorded => "the group has passed it, but the broker has no record of a delivery",
         Note::RetriesUnchecked => "the group has passed it, but its retries and dead letters could not all be checked",
         Note::Redelivered => "its dead letter was redelivered, but that copy was not found",

@@ -100,6 +100,17 @@ impl Targets {
         self
     }
 
+    /// Adds the groups that only `others` has.
+    pub(crate) fn and(mut self, mut others: Targets) -> Targets {
+        others.groups.retain(|group| !self.has(&group.data.broker_name));
+        self.groups.extend(others.groups);
+        self
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.groups.iter().any(|group| group.data.broker_name == name)
+    }
+
     pub(crate) fn without(mut self, name: &str) -> Targets {
         self.groups.retain(|group| group.data.broker_name != name);
         self

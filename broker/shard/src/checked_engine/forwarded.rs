@@ -63,6 +63,7 @@ impl CheckedEngine {
         fn delete_queues(topic: &str) -> Result<BatchId, AppendError>;
         fn delete_queue(queue: QueueSlot) -> Result<BatchId, AppendError>;
         fn deleted_at(topic: &str, queue_id: u32) -> Position;
+        fn may_have_deleted(topic: &str) -> bool;
         fn set_retention(retention: Retention);
         fn set_disk_share(share: Option<DiskShare>);
         fn set_limits(in_memory: TransferLimit, on_disk: TransferLimit);

@@ -16,6 +16,7 @@ use protocol::message::properties::names;
 use protocol::message::receipt::PopTopic;
 use protocol::message::record::RecordView;
 use protocol::model::{QueueId, QueueOffset, names as topics};
+use runtime::TimeSlice;
 use shard::checked_engine::WAITING_TOPICS;
 use shard::context::PerCore;
 use shard::core_shard::CoreShard;
@@ -347,7 +348,7 @@ async fn lite_copy(core: &Core, permit: &Permit<Arc<str>>, record: &RecordView<'
 }
 
 /// The log keeps the messages of a deleted topic, and a new topic with its name uses their queue offsets again.
-async fn state_in_queue(core: &Core, stored: Stored) -> Result<State, Error> {
+pub(super) async fn state_in_queue(core: &Core, stored: Stored) -> Result<State, Error> {
     let home = core.map.home(&stored.topic, stored.queue_id);
     let checked = core.call(core.map.core_of(home), move |core| async move {
         let engine = &core.shard(home).ok_or_else(Error::stopping)?.engine;
@@ -377,8 +378,7 @@ pub(super) async fn copies(core: &Core, origin: &Origin, groups: &[&str]) -> Vec
         let all = of_pops
             .into_iter()
             .chain([topics::retry_topic(group), topics::dlq_topic(group)]);
-        let existing = all.filter(|topic| core.tables.borrow().topic(topic).is_some());
-        owners.extend(existing.map(|topic| (topic, index)));
+        owners.extend(all.map(|topic| (topic, index)));
     }
     let (search, mut all) = (Arc::new((origin.clone(), owners)), Vec::new());
     all.resize_with(groups.len(), Copies::default);
@@ -412,7 +412,17 @@ type Search = (Origin, BTreeMap<String, usize>);
 /// dead letter that was redelivered to its topic has no group.
 async fn search_core(core: Rc<Core>, search: Arc<Search>, is_waiting: bool) -> Vec<(Option<usize>, Option<Stored>)> {
     let (origin, owners) = &*search;
-    let all_partial = || owners.values().map(|&index| (Some(index), None)).collect();
+    // The log and the key index keep the messages of a deleted topic.
+    let may_hold = |shard: &CoreShard, topic: &str| {
+        !shard.engine.slots_of(topic).is_empty() || shard.engine.may_have_deleted(topic)
+    };
+    let is_used = |topic: &str| {
+        core.tables.borrow().topic(topic).is_some() || core.own_shards().any(|shard| may_hold(shard, topic))
+    };
+    let all_partial = || {
+        let used = owners.iter().filter(|(topic, _index)| is_used(topic));
+        used.map(|(_topic, &index)| (Some(index), None)).collect()
+    };
     let Some(key) = origin.unique_id.as_deref().filter(|_id| has_key_index(&core)) else {
         return all_partial();
     };
@@ -420,9 +430,10 @@ async fn search_core(core: Rc<Core>, search: Arc<Search>, is_waiting: bool) -> V
         true => vec![topics::SCHEDULE_TOPIC, topics::TIMER_TOPIC],
         false => owners.keys().chain([&origin.topic]).map(String::as_str).collect(),
     };
-    let (mut found, mut inspected) = (Vec::new(), 0);
+    let (mut found, mut inspected, mut slice) = (Vec::new(), 0, TimeSlice::start());
     for shard in core.own_shards() {
-        for &topic in indexed.iter().filter(|topic| !shard.engine.slots_of(topic).is_empty()) {
+        for &topic in indexed.iter().filter(|topic| may_hold(shard, topic)) {
+            slice.step().await;
             let mut select = |record: &RecordView<'_>| {
                 inspected += 1;
                 let stored = Stored::of(record, is_waiting.then(|| is_pending(&core, shard, record)));
@@ -479,6 +490,7 @@ async fn may_miss(shard: &CoreShard, topic: &str, since_ms: i64) -> bool {
     }
     let mut queues = shard.engine.slots_of(topic).into_iter();
     shard.engine.log_start() > Position::ZERO
-        && queues.any(|queue| shard.engine.committed_queue_bounds(queue).min.0 > 0)
+        && (queues.any(|queue| shard.engine.committed_queue_bounds(queue).min.0 > 0)
+            || shard.engine.may_have_deleted(topic))
         && !matches!(shard.engine.earliest_store_time().await, Ok(Some(earliest_ms)) if earliest_ms <= since_ms)
 }
