@@ -158,7 +158,7 @@ const COMMANDS: &[Command] = &[
     read_only("lane-list", &["groupName"]),
     mutating("lane-open", &["groupName", "lane", "topic", "where", "clusterName"]),
     mutating("lane-close", &["lane"]),
-    mutating("topic-purge", &["topic", "before", "clusterName"]),
+    mutating("topic-purge", &["topic", "before", "clusterName", DRY_RUN]),
     mutating("broker-hand-over", &["brokerName", "brokerId"]),
     mutating("deleteTopic", &["clusterName", "topic"]),
     mutating(
@@ -185,7 +185,16 @@ const COMMANDS: &[Command] = &[
     mutating("message-send", &["topic", "body", "key", "tags", "broker", "uniqueId"]),
     mutating(
         "redeliver",
-        &["group", "msgId", "to-topic", "all", "again", "limit", "until"],
+        &[
+            "group",
+            "msgId",
+            "to-topic",
+            "all",
+            "again",
+            "limit",
+            "until",
+            "clusterName",
+        ],
     ),
 ];
 

@@ -82,15 +82,20 @@ async fn list(context: &Context, cluster: Option<&str>, more_stats: bool, out: &
     }
     context.warn_of_down_groups(cluster).await?;
     let mut verdict = Ok(());
+    let masters = rows.iter().filter(|row| row.broker_id == 0 && row.statistics.is_ok());
+    let served: Vec<String> = masters.map(|row| row.broker_name.clone()).collect();
     for row in rows {
+        let kind = if served.contains(&row.broker_name) {
+            Gap::Replica
+        } else {
+            Gap::Failed
+        };
         match row.statistics {
             Ok(_statistics) => {}
             Err(error) if !context.wants_document() => return Err(error),
             // Any user may list the brokers, and the row explains why it has no statistics.
             Err(error) if error.code() == Some(ResponseCode::NO_PERMISSION) => verdict = Err(Error::Reported),
-            Err(error) => context
-                .gaps
-                .fail(Warning::new(&row.broker_name, Gap::Failed, error.summary())),
+            Err(error) => context.gaps.fail(Warning::new(&row.broker_name, kind, error.summary())),
         }
     }
     verdict

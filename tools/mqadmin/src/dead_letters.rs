@@ -7,12 +7,11 @@ mod ledger;
 mod run;
 mod sender;
 
-use super::context::Context;
+use super::context::{Context, Target};
 use super::error::Error;
 use super::message_read::replicas::{self, Gap, Replica, Warning};
 use super::registry::{Entry, Run};
 use clap::{ArgAction, Args};
-use client::ReceivedMessage;
 use counts::{CountDeadLetters, DeadQueue};
 use ledger::Ledger;
 use metadata::intervals::Intervals;
@@ -32,7 +31,7 @@ pub(super) const COMMANDS: &[Entry] = &[
         "Redeliver dead letters to their consumer group",
         &[
             "-g Billing -i 7F00000100002A9F0000000000000000",
-            "-g Billing --all -o json",
+            "-g Billing --all -c DefaultCluster -o json",
             "-g Billing --all --again --to-topic",
         ],
     ),
@@ -60,6 +59,9 @@ pub(super) struct Redeliver {
     /// Redeliver all dead letters that were not redelivered before
     #[arg(long, conflicts_with = "ids", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = false, action = ArgAction::Set)]
     all: bool,
+    /// With --all, only the dead letters in this cluster [default: in all clusters]
+    #[arg(short, long = "clusterName", conflicts_with = "ids", value_name = "NAME")]
+    cluster_name: Option<String>,
     /// Also send the dead letters that were redelivered before; omit it when you repeat an interrupted run
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = false, action = ArgAction::Set)]
     again: bool,
@@ -107,7 +109,7 @@ impl Redeliver {
         // A wrong ID must fail before any send. The messages are fetched twice, because all of them may not fit in memory.
         for id in self.ids.iter().map(|id| id.trim()).filter(|id| !id.is_empty()) {
             let letter = replicas::by_offset_id(context, &topic, id).await?;
-            let (broker_name, master) = owner(context, &topic, &letter).await?;
+            let (broker_name, master) = replicas::owner(context, &topic, &letter).await?;
             let key = (broker_name, letter.queue_id);
             let (_ledger, offsets) = match ledgers.entry(key.clone()) {
                 Slot::Occupied(known) => known.into_mut(),
@@ -167,7 +169,7 @@ impl Redeliver {
 
     async fn send_all(&self, run: &mut Redelivery<'_>, group: &str) -> Result<(), Error> {
         let (context, mut planned) = (run.context, Vec::new());
-        for master in masters(context, group).await? {
+        for master in masters(context, group, self.cluster_name.as_deref()).await? {
             for mut queue in counts::queues(&context.client, &master.address, group).await? {
                 // Only the replica has the gaps that a broker does not list.
                 if queue.gaps == OffsetGaps::default() {
@@ -252,32 +254,14 @@ async fn send_queue(
     Ok(())
 }
 
-/// The name of the replica group that stores a dead letter, and the address of its master.
-async fn owner(context: &Context, topic: &str, letter: &ReceivedMessage) -> Result<(String, Option<String>), Error> {
-    let groups = context.admin.topic_route(topic).await?.broker_datas;
-    let addresses = || groups.iter().flat_map(|group| group.broker_addrs.values().cloned());
-    let mut address = letter.store_host.to_string();
-    // After a failover, the broker in the ID is no longer registered.
-    if groups.len() > 1 && !addresses().any(|known| known == address) {
-        let place = (letter.store_host, letter.physical_offset);
-        let copy = replicas::find_copy(context, topic, place, addresses()).await;
-        address = copy.map_or(address, |(found, _message)| found);
-    }
-    let is_owner = |known: &String| groups.len() == 1 || *known == address;
-    let owner = groups.iter().find(|group| group.broker_addrs.values().any(is_owner));
-    let owner = owner.ok_or_else(|| {
-        let cause = format!(
-            "the broker of dead letter {} is not registered",
-            super::message_text::offset_id(letter)
-        );
-        Error::other(cause, "wait until it has registered")
-    })?;
-    Ok((owner.broker_name.clone(), owner.broker_addrs.get(&0).cloned()))
-}
-
 /// Returns every master that has dead letters of the group. A slave cannot save the position.
-async fn masters(context: &Context, group: &str) -> Result<Vec<Rc<Replica>>, Error> {
-    let (masters, gaps) = replicas::select(context, &dlq_topic(group)).await?;
+async fn masters(context: &Context, group: &str, cluster: Option<&str>) -> Result<Vec<Rc<Replica>>, Error> {
+    let (mut masters, mut gaps) = replicas::select(context, &dlq_topic(group)).await?;
+    if let Some(cluster) = cluster {
+        let chosen = context.targets(&Target::Cluster(cluster.trim().to_owned())).await?;
+        masters.retain(|master| chosen.group(&master.broker_name).is_some());
+        gaps.retain(|gap| chosen.group(&gap.broker_name).is_some());
+    }
     if gaps.is_empty() {
         return Ok(masters);
     }

@@ -30,6 +30,8 @@ pub struct Warning {
 pub(crate) enum Gap {
     /// A replica group, or one of its brokers, returned no result.
     Failed,
+    /// The master responded, and only the part of another broker of its group is missing.
+    Replica,
     /// A slave was read, which may lack the newest data.
     Slave,
     /// The broker did not search all pending messages.
@@ -96,10 +98,10 @@ pub(crate) fn hides_absent_brokers() -> bool {
 
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let effect = if self.kind == Gap::Failed {
-            " is missing from the result"
-        } else {
-            ""
+        let effect = match self.kind {
+            Gap::Failed => " is missing from the result",
+            Gap::Replica => " has a replica that is missing from the result",
+            _ => "",
         };
         write!(f, "{}{effect}: {}", self.broker_name, self.detail)
     }

@@ -421,6 +421,7 @@ async fn show(
     let tracks = tracks(context, message).await;
     if context.wants_document() {
         let mut document = message_text::document(message, context.body_max);
+        document["brokerName"] = replicas::owner_name(context, message).await.into();
         // The message is still worth showing if its consumption status is unknown.
         document["tracksError"] = tracks.as_ref().err().map(Error::summary).into();
         document["tracks"] = json!(with_verdicts(context, message, tracks.unwrap_or_default()).await);

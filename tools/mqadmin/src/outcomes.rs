@@ -150,6 +150,22 @@ impl<T> Outcomes<T> {
         self.done
     }
 
+    /// Like [`Outcomes::available`], for a request to all brokers: a group whose master has responded is not missing.
+    pub(crate) fn available_replicas(self, context: &Context) -> Vec<(Broker, T)> {
+        for mut gap in self.missing.gaps() {
+            if self.has_master_of(&gap.broker_name) {
+                gap.kind = Gap::Replica;
+            }
+            context.gaps.warn(gap);
+        }
+        self.done
+    }
+
+    pub(crate) fn has_master_of(&self, group: &str) -> bool {
+        let mut brokers = self.done.iter().map(|(broker, _value)| broker);
+        brokers.any(|broker| broker.id == 0 && broker.name == group)
+    }
+
     /// For the checks after a successful change: warns of the `effect` of each missing value.
     pub(crate) fn unchecked(self, context: &Context, effect: &str) -> Vec<(Broker, T)> {
         for gap in self.missing.gaps() {

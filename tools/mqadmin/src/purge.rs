@@ -5,6 +5,7 @@ use super::error::{Error, is_unsupported};
 use super::registry::{Entry, Run};
 use super::targets::Broker;
 use super::time_text::{self, Doubt, Reading, local_with_offset};
+use super::topic_stats::TopicStats;
 use clap::Args;
 use protocol::header::topic::{PurgeTopicRequest, PurgeTopicResponse};
 use protocol::request_code::RequestCode;
@@ -29,6 +30,9 @@ pub(super) struct Purge {
     /// Only in this cluster [default: on all brokers of the topic]
     #[arg(short, long = "clusterName", value_name = "NAME")]
     cluster_name: Option<String>,
+    /// Only count the messages that would be purged
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// A time that was misread as a later one would purge messages that the operator wants to keep, and an earlier one
@@ -59,32 +63,60 @@ impl Run for Purge {
         let topic = self.topic.trim();
         let targets = context.targets_in(self.cluster_name.as_deref(), topic).await?;
         let outcomes = targets
-            .on_masters(async |master| self.purge_on(context, &master.address).await)
+            .on_masters(async |master| match self.dry_run {
+                true => self.count_on(context, &master.address).await,
+                false => self.purge_on(context, &master.address).await,
+            })
             .await;
         if outcomes.all_equal(&None) {
             let cause = format!("topic {topic} does not exist on the selected brokers");
             return Err(Error::other(cause, "`mqadmin topicList` lists the topics"));
         }
+        let verb = if self.dry_run { "would purge" } else { "purged" };
         let line = |master: &Broker, count: &Option<i64>| match count {
-            Some(count) => format!("{}: purged {count} messages of topic {topic}", master.name),
+            Some(count) => format!("{}: {verb} {count} messages of topic {topic}", master.name),
             None => String::new(),
         };
-        let done = outcomes.print(context, out, line)?.complete()?;
+        let outcomes = outcomes.print(context, out, line)?;
+        let done = match self.dry_run {
+            true => outcomes.required("the dry run is incomplete")?,
+            false => outcomes.complete()?,
+        };
         if context.wants_document() {
             let row = |(master, count): &(Broker, Option<i64>)| {
                 Some(json!({"brokerName": master.name, "purgedMessages": (*count)?}))
             };
             let brokers: Vec<_> = done.iter().filter_map(row).collect();
-            context.document(
-                out,
-                &json!({"topic": topic, "beforeTimestamp": self.before, "brokers": brokers}),
-            )?;
+            let mut document = json!({"topic": topic, "beforeTimestamp": self.before, "brokers": brokers});
+            if self.dry_run {
+                document["dryRun"] = true.into();
+            }
+            context.document(out, &document)?;
         }
         Ok(())
     }
 }
 
 impl Purge {
+    /// Returns what [`Purge::purge_on`] would.
+    async fn count_on(&self, context: &Context, broker: &str) -> Result<Option<i64>, Error> {
+        let topic = self.topic.trim();
+        let stats = match TopicStats::with_removed(&context.client, broker, topic).await {
+            Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => return Ok(None),
+            result => result?,
+        };
+        let mut count = 0_i64;
+        for (queue, bounds) in stats.table.offset_table {
+            let end = match self.before {
+                Some(time) => context.admin.search_offset(broker, topic, queue.queue_id, time).await?,
+                None => bounds.max_offset,
+            };
+            let hidden = bounds.min_offset..end.min(bounds.max_offset).max(bounds.min_offset);
+            count = count.saturating_add(stats.gaps.of(queue.queue_id).count(hidden));
+        }
+        Ok(Some(count))
+    }
+
     /// Returns the number of purged messages; `None` if the broker lacks the topic.
     async fn purge_on(&self, context: &Context, broker: &str) -> Result<Option<i64>, Error> {
         let header = PurgeTopicRequest {

@@ -108,14 +108,16 @@ fn count_since(all: &[Series], age_ms: i64) -> f64 {
 impl Run for Rates {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let read = async |broker: &Broker| self.of_broker(context, broker).await;
-        let outcomes = context
-            .targets(&Target::AllClusters)
-            .await?
-            .on_all_brokers(read)
-            .await
-            .permitted()?;
-        let (mut stored, mut delivered, missing) = (Vec::new(), Vec::new(), outcomes.missing());
-        for (_broker, [of_sends, of_reads]) in outcomes.available(context) {
+        let targets = context.targets(&Target::AllClusters).await?;
+        let outcomes = targets.on_all_brokers(read).await.permitted()?;
+        // A group whose master responds lacks only the brokers at these addresses.
+        let absent = |name: String| match targets.group(&name) {
+            Some(group) if outcomes.has_master_of(&name) => group.absent.clone(),
+            _ => vec![name],
+        };
+        let missing: Vec<String> = outcomes.missing().into_iter().flat_map(absent).collect();
+        let (mut stored, mut delivered) = (Vec::new(), Vec::new());
+        for (_broker, [of_sends, of_reads]) in outcomes.available_replicas(context) {
             stored.extend(of_sends);
             delivered.extend(of_reads);
         }

@@ -129,6 +129,10 @@ impl Targets {
         addresses.any(|known| known == address)
     }
 
+    pub(crate) fn group(&self, name: &str) -> Option<&Group> {
+        self.groups.iter().find(|group| group.data.broker_name == name)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }

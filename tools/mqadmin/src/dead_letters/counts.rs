@@ -22,6 +22,7 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::io::Write;
 use std::ops::Range;
 
@@ -174,13 +175,16 @@ impl Run for CountDeadLetters {
             .read(async |broker| self.of_broker(context, &broker.address).await)
             .await;
         let mut counts: BTreeMap<String, Count> = BTreeMap::new();
-        let mut redelivered = Vec::new();
-        for (group, queues) in parts.partial(context)?.into_iter().flat_map(|(_broker, groups)| groups) {
-            let count = counts.entry(group).or_default();
-            *count = count.with(&queues);
-            redelivered.extend(queues.iter().filter(|_queue| self.group.is_some()).map(|queue| {
-                json!({"brokerName": queue.id.broker_name, "queueId": queue.id.queue_id, "offsets": queue.redelivered})
-            }));
+        let (mut of_clusters, mut redelivered) = (BTreeMap::new(), Vec::new());
+        for (broker, groups) in parts.partial(context)? {
+            for (group, queues) in groups {
+                for count in [counts.entry(group), of_clusters.entry(broker.cluster.clone())].map(Entry::or_default) {
+                    *count = count.with(&queues);
+                }
+                redelivered.extend(queues.iter().filter(|_queue| self.group.is_some()).map(|queue| {
+                    json!({"brokerName": queue.id.broker_name, "queueId": queue.id.queue_id, "offsets": queue.redelivered})
+                }));
+            }
         }
         if let Some(group) = self.group.as_ref().filter(|_group| counts.is_empty()) {
             let cause = format!("consumer group {group} not found on any broker");
@@ -199,6 +203,8 @@ impl Run for CountDeadLetters {
             let mut document = json!({"groups": rows.collect::<Vec<_>>()});
             if self.group.is_some() {
                 document["redelivered"] = redelivered.into();
+                let row = |(name, count): (String, Count)| json!({"clusterName": name, "count": count.stored, "pending": count.pending});
+                document["clusters"] = of_clusters.into_iter().map(row).collect();
             }
             return context.document(out, &document);
         }

@@ -208,6 +208,39 @@ async fn at_offset_id(context: &Context, topic: &str, text: &str) -> Result<Rece
     Ok(copy.map_or(direct, |(_address, message)| Ok(message))?)
 }
 
+/// The name of the replica group that stores a message, and the address of its master.
+pub(crate) async fn owner(
+    context: &Context,
+    topic: &str,
+    message: &ReceivedMessage,
+) -> Result<(String, Option<String>), Error> {
+    let groups = context.admin.topic_route(topic).await?.broker_datas;
+    let addresses = || groups.iter().flat_map(|group| group.broker_addrs.values().cloned());
+    let mut address = message.store_host.to_string();
+    // After a failover, the broker in the ID is no longer registered.
+    if groups.len() > 1 && !addresses().any(|known| known == address) {
+        let place = (message.store_host, message.physical_offset);
+        let copy = find_copy(context, topic, place, addresses()).await;
+        address = copy.map_or(address, |(found, _message)| found);
+    }
+    let is_owner = |known: &String| groups.len() == 1 || *known == address;
+    let owner = groups.iter().find(|group| group.broker_addrs.values().any(is_owner));
+    let owner = owner.ok_or_else(|| {
+        let cause = format!(
+            "the broker of message {} is not registered",
+            crate::message_text::offset_id(message)
+        );
+        Error::other(cause, "wait until it has registered")
+    })?;
+    Ok((owner.broker_name.clone(), owner.broker_addrs.get(&0).cloned()))
+}
+
+/// Like [`owner`], for output that is useful without the name.
+pub(crate) async fn owner_name(context: &Context, message: &ReceivedMessage) -> Option<String> {
+    let found = owner(context, crate::message_text::real_topic(message), message).await;
+    found.ok().map(|(name, _master)| name)
+}
+
 /// Returns the first of these brokers that has the message with this host in its ID and this physical offset.
 pub(crate) async fn find_copy(
     context: &Context,

@@ -87,6 +87,10 @@ pub(super) struct Search {
 }
 
 impl Search {
+    fn is_preview(&self) -> bool {
+        !self.whole && self.body_from.is_none()
+    }
+
     fn describe(&self, context: &Context, message: &ReceivedMessage) -> Value {
         match (self.body_from, self.whole) {
             (Some(from), _) => message_text::body_part(message, from..from + BODY_PART),
@@ -112,7 +116,7 @@ impl Search {
             last = Some(place);
             if bodies.as_mut().is_none_or(|bodies| bodies.matches(&message)) {
                 let mut row = self.describe(context, &message);
-                if !self.whole && self.body_from.is_none() {
+                if self.is_preview() {
                     row["brokerName"] = broker_name.into();
                 }
                 let texts = ["body", "bodyBase64", "storedBodyBase64"]
@@ -147,7 +151,12 @@ impl Run for Search {
         {
             let found = replicas::by_offset_id(context, self.selection.topic.trim(), id).await;
             let prefix = format!("no message has the unique ID {id}, and as an offset message ID it was not found");
-            rows.push(self.describe(context, &found.map_err(|error| error.with_prefix(&prefix))?));
+            let message = found.map_err(|error| error.with_prefix(&prefix))?;
+            let mut row = self.describe(context, &message);
+            if self.is_preview() {
+                row["brokerName"] = replicas::owner_name(context, &message).await.into();
+            }
+            rows.push(row);
         }
         let cursor = last.filter(|_last| merge.has_more()).map(|place| place.to_string());
         if context.wants_document() {

@@ -141,7 +141,10 @@ impl Tail {
         for ((replica, queue_id, offsets), result) in reads.iter().zip(results.await) {
             match result {
                 Ok((from, rows)) => {
-                    messages.extend(rows);
+                    for mut row in rows {
+                        row["brokerName"] = replica.broker_name.as_str().into();
+                        messages.push(row);
+                    }
                     skipped += replica.skipped.of(*queue_id).count(offsets.start..from);
                     cursor
                         .entry(replica.broker_name.clone())
