@@ -9,10 +9,10 @@ import { redeliverAll, redeliverSelected } from "./redelivery.js";
 const DEAD = "%DLQ%";
 const REFRESH_MS = 5000;
 
-/** Resolves to the `count` of a group's dead letters, the number that is `pending` redelivery, and the `redelivered` offsets. */
+/** Resolves to the `count` of a group's dead letters, the number that is `pending` redelivery, the same for its `clusters`, and the `redelivered` offsets. */
 export async function deadLetterCounts(group) {
-  const { groups, redelivered } = await runQuery("group-dlq", { group });
-  return { ...groups[0], redelivered };
+  const { groups, clusters, redelivered } = await runQuery("group-dlq", { group });
+  return { ...groups[0], clusters, redelivered };
 }
 
 /** Lists the dead letters of a group or, if no group is given, the groups that have any. */

@@ -58,44 +58,58 @@ const accepts = (title, target, warnings) => new Promise((resolve) => {
   openDialog({ title, target, fields: warnings, danger: true, act: () => resolve(true) }).addEventListener("close", () => resolve(false));
 });
 
-const failureNotes = (error) => [errorNote(error), isUncertain(error) && el("p", { class: "note warn" }, t("There was no response, so the change may have been made nevertheless."))];
+const failureNotes = (error, mayHaveChanged) => [errorNote(error), mayHaveChanged && el("p", { class: "note warn" }, t("There was no response, so the change may have been made nevertheless."))];
 
 /**
  * Opens a form dialog, which stays open if its change fails.
  * - `target` lists the names and values of what it changes. If `confirmation` is set, the user must type it.
- * - `check(values)` resolves to warnings, which the user must accept with a button that is titled `anyway`.
+ * - `check(values, earlier)` resolves to warnings, which the user must accept with a button that is titled `anyway`.
  * - `act(values, earlier)` makes the change. If the same values have failed before, `earlier` has the broker's `time` of
  *   the first attempt, and whether any attempt `isUncertain`.
+ * - `wasDone(error, values)` resolves to whether the failure of a repeat shows that an uncertain attempt has made the change.
  * - `outcome(result, values)` returns the text that reports a success, or `{ warning }`.
- * - `done(result)` runs after a success. `reload` also runs after a failure, which may have made part of the change.
+ * - `done(result, values)` runs after a success. `reload` also runs after a failure, which may have made part of the change.
+ * The returned dialog has the method `earlierWith(values)`, for previews.
  */
-export function openDialog({ title, target = [], text, fields = [], confirmation, danger, check, anyway, act, outcome, done, reload }) {
+export function openDialog({ title, target = [], text, fields = [], confirmation, danger, check, anyway, act, wasDone, outcome, done, reload }) {
   const note = el("div"), page = location.hash;
   let isRunning = false, earlier;
   const typed = confirmation && el("input", { autocomplete: "off", input: () => enable() });
   const submitButton = el("button", { class: danger ? "danger" : "main", type: "submit" }, title);
   const cancel = el("button", { type: "button", click: () => dialog.close() }, t("Cancel"));
   const enable = () => { submitButton.disabled = isRunning || Boolean(typed && typed.value !== confirmation); };
+  const earlierWith = (values) => (earlier?.key === JSON.stringify(values) ? earlier : undefined);
+  const succeed = (heading, values, result, shown) => {
+    dialog.close();
+    if (location.hash === page) done?.(result, values);
+    if (shown) report(shown.warning ? "warn" : "good", heading, shown.warning ?? shown);
+  };
   const run = async (values) => {
     const chosen = values.clusterName ? [...target, [t("Cluster"), values.clusterName]] : target;
-    const heading = [title, ...chosen.map(([, value]) => value)].join(" · "), key = JSON.stringify(values), time = Date.now() + clockAheadMs;
-    if (earlier?.key !== key) earlier = undefined;
+    const heading = [title, ...chosen.map(([, value]) => value)].join(" · ");
+    let time;
+    earlier = earlierWith(values);
     try {
-      const warnings = await check?.(values) ?? [];
+      const warnings = await check?.(values, earlier) ?? [];
       if (!dialog.open) return;
       if (warnings.length > 0 && !await accepts(anyway, chosen, warnings)) return fill(note, errorNote(new Error(t("Nothing was changed."))));
       // The request cannot be taken back.
       fill(cancel, t("Close"));
-      const result = await act(values, earlier), shown = outcome?.(result, values);
-      dialog.close();
-      if (location.hash === page) done?.(result);
-      if (shown) report(shown.warning ? "warn" : "good", heading, shown.warning ?? shown);
+      time = Date.now() + clockAheadMs;
+      const result = await act(values, earlier);
+      succeed(heading, values, result, outcome?.(result, values));
     } catch (error) {
-      earlier = { key, time, ...earlier, isUncertain: earlier?.isUncertain || isUncertain(error) };
-      if (dialog.open) fill(note, failureNotes(error));
-      else report("bad", heading, failureNotes(error));
-      submitButton.scrollIntoView({ block: "nearest" });
-      if (!error.done?.length && !isUncertain(error)) return;
+      if (earlier?.isUncertain && await wasDone?.(error, values)) {
+        succeed(heading, values, undefined, t("The change was already made, probably by the earlier attempt."));
+      } else {
+        // A check that fails has changed nothing, and is no attempt.
+        const mayHaveChanged = Boolean(time) && isUncertain(error);
+        if (time) earlier = { key: JSON.stringify(values), time, ...earlier, isUncertain: earlier?.isUncertain || mayHaveChanged };
+        if (dialog.open) fill(note, failureNotes(error, mayHaveChanged));
+        else report("bad", heading, failureNotes(error, mayHaveChanged));
+        submitButton.scrollIntoView({ block: "nearest" });
+        if (!error.done?.length && !mayHaveChanged) return;
+      }
     }
     if (location.hash === page) reload?.();
   };
@@ -115,5 +129,5 @@ export function openDialog({ title, target = [], text, fields = [], confirmation
   enable();
   outcomes.querySelector(".outcome.good")?.remove();
   const dialog = showModal(title, form);
-  return dialog;
+  return Object.assign(dialog, { earlierWith });
 }

@@ -56,8 +56,11 @@ export function explained(original, general = undefined) {
 
 const kindsOf = (error) => (error.causes ?? []).map(({ text }) => explain(text).kind);
 
+/** Whether mqadmin has refused a change before its first write. */
+export const isUnchanged = (error) => Boolean(error.causes) && Boolean(error.message?.startsWith("nothing was changed"));
+
 /** Whether a change that has failed may have been made nevertheless. */
-export const isUncertain = (error) => error.status === 0 || kindsOf(error).includes("unanswered");
+export const isUncertain = (error) => error.status === 0 || (!isUnchanged(error) && kindsOf(error).includes("unanswered"));
 
 /** Whether a request has failed only because of the state of a server. */
 export const isOutage = (error) => kindsOf(error).length > 0 && kindsOf(error).every(Boolean);

@@ -24,7 +24,8 @@ function render() {
 
 /** Records the `ringmq-warnings` header of a response. */
 export function noteGaps(path, header) {
-  latest.set(path.split("?")[0], [...new URLSearchParams(header ?? "")]);
+  // A group whose master responds is not missing. The overview reports its other replicas, and the rate chart their part.
+  latest.set(path.split("?")[0], [...new URLSearchParams(header ?? "")].filter(([, kind]) => kind !== "replica"));
   render();
 }
 

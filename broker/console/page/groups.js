@@ -17,7 +17,7 @@ const REFRESH_MS = 5000;
 export function groups() {
   const filter = searchBox(t("Filter by name"), () => view.draw(0));
   const view = groupList(() => ({ filter: filter.value }));
-  const create = action(t("New group"), () => createDialog("group", t("New group"), (result) => { location.hash = link("group", JSON.parse(result).name); }), "main");
+  const create = action(t("New group"), () => createDialog("group", t("New group"), (_result, { group }) => { location.hash = link("group", group.trim()); }), "main");
   const bar = el("div", { class: "bar" }, filter, el("span", { class: "fill" }), action(t("Refresh"), () => view.draw()), create);
   return { node: el("div", {}, el("h1", {}, t("Consumer groups")), section("", bar, view.node)), title: t("Consumer groups") };
 }

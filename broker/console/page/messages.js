@@ -59,7 +59,8 @@ function find({ topic, by, ...values }) {
 
 export function message(topic, id) {
   const facts = (one) => pairs([
-    [t("Topic"), el("a", { href: link("topic", topicOf(one)) }, topicOf(one))], [t("Queue"), one.waiting ? "" : `${one.queueId}, ${t("offset")} ${number(one.queueOffset)}`],
+    [t("Topic"), el("a", { href: link("topic", topicOf(one)) }, topicOf(one))], [t("Broker"), one.brokerName ?? "–"],
+    [t("Queue"), one.waiting ? "" : `${one.queueId}, ${t("offset")} ${number(one.queueOffset)}`],
     [t("Message ID"), el("code", {}, storedText(one.messageId ?? "–"))], [t("Offset message ID"), el("code", {}, one.offsetMessageId)],
     [t("Keys"), one.keys ?? "–"], [t("Tag"), one.tags ?? "–"], [t("Retries"), number(one.reconsumeTimes)],
   ]);

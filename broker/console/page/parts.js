@@ -1,6 +1,6 @@
 // Shared UI components. All cluster data is inserted as text nodes, so it is never interpreted as markup.
 import { t, language } from "./words.js";
-import { explain, denialIn } from "./explain.js";
+import { explain, denialIn, isOutage, isUnchanged } from "./explain.js";
 
 export { action, openDialog } from "./dialogs.js";
 
@@ -28,10 +28,19 @@ export function fill(into, ...parts) {
   put(into, parts);
 }
 
-/** Runs of characters that are invisible or move other text, and spaces that are not single ones between words. The joiner in an emoji is visible. */
-const HIDDEN = /((?:(?! |(?<=[\p{Emoji_Presentation}\uFE0F])\u200D)[\p{Cc}\p{Cf}\p{Z}])+|^ +|(?<! ) +$| {2,})/u;
+/** A character that is invisible or moves other text. The blank Braille pattern is in none of the classes. */
+const INVISIBLE = /[\p{Cc}\p{Cf}\p{Z}\p{Default_Ignorable_Code_Point}\u2800]/u.source;
+/** Those that are a visible part of an emoji: a presentation selector, that of a keycap, a joiner, and the tags of a flag. */
+const IN_EMOJI = [
+  /(?<=\p{Extended_Pictographic})[\uFE0E\uFE0F]/u,
+  /(?<=[\d#*])\uFE0F\u20E3/u,
+  /(?<=[\p{Extended_Pictographic}\p{Emoji_Modifier}]\uFE0F?)\u200D\p{Extended_Pictographic}/u,
+  /(?<=\u{1F3F4}[\u{E0061}-\u{E007A}]{0,5})[\u{E0061}-\u{E007A}]{0,5}\u{E007F}/u,
+].map(({ source }) => source).join("|");
+/** Runs of invisible characters, and spaces that are not single ones between words. */
+const HIDDEN = new RegExp(`((?:(?=${INVISIBLE})(?! |${IN_EMOJI})[^])+|^ +|(?<! ) +$| {2,})`, "u");
 /** In a block, line breaks and indentation show themselves, except at its ends. */
-const HIDDEN_IN_BLOCK = /((?:(?![\n\t ]|(?<=[\p{Emoji_Presentation}\uFE0F])\u200D)[\p{Cc}\p{Cf}\p{Z}])+|^[\n\t ]+|(?<![\n\t ])[\n\t ]+$)/u;
+const HIDDEN_IN_BLOCK = new RegExp(`((?:(?=${INVISIBLE})(?![\\n\\t ]|${IN_EMOJI})[^])+|^[\\n\\t ]+|(?<![\\n\\t ])[\\n\\t ]+$)`, "u");
 /** Browsers lay out a text with more marks very slowly. The rest is still exact, in a block of its own. */
 const MARKS_MAX = 300;
 const SIGNS = { " ": "·", "\t": "⇥", "\n": "↵" };
@@ -168,7 +177,9 @@ export function causeLines(causes, general = undefined) {
 /** Shows an error in the page's language. An error without `causes` is the page's own, and already translated. */
 export function errorNote(error) {
   const done = [...new Set(error.done ?? [])];
+  const remedy = error.fix?.startsWith("start the missing brokers") ? t("Start or retire the missing brokers, and repeat it.") : t("Correct the cause, and repeat it.");
   return el("div", { class: "note bad", role: "alert" }, error.causes ? causeLines(error.causes) : error.message,
+    isUnchanged(error) && isOutage(error) && el("span", { class: "fix" }, t("Nothing was changed."), " ", remedy),
     done.length > 0 && el("span", { class: "fix" }, t("The change was made only on {servers}. Correct the cause, and repeat it.", { servers: done.join(", ") })));
 }
 

@@ -38,6 +38,7 @@ export const quotas = (options) => ofCluster("quotas", t("Quotas"), options, (cl
     fields: [scope(row)],
     danger: true,
     act: (values) => change("quota-delete", select(row, values)),
+    wasDone: (error) => /^no broker has such a quota/.test(error.message),
     outcome: () => t("It was deleted."),
     reload: load,
   });

@@ -1,8 +1,9 @@
 // Redelivers selected dead letters of a group, or all in batches. The brokers record each, so any browser can continue.
-import { el, fill, number, openDialog, errorNote, loadingNote, action } from "./parts.js";
+import { el, fill, pairs, number, openDialog, errorNote, loadingNote, action } from "./parts.js";
 import { t } from "./words.js";
 import { change, ApiError } from "./ask.js";
 import { isUncertain } from "./explain.js";
+import { clusterField } from "./settings.js";
 import { warningNotes } from "./results.js";
 import "./words-dead.js";
 
@@ -67,7 +68,7 @@ async function sendBatches(run, { again, ...options }, onBatch) {
   } while (run.remaining > 0 && !run.isStopped);
 }
 
-const progressText = ({ sent, repeated, skipped, remaining }) => `${t("Redelivered:")} ${number(sent)} / ${number(sent + repeated + skipped + remaining)}`;
+const progressText = ({ clusterName, sent, repeated, skipped, remaining }) => `${clusterName} · ${t("Redelivered:")} ${number(sent)} / ${number(sent + repeated + skipped + remaining)}`;
 
 function outcome(run, error) {
   const isDone = !error && run.remaining === 0;
@@ -80,6 +81,12 @@ function outcome(run, error) {
     error && errorNote(error),
   ];
 }
+
+/** The parts of the dialog that depend on the counts of the chosen cluster. */
+const effectFields = ({ count, pending }) => [
+  el("div", { class: "note effect" }, pairs([[t("Left to redeliver"), number(pending)]])),
+  count > pending && checkbox("again", `${t("Also send those that were redelivered before:")} ${number(count - pending)}`, pending === 0),
+];
 
 /** The counts of a group's dead letters, which `loadCounts` resolves to, and the button that redelivers them. `onCounts` gets the latest. */
 export function redeliverAll(group, loadCounts, onCounts) {
@@ -95,7 +102,7 @@ export function redeliverAll(group, loadCounts, onCounts) {
   const stop = () => { if (run) run.isStopped = true; };
   const start = async (options, remaining) => {
     if (run) return;
-    run = { sent: 0, repeated: 0, skipped: 0, warnings: [], remaining };
+    run = { clusterName: options.clusterName, sent: 0, repeated: 0, skipped: 0, warnings: [], remaining };
     const bar = el("progress", { "aria-label": t("Redeliver all") }), text = el("span", {}, progressText(run));
     const stopButton = el("button", { click: () => { stop(); fill(stopButton, t("Stopping…")); } }, t("Stop"));
     fill(status, el("div", { class: "bar" }, bar, text, stopButton));
@@ -112,14 +119,19 @@ export function redeliverAll(group, loadCounts, onCounts) {
     refresh();
   };
   const button = action(t("Redeliver all"), async () => {
-    const { count, pending } = await loadCounts();
+    const known = (await loadCounts()).clusters.filter(({ count }) => count > 0);
+    const cluster = clusterField(known.map(({ clusterName }) => clusterName)), effect = el("div");
+    const chosen = () => known.find(({ clusterName }) => clusterName === cluster.control.value);
+    const draw = () => fill(effect, chosen() && effectFields(chosen()));
+    cluster.addEventListener("change", draw);
+    draw();
     openDialog({
       title: t("Redeliver all"),
-      target: [[t("Group"), group], [t("Left to redeliver"), number(pending)]],
+      target: [[t("Group"), group]],
       text: `${effectText()} ${t("Leaving this page stops the redelivery.")}`,
-      fields: [toTopicField(), count > pending && checkbox("again", `${t("Also send those that were redelivered before:")} ${number(count - pending)}`, pending === 0)],
+      fields: [cluster, effect, toTopicField()],
       act: (values) => values,
-      done: ({ toTopic, again }) => start({ group, "to-topic": Boolean(toTopic), again: Boolean(again) }, again ? count : pending),
+      done: ({ clusterName, toTopic, again }) => start({ group, clusterName, "to-topic": Boolean(toTopic), again: Boolean(again) }, chosen()[again ? "count" : "pending"]),
     });
   }, "main");
   refresh();

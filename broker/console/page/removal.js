@@ -51,16 +51,28 @@ export async function deleteDialog(kind, name, reload) {
   });
 }
 
+const purgedCount = (result) => number(JSON.parse(result).brokers.reduce((all, row) => all + row.purgedMessages, 0));
+
 export async function purgeDialog(topic, reload) {
   const { parts } = await inCluster("topic", topic, [[t("Messages retained"), topic]]);
-  openDialog({
+  const time = el("input", { name: "at", type: "datetime-local", step: 1, max: localNow(3600000) }), older = el("div", { role: "status" });
+  let latest = 0;
+  const countOlder = async () => {
+    const own = ++latest, { at, clusterName } = Object.fromEntries(new FormData(time.form));
+    const show = (count) => own === latest && fill(older, el("div", { class: "note warn effect" }, pairs([[t("Messages that would be purged"), count]])));
+    if (!at || !clusterName) return fill(older);
+    show(t("Loading…"));
+    show(await change("topic-purge", { topic, clusterName, before: new Date(at).getTime(), "dry-run": true }).then(purgedCount, () => t("unknown")));
+  };
+  const dialog = openDialog({
     ...parts,
     title: t("Purge topic"),
     text: t("No consumer will receive these messages again. This frees no disk space, and cannot be undone."),
-    fields: [parts.fields, field(t("Only messages stored before (empty for all)"), el("input", { name: "at", type: "datetime-local", step: 1, max: localNow(3600000) }))],
+    fields: [parts.fields, field(t("Only messages stored before (empty for all)"), time), older],
     // A repeat keeps the messages that have arrived since the first attempt.
     act: ({ at, clusterName }, earlier) => change("topic-purge", { topic, clusterName, before: at ? new Date(at).getTime() : earlier?.time }),
-    outcome: (result) => t("Messages purged: {count}", { count: number(JSON.parse(result).brokers.reduce((all, row) => all + row.purgedMessages, 0)) }),
+    outcome: (result) => t("Messages purged: {count}", { count: purgedCount(result) }),
     reload,
   });
+  dialog.addEventListener("input", ({ target }) => target.name && countOlder());
 }

@@ -51,7 +51,7 @@ export async function resetDialog(group, { topics, queue }, reload) {
   const preview = async () => {
     const values = () => Object.fromEntries(new FormData(to.form)), asked = JSON.stringify(values());
     if (!to.form.reportValidity()) return;
-    const shown = await run(values(), { isDry: true }).then(effectText, errorNote);
+    const shown = await run(values(), { earlier: dialog.earlierWith(values()), isDry: true }).then(effectText, errorNote);
     // The counts of another target would mislead.
     if (asked === JSON.stringify(values())) fill(effect, shown);
   };
@@ -63,7 +63,7 @@ export async function resetDialog(group, { topics, queue }, reload) {
       : t("All consumers of the group resume from this position. Later messages are redelivered; earlier messages are skipped."),
     fields: [scope, field(t("Reset to"), to), detail, el("button", { type: "button", click: preview }, t("Preview")), effect],
     danger: true,
-    check: (values) => warnings(run(values, { isDry: true })),
+    check: (values, earlier) => warnings(run(values, { earlier, isDry: true })),
     anyway: t("Reset anyway"),
     act: (values, earlier) => run(values, { earlier }),
     outcome: ({ offsets }, { topic }) => (queue

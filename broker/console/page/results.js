@@ -23,6 +23,7 @@ export function rowTable(rows, selectBox, whenEmpty = t("No message was found.")
     [t("Stored"), stored, "time"],
     [t("Keys"), (row) => row.keys ?? "–"],
     [t("Tag"), (row) => row.tags ?? "–"],
+    [t("Broker"), (row) => row.brokerName ?? "–"],
     [t("Queue"), (row) => (row.waiting ? "–" : row.queueId), "n"],
     [t("Offset"), (row) => (row.waiting ? "–" : number(row.queueOffset)), "n"],
     [t("Body"), bodyPreview],

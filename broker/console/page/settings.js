@@ -3,7 +3,7 @@
 import { el, fill, field, choice, pairs, number, storedText, errorNote, causeLines } from "./parts.js";
 import { openDialog } from "./dialogs.js";
 import { t } from "./words.js";
-import { runQuery, change, clusters } from "./ask.js";
+import { runQuery, change, clusters, brokers as allBrokers } from "./ask.js";
 import { parseExact, stringifyExact } from "./exact.js";
 
 const yesOrNo = () => [[true, t("yes")], [false, t("no")]];
@@ -161,6 +161,12 @@ function saving(command, optionsOf) {
   return { check, anyway: t("Save anyway"), act: (values) => change(command, optionsOf(values)), outcome };
 }
 
+/** Whether every replica group of a cluster has this topic or group. */
+async function existsIn(cluster, kind, name) {
+  const [settings, all] = await Promise.all([loadSettings(kind, name), allBrokers()]);
+  return all.every(({ clusterName, brokerName }) => clusterName !== cluster || settings.some((row) => row.brokerName === brokerName && row.config));
+}
+
 export async function createDialog(kind, title, done) {
   const fields = FIELDS[kind]();
   const { node, edits } = editor(kind, fields, [{ attributes: {}, ...Object.fromEntries(fields.map(([key, , , initial]) => [key, initial])) }]);
@@ -169,6 +175,7 @@ export async function createDialog(kind, title, done) {
     text: t("It is created on every master of the cluster."),
     fields: [field(t("Name"), el("input", { name: kind, required: true })), clusterField(await clusters()), node],
     ...saving(`${kind}-add`, (values) => ({ name: values[kind], clusterName: values.clusterName, ...edits() })),
+    wasDone: (error, values) => / already exists on /.test(error.message) && existsIn(values.clusterName, kind, values[kind]).catch(() => false),
     done,
   });
 }

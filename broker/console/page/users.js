@@ -96,6 +96,7 @@ export function user(clusterName, username) {
     confirmation: username,
     danger: true,
     act: () => change("deleteUser", { clusterName, username }),
+    wasDone: (error) => error.message === `user ${username} does not exist`,
     outcome: () => t("It was deleted."),
     reload: load,
     done: () => { location.hash = link("users", { cluster: clusterName }); },
@@ -132,6 +133,7 @@ export function user(clusterName, username) {
     text: decision === "Deny" ? t("The user gains whatever its other rules allow on this resource.") : t("The user loses this access, unless another rule allows it."),
     danger: true,
     act: () => change("deleteAcl", { clusterName, subject, resources: resource }),
+    wasDone: (error) => / has no rule for /.test(error.message),
     outcome: () => t("It was deleted."),
     reload: load,
   });

@@ -35,7 +35,7 @@ export const CAUSES = [
   ["no broker is registered at {addresses}", "The broker at {addresses} is down.", "位于 {addresses} 的 Broker 已停止。", "unavailable"],
   ["no broker is registered", "No broker is registered.", "没有已注册的 Broker。", "unavailable"],
   ["the master is unavailable; slave {address} may lag", "Its master is unavailable, and the slave {address} may lag.", "其主节点不可用，从节点 {address} 的数据可能滞后。", "unavailable"],
-  ["nothing was changed: {broker} has no master", "Nothing was changed, because {broker} has no master.", "{broker} 没有主节点，未做任何更改。", "unavailable"],
+  ["nothing was changed: {broker} has no master", "{broker} has no master.", "{broker} 没有主节点。", "unavailable"],
   ["it has no master", "It has no master.", "没有主节点。", "unavailable"],
   ["no master of {broker} is registered", "{broker} has no master.", "{broker} 没有主节点。", "unavailable"],
   ["this broker is not the master", "The master has changed. Try again.", "主节点已变更，请重试。", "unavailable"],

@@ -6,7 +6,7 @@ const { deepEqual: equal, match, doesNotMatch } = require('node:assert/strict');
 const { execFileSync } = require('node:child_process');
 const fs = require('node:fs');
 const path = require('node:path');
-const { options, mqadmin, cause, open, go, checkLayout, everyPage, confirmChange } = require('./browser.cjs');
+const { options, mqadmin, cause, open, go, checkLayout, everyPage, confirmChange, submitAndLoseResponse } = require('./browser.cjs');
 const { Remoting } = require('./remoting.cjs');
 
 /** Options, commands and request codes. */
@@ -28,12 +28,6 @@ const inCluster = (cluster, name) => async (dialog) => {
   await dialog.locator('[name=clusterName]').selectOption(cluster);
   await dialog.locator('input:not([name])').fill(name);
 };
-
-/** Lets the next request for a change reach the broker, and loses its response. */
-const loseResponse = (page) => page.route('**/api/do/*', async (route) => {
-  await route.fetch();
-  await route.abort();
-}, { times: 1 });
 
 async function an_action_changes_one_cluster_that_has_its_target() {
   await createTopic('orders', 'east', 'west');
@@ -106,25 +100,102 @@ async function a_send_reports_that_no_slave_has_the_message() {
 async function a_repeat_after_a_lost_response_does_no_more() {
   await createTopic('repeats', 'east');
   const [page, seen] = await open(1400, 'en');
-  const attempt = async () => {
-    await loseResponse(page);
-    await submit(page);
-    await page.locator('dialog').getByText('may have been made').waitFor();
-  };
   await go(page, 'topic/repeats');
   await button(page, 'Send a message').click();
   await page.locator('[name=body]').fill('once');
-  await attempt();
+  await submitAndLoseResponse(page);
   await submit(page);
   match(await outcome(page, 'warn'), /not sent again/);
   equal(await counts('repeats'), { 'broker-a': 1 });
   await button(page, 'Purge').click();
   await inCluster('east', 'repeats')(page.locator('dialog'));
-  await attempt();
+  await submitAndLoseResponse(page);
   await send('repeats', 'broker-a');
   await submit(page);
   match(await outcome(page, 'good'), /Messages purged: 0/);
   equal(await counts('repeats'), { 'broker-a': 1 });
+  await seen.close();
+}
+
+async function a_repeated_creation_reports_its_own_success() {
+  const [page, seen] = await open(1400, 'en');
+  const fillForm = async (kind) => {
+    await go(page, `${kind}s`);
+    await button(page, `New ${kind}`).click();
+    await page.locator(`dialog [name=${kind}]`).fill('twice');
+    await page.locator('[name=clusterName]').selectOption('west');
+  };
+  for (const kind of ['topic', 'group']) {
+    await fillForm(kind);
+    await submitAndLoseResponse(page);
+    await submit(page);
+    match(await outcome(page, 'good'), /already made/);
+    await fillForm(kind);
+    await submit(page);
+    match(await page.locator('dialog [role=alert]').innerText(), /twice already exists/);
+    await page.keyboard.press('Escape');
+  }
+  await seen.close();
+}
+
+async function a_repeated_reset_previews_the_end_of_its_first_attempt() {
+  await send('orders', 'broker-a');
+  const [page, seen] = await open(1400, 'en');
+  await go(page, 'group/billing');
+  await button(page, 'Reset offsets').click();
+  await page.locator('[name=clusterName]').selectOption('east');
+  await page.locator('[name=to]').selectOption('now');
+  await submit(page);
+  await button(page, 'Reset anyway').waitFor();
+  await submitAndLoseResponse(page);
+  await send('orders', 'broker-a');
+  await button(page, 'Preview').click();
+  match(await page.locator('dialog [role=status]', { hasText: 'skipped' }).innerText(), /skipped: 0$/);
+  await submit(page);
+  match(await outcome(page, 'good'), /were reset: 1/);
+  await seen.close();
+}
+
+async function a_purge_counts_only_the_messages_before_its_time() {
+  await createTopic('aged', 'east');
+  for (let sent = 0; sent < 3; sent += 1) await send('aged', 'broker-a');
+  const [page, seen] = await open(360, 'en');
+  await go(page, 'topic/aged');
+  await button(page, 'Purge').click();
+  await page.locator('[name=at]').fill('2020-01-01T00:00');
+  await page.locator('.effect', { hasText: /would be purged\s*0$/ }).waitFor();
+  await checkLayout(page, 'purge-before');
+  equal(seen.changes, []);
+  const [newest] = (await json('message search', '-t', 'aged')).messages;
+  for (const [more, left] of [[['--dry-run'], 3], [[], 1]]) {
+    const { brokers } = await json('topic purge', '-t', 'aged', '--before', String(newest.storeTimestamp), ...more);
+    equal([brokers[0].purgedMessages, await counts('aged')], [2, { 'broker-a': left }]);
+  }
+  await seen.close();
+}
+
+async function dead_letters_name_their_broker_and_are_redelivered_in_one_cluster() {
+  await createTopic('%DLQ%billing', 'west');
+  for (const broker of ['broker-c', 'broker-c']) await send('%DLQ%billing', broker);
+  const [page, seen] = await open(800, 'en');
+  const brokers = () => page.locator('td[data-name=Broker]').allTextContents();
+  await go(page, 'dead/billing');
+  equal(await brokers(), ['broker-c', 'broker-c', 'broker-a']);
+  await button(page, 'Redeliver all').click();
+  await page.locator('[name=clusterName]:invalid').waitFor();
+  await page.locator('[name=clusterName]').selectOption('east');
+  match(await page.locator('.effect').innerText(), /Left to redeliver\s+1$/);
+  await submit(page);
+  await page.getByText('east · Redelivered: 1 / 1 · Finished.').waitFor();
+  equal((await json('group dlq', '-g', 'billing')).clusters, [{ clusterName: 'east', count: 1, pending: 0 }, { clusterName: 'west', count: 2, pending: 2 }]);
+  const [{ offsetMessageId }] = (await json('message search', '-t', '%DLQ%billing')).messages;
+  await go(page, `messages?topic=%25DLQ%25billing&by=id&id=${offsetMessageId}`);
+  equal(await brokers(), ['broker-c']);
+  await page.locator('td a').click();
+  equal(await page.locator('dt:text-is("Broker") + dd').innerText(), 'broker-c');
+  await go(page, 'tail/orders');
+  await send('orders', 'broker-a');
+  await page.locator('td[data-name=Broker]', { hasText: 'broker-a' }).first().waitFor();
   await seen.close();
 }
 
@@ -201,6 +272,17 @@ async function a_change_that_misses_a_broker_names_both() {
   await seen.close();
 }
 
+async function a_change_that_needs_a_missing_broker_reports_that_it_did_nothing() {
+  const [page, seen] = await open(800, 'en');
+  await go(page, 'topics');
+  await button(page, 'New topic').click();
+  await page.locator('[name=topic]').fill('refused');
+  await page.locator('[name=clusterName]').selectOption('west');
+  await submit(page);
+  match(await page.locator('dialog [role=alert]').innerText(), /^broker-c: .*\nNothing was changed\. Start or retire the missing brokers/);
+  await seen.close();
+}
+
 async function pages_fit_while_a_broker_is_down() {
   const pages = { overview: '', topics: 'topics', topic: 'topic/orders', groups: 'groups', group: 'group/billing', letters: 'dead/billing', clients: 'clients', replicas: 'replicas' };
   await everyPage('down', options.brief ? { group: pages.group } : pages, true);
@@ -212,6 +294,9 @@ async function pages_fit_while_a_broker_is_down() {
 
 module.exports = [
   an_action_changes_one_cluster_that_has_its_target, a_reset_and_a_deletion_of_a_group_say_what_is_lost, a_send_reports_that_no_slave_has_the_message,
-  a_repeat_after_a_lost_response_does_no_more, a_closed_dialog_sends_nothing_more_and_reports_what_it_has_sent, errors_are_translated_and_appear_once,
-  every_translated_cause_is_in_the_sources, a_change_that_misses_a_broker_names_both, pages_fit_while_a_broker_is_down,
+  a_repeat_after_a_lost_response_does_no_more, a_repeated_creation_reports_its_own_success, a_repeated_reset_previews_the_end_of_its_first_attempt,
+  a_purge_counts_only_the_messages_before_its_time, dead_letters_name_their_broker_and_are_redelivered_in_one_cluster,
+  a_closed_dialog_sends_nothing_more_and_reports_what_it_has_sent, errors_are_translated_and_appear_once,
+  every_translated_cause_is_in_the_sources, a_change_that_misses_a_broker_names_both,
+  a_change_that_needs_a_missing_broker_reports_that_it_did_nothing, pages_fit_while_a_broker_is_down,
 ];

@@ -170,6 +170,19 @@ async function confirmChange(page, seen, button, fill, anyway) {
   check(seen.changes.length === 1, `${button} made ${seen.changes.length} changes`);
 }
 
+/** Submits the open dialog, lets its change reach the broker, and loses the response. */
+async function submitAndLoseResponse(page) {
+  const lose = async (route) => {
+    if (route.request().postDataJSON()['dry-run']) return route.continue();
+    await route.fetch();
+    await route.abort();
+  };
+  await page.route('**/api/do/*', lose);
+  await page.locator('dialog button[type=submit]').last().click();
+  await page.locator('dialog').getByText('may have been made').waitFor();
+  await page.unroute('**/api/do/*', lose);
+}
+
 async function launch() {
   browser = await chromium.launch({
     executablePath: browserPath(),
@@ -178,4 +191,4 @@ async function launch() {
   return browser;
 }
 
-module.exports = { LIMIT_MS, WIDTHS, MARKUP, options, check, mqadmin, cause, launch, open, go, settle, faults, checkLayout, everyPage, confirmChange };
+module.exports = { LIMIT_MS, WIDTHS, MARKUP, options, check, mqadmin, cause, launch, open, go, settle, faults, checkLayout, everyPage, confirmChange, submitAndLoseResponse };

@@ -85,6 +85,14 @@ async function stored_text_is_exact_and_its_whitespace_is_visible() {
   equal(await value.innerText(), note);
   equal(await value.locator('.mark').evaluateAll((marks) => marks.map((mark) => mark.dataset.signs)), ['·', '··', '⇥', '↵', '‹202E›', '·']);
   await checkLayout(page, 'whitespace');
+  const signs = (text, isBlock) => page.evaluate(async (given) => {
+    const marks = (await import('./parts.js')).storedText(...given).querySelectorAll('.mark');
+    return [...marks].map((mark) => mark.dataset.signs).join('');
+  }, [text, isBlock]);
+  for (const isBlock of [false, true]) {
+    equal(await signs('a\u3164b\ufe0f\u200dc\u2800d\u034f1\ufe0f😀\u200d.\u{e0067}', isBlock), '‹3164›‹FE0F›‹200D›‹2800›‹034F›‹FE0F›‹200D›‹E0067›');
+    equal(await signs('❤️ 1️⃣ 👨‍👩‍👧 👩🏽‍💻 🏳️‍🌈 🤷‍♂️ 🇨🇳 🏴\u{e0067}\u{e0062}\u{e0073}\u{e0063}\u{e0074}\u{e007f}', isBlock), '');
+  }
   await seen.close();
 }
 

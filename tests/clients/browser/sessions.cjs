@@ -2,7 +2,7 @@
 'use strict';
 
 const { deepEqual: equal, match } = require('node:assert/strict');
-const { options, cause, open, go, settle, checkLayout } = require('./browser.cjs');
+const { options, cause, open, go, settle, checkLayout, submitAndLoseResponse } = require('./browser.cjs');
 
 const button = (page, name) => page.getByRole('button', { name, exact: true });
 const submit = (page) => page.locator('dialog button[type=submit]').click();
@@ -67,6 +67,21 @@ async function an_action_after_the_end_of_the_session_is_not_run() {
   await seen.close();
 }
 
+async function a_repeated_deletion_of_a_user_reports_its_own_success() {
+  const [page, seen] = await signedIn('users');
+  await button(page, 'New user').click();
+  await page.locator('[name=username]').fill('leaver');
+  await page.locator('[name=password]').fill('leaver-secret');
+  await submit(page);
+  await page.getByRole('link', { name: 'leaver' }).click();
+  await button(page, 'Delete').click();
+  await page.locator('dialog input').fill('leaver');
+  await submitAndLoseResponse(page);
+  await submit(page);
+  match(await outcome(page, 'good'), /already made/);
+  await seen.close();
+}
+
 async function a_handover_is_not_undone_by_its_repeat() {
   const [page, seen] = await signedIn('replicas');
   const handOver = async (to) => {
@@ -109,7 +124,19 @@ async function a_session_continues_through_a_failover() {
   await seen.close();
 }
 
+async function only_the_rate_chart_lacks_a_dead_replica() {
+  const [page, seen] = await signedIn('topics');
+  for (const hash of ['topic/orders', '']) {
+    await go(page, hash);
+    await page.locator('p.warn', { hasText: 'Not included' }).filter({ hasText: options.broker }).waitFor();
+    equal(await page.locator('#gaps .note').allInnerTexts(), []);
+  }
+  await page.locator('[data-code=sync_state_set_small]').waitFor();
+  await seen.close();
+}
+
 module.exports = [
   the_cookie_of_an_https_page_is_never_sent_in_plain_text, a_failed_sign_out_is_reported, an_action_after_the_end_of_the_session_is_not_run,
-  a_handover_is_not_undone_by_its_repeat, a_session_continues_through_a_failover,
+  a_repeated_deletion_of_a_user_reports_its_own_success, a_handover_is_not_undone_by_its_repeat, a_session_continues_through_a_failover,
+  only_the_rate_chart_lacks_a_dead_replica,
 ];

@@ -51,7 +51,7 @@ fn browse_two_clusters(more: &str) {
     let mut third = Some(start("broker-c", "west", "ASYNC_MASTER").1);
     let (namesrv, broker, port) = (ports.namesrv_address(), first.broker_address(), first.grpc);
     let options = format!("--suite actions --url http://127.0.0.1:{port} --namesrv {namesrv} --broker {broker}{more}");
-    browse_and_obey(&browser, &options, 9, |_kill| {
+    browse_and_obey(&browser, &options, 14, |_kill| {
         third.take().expect("it is killed once").kill();
         until(&namesrv, "clusterList", |list| {
             list.matches(r#""address""#).count() == 2
@@ -115,7 +115,7 @@ fn a_session_over_https_survives_a_handover_and_a_failover() {
         second.broker_address()
     );
     let mut master = Some(master);
-    browse_and_obey(&browser, &options, 5, |request| match request {
+    browse_and_obey(&browser, &options, 7, |request| match request {
         "fail over" => {
             master.take().expect("it is killed once").kill();
             await_replicas(second, 1);
