@@ -28,7 +28,7 @@ fn visits(world: &World, work: impl FnOnce()) -> u64 {
     count().unwrap_or(0) - before
 }
 
-fn hold(world: &World, code: RequestCode, more: &[(&str, &str)]) -> Held {
+fn fields<'a>(more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
     let mut fields = vec![
         ("consumerGroup", "g"),
         ("topic", "T"),
@@ -41,7 +41,11 @@ fn hold(world: &World, code: RequestCode, more: &[(&str, &str)]) -> Held {
     ];
     fields.retain(|(name, _value)| more.iter().all(|(other, _value)| other != name));
     fields.extend(more);
-    let held = world.start_request(code, &fields);
+    fields
+}
+
+fn hold(world: &World, code: RequestCode, more: &[(&str, &str)]) -> Held {
+    let held = world.start_request(code, &fields(more));
     assert!(held.borrow().is_none(), "the request is held");
     held
 }
@@ -75,14 +79,14 @@ fn a_message_wakes_only_the_groups_that_want_it() {
 fn a_commit_evaluates_filters_for_one_time_slice_and_leaves_the_others_to_their_pops() {
     let world = worlds(1).next().unwrap();
     let groups = (0..100).map(|number| format!("g{number}"));
-    let hold_for = |group: String| {
-        hold(
-            &world,
+    let start = |group: String| {
+        world.spawn_request(
             RequestCode::POP_MESSAGE,
-            &[SQL[0], SQL[1], ("consumerGroup", &group)],
+            &fields(&[SQL[0], SQL[1], ("consumerGroup", &group)]),
         )
     };
-    let held: Vec<Held> = groups.map(hold_for).collect();
+    let held: Vec<Held> = groups.map(start).collect();
+    world.run_for(5);
     let woken = visits(&world, || send_others(&world, 1));
     assert!((1..50).contains(&woken), "{woken} visits");
     assert!(held.iter().all(|held| held.borrow().is_none()));
