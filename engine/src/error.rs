@@ -88,8 +88,8 @@ pub enum Error {
     },
     /// An import into the store has not finished.
     #[error(
-        "{} holds an unfinished import; run the same mqstore import, reshard or restore again to resume it, or delete \
-         the directory",
+        "{} holds an unfinished import; to resume it, run the same restore, mqstore import or mqstore reshard again, \
+         or else delete the directory",
         directory.display()
     )]
     UnfinishedImport { directory: PathBuf },
