@@ -1,9 +1,9 @@
 //! Restores the end offsets of an Apache master's queues whose messages have all expired. The log does not mention
 //! them, and a queue that restarted at 0 would reuse offsets that its consumers have passed.
 //!
-//! After the initial catch-up, the slave requests the end offset of every queue and of every LMQ with a consumer
-//! offset, and then the end of the log. Once replication has reached that position, a queue that is empty here was
-//! empty at the master too, and continues at the reported offset.
+//! After the initial catch-up, the slave requests the end offsets of every topic and of every empty LMQ with a
+//! consumer offset, and then the end of the log. Once replication has reached that position, a queue that is empty here
+//! was empty at the master too, and continues at the reported offset.
 
 use crate::apache::Error;
 use crate::apache::shards::Acknowledged;
@@ -36,11 +36,24 @@ pub(super) async fn restore_end_offsets(
         topics.extend(page.topics().keys().cloned());
     }
     let offsets = master.fetch_tables(&[Table::Offsets]).await?;
-    let with_lmqs = runtime::task::blocking(move || {
-        topics.extend(offsets.consumed_lmqs().into_iter().map(str::to_owned));
-        topics
+    let map = replica.map;
+    let lmqs_by_core = runtime::task::blocking(move || {
+        let mut by_core: BTreeMap<usize, Vec<String>> = BTreeMap::new();
+        for lmq in offsets.consumed_lmqs() {
+            let core = map.core_of(map.home(lmq, QueueId::ZERO));
+            by_core.entry(core).or_default().push(lmq.to_owned());
+        }
+        by_core
     });
-    let queues = master.fetch_queues(with_lmqs.await).await?;
+    // Each LMQ costs a request, and there can be a million of them.
+    for (other, mut lmqs) in lmqs_by_core.await {
+        let empty = replica.call(other, move |replica| async move {
+            lmqs.retain(|lmq| !has_messages(&replica, lmq));
+            lmqs
+        });
+        topics.extend(empty.await.ok_or(Error::Stopping)?);
+    }
+    let queues = master.fetch_queues(topics).await?;
     let log_end = master.fetch_bounds().await?.max;
     acknowledged.reached(log_end).await;
     let mut by_core: BTreeMap<usize, Vec<QueueEnd>> = BTreeMap::new();
@@ -56,6 +69,17 @@ pub(super) async fn restore_end_offsets(
         begun.await.ok_or(Error::Stopping)??;
     }
     Ok(())
+}
+
+fn has_messages(replica: &Replica, lmq: &str) -> bool {
+    replica
+        .shard(replica.map.home(lmq, QueueId::ZERO))
+        .is_some_and(|shard| {
+            let queue = shard.engine.find_queue(lmq, QueueId::ZERO.get());
+            queue
+                .map(|queue| shard.engine.queue_bounds(queue))
+                .is_some_and(|bounds| bounds.min < bounds.max)
+        })
 }
 
 fn begin_queues(replica: &Replica, ends: &[QueueEnd]) -> Result<(), Error> {

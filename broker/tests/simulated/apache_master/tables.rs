@@ -107,6 +107,31 @@ fn an_lmq_whose_messages_have_all_expired_continues_at_its_end_offset() {
     assert_eq!(world.committed("%LMQ%g", LMQ, 0).number("offset"), 50);
 }
 
+#[test]
+fn no_end_offset_is_requested_for_an_lmq_with_messages() {
+    let pair = Pair::configured(&format!("{SLAVE}enableLmq=true\n"), 4);
+    let (world, apache) = (&pair.world, &pair.apache);
+    world.stop();
+    let dispatch = "INNER_MULTI_DISPATCH\u{1}%LMQ%full\u{2}INNER_MULTI_QUEUE_OFFSET\u{1}0\u{2}";
+    world.simulation.on(pair.master, || apache.put("T", 4, 0, dispatch));
+    let offsets = r#"{"offsetTable":{"%LMQ%full@%LMQ%g":{0:1},"%LMQ%gone@%LMQ%g":{0:50}}}"#;
+    apache.offsets.replace(offsets.to_owned());
+    let requested = Rc::new(RefCell::new(Vec::new()));
+    let noted = Rc::clone(&requested);
+    apache.extra.replace(Some(Box::new(move |request| {
+        if request.request_code() == RequestCode::GET_TOPIC_STATS_INFO {
+            noted.borrow_mut().push(field(request, "topic"));
+        }
+        None
+    })));
+    world.restart();
+    world.await_that("the empty queues have their ends", |world| end_of(world, "T", 5) == 50);
+    assert_eq!(end_of(world, "%LMQ%full", 0), 1);
+    let requested = requested.take();
+    let lmqs: Vec<_> = requested.iter().filter(|topic| topic.starts_with("%LMQ%")).collect();
+    assert_eq!(lmqs, ["%LMQ%gone"]);
+}
+
 /// The connection to the HA port can outlive the one to the client port, for example behind a port forwarder.
 #[test]
 fn queues_are_not_compared_with_another_group_at_the_address_of_the_master() {
