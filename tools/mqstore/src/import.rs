@@ -167,6 +167,9 @@ pub struct Summary {
     pub notes: Vec<String>,
 }
 
+const ACCESS_UNKNOWN: &str =
+    "a store does not show aclEnable or TLS; use the same settings and ACL 1.0 files on the new broker";
+
 /// Files for `config/` of the new store, by name. The broker loads them at its first start.
 type ConfigFiles = Vec<(String, Vec<u8>)>;
 
@@ -188,7 +191,16 @@ impl Import {
     /// # Errors
     /// The source cannot be read.
     pub fn plan(&self, progress: Progress<'_>) -> Result<Plan, Error> {
-        Ok(inspect::inspect(self, &self.log()?, progress)?.plan)
+        let log = self.log()?;
+        let mut plan = inspect::inspect(self, &log, progress)?.plan;
+        plan.notes.extend(self.notes(&log));
+        Ok(plan)
+    }
+
+    /// The advice that needs no inspection.
+    fn notes(&self, log: &ApacheLog) -> impl Iterator<Item = String> {
+        let access = self.tables.is_none().then(|| ACCESS_UNKNOWN.to_owned());
+        log.notes().into_iter().chain(access)
     }
 
     fn log(&self) -> Result<ApacheLog, SourceError> {
@@ -224,12 +236,9 @@ impl Import {
         let mut summary = Summary {
             from: read.start,
             to: read.end,
-            notes: log.notes(),
             ..summary_of(&saved)
         };
-        summary
-            .notes
-            .extend(self.tables.is_none().then(|| tables::ACCESS_UNKNOWN.to_owned()));
+        summary.notes.extend(self.notes(&log));
         let (shards, segment_size) = (layout.shards().get(), layout.segment_size());
         if (shards, segment_size) != (self.shards, self.segment_size) {
             summary.notes.push(format!(
@@ -293,6 +302,7 @@ impl Import {
                 .into_iter()
                 .map(|loss| loss.name().to_owned())
                 .collect(),
+            notes: found.plan.notes,
             verified_shards: 0,
         };
         saved.save(&self.to).await?;
@@ -448,6 +458,7 @@ fn summary_of(saved: &Saved) -> Summary {
         deleted: saved.queues.deleted,
         verified: saved.queues.confirmed,
         accepted_losses: saved.accepted_losses.clone(),
+        notes: saved.notes.clone(),
         ..Summary::default()
     }
 }

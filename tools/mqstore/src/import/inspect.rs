@@ -149,7 +149,6 @@ pub(super) fn inspect(import: &Import, log: &ApacheLog, progress: Progress<'_>) 
     named.extend(import.tables.clone());
     let config = &[KNOWN.config, &Table::ALL.map(Table::file)].concat();
     KnownFiles { config, ..KNOWN }.check(root, &named, &mut plan)?;
-    plan.notes.extend(log.notes());
     Ok(Inspection {
         plan,
         files,

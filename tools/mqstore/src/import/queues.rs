@@ -298,6 +298,11 @@ impl Comparison {
             if names::is_system_topic(topic) {
                 continue;
             }
+            // The files of an LMQ with a slash in its name are in nested directories, which Apache's broker does not
+            // list either.
+            if topic.contains('/') {
+                continue;
+            }
             let indexed = queues.values().filter(|queue| queue.entries.is_some());
             let starts = indexed.map(|queue| (queue.expected.digest.first == 0).then_some(queue.expected.from));
             let created_at = starts.min().flatten();

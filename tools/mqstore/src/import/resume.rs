@@ -21,6 +21,9 @@ pub(super) struct Saved {
     /// The name and CRC-32 of each file that was written to `config/`.
     pub(super) files: Vec<(String, u32)>,
     pub(super) accepted_losses: Vec<String>,
+    /// The advice of the inspection.
+    #[serde(default)]
+    pub(super) notes: Vec<String>,
     /// The number of shards that have been verified.
     pub(super) verified_shards: usize,
 }

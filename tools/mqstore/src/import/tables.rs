@@ -22,10 +22,6 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-/// The advice for an import without saved tables.
-pub(super) const ACCESS_UNKNOWN: &str =
-    "a store does not show aclEnable or TLS; use the same settings and ACL 1.0 files on the new broker";
-
 /// The RocksDB databases that hold topics, groups and offsets, relative to the store.
 const DATABASES: [&str; 5] = [
     "config/rdb",
@@ -139,9 +135,6 @@ fn without_saved_tables(root: &Path, plan: &mut Plan) -> Result<(Vec<Account>, A
     // An exported store has its users in a file.
     let exported = source::table(&root.join("config"), ACCOUNTS_FILE)?.filter(|_text| users.is_empty());
     let accounts: Vec<Account> = exported.map_or(Ok(Vec::new()), |text| parse(ACCOUNTS_FILE, &text))?;
-    if users.is_empty() {
-        plan.notes.push(ACCESS_UNKNOWN.to_owned());
-    }
     // The settings are unknown, so a broker that has users is assumed to enforce them.
     let protection = Protection {
         authentication: !users.is_empty(),

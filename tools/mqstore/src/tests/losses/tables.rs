@@ -121,7 +121,10 @@ fn of_two_offset_files_that_a_broker_has_written_only_a_clearly_newer_one_is_imp
             file.set_modified(SystemTime::UNIX_EPOCH + time).unwrap();
         }
         match import(&source, to.path(), None) {
-            Ok(_summary) => fs::read_to_string(to.path().join("config/consumerOffset.json")).unwrap(),
+            Ok(summary) => {
+                assert!(summary.notes[0].contains("those of the newer file"), "{summary:?}");
+                fs::read_to_string(to.path().join("config/consumerOffset.json")).unwrap()
+            }
             Err(error) => error.to_string(),
         }
     };
@@ -135,6 +138,24 @@ fn of_two_offset_files_that_a_broker_has_written_only_a_clearly_newer_one_is_imp
     ] {
         assert!(found.contains(expected), "{found}");
     }
+}
+
+#[test]
+fn an_lmq_with_a_slash_in_its_name_is_not_taken_for_deleted() {
+    let mut source = Source::new();
+    let first_size = source.log.len();
+    let lmqs = "INNER_MULTI_DISPATCH=%LMQ%a/b,%LMQ%a/7,%LMQ%deleted;INNER_MULTI_QUEUE_OFFSET=0,0,0;";
+    source.put("T", lmqs, "");
+    let entry =
+        |position: usize, size: usize| [&position.to_be_bytes()[..], &size.to_be_bytes()[4..], &[0; 8]].concat();
+    let (first, second) = (entry(0, first_size), entry(first_size, source.log.len() - first_size));
+    let file = |topic: &str| format!("consumequeue/{topic}/0/00000000000000000000");
+    source.write(&file("T"), &[first, second.clone()].concat());
+    source.write(&file("%LMQ%a/b"), &second);
+    source.write(&file("%LMQ%a/7"), &second);
+    source.write("config/topics.json", TOPICS.as_bytes());
+    let summary = import(&source, tempfile::tempdir().unwrap().path(), None).unwrap();
+    assert_eq!((summary.messages, summary.queues, summary.deleted), (4, 3, 1));
 }
 
 /// A store with everything in RocksDB, and its tables as saved at the end of its log.
