@@ -48,6 +48,8 @@ pub enum Loss {
     CorruptMessages,
     /// The due times of messages with a delay level.
     DelayLevels,
+    /// Pending timer messages of an export whose properties are too large for Apache's timer wheel.
+    LargeTimers,
 }
 
 impl Loss {
@@ -72,6 +74,7 @@ impl Loss {
         Loss::MissingTables,
         Loss::CorruptMessages,
         Loss::DelayLevels,
+        Loss::LargeTimers,
     ];
 
     /// The name that an operator specifies to accept this loss.
@@ -97,6 +100,7 @@ impl Loss {
             Loss::MissingTables => "missing-tables",
             Loss::CorruptMessages => "corrupt-messages",
             Loss::DelayLevels => "delay-levels",
+            Loss::LargeTimers => "large-timers",
         }
     }
 
@@ -182,6 +186,10 @@ impl Loss {
             Loss::DelayLevels => (
                 "delayed messages and retries would be delivered too early or too late",
                 "set messageDelayLevel as on the Apache broker, and pass the same value to an import with --delay-levels",
+            ),
+            Loss::LargeTimers => (
+                "Apache's broker would never deliver them",
+                "start the RingMQ broker and export after they are due, or accept the loss",
             ),
             Loss::MissingConsumeQueues => (
                 "they would be skipped, as Apache's broker does not serve them either",

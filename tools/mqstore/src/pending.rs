@@ -16,12 +16,15 @@ use protocol::body::offset::ConsumerOffsetSerializeWrapper;
 use protocol::body::{from_slice, lenient};
 use protocol::message::delay_levels::DelayLevels;
 use protocol::message::properties::names;
-use protocol::message::record::RecordView;
+use protocol::message::record::{PROPERTIES_LENGTH_MAX, RecordView};
 use protocol::message::waiting::{Done, Progress, TRANSACTIONS_GROUP, Turn, ended_halves, key_of};
 use protocol::model::{QueueOffset, ShardId, names as topics};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::Path;
+
+/// More than the properties that Apache's timer wheel adds.
+const TIMER_WHEEL_PROPERTIES_BYTES: usize = 256;
 
 /// The pending messages of one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -64,6 +67,8 @@ pub struct Pending {
     half_queue: Option<u32>,
     /// Half messages in queue 0 that an Apache broker committed or rolled back. Queue 0 may be in another shard.
     ended_by_apache: Vec<i64>,
+    /// The number of pending timer messages that Apache's broker could not deliver.
+    pub(crate) largest_timers: u64,
 }
 
 impl Pending {
@@ -82,6 +87,7 @@ impl Pending {
             halves_from: BTreeMap::new(),
             half_queue: None,
             ended_by_apache: Vec::new(),
+            largest_timers: 0,
         }
     }
 
@@ -113,6 +119,7 @@ impl Pending {
                 };
                 let lane = usize::try_from(queue_id / self.shards).unwrap_or(usize::MAX);
                 if !turn.is_recall() && self.progress.lane(lane).leaves(turn) {
+                    self.largest_timers += u64::from(!fits_timer_wheel(&record.properties_text()));
                     let topic = self.topic_of(record);
                     topic.timers += 1;
                     topic.due(turn.due_ms());
@@ -163,6 +170,11 @@ impl Pending {
         }
         self.topics
     }
+}
+
+/// Whether these properties leave room for those that Apache's timer wheel adds. Otherwise it never delivers the message.
+pub(crate) fn fits_timer_wheel(properties: &str) -> bool {
+    properties.len() + TIMER_WHEEL_PROPERTIES_BYTES <= PROPERTIES_LENGTH_MAX
 }
 
 /// Reads a RingMQ shard's delivery progress from its last checkpoint and the log after it.

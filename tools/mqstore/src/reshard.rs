@@ -23,7 +23,7 @@ mod target;
 mod tests;
 
 use super::files::{self, StoreFiles};
-use engine::Position;
+use engine::{MetaRecord, Position};
 use merge::Merge;
 use placement::Placement;
 use protocol::model::{ShardCount, ShardId};
@@ -221,5 +221,13 @@ impl Reshard {
             true => Ok(engine::finish_restore(&layout).await?),
             false => Ok(engine::finish_import(&layout).await?),
         }
+    }
+}
+
+/// Refuses a shard whose checkpoint has this metadata, if part of its log is in a bucket.
+pub(crate) fn check_not_tiered(metadata: &[MetaRecord]) -> Result<(), Error> {
+    match tiered::record::has_catalog(metadata) {
+        true => Err(Error::Tiered),
+        false => Ok(()),
     }
 }

@@ -6,6 +6,7 @@
 //! revive log is not used, because its name depends on the cluster and it cannot refer to an expired message. If the
 //! properties of a message leave no room for those of a timer, the offset stays at that message instead.
 
+use crate::pending::fits_timer_wheel;
 use crate::verify::{Queues, queue_mut};
 use bytes::{Bytes, BytesMut};
 use metadata::file_names::{CONSUMER_OFFSETS, TOPICS};
@@ -17,7 +18,7 @@ use protocol::body::topic::TopicConfig;
 use protocol::body::{lenient, to_java_json};
 use protocol::message::properties::{self, names};
 use protocol::message::receipt::PopTopic;
-use protocol::message::record::{PROPERTIES_LENGTH_MAX, RecordError, RecordFields, RecordView};
+use protocol::message::record::{RecordError, RecordFields, RecordView};
 use protocol::message::waiting::IN_FLIGHT_TOPIC;
 use protocol::model::{QueueId, QueueOffset, names as topics};
 use serde_json::{Value, json};
@@ -29,9 +30,6 @@ const DROPPED: [&str; 3] = [
     names::INNER_MULTI_DISPATCH,
     names::INNER_MULTI_QUEUE_OFFSET,
 ];
-
-/// More than the properties that Apache's timer wheel adds. It never delivers a message that has no room for them.
-const TIMER_WHEEL_PROPERTIES_BYTES: usize = 256;
 
 /// The in-flight messages that the export must redeliver.
 #[derive(Debug, Default)]
@@ -104,7 +102,7 @@ impl Redeliveries {
             };
             let text = timer_properties(&view, group, ledger, (&topic, queue_id));
             // The original of a copy may have expired, so the consumer offset cannot stay there.
-            if copy.is_none() && text.len() + TIMER_WHEEL_PROPERTIES_BYTES > PROPERTIES_LENGTH_MAX {
+            if copy.is_none() && !fits_timer_wheel(&text) {
                 self.repeated_from.insert(key, view.queue_offset);
                 continue;
             }

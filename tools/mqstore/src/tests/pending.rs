@@ -2,6 +2,7 @@
 
 use super::{SEGMENT_SIZE, committed, open, run, verify};
 use crate::export::Export;
+use crate::migrate::plan::ringmq::plan;
 use crate::open::Store;
 use crate::pending::TopicPending;
 use crate::scan::Item;
@@ -9,6 +10,7 @@ use crate::stats::Stats;
 use bytes::{BufMut as _, BytesMut};
 use engine::{Hooks, LATER_META_KINDS, MetaRecord, NewMessage, Shard, StoreOptions, prepare_store};
 use metadata::meta::{Kind, Meta, OffsetsRemoved};
+use migration::Loss;
 use protocol::body::lenient;
 use protocol::body::offset::ConsumerOffsetSerializeWrapper;
 use protocol::message::record::{RecordFields, RecordView};
@@ -99,6 +101,21 @@ async fn fill(root: &Path) {
     let batch = shard.append_metadata(Kind::DelayProgress as u16, &payload).unwrap();
     shard.committed(batch).await.unwrap();
     shard.close().await.unwrap();
+}
+
+#[test]
+fn the_plan_of_an_export_refuses_a_pending_timer_that_apache_cannot_deliver() {
+    for (size, expected) in [(32_000, None), (32_600, Some(Loss::LargeTimers))] {
+        let directory = tempfile::tempdir().unwrap();
+        run(async {
+            let shard = open(directory.path()).await;
+            let properties = format!("TIMER_OUT_MS\u{1}5000\u{2}x\u{1}{}\u{2}", "x".repeat(size));
+            put(&shard, (topics::TIMER_TOPIC, 1), &properties, key(5_000, false), b"").await;
+            shard.close().await.unwrap();
+        });
+        let plan = plan(directory.path(), None, &mut |_step, _done, _all| {}).unwrap();
+        assert_eq!(plan.losses(), expected.into_iter().collect());
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ use crate::migrate::digest::each_queue;
 use crate::migrate::inventory::{KnownFiles, MessageCounts, is_rewritten};
 use crate::open::Store;
 use crate::pending::{Pending, TopicPending};
+use crate::reshard::check_not_tiered;
 use crate::scan::Item;
 use crate::verify::{Queues, RunError, queue_mut};
 use engine::inspect::{Metadata, deletion_of};
@@ -29,7 +30,7 @@ pub(crate) fn plan(root: &Path, commitlog: Option<&Path>, progress: Progress<'_>
         let refusal = |incomplete| crate::export::Error::from(crate::reshard::Error::Incomplete(incomplete));
         state.check_ready(root).map_err(refusal)?;
     }
-    check_not_tiered(&store)?;
+    let final_metadata = final_metadata(&store)?;
     let store = Store::RingMq(store);
     let (mut plan, mut unrecognized) = (Plan::default(), Unrecognized::default());
     let mut tables = tables(root)?;
@@ -86,6 +87,11 @@ pub(crate) fn plan(root: &Path, commitlog: Option<&Path>, progress: Progress<'_>
         counts.add(&tables, (topic, queue_id), *messages, *end);
     }
     counts.report(&mut plan);
+    if pending.largest_timers > 0 {
+        let timers = mqadmin::output::counted(pending.largest_timers, "pending timer message");
+        let found = format!("the properties of {timers} are near the limit of 32 KiB");
+        plan.loses(Loss::LargeTimers, Some(pending.largest_timers), found);
+    }
     let pending = pending.end();
     // A broker finds Apache's pending messages when it first starts as the master.
     if let Err(Incomplete { marker, .. }) = state.check_ready(root)
@@ -94,10 +100,11 @@ pub(crate) fn plan(root: &Path, commitlog: Option<&Path>, progress: Progress<'_>
         return Err(crate::export::Error::NotTakenOver { marker }.into());
     }
     let sum = |field: fn(&TopicPending) -> u64| Some(pending.values().map(field).sum());
-    plan.migrates("pending-timers", sum(|topic| topic.timers), "");
+    let note = "the count includes recalled ones, which are skipped";
+    plan.migrates("pending-timers", sum(|topic| topic.timers), note);
     let note = "Apache's broker checks them with their producers";
     plan.migrates("open-transactions", sum(|topic| topic.transactions), note);
-    crate::export::counts::report(final_metadata(root)?.as_deref(), &mut plan);
+    crate::export::counts::report(final_metadata.as_deref(), &mut plan);
     plan.migrates("static-topics", Some(tables.mappings.len() as u64), "");
     if corrupt > 0 {
         let found = format!("the log has {}", mqadmin::output::counted(corrupt, "corrupt range"));
@@ -107,16 +114,6 @@ pub(crate) fn plan(root: &Path, commitlog: Option<&Path>, progress: Progress<'_>
     let named: Vec<PathBuf> = crate::commitlog_paths::split(commitlog);
     check_files(root, &named, &mut plan)?;
     Ok(plan)
-}
-
-fn check_not_tiered(store: &StoreFiles) -> Result<(), RunError> {
-    for shard in store.description.shards.shards() {
-        let checkpoint = store.checkpoint(shard)?;
-        if checkpoint.is_some_and(|checkpoint| tiered::record::has_catalog(&checkpoint.metadata)) {
-            return Err(crate::export::Error::from(crate::reshard::Error::Tiered).into());
-        }
-    }
-    Ok(())
 }
 
 /// The base of a lane has skipped the lane's messages, and gets the unconsumed ones only when the lane is closed.
@@ -158,12 +155,15 @@ pub(crate) fn is_closed(root: &Path) -> Result<bool, files::Error> {
     Ok(true)
 }
 
-/// Returns the metadata of each shard, if the checkpoints have all of it.
-fn final_metadata(root: &Path) -> Result<Option<Vec<Vec<MetaRecord>>>, files::Error> {
-    let store = StoreFiles::find(root, None)?;
+/// Returns the metadata of each shard, if the checkpoints have all of it. Refuses a tiered store.
+fn final_metadata(store: &StoreFiles) -> Result<Option<Vec<Vec<MetaRecord>>>, RunError> {
     let mut shards = Vec::new();
     for shard in store.description.shards.shards() {
-        let checkpoint = store.checkpoint(shard)?.filter(|checkpoint| checkpoint.clean);
+        let checkpoint = store.checkpoint(shard)?;
+        if let Some(checkpoint) = &checkpoint {
+            check_not_tiered(&checkpoint.metadata).map_err(crate::export::Error::from)?;
+        }
+        let checkpoint = checkpoint.filter(|checkpoint| checkpoint.clean);
         shards.push(checkpoint.map(|checkpoint| checkpoint.metadata));
     }
     // Imported tables are in files until the broker's first start.

@@ -54,9 +54,7 @@ impl ShardSurvey {
             directory: files.root().to_owned(),
             reason: format!("shard {id} was not shut down cleanly"),
         })?;
-        if tiered::record::has_catalog(&checkpoint.metadata) {
-            return Err(Error::Tiered);
-        }
+        crate::reshard::check_not_tiered(&checkpoint.metadata)?;
         let log = files.log(id)?.min().unwrap_or_default().min(checkpoint.end)..checkpoint.end;
         let index = Index::read(files, id, &log)?;
         let tables = ShardTables::read(&checkpoint.metadata, id, shards);
