@@ -139,7 +139,9 @@ final class Pulls extends Scenario {
     }
 
     private Request resetOne(Request reset, int queue) {
-        return reset.with("queueId", queue, "offset", nearbyOffset(queue));
+        long offset = nearbyOffset(queue);
+        // At the end plus one, the brokers differ on purpose, and so would all later steps. A fixed episode covers it.
+        return reset.with("queueId", queue, "offset", offset == lengths[queue] + 1 ? offset + 1 : offset);
     }
 
     private void query() {
