@@ -41,6 +41,7 @@ stored() {
     mqadmin topicStatus -t "$mode" --no-headers --timeout 30 | awk '$3 ~ /^[0-9]+$/ { sum += $4 } END { print sum + 0 }'
 }
 
+duration=${DURATION:-40}
 start namesrv mqnamesrv
 for mode in ASYNC_FLUSH SYNC_FLUSH; do
     echo "== $mode: sends and replication"
@@ -57,7 +58,8 @@ for mode in ASYNC_FLUSH SYNC_FLUSH; do
     produce --size 65536 --quantity 400 --slo 'errors<1'
 
     echo "== $mode: kill -9 under load"
-    produce --size 16384 --rate 10 --warmup 0 --duration "${DURATION:-40}" &
+    # Sends fail while the master is down, but most must succeed, and none of those may be lost.
+    produce --size 16384 --rate 10 --warmup 0 --duration "$duration" --slo "errors<$((duration * 5))" &
     load=$!
     until [ "$(stored)" -ge 420 ]; do kill -0 $load; done
     kill -9 $master

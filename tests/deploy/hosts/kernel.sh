@@ -14,7 +14,9 @@ mkdir "$root/data"
 for program in mqbroker mqnamesrv mqadmin mqbench mqstore; do
     strip -o "$root/bin/$program" "$BIN/$program"
 done
-ldd "$BIN/mqbroker" | grep -o '/[^ ]*' | xargs cp --parents -L -t "$root"
+# The guest has no ld.so.cache, so it searches only the default directories.
+ldd "$BIN/mqbroker" | grep -o '/[^ ]*' | xargs cp -L -t "$root/lib"
+ln -s lib "$root/lib64"
 install "$(dirname "$0")/kernel-guest.sh" "$root/init"
 truncate -s 4G "$work/disk"
 mkfs.ext4 -q "$work/disk"
