@@ -19,7 +19,8 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-runtime::use_mimalloc!();
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// RingMQ: a message broker that works with unmodified RocketMQ clients and tools
 #[derive(Debug, Parser)]

@@ -429,6 +429,8 @@ fn a_broker_has_no_huge_page() {
     if !setting.is_ok_and(|setting| !setting.contains("[never]")) {
         skip::because("this kernel has no transparent huge pages");
     }
+    // This program links mimalloc too, and the broker would inherit its setting.
+    rustix::thread::disable_transparent_huge_pages(false).unwrap();
     let host = Host::new("");
     let broker = boot("mqbroker", &mut host.command(&[], "mqbroker"));
     let memory = fs::read_to_string(format!("/proc/{}/smaps_rollup", broker.pid())).unwrap();

@@ -6,30 +6,6 @@ use std::ffi::c_long;
 /// So long that the allocator acts by itself only if the background thread does not run.
 const FALLBACK_DELAY_MS: c_long = 60_000;
 
-/// Makes mimalloc the program's allocator, without [transparent huge pages](crate::machine::use_small_pages).
-///
-/// They are disabled before `main`, because mimalloc and the standard library allocate earlier. That first allocation would get a
-/// huge page, which has 512 MiB on a kernel with pages of 64 KiB.
-#[macro_export]
-macro_rules! use_mimalloc {
-    () => {
-        #[global_allocator]
-        static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-        // SAFETY: the section holds pointers to functions that the loader calls. This one makes only a system call, so
-        // it needs no initialized state. Its priority puts it before mimalloc's constructor, which has 101.
-        #[unsafe(link_section = ".init_array.00100")]
-        #[used]
-        static USE_SMALL_PAGES: extern "C" fn() = {
-            extern "C" fn use_small_pages() {
-                // The log does not exist yet. A broker repeats the call, and reports a failure then.
-                let _denied = $crate::machine::use_small_pages();
-            }
-            use_small_pages
-        };
-    };
-}
-
 /// For a background thread that calls [`release_memory`] every second. Otherwise the allocator does that within some
 /// allocation, which stalls a serving core for 10 to 30 ms after a checkpoint of large tables.
 #[expect(unsafe_code, reason = "mimalloc publishes no safe wrapper of its options")]
@@ -57,5 +33,33 @@ pub fn release_memory() {
     if !is_simulated() {
         // SAFETY: it takes no pointer and touches only free memory; any thread may call it at any time.
         unsafe { libmimalloc_sys::mi_collect(true) };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[expect(unsafe_code, reason = "the tests have another global allocator")]
+    fn memory_that_is_freed_between_live_blocks_is_released() {
+        const SIZE: usize = 512 << 10;
+        let page = rustix::param::page_size();
+        // SAFETY: each block is written only within its size, and freed once. `mincore` writes one byte for one page.
+        let resident = unsafe {
+            let blocks: Vec<_> = (0..16).map(|_| libmimalloc_sys::mi_malloc(SIZE)).collect();
+            blocks.iter().for_each(|block| block.write_bytes(1, SIZE));
+            blocks
+                .iter()
+                .step_by(2)
+                .for_each(|block| libmimalloc_sys::mi_free(*block));
+            release_memory();
+            Vec::from_iter(blocks.iter().map(|block| {
+                let (middle, mut state) = (block.map_addr(|start| (start + SIZE / 2) / page * page), 0);
+                assert_eq!(libc::mincore(middle, page, &raw mut state), 0);
+                state & 1
+            }))
+        };
+        assert_eq!(resident, [0, 1].repeat(8));
     }
 }

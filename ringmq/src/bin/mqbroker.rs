@@ -2,7 +2,8 @@
 
 use std::process::ExitCode;
 
-runtime::use_mimalloc!();
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     if ringmq::print_version_if_requested("mqbroker") {
