@@ -20,9 +20,9 @@ use tests::load::run_on_loop;
 
 const MEMORY_BYTES: u64 = 512 * MIB;
 const SAMPLES: u32 = 30;
-/// The log's caches and their spare blocks take about two minutes to fill, and a reopened store starts again. In a
-/// shorter run, the early samples would precede the steady state.
-const LONG_MINUTES_MIN: u64 = 8;
+/// The log's caches and the allocator's free memory take over three minutes to level off, and a reopened store starts
+/// again. In a shorter run, the early samples would precede the steady state.
+const LONG_MINUTES_MIN: u64 = 16;
 /// When the tail cache begins to evict, the allocator's free memory grows once, by about 8 MiB. With the default size,
 /// that would happen between the compared samples of a short run.
 const SHORT_CACHE: &str = "tailCacheBytes=1048576";
