@@ -144,19 +144,32 @@ pub(super) static FEATURES: [Feature; 14] = [
 
 fn story(cell: &Cell<'_>) {
     cell.create(&format!("-r 0 {ENFORCE}"));
+    let standing = |id: &str| {
+        let story = cell
+            .site
+            .run(&format!("message story -t {} -i {id} -o json", cell.name));
+        serde_json::from_str::<Value>(&story).expect("the story is JSON")["groups"][0].take()
+    };
     let await_verdict = |id: &str, wanted: &str| {
         eventually(&format!("the verdict {wanted}"), || {
-            let story = cell
-                .site
-                .run(&format!("message story -t {} -i {id} -o json", cell.name));
-            let story: Value = serde_json::from_str(&story).expect("the story is JSON");
-            (story["groups"][0]["verdict"] == wanted).then_some(())
+            (standing(id)["verdict"] == wanted).then_some(())
         });
     };
-    let good = cell.send("good");
-    await_verdict(&good, "WAITING");
+    let mut first = Some(cell.send("good"));
+    await_verdict(first.as_ref().unwrap(), "WAITING");
     let consumer = cell.consume();
-    let delivery = consumer.expect("good");
+    // A rebalance gives a Java subscription a new version. If the JVM is sending another heartbeat at that moment, it
+    // announces the version 30 s later, and the broker cannot judge the deliveries in between.
+    let (good, delivery) = eventually("a delivery with a confirmed filter", || {
+        let good = first.take().unwrap_or_else(|| cell.send("good"));
+        let delivery = consumer.expect("good");
+        if standing(&good)["note"] == "FILTERS_DIFFERED" {
+            println!("{}: the filter is not confirmed yet", cell.name);
+            delivery.accept();
+            return None;
+        }
+        Some((good, delivery))
+    });
     await_verdict(&good, "IN_FLIGHT");
     delivery.accept();
     await_verdict(&good, "CONSUMED");
