@@ -31,6 +31,7 @@ struct Node {
     sends: RefCell<Vec<(i32, i32, String)>>,
     routes: Cell<usize>,
     no_route_for: RefCell<Option<String>>,
+    awaits_brokers: Cell<bool>,
     records: RefCell<BytesMut>,
 }
 
@@ -110,9 +111,11 @@ impl Handler for Node {
                     ResponseCode::TOPIC_NOT_EXIST
                 };
                 let body = body.unwrap_or_default();
-                HeaderWriter::response(out, Serialize::Json, code, request.opaque())
-                    .finish(body.len())
-                    .unwrap();
+                let mut writer = HeaderWriter::response(out, Serialize::Json, code, request.opaque());
+                if self.awaits_brokers.get() {
+                    writer.put("awaitsBrokers", "true");
+                }
+                writer.finish(body.len()).unwrap();
                 out.extend_from_slice(&body);
             }
             RequestCode::PULL_MESSAGE => {
@@ -302,6 +305,26 @@ fn an_unreachable_name_server_is_skipped() {
         }
         assert_eq!(node.routes.get(), 3);
         assert_matches!(Client::new(" ; "), Err(Error::NoNameServer));
+    });
+}
+
+#[test]
+fn a_name_server_that_awaits_its_brokers_is_used_only_if_no_other_is_better() {
+    run(async {
+        let ((first, _serving), (second, _too)) = (Node::start(), Node::start());
+        first.awaits_brokers.set(true);
+        first.no_route_for.replace(Some("T".to_owned()));
+        let client_of = |other: String| Client::new(&format!("{};{other}", first.address())).unwrap();
+        let client = client_of(second.address());
+        for _request in 0..2 {
+            client.fresh_route("T").await.unwrap();
+        }
+        assert_eq!((first.routes.get(), second.routes.get()), (1, 2));
+
+        let client = client_of(loopback::private_address().to_string());
+        client.fresh_route("U").await.unwrap();
+        let refusal = client.fresh_route("T").await.unwrap_err();
+        assert_eq!(refusal.code(), Some(ResponseCode::TOPIC_NOT_EXIST));
     });
 }
 

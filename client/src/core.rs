@@ -9,7 +9,7 @@ use protocol::body::route::TopicRouteData;
 use protocol::body::{from_slice, to_java_json};
 use protocol::ext::ExtFields;
 use protocol::frame::Frame;
-use protocol::header::name_server::GetRouteInfoRequest;
+use protocol::header::name_server::{GetRouteInfoRequest, RouteState};
 use protocol::header::{Header, HeaderError};
 use protocol::header_writer::HeaderWriter;
 use protocol::message::id::UniqueIdMaker;
@@ -216,7 +216,8 @@ impl Client {
     }
 
     /// Tries the name servers in order until one responds, and keeps using that server while its connection stays open.
-    /// A name server closes the connection when it is partitioned from the brokers.
+    /// A name server closes the connection when it is partitioned from the brokers. The response of one that awaits its
+    /// brokers after a start is used only if no other has a better one.
     ///
     /// # Errors
     /// [`Error::Refused`] from the server that responded, or the last [`Error::NoAnswer`] if none did.
@@ -231,17 +232,23 @@ impl Client {
             Some(last) if self.0.rpc.open_connection(&servers[last]).is_none() => last + 1,
             last => last.unwrap_or(0),
         };
-        let mut failure = Error::NoNameServer;
+        let mut result = Err(Error::NoNameServer);
         for (place, address) in servers.iter().enumerate().cycle().skip(first).take(servers.len()) {
             match self.invoke_unchecked(address, request, header, body.clone()).await {
                 Ok(response) => {
-                    self.0.current.set(Some(place));
-                    return Ok((address.clone(), success(request, address, response)?));
+                    let state = RouteState::decode(response.ext());
+                    if !state.is_ok_and(|state| state.awaits_brokers == Some(true)) {
+                        result = Ok((place, response));
+                        break;
+                    }
+                    result = result.or(Ok((place, response)));
                 }
-                Err(error) => failure = error,
+                Err(error) => result = result.or(Err(error)),
             }
         }
-        Err(failure)
+        let (place, response) = result?;
+        self.0.current.set(Some(place));
+        Ok((servers[place].clone(), success(request, &servers[place], response)?))
     }
 
     /// The addresses of all name servers.

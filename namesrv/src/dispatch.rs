@@ -10,7 +10,9 @@ use bytes::Bytes;
 use controller::memory::{PendingRequest, admit_response};
 use protocol::frame::Frame;
 use protocol::header::Header;
+use protocol::header::name_server::RouteState;
 use protocol::header_writer::HeaderWriter;
+use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::Connection;
 use remoting::access::AuditedChange;
@@ -188,6 +190,10 @@ fn respond(server: &NameServer, connection: &Rc<Connection>, request: &Frame, re
         }
         if let Some(fields) = response.fields {
             fields(&mut writer);
+        }
+        if request.request_code() == RequestCode::GET_ROUTEINFO_BY_TOPIC {
+            let awaits_brokers = server.awaits_brokers().then_some(true);
+            RouteState { awaits_brokers }.encode(&mut writer);
         }
         writer.finish(body_size)
     };

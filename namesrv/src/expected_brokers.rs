@@ -133,6 +133,11 @@ impl BrokerList {
         !is_renamed && self.groups.borrow().contains_key(broker_name)
     }
 
+    pub(crate) fn expects_any(&self, is_selected: impl Fn(&str) -> bool) -> bool {
+        let groups = self.groups.borrow();
+        groups.keys().any(|name| is_selected(name) && self.expects(name))
+    }
+
     pub(crate) fn clusters(&self) -> BTreeMap<String, String> {
         self.clusters.borrow().clone()
     }

@@ -237,6 +237,14 @@ impl NameServer {
         !settings.bool("needWaitForService") || self.route_found.get() || self.started.elapsed() >= wait
     }
 
+    /// Whether routes may be incomplete only because this name server has just started.
+    pub(crate) fn awaits_brokers(&self) -> bool {
+        /// Longer than the pause between a broker's attempts to register.
+        const REGISTRATION_TIME: Duration = Duration::from_secs(15);
+        let is_absent = |broker_name: &str| self.routes.borrow().cluster_of(broker_name).is_none();
+        self.started.elapsed() < REGISTRATION_TIME && self.expected_brokers.expects_any(is_absent)
+    }
+
     /// Whether the embedded controller is part of a majority.
     pub(crate) fn is_with_majority(&self) -> bool {
         self.controller.as_ref().is_some_and(Service::is_with_majority)

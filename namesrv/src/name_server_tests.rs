@@ -295,6 +295,29 @@ fn a_data_version_is_compared_with_what_was_registered() {
 }
 
 #[test]
+fn routes_are_marked_after_a_restart_until_every_expected_group_has_registered() {
+    run("awaits", "", |mut world| async move {
+        let state = async |world: &World| {
+            let code = RequestCode::GET_ROUTEINFO_BY_TOPIC;
+            let response = world.request(code, &[("topic", "T")], b"").await;
+            (response.response_code(), response.ext().get("awaitsBrokers").is_some())
+        };
+        assert_eq!(state(&world).await, (ResponseCode::TOPIC_NOT_EXIST, false));
+        world.register(&world.client, "a", "0", "127.0.0.1:10911").await;
+        world.register(&world.client, "b", "0", "127.0.0.1:10921").await;
+        world.server.expected_brokers.sync().await.unwrap();
+        world.server.stop().await;
+        let restarted = NameServer::start(settings(&world.folder, ""), None, |_name| None);
+        world.server = restarted.await.unwrap();
+        assert_eq!(state(&world).await, (ResponseCode::TOPIC_NOT_EXIST, true));
+        world.register(&world.client, "a", "0", "127.0.0.1:10911").await;
+        assert_eq!(state(&world).await, (ResponseCode::SUCCESS, true));
+        world.register(&world.client, "b", "0", "127.0.0.1:10921").await;
+        assert_eq!(state(&world).await, (ResponseCode::SUCCESS, false));
+    });
+}
+
+#[test]
 fn the_kv_config_outlives_a_restart() {
     run("kv", "orderMessageEnable=true\n", |world| async move {
         let key = [("namespace", "ORDER_TOPIC_CONFIG"), ("key", "T")];

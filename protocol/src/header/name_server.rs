@@ -161,6 +161,12 @@ headers! {
         is_order_conf_automatic "orderConfAutomatic": Option<bool>,
     }
 
+    /// RingMQ only: a further field of a route, and of the response that a topic has none.
+    RouteState {
+        /// True if the name server has just started, and a replica group that it expects has not registered yet.
+        awaits_brokers "awaitsBrokers": Option<bool>,
+    }
+
     /// RingMQ's additional fields of a request 103 that lists only some of the broker's topics.
     PartialRegistrationRequest {
         /// Present if the request lists all topics whose names are greater than this one. It may be empty.
