@@ -50,6 +50,8 @@ pub enum Loss {
     DelayLevels,
     /// Pending timer messages of an export whose properties are too large for Apache's timer wheel.
     LargeTimers,
+    /// Messages of an export in LMQs whose names Apache takes for nested directories.
+    LmqNames,
 }
 
 impl Loss {
@@ -75,6 +77,7 @@ impl Loss {
         Loss::CorruptMessages,
         Loss::DelayLevels,
         Loss::LargeTimers,
+        Loss::LmqNames,
     ];
 
     /// The name that an operator specifies to accept this loss.
@@ -101,6 +104,7 @@ impl Loss {
             Loss::CorruptMessages => "corrupt-messages",
             Loss::DelayLevels => "delay-levels",
             Loss::LargeTimers => "large-timers",
+            Loss::LmqNames => "lmq-names",
         }
     }
 
@@ -188,8 +192,12 @@ impl Loss {
                 "set messageDelayLevel as on the Apache broker, and pass the same value to an import with --delay-levels",
             ),
             Loss::LargeTimers => (
-                "Apache's broker would never deliver them",
+                "Apache's broker may never deliver them",
                 "start the RingMQ broker and export after they are due, or accept the loss",
+            ),
+            Loss::LmqNames => (
+                "Apache's broker would find these LMQs empty from its second start on",
+                "let their consumers catch up and move to names without a slash, then accept the loss",
             ),
             Loss::MissingConsumeQueues => (
                 "they would be skipped, as Apache's broker does not serve them either",

@@ -126,7 +126,7 @@ pub struct Summary {
     pub timers: i64,
     /// Half messages of open transactions written.
     pub transactions: i64,
-    /// In-flight messages of pop consumers that were written as timer messages for their retry topics.
+    /// In-flight and retried messages of pop consumers that were written as timer messages for their retry topics.
     pub redeliveries: i64,
     /// The number of queues, per group, that are consumed again from an in-flight message which no timer can hold.
     pub repeating_queues: usize,

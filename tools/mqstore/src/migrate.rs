@@ -274,8 +274,8 @@ fn print_export_summary(summary: &export::Summary, arguments: &ExportArgs, out: 
         )?;
     }
     if summary.redeliveries > 0 {
-        let messages = counted(summary.redeliveries, "in-flight message");
-        writeln!(out, "{messages} will be redelivered from retry topics")?;
+        let messages = counted(summary.redeliveries, "message");
+        writeln!(out, "{messages} of pop groups will be redelivered from retry topics")?;
     }
     if summary.repeating_queues > 0 {
         writeln!(

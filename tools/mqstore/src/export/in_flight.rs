@@ -5,7 +5,11 @@
 //! in-flight message as a timer message for the group's retry topic, due at the end of its invisible time. Apache's
 //! revive log is not used, because its name depends on the cluster and it cannot refer to an expired message. If the
 //! properties of a message leave no room for those of a timer, the offset stays at that message instead.
+//!
+//! By default, Apache's pops read only the retry topic `%RETRY%group_topic`. The messages that a group has not yet popped
+//! from `%RETRY%group+topic`, such as redelivered dead letters, therefore become such timer messages too.
 
+use crate::migrate::digest::each_queue;
 use crate::pending::fits_timer_wheel;
 use crate::verify::{Queues, queue_mut};
 use bytes::{Bytes, BytesMut};
@@ -39,6 +43,8 @@ pub(super) struct Redeliveries {
     retry_topics: BTreeSet<String>,
     /// The first in-flight message that no timer can hold, by topic, queue and group.
     repeated_from: BTreeMap<(String, u32, String), QueueOffset>,
+    /// The first message in each queue of a `%RETRY%group+topic` that has been neither popped nor made a timer message.
+    unpopped_from: Queues<QueueOffset>,
 }
 
 impl Redeliveries {
@@ -49,6 +55,16 @@ impl Redeliveries {
         relocated: &mut Relocated,
     ) -> Redeliveries {
         let mut redeliveries = Redeliveries::default();
+        for (key, queues) in &offsets.offset_table {
+            if let Some((topic, group)) = key.split_once('@')
+                && split_v2_retry(topic).is_some_and(|(owner, _origin)| owner == group)
+            {
+                let queues = queues
+                    .iter()
+                    .map(|(id, offset)| (id.cast_unsigned(), QueueOffset(*offset)));
+                redeliveries.unpopped_from.insert(topic.to_owned(), queues.collect());
+            }
+        }
         for pops in shards.map(Tables::pop_ledger) {
             for (topic, group, queue_id, ledger) in pops.queues() {
                 let queues = offsets.offset_table.get(&format!("{topic}@{group}"));
@@ -62,6 +78,9 @@ impl Redeliveries {
                         .filter_map(|(queue_offset, copy)| Some((queue_offset.0, copy?.0)));
                     queue_mut(&mut relocated.0, topic, queue_id.get()).copies.extend(copies);
                 } else {
+                    if split_v2_retry(topic).is_some_and(|(owner, _origin)| owner == group) {
+                        *queue_mut(&mut redeliveries.unpopped_from, topic, queue_id.get()) = ledger.next();
+                    }
                     queue_mut(&mut redeliveries.groups, topic, queue_id.get()).insert(group.to_owned(), ledger);
                 }
             }
@@ -71,6 +90,16 @@ impl Redeliveries {
 
     /// Returns a timer message for each group that has this record, or the one that it is a copy of, in flight.
     pub(super) fn of(&mut self, record: &RecordView<'_>) -> Result<Vec<Bytes>, RecordError> {
+        if let Some((group, origin)) = split_v2_retry(record.topic) {
+            let unpopped = queue_mut(&mut self.unpopped_from, record.topic, record.queue_id.get());
+            if record.queue_offset >= *unpopped {
+                *unpopped = record.queue_offset + 1;
+                let topic = PopTopic::RetryV1.name(origin, group);
+                let text = timer_properties(record, group, (&topic, QueueId::ZERO), record.store_timestamp);
+                self.retry_topics.insert(topic);
+                return Ok(vec![retry_timer(record, 0, &text)?]);
+            }
+        }
         if self.groups.is_empty() {
             return Ok(Vec::new());
         }
@@ -95,18 +124,25 @@ impl Redeliveries {
             if copy.is_none() && self.repeated_from.contains_key(&key) {
                 continue;
             }
-            let (topic, queue_id) = if view.topic.starts_with(topics::RETRY_PREFIX) {
-                (view.topic.to_owned(), view.queue_id)
-            } else {
-                (PopTopic::RetryV1.name(view.topic, group), QueueId::ZERO)
+            let (topic, queue_id) = match split_v2_retry(view.topic) {
+                Some((owner, origin)) => (PopTopic::RetryV1.name(origin, owner), QueueId::ZERO),
+                None if view.topic.starts_with(topics::RETRY_PREFIX) => (view.topic.to_owned(), view.queue_id),
+                None => (PopTopic::RetryV1.name(view.topic, group), QueueId::ZERO),
             };
-            let text = timer_properties(&view, group, ledger, (&topic, queue_id));
+            let visible_at_ms = ledger
+                .visible_at_ms(view.queue_offset)
+                .expect("the message is in flight");
+            let mut text = timer_properties(&view, group, (&topic, queue_id), visible_at_ms);
+            if view.reconsume_times <= 0 || view.property(names::FIRST_POP_TIME).is_none() {
+                let first_popped_at_ms = ledger.first_popped_at_ms(view.queue_offset).unwrap_or(0);
+                text = properties::with(&text, names::FIRST_POP_TIME, &first_popped_at_ms.to_string());
+            }
             // The original of a copy may have expired, so the consumer offset cannot stay there.
             if copy.is_none() && !fits_timer_wheel(&text) {
                 self.repeated_from.insert(key, view.queue_offset);
                 continue;
             }
-            timers.push(retry_timer(&view, ledger, &text)?);
+            timers.push(retry_timer(&view, ledger.delivery_count(view.queue_offset), &text)?);
             self.retry_topics.insert(topic);
         }
         Ok(timers)
@@ -120,7 +156,7 @@ impl Redeliveries {
     pub(super) fn table(&self, name: &str, text: Vec<u8>) -> Result<Vec<u8>, String> {
         let unreadable = |error| format!("failed to parse {name}: {error}");
         match name {
-            CONSUMER_OFFSETS if !self.groups.is_empty() => {
+            CONSUMER_OFFSETS if !self.groups.is_empty() || !self.retry_topics.is_empty() => {
                 let mut file: ConsumerOffsetSerializeWrapper = lenient::from_slice(&text).map_err(unreadable)?;
                 for (topic, queues) in &self.groups {
                     for (queue_id, groups) in queues {
@@ -130,6 +166,12 @@ impl Redeliveries {
                             row.insert(queue_id.cast_signed(), repeated_from.unwrap_or(&ledger.next()).0);
                         }
                     }
+                }
+                for (topic, queue_id, unpopped) in each_queue(&self.unpopped_from) {
+                    let (group, _origin) = split_v2_retry(topic).expect("only such topics are listed");
+                    let repeated_from = self.repeated_from.get(&(topic.to_owned(), queue_id, group.to_owned()));
+                    let row = file.offset_table.entry(format!("{topic}@{group}")).or_default();
+                    row.insert(queue_id.cast_signed(), repeated_from.unwrap_or(unpopped).0);
                 }
                 Ok(to_java_json(&file))
             }
@@ -150,6 +192,11 @@ impl Redeliveries {
             _ => Ok(text),
         }
     }
+}
+
+/// Returns the group and the topic of a name of the form `%RETRY%group+topic`.
+fn split_v2_retry(name: &str) -> Option<(&str, &str)> {
+    name.strip_prefix(topics::RETRY_PREFIX)?.split_once('+')
 }
 
 /// The ledger without the messages that the group has since consumed by pull. `None` if it has nothing in flight, or its
@@ -210,39 +257,23 @@ impl Relocated {
 }
 
 /// The properties of the timer message that stores `record` in a retry topic, in the form of Apache's redeliveries.
-fn timer_properties(
-    record: &RecordView<'_>,
-    group: &str,
-    ledger: &QueueLedger,
-    (topic, queue_id): (&str, QueueId),
-) -> String {
-    let queue_offset = record.queue_offset;
-    let visible_at_ms = ledger.visible_at_ms(queue_offset).expect("the message is in flight");
-    let first_popped_at_ms = ledger.first_popped_at_ms(queue_offset).unwrap_or(0);
+fn timer_properties(record: &RecordView<'_>, group: &str, (topic, queue_id): (&str, QueueId), due_ms: i64) -> String {
     let mut text = properties::without(&record.properties_text(), &DROPPED);
-    let first_pop = record.property(names::FIRST_POP_TIME);
-    let first_pop = first_pop.filter(|_time| record.reconsume_times > 0);
     for (name, value) in [
         (names::REAL_TOPIC, topic),
         (names::REAL_QID, &queue_id.get().to_string()),
-        (names::TIMER_OUT_MS, &visible_at_ms.to_string()),
+        (names::TIMER_OUT_MS, &due_ms.to_string()),
         (names::ORIGIN_GROUP, group),
-        (
-            names::FIRST_POP_TIME,
-            first_pop.unwrap_or(&first_popped_at_ms.to_string()),
-        ),
     ] {
         text = properties::with(&text, name, value);
     }
     text
 }
 
-fn retry_timer(record: &RecordView<'_>, ledger: &QueueLedger, properties: &str) -> Result<Bytes, RecordError> {
+fn retry_timer(record: &RecordView<'_>, deliveries: u32, properties: &str) -> Result<Bytes, RecordError> {
     let fields = RecordFields {
         topic: topics::TIMER_TOPIC,
-        reconsume_times: record
-            .reconsume_times
-            .saturating_add_unsigned(ledger.delivery_count(record.queue_offset)),
+        reconsume_times: record.reconsume_times.saturating_add_unsigned(deliveries),
         ..record.fields(properties)
     };
     let mut timer = BytesMut::new();

@@ -1,6 +1,6 @@
 //! Tests what an export refuses, reports and leaves behind.
 
-use super::{SEGMENT_SIZE, run, send};
+use super::{SEGMENT_SIZE, open, run, send};
 use crate::export::Export;
 use crate::import::source::ApacheLog;
 use crate::migrate::plan::ringmq::plan;
@@ -8,7 +8,7 @@ use crate::open::Store;
 use engine::{Hooks, Shard, StoreOptions, prepare_store};
 use metadata::drain::Drain;
 use metadata::meta::{ColdReadLimit, ControlMeta, Meta};
-use migration::Plan;
+use migration::{Loss, Plan};
 use protocol::model::ShardId;
 use std::fs;
 use std::path::Path;
@@ -84,6 +84,19 @@ fn only_a_closed_lane_can_be_exported() {
         let refusal = plan_of(store.path()).err().unwrap_or_default();
         assert_eq!(refusal.starts_with("lane gray of group g is not closed"), is_refused);
         assert_eq!(refusal.is_empty(), !is_refused, "{refusal}");
+    }
+}
+
+#[test]
+fn the_plan_refuses_an_lmq_that_apache_loses_at_a_restart() {
+    for (lmq, expected) in [("%LMQ%a%b", None), ("%LMQ%a/b", Some(Loss::LmqNames))] {
+        let store = tempfile::tempdir().unwrap();
+        run(async {
+            let shard = open(store.path()).await;
+            send(&shard, lmq, 0, b"body").await;
+            shard.close().await.unwrap();
+        });
+        assert_eq!(plan_of(store.path()).unwrap().losses(), expected.into_iter().collect());
     }
 }
 

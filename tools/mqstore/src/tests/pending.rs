@@ -185,8 +185,12 @@ fn an_export_moves_pending_messages_to_queue_0_and_skips_completed_ones() {
 /// A record of a group in queue 0 of topic T: it popped `offsets` at time 1,000 for 5 s, and all others below 13 are
 /// acknowledged. Offset 5 was relocated.
 fn pop_record(group: &str, attempt: &str, offsets: &[i64]) -> MetaRecord {
+    pop_record_in("T", group, attempt, offsets)
+}
+
+fn pop_record_in(topic: &str, group: &str, attempt: &str, offsets: &[i64]) -> MetaRecord {
     let text = |text: &str| [&u16::try_from(text.len()).unwrap().to_be_bytes(), text.as_bytes()].concat();
-    let mut payload = [vec![1], text("T"), text(group), vec![0, 0, 0, 0, 0, 0, 0, 2, 1]].concat();
+    let mut payload = [vec![1], text(topic), text(group), vec![0, 0, 0, 0, 0, 0, 0, 2, 1]].concat();
     payload.put_i64(1000);
     payload.put_u32(5000);
     payload.put_i64(13);
@@ -328,6 +332,61 @@ fn a_group_continues_at_an_in_flight_message_that_no_timer_can_hold() {
         let offset = offsets.offset_table["T@g"][&0];
         assert_eq!((offset, summary.redeliveries, summary.repeating_queues), expected);
     }
+}
+
+#[test]
+fn an_export_moves_the_unfinished_retries_of_pop_groups_to_the_topic_that_apache_reads() {
+    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    run(async {
+        let shard = open(from.path()).await;
+        for (topic, count) in [("%RETRY%busy+T", 14), ("%RETRY%idle+T", 3), ("%RETRY%new+T", 1)] {
+            for offset in 0..count {
+                put(&shard, (topic, 0), "", 0, offset.to_string().as_bytes()).await;
+            }
+        }
+        shard.close().await.unwrap();
+    });
+    log_and_recover(from.path(), &pop_record_in("%RETRY%busy+T", "busy", "", &[11]));
+    let config = from.path().join("config");
+    std::fs::create_dir_all(&config).unwrap();
+    let offsets = r#"{"offsetTable":{"%RETRY%busy+T@busy":{0:11},"%RETRY%idle+T@idle":{0:2}}}"#;
+    std::fs::write(config.join("consumerOffset.json"), offsets).unwrap();
+    std::fs::write(config.join("topics.json"), r#"{"topicConfigTable":{}}"#).unwrap();
+    let export = Export {
+        from: from.path().to_owned(),
+        from_commitlog: None,
+        to: to.path().to_owned(),
+        file_size: 1 << 20,
+    };
+    export.run(&mut |_written, _all| {}).unwrap();
+    let (store, mut timers) = (Store::find(to.path(), &[]).unwrap(), Vec::new());
+    let mut scan = store.scan(ShardId::ZERO).unwrap();
+    let mut visit = |_position, item: Item<'_>| {
+        let Item::Message(bytes) = item else { return Ok(()) };
+        let record = RecordView::decode(bytes).unwrap();
+        if record.topic == topics::TIMER_TOPIC {
+            let (body, topic) = (String::from_utf8_lossy(record.body), record.property("REAL_TOPIC"));
+            timers.push(format!("{body} to {}", topic.unwrap()));
+        }
+        Ok(())
+    };
+    while scan.next(&mut visit).unwrap().is_none() {}
+    assert_eq!(
+        timers,
+        [
+            "11 to %RETRY%busy_T",
+            "13 to %RETRY%busy_T",
+            "2 to %RETRY%idle_T",
+            "0 to %RETRY%new_T"
+        ]
+    );
+    let table = |name| std::fs::read_to_string(to.path().join("config").join(name)).unwrap();
+    let offsets: ConsumerOffsetSerializeWrapper = lenient::from_slice(table("consumerOffset.json").as_bytes()).unwrap();
+    let offsets = ["busy", "idle", "new"].map(|group| {
+        assert!(table("topics.json").contains(&format!("%RETRY%{group}_T")));
+        offsets.offset_table[&format!("%RETRY%{group}+T@{group}")][&0]
+    });
+    assert_eq!(offsets, [14, 3, 1]);
 }
 
 /// Logs a record, crashes, recovers and stops without a write. The checkpoint then has the record after its snapshot.

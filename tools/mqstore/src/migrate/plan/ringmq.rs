@@ -87,6 +87,12 @@ pub(crate) fn plan(root: &Path, commitlog: Option<&Path>, progress: Progress<'_>
         counts.add(&tables, (topic, queue_id), *messages, *end);
     }
     counts.report(&mut plan);
+    let nested = each_queue(&queues).filter(|(topic, ..)| topic.contains('/'));
+    let (nested, messages): (Vec<_>, Vec<_>) = nested.map(|(lmq, _id, (messages, _end))| (lmq, *messages)).unzip();
+    if !nested.is_empty() {
+        let found = format!("a slash is in the name of {}", migration::listed(nested));
+        plan.loses(Loss::LmqNames, Some(messages.iter().sum()), found);
+    }
     if pending.largest_timers > 0 {
         let timers = mqadmin::output::counted(pending.largest_timers, "pending timer message");
         let found = format!("the properties of {timers} are near the limit of 32 KiB");
