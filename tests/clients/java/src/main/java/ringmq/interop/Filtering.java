@@ -130,10 +130,14 @@ final class Filtering {
         DefaultMQPullConsumer consumer = w.pullConsumer(w.name("g"));
         MessageQueue queue = w.queue(topic, 0);
         // The client learns from a heartbeat response that the broker supports these filters. It sends no heartbeat
-        // until it knows a broker.
+        // until it knows a broker, and it does not report one that has timed out.
         MQClientInstance client = consumer.getDefaultMQPullConsumerImpl().getRebalanceImpl().getmQClientFactory();
-        client.updateTopicRouteInfoFromNameServer(topic);
-        Check.eventually(10_000, () -> "a heartbeat", client::sendHeartbeatToAllBrokerWithLock);
+        Check.eventually(10_000, () -> "a heartbeat response", () -> {
+            client.updateTopicRouteInfoFromNameServer(topic);
+            client.sendHeartbeatToAllBrokerWithLock();
+            var broker = client.findBrokerAddressInSubscribe(queue.getBrokerName(), 0, true);
+            return broker != null && broker.getBrokerVersion() > 0;
+        });
         PullResult found = consumer.pull(queue, MessageSelector.bySql("amount > 25 AND missing IS NULL"), 0, 32);
         Check.equal(List.of("26", "27", "28", "29"), texts(found.getMsgFoundList()), "above 25");
         Check.equal(30L, found.getNextBeginOffset(), "next offset");
