@@ -42,13 +42,14 @@ fn assert_levels_off(world: &World, nodes: &[NodeId], live: impl Fn(usize)) {
         world.run_for(700);
         Vec::from_iter(nodes.iter().map(|&node| live_outside_cache(world, node)))
     };
-    let heaps = Vec::from_iter((0..6).map(round));
-    for (before, after) in heaps[3].iter().zip(&heaps[5]) {
+    // Bounded tables still fill during the first five rounds.
+    let heaps = Vec::from_iter((0..7).map(round));
+    for (before, after) in heaps[4].iter().zip(&heaps[6]) {
         assert!(*before > 0, "allocations are not counted");
         let each = (after - before) / (2 * EACH).cast_signed();
         assert!(each <= BYTES_MAX, "each leaves {each} bytes: {heaps:?}");
     }
-    assert!(world.simulation.hits("unused topic released") >= (6 * EACH * nodes.len()) as u64);
+    assert!(world.simulation.hits("unused topic released") >= (7 * EACH * nodes.len()) as u64);
 }
 
 fn send_to_lmq(world: &World, lmq: &str, body: &str) {

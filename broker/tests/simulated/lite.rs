@@ -9,6 +9,9 @@ use protocol::message::receipt::{ORDER_REVIVE_QUEUE, PopTopic, ReceiptHandle};
 use protocol::message::record::Records;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
+use runtime::sim::Moment;
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// A message of a lite topic, as Apache's proxy reads it.
@@ -296,6 +299,25 @@ fn an_idle_lite_topic_expires_and_can_be_recreated() {
     assert_ok(&send(&world, "a", "new"));
     let (_, got) = pop(&world, "c", &[("pollTime", "5000")]);
     assert_eq!(texts(&got), ["a new 0"], "the subscription survives the expiration");
+}
+
+#[test]
+fn lite_topics_that_expire_together_share_syncs() {
+    let lines = "minLiteTTl=60000\nliteTtlCheckInterval=10000\n";
+    let world = world(lines, ",+lite.topic.expiration=1", "");
+    let names = Vec::from_iter((0..300).map(|number| format!("t{number}")));
+    for name in &names {
+        assert_ok(&send(&world, name, "old"));
+    }
+    world.run_for(50);
+    let syncs = Rc::new(Cell::new(0));
+    let counted = Rc::clone(&syncs);
+    world.simulation.observe_disk(world.broker, move |point| {
+        counted.update(|syncs| syncs + usize::from(point.moment == Moment::Syncing));
+    });
+    world.run_for(30);
+    assert!(names.iter().all(|name| end_of(&world, name) == 0));
+    assert!((1..names.len() / 3).contains(&syncs.get()), "{} syncs", syncs.get());
 }
 
 #[test]

@@ -12,6 +12,9 @@ use shard::queue_scan;
 use std::rc::Rc;
 use std::time::Duration;
 
+/// A commit with a deletion syncs the log, so deletions share one. The limit keeps that commit short.
+const DELETIONS_PER_COMMIT: usize = 128;
+
 /// A lite topic that may have expired.
 struct Candidate {
     queue: QueueSlot,
@@ -67,7 +70,7 @@ async fn delete_expired(shard: &PopShard, count: &mut usize) -> Result<(), Error
         }
     })
     .await;
-    let mut slice = TimeSlice::start();
+    let (mut slice, mut uncommitted) = (TimeSlice::start(), None);
     for candidate in candidates {
         slice.step().await;
         let last = candidate.end - 1;
@@ -85,10 +88,16 @@ async fn delete_expired(shard: &PopShard, count: &mut usize) -> Result<(), Error
         };
         // A message may have arrived during the read.
         if is_expired && shard.engine.next_queue_offset(candidate.queue) == candidate.end {
-            shard.await_commit(delete_queues(shard, &candidate.lmq)?).await?;
+            uncommitted = Some(delete_queues(shard, &candidate.lmq)?);
             tracing::debug!(light_queue = candidate.lmq, "deleted an expired lite topic");
             *count += 1;
         }
+        if let Some(batch) = uncommitted.take_if(|_batch| count.is_multiple_of(DELETIONS_PER_COMMIT)) {
+            shard.await_commit(batch).await?;
+        }
+    }
+    if let Some(batch) = uncommitted {
+        shard.await_commit(batch).await?;
     }
     Ok(())
 }
