@@ -3,11 +3,13 @@
 //! The bridge has its own namespace, so the machine's network does not change. All namespaces are deleted on drop. A
 //! host can be partitioned: the bridge silently drops its packets, as if a cable behind a switch were pulled.
 
+use crate::harness::await_that;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::File;
 use std::os::fd::AsFd as _;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 /// A set of hosts on one network.
 #[derive(Debug)]
@@ -59,6 +61,7 @@ impl Hosts {
             ip(&["-n", &name, "link", "set", "eth0", "up"])?;
             // A broker without a configured address uses that of the default route.
             ip(&["-n", &name, "route", "add", "default", "dev", "eth0"])?;
+            await_link((&switch, &port), (&name, "eth0"));
         }
         Ok(())
     }
@@ -79,6 +82,7 @@ impl Hosts {
         words(format!("-n {outside} address add {OUTSIDE}/24 dev eth0"));
         words(format!("-n {outside} link set eth0 up"));
         words(format!("-n {outside} link set lo up"));
+        await_link((&router, "wan"), (&outside, "eth0"));
         let rule = |(public, host, port): &(u16, u8, u16)| {
             format!("iifname wan tcp dport {public} dnat to {}:{port};", address(*host))
         };
@@ -175,14 +179,30 @@ fn port(host: u8) -> String {
     format!("port{host}")
 }
 
-fn ip(arguments: &[&str]) -> Result<(), String> {
+/// Waits until both ends of a link, each a namespace and a device, carry packets. The kernel enables them some time
+/// after `ip link set` has returned, and an ARP request that is lost meanwhile is repeated only after a second.
+fn await_link(one: (&str, &str), other: (&str, &str)) {
+    for (namespace, device) in [one, other] {
+        await_that(
+            &format!("{device} of {namespace} is up"),
+            Duration::from_mins(1),
+            || {
+                let shown = ip(&["-n", namespace, "link", "show", device]);
+                shown.unwrap_or_else(|error| panic!("{error}")).contains(" state UP ")
+            },
+        );
+    }
+}
+
+/// Runs `ip`, and returns its output.
+fn ip(arguments: &[&str]) -> Result<String, String> {
     let shown = || format!("ip {}", arguments.join(" "));
     let output = Command::new("ip")
         .args(arguments)
         .output()
         .map_err(|error| format!("{}: {error}", shown()))?;
     if output.status.success() {
-        return Ok(());
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     Err(format!(
         "{}: {}",
@@ -231,12 +251,12 @@ mod unit {
                 hosts.reconnect(2);
                 connect().expect("they reach each other again");
             });
+            // The connections wait in the backlog. After a failure of the client, `accept` would block forever.
+            client.join().expect("the client's assertions hold");
             let mut got = [0];
             let (mut accepted, _peer) = listener.accept().expect("the other host connects");
             accepted.read_exact(&mut got).expect("a byte arrives");
             assert_eq!(&got, b"x");
-            // The listener must stay open until the client has finished.
-            client.join().expect("the client's assertions hold");
         });
     }
 }
