@@ -119,6 +119,18 @@ pub mod names {
         [RETRY_PREFIX, consumer_group].concat()
     }
 
+    /// Splits `%RETRY%group` or `%RETRY%group+topic` into its group and its topic. `None` if it is no retry topic.
+    /// `%RETRY%group_topic` cannot be split by its name alone, and is taken for the first form.
+    #[must_use]
+    #[inline]
+    pub fn split_retry_topic(name: &str) -> Option<(&str, Option<&str>)> {
+        let rest = name.strip_prefix(RETRY_PREFIX)?;
+        Some(
+            rest.split_once('+')
+                .map_or((rest, None), |(group, topic)| (group, Some(topic))),
+        )
+    }
+
     /// Whether only the broker reads this system topic.
     #[must_use]
     pub fn is_internal_topic(topic: &str) -> bool {

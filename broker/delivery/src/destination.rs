@@ -35,9 +35,7 @@ impl<'a> Destination<'a> {
     /// The configuration disables this type of message, or its delay exceeds the maximum.
     #[inline]
     pub fn of(topic: &'a str, message: &Incoming, settings: &Settings) -> Result<Destination<'a>, Error> {
-        if let Some(name) = topic.strip_prefix(topics::RETRY_PREFIX) {
-            // A pop retry topic is named `%RETRY%group+topic`.
-            let group = name.split_once('+').map_or(name, |(group, _topic)| group);
+        if let Some((group, _origin)) = topics::split_retry_topic(topic) {
             return Ok(Destination::Retry(group));
         }
         if message.timing().is_default() && !message.transaction_half() {

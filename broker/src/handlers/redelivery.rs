@@ -180,9 +180,9 @@ impl Sending<'_> {
         if view.store_timestamp != letter.store_timestamp {
             return Err(gone());
         }
-        let retried_group = self.topic.strip_prefix(topics::RETRY_PREFIX);
-        if let Some((name, origin)) = retried_group.zip(view.property(names::RETRY_TOPIC)) {
-            let group = name.split_once('+').map_or(name, |(group, _topic)| group);
+        if let Some((group, _topic)) = topics::split_retry_topic(self.topic)
+            && let Some(origin) = view.property(names::RETRY_TOPIC)
+        {
             admission::require_retry_origin(core, request, group, origin)?;
         }
         let stored = OwnedMessage::of_record(&view);

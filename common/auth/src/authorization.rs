@@ -238,20 +238,19 @@ impl Rules<'_> {
     }
 
     fn topic(&self, action: Action, topic: &str) -> Result<(), Refusal> {
-        let Some(group) = topic.strip_prefix(names::RETRY_PREFIX) else {
+        let Some((group, origin)) = names::split_retry_topic(topic) else {
             return self.check(action, ResourceKind::Topic, Some(parent_of(topic)));
         };
         // Consumers send there what they failed to consume.
         let action = if action == Action::Pub { Action::Sub } else { action };
-        let Some((group, origin)) = group.split_once('+') else {
-            return self.check(action, ResourceKind::Group, Some(group));
-        };
-        // Pops deliver the messages of `%RETRY%group+topic` as those of the topic.
         self.check(action, ResourceKind::Group, Some(group))?;
-        if action == Action::Create {
-            return Ok(());
+        match origin {
+            // Pops deliver the messages of `%RETRY%group+topic` as those of the topic.
+            Some(origin) if action != Action::Create => {
+                self.check(action, ResourceKind::Topic, Some(parent_of(origin)))
+            }
+            _ => Ok(()),
         }
-        self.check(action, ResourceKind::Topic, Some(parent_of(origin)))
     }
 
     fn group(&self, action: Action, group: &str) -> Result<(), Refusal> {

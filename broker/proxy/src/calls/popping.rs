@@ -23,6 +23,7 @@ use protocol::header_writer::HeaderWriter;
 use protocol::message::properties::names;
 use protocol::message::receipt::{BadPopText, PopTexts, PopTopic, PoppedQueue, ReceiptHandle};
 use protocol::message::record::{RecordView, Records};
+use protocol::model::names::split_retry_topic;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::memory::Reservation;
@@ -247,14 +248,10 @@ impl PopMetadata {
         let physical_offset = Some(record.physical_offset.to_wire());
         match self {
             PopMetadata::Queues(fields, queues) => {
-                let topic = match record
-                    .topic
-                    .strip_prefix("%RETRY%")
-                    .filter(|_rest| record.topic != topic)
-                {
+                let topic = match split_retry_topic(record.topic).filter(|_parts| record.topic != topic) {
                     None => PopTopic::Normal,
-                    Some(rest) if rest.contains('+') => PopTopic::RetryV2,
-                    Some(_group_and_topic) => PopTopic::RetryV1,
+                    Some((_group, Some(_origin))) => PopTopic::RetryV2,
+                    Some((_group_and_origin, None)) => PopTopic::RetryV1,
                 };
                 let (queue_id, queue_offset) = (record.queue_id.to_wire(), record.queue_offset.0);
                 let mut queues = queues.iter();
