@@ -249,9 +249,6 @@ pub struct Prepared {
 /// # Errors
 /// The store is in use, has another format, or is in an unusable directory; or the configured I/O path is unavailable.
 pub fn prepare(config: BrokerConfig) -> Result<Prepared, StartError> {
-    if let Err(error) = runtime::machine::use_small_pages() {
-        tracing::warn!(%error, "failed to disable transparent huge pages; memory usage may be higher");
-    }
     if let Err(error) = runtime::machine::raise_open_files() {
         tracing::warn!(%error, "failed to raise RLIMIT_NOFILE");
     }

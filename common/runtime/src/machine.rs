@@ -184,16 +184,6 @@ pub fn raise_open_files() -> io::Result<()> {
     Ok(rustix::process::setrlimit(rustix::process::Resource::Nofile, limit)?)
 }
 
-/// Disables transparent huge pages for this process, because a partly freed huge page stays resident. After a burst of
-/// large frames, a broker's memory use stays 55 MB higher with huge pages, but only 12 MB higher without them.
-/// Throughput and CPU time per message are the same (`tests/system/spray.rs`, `mqbench mixed --against`).
-///
-/// # Errors
-/// Any error from prctl(2).
-pub fn use_small_pages() -> io::Result<()> {
-    Ok(rustix::thread::disable_transparent_huge_pages(true)?)
-}
-
 /// The latest modification time in a directory and its immediate subdirectories, in milliseconds since the Unix epoch.
 /// `None` if it is missing or empty.
 #[must_use]
