@@ -241,8 +241,12 @@ impl NameServer {
     pub(crate) fn awaits_brokers(&self) -> bool {
         /// Longer than the pause between a broker's attempts to register.
         const REGISTRATION_TIME: Duration = Duration::from_secs(15);
-        let is_absent = |broker_name: &str| self.routes.borrow().cluster_of(broker_name).is_none();
+        let is_absent = |broker_name: &str| !self.is_registered(broker_name);
         self.started.elapsed() < REGISTRATION_TIME && self.expected_brokers.expects_any(is_absent)
+    }
+
+    pub(crate) fn is_registered(&self, broker_name: &str) -> bool {
+        self.routes.borrow().cluster_of(broker_name).is_some()
     }
 
     /// Whether the embedded controller is part of a majority.

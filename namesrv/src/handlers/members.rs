@@ -70,7 +70,7 @@ pub(crate) fn list(server: &NameServer, connection: &Connection) -> Response {
 
 fn expected(server: &NameServer, view: View<'_>) -> ExpectedBrokers {
     let list = &server.expected_brokers;
-    list.forget_renamed(|name| is_registered(server, name));
+    list.forget_renamed(|name| server.is_registered(name));
     let mut expected = list.report();
     for (name, group) in &mut expected.groups {
         let translated = std::mem::take(group).into_iter().map(|(mut address, id)| {
@@ -80,10 +80,6 @@ fn expected(server: &NameServer, view: View<'_>) -> ExpectedBrokers {
         *group = translated.collect();
     }
     expected
-}
-
-fn is_registered(server: &NameServer, broker_name: &str) -> bool {
-    server.routes.borrow().cluster_of(broker_name).is_some()
 }
 
 /// Reads the fields that RingMQ's brokers add to a registration.
@@ -103,7 +99,7 @@ pub(crate) fn record(server: &NameServer, broker_name: &str, store: Option<Store
     if let Some(cluster) = server.routes.borrow().cluster_of(broker_name) {
         server.expected_brokers.record_cluster(broker_name, cluster);
     }
-    let is_registered = |name: &str| is_registered(server, name);
+    let is_registered = |name: &str| server.is_registered(name);
     server.expected_brokers.record_store(broker_name, store, is_registered);
 }
 
