@@ -43,8 +43,7 @@ const _: () = assert!(
     HEADER_SIZE == 40 && ENTRY_SIZE == 20,
     "sizes must match Apache's format"
 );
-/// Apache's default ratio of maxIndexNum to maxHashSlotNum. An index file records neither value, so both are derived
-/// from the file length.
+/// Apache's default ratio of maxIndexNum to maxHashSlotNum. An index file records neither value.
 const ENTRIES_PER_SLOT: u64 = 4;
 
 /// A key index file.
@@ -105,15 +104,23 @@ pub fn tag_key_hash(topic: &str, tag: &str) -> u32 {
 impl IndexFile {
     pub(super) fn open(path: PathBuf) -> Result<IndexFile, Error> {
         let file = MappedFile::open(&path).map_err(Error::io("open", &path))?;
-        let length = file.bytes().len() as u64;
+        let size = file.bytes().len().saturating_sub(HEADER_SIZE) as u64;
         let header = Header::decode(file.bytes());
-        let slots = length.saturating_sub(HEADER_SIZE as u64) / (SLOT_SIZE + ENTRIES_PER_SLOT * ENTRY_SIZE);
+        let usual = size / (SLOT_SIZE + ENTRIES_PER_SLOT * ENTRY_SIZE);
+        let found = header.filter(|header| header.next_entry > 1).and_then(|header| {
+            let possible =
+                (header.next_entry..=size / ENTRY_SIZE).map(|entries| (size - entries * ENTRY_SIZE) / SLOT_SIZE);
+            let mut candidates = std::iter::once(usual).chain(possible.rev());
+            candidates.find(|slots| has_slots(&file, &header, *slots))
+        });
+        // The file is empty or corrupt if no number fits.
+        let slots = found.unwrap_or(usual);
         Ok(IndexFile {
             path,
             file,
             header,
             slots,
-            entries_max: slots * ENTRIES_PER_SLOT,
+            entries_max: (size - slots * SLOT_SIZE) / ENTRY_SIZE,
         })
     }
 
@@ -137,6 +144,23 @@ impl IndexFile {
         let (entries, _partial) = self.file.part(at, size).as_chunks::<{ size_of::<EntryLayout>() }>();
         entries.iter().filter_map(|entry| IndexEntry::decode(entry))
     }
+}
+
+/// Whether the entries of a file begin after this number of slots: entry 0 is blank, the last entry is the header's last
+/// message, and its slot refers to it or, while the broker runs, to a later one.
+fn has_slots(file: &MappedFile, header: &Header, slots: u64) -> bool {
+    let slot_at = |slot: u64| HEADER_SIZE as u64 + slot * SLOT_SIZE;
+    let entry = |number: u64| file.part(slot_at(slots) + number * ENTRY_SIZE, size_of::<EntryLayout>());
+    let last = header.next_entry - 1;
+    IndexEntry::decode(entry(last)).is_some_and(|found| {
+        let newest = |slot| file.part(slot_at(slot), size_of::<u32>()).first_chunk().copied();
+        found.position.cast_signed() == header.end_phy_offset
+            && entry(0).iter().all(|byte| *byte == 0)
+            && u64::from(found.key_hash)
+                .checked_rem(slots)
+                .and_then(newest)
+                .is_some_and(|newest| u64::from(u32::from_be_bytes(newest)) >= last)
+    })
 }
 
 impl Header {

@@ -133,7 +133,7 @@ impl TestStore {
                 QUEUE_FILE_SIZE,
             );
         }
-        self.write_index();
+        self.write_index(INDEX_SLOTS, INDEX_SLOTS * 4);
         let mut checkpoint = vec![0; 4096];
         for (number, value) in [11_u64, 12, 13, 14, 15].iter().enumerate() {
             checkpoint[number * 8..number * 8 + 8].copy_from_slice(&value.to_be_bytes());
@@ -141,11 +141,12 @@ impl TestStore {
         fs::write(self.path("checkpoint"), checkpoint).unwrap();
     }
 
-    fn write_index(&self) {
-        let mut slots = [0_u32; INDEX_SLOTS];
+    /// The arguments are Apache's `maxHashSlotNum` and `maxIndexNum`.
+    pub(crate) fn write_index(&self, slot_count: usize, entries_max: usize) {
+        let mut slots = vec![0_u32; slot_count];
         let mut entries = vec![0; 20];
         for (number, (hash, position)) in (1_u32..).zip(&self.index) {
-            let slot = &mut slots[*hash as usize % INDEX_SLOTS];
+            let slot = &mut slots[*hash as usize % slot_count];
             entries.extend(hash.to_be_bytes());
             entries.extend(position.to_be_bytes());
             entries.extend([0; 4]);
@@ -160,8 +161,7 @@ impl TestStore {
         file.extend(u32::try_from(used).unwrap().to_be_bytes());
         file.extend(u32::try_from(self.index.len() + 1).unwrap().to_be_bytes());
         slots.iter().for_each(|slot| file.extend(slot.to_be_bytes()));
-        // Pad to the file length that Apache uses for this number of slots.
-        entries.resize(INDEX_SLOTS * 4 * 20, 0);
+        entries.resize(entries_max * 20, 0);
         file.extend(entries);
         fs::create_dir_all(self.path("index")).unwrap();
         fs::write(self.path("index/20260101000000000"), file).unwrap();

@@ -127,6 +127,23 @@ fn the_index_is_compared_both_ways_and_its_table_too() {
 }
 
 #[test]
+fn an_index_of_any_size_is_clean_and_fully_checked() {
+    for messages in [1, 2, 60] {
+        let mut store = TestStore::new();
+        for number in 0..messages {
+            store.send(Sent::new("Orders", number % 3, b"body"));
+        }
+        store.write();
+        for (slots, entries) in [(1, 61), (3, 500), (1009, 20_000), (5000, 61), (100_003, 100)] {
+            store.write_index(slots, entries);
+            let (counts, findings) = verify(&store);
+            assert_eq!(findings, [], "{messages} messages, {slots} slots");
+            assert_eq!(counts.index_entries, u64::from(messages));
+        }
+    }
+}
+
+#[test]
 fn a_torn_tail_is_corruption_only_after_a_clean_shutdown() {
     let store = TestStore::filled();
     let end = store.messages.last().unwrap().end;
