@@ -193,7 +193,7 @@ impl Loss {
             ),
             Loss::LargeTimers => (
                 "Apache's broker may never deliver them",
-                "start the RingMQ broker and export after they are due, or accept the loss",
+                "start the RingMQ broker and export after they are delivered, or accept the loss",
             ),
             Loss::LmqNames => (
                 "Apache's broker would find these LMQs empty from its second start on",

@@ -31,6 +31,7 @@ use std::path::{Path, PathBuf};
 mod attributes;
 pub(super) mod counts;
 mod in_flight;
+pub(super) mod large_timers;
 pub(super) mod lmq;
 mod offsets;
 mod pending;

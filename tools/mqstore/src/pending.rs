@@ -16,15 +16,12 @@ use protocol::body::offset::ConsumerOffsetSerializeWrapper;
 use protocol::body::{from_slice, lenient};
 use protocol::message::delay_levels::DelayLevels;
 use protocol::message::properties::names;
-use protocol::message::record::{PROPERTIES_LENGTH_MAX, RecordView};
+use protocol::message::record::RecordView;
 use protocol::message::waiting::{Done, Progress, TRANSACTIONS_GROUP, Turn, ended_halves, key_of};
-use protocol::model::{QueueOffset, ShardId, names as topics};
+use protocol::model::{ShardId, names as topics};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::Path;
-
-/// More than the properties that Apache's timer wheel adds.
-const TIMER_WHEEL_PROPERTIES_BYTES: usize = 256;
 
 /// The pending messages of one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -67,8 +64,6 @@ pub struct Pending {
     half_queue: Option<u32>,
     /// Half messages in queue 0 that an Apache broker committed or rolled back. Queue 0 may be in another shard.
     ended_by_apache: Vec<i64>,
-    /// The number of pending timer messages that Apache's broker could not deliver.
-    pub(crate) largest_timers: u64,
 }
 
 impl Pending {
@@ -87,7 +82,6 @@ impl Pending {
             halves_from: BTreeMap::new(),
             half_queue: None,
             ended_by_apache: Vec::new(),
-            largest_timers: 0,
         }
     }
 
@@ -112,18 +106,10 @@ impl Pending {
     pub fn take(&mut self, record: &RecordView<'_>) {
         let (queue_id, queue_offset) = (record.queue_id.get(), record.queue_offset.0);
         match record.topic {
-            topics::TIMER_TOPIC => {
-                let turn = Turn {
-                    key: key_of(record),
-                    queue_offset: QueueOffset(queue_offset),
-                };
-                let lane = usize::try_from(queue_id / self.shards).unwrap_or(usize::MAX);
-                if !turn.is_recall() && self.progress.lane(lane).leaves(turn) {
-                    self.largest_timers += u64::from(!fits_timer_wheel(&record.properties_text()));
-                    let topic = self.topic_of(record);
-                    topic.timers += 1;
-                    topic.due(turn.due_ms());
-                }
+            topics::TIMER_TOPIC if self.is_pending_timer(record) => {
+                let topic = self.topic_of(record);
+                topic.timers += 1;
+                topic.due(turn_of(record).due_ms());
             }
             topics::SCHEDULE_TOPIC => {
                 let level = record.queue_id.to_wire().saturating_add(1);
@@ -154,6 +140,13 @@ impl Pending {
         }
     }
 
+    /// Whether a record of the timer topic in the current shard is a message that has not been delivered.
+    pub(crate) fn is_pending_timer(&self, timer: &RecordView<'_>) -> bool {
+        let lane = usize::try_from(timer.queue_id.get() / self.shards).unwrap_or(usize::MAX);
+        let turn = turn_of(timer);
+        !turn.is_recall() && self.progress.lane(lane).leaves(turn)
+    }
+
     fn topic_of(&mut self, record: &RecordView<'_>) -> &mut TopicPending {
         let topic = record.property(names::REAL_TOPIC).unwrap_or_default();
         self.topics.entry(topic.to_owned()).or_default()
@@ -172,9 +165,12 @@ impl Pending {
     }
 }
 
-/// Whether these properties leave room for those that Apache's timer wheel adds. Otherwise it never delivers the message.
-pub(crate) fn fits_timer_wheel(properties: &str) -> bool {
-    properties.len() + TIMER_WHEEL_PROPERTIES_BYTES <= PROPERTIES_LENGTH_MAX
+/// The place of a timer message in the order of delivery.
+pub(crate) fn turn_of(timer: &RecordView<'_>) -> Turn {
+    Turn {
+        key: key_of(timer),
+        queue_offset: timer.queue_offset,
+    }
 }
 
 /// Reads a RingMQ shard's delivery progress from its last checkpoint and the log after it.

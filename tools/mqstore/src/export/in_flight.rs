@@ -4,13 +4,13 @@
 //! groups. For any other group, the export advances the offset past everything that was popped, and stores each
 //! in-flight message as a timer message for the group's retry topic, due at the end of its invisible time. Apache's
 //! revive log is not used, because its name depends on the cluster and it cannot refer to an expired message. If the
-//! properties of a message leave no room for those of a timer, the offset stays at that message instead.
+//! properties of a message leave no room for those of a timer, the offset stays at that message instead. Where that does
+//! not help, the plan has reported a loss ([`super::large_timers`]).
 //!
 //! By default, Apache's pops read only the retry topic `%RETRY%group_topic`. The messages that a group has not yet popped
 //! from `%RETRY%group+topic`, such as redelivered dead letters, therefore become such timer messages too.
 
-use crate::migrate::digest::each_queue;
-use crate::pending::fits_timer_wheel;
+use super::large_timers::fits_timer_wheel;
 use crate::verify::{Queues, queue_mut};
 use bytes::{Bytes, BytesMut};
 use metadata::file_names::{CONSUMER_OFFSETS, TOPICS};
@@ -35,16 +35,19 @@ const DROPPED: [&str; 3] = [
     names::INNER_MULTI_QUEUE_OFFSET,
 ];
 
+/// A topic, a queue ID and a group.
+type Subscription = (String, u32, String);
+
 /// The in-flight messages that the export must redeliver.
 #[derive(Debug, Default)]
 pub(super) struct Redeliveries {
     /// The groups that are not orderly, by topic, queue and group.
     groups: Queues<BTreeMap<String, QueueLedger>>,
     retry_topics: BTreeSet<String>,
-    /// The first in-flight message that no timer can hold, by topic, queue and group.
-    repeated_from: BTreeMap<(String, u32, String), QueueOffset>,
-    /// The first message in each queue of a `%RETRY%group+topic` that has been neither popped nor made a timer message.
-    unpopped_from: Queues<QueueOffset>,
+    /// The first message that has been neither popped nor made a timer message.
+    next: BTreeMap<Subscription, QueueOffset>,
+    /// The first message that no timer can hold.
+    repeated_from: BTreeMap<Subscription, QueueOffset>,
 }
 
 impl Redeliveries {
@@ -57,12 +60,12 @@ impl Redeliveries {
         let mut redeliveries = Redeliveries::default();
         for (key, queues) in &offsets.offset_table {
             if let Some((topic, group)) = key.split_once('@')
-                && split_v2_retry(topic).is_some_and(|(owner, _origin)| owner == group)
+                && matches!(topics::split_retry_topic(topic), Some((owner, Some(_origin))) if owner == group)
             {
-                let queues = queues
-                    .iter()
-                    .map(|(id, offset)| (id.cast_unsigned(), QueueOffset(*offset)));
-                redeliveries.unpopped_from.insert(topic.to_owned(), queues.collect());
+                for (queue_id, offset) in queues {
+                    let key = (topic.to_owned(), queue_id.cast_unsigned(), group.to_owned());
+                    redeliveries.next.insert(key, QueueOffset(*offset));
+                }
             }
         }
         for pops in shards.map(Tables::pop_ledger) {
@@ -78,9 +81,8 @@ impl Redeliveries {
                         .filter_map(|(queue_offset, copy)| Some((queue_offset.0, copy?.0)));
                     queue_mut(&mut relocated.0, topic, queue_id.get()).copies.extend(copies);
                 } else {
-                    if split_v2_retry(topic).is_some_and(|(owner, _origin)| owner == group) {
-                        *queue_mut(&mut redeliveries.unpopped_from, topic, queue_id.get()) = ledger.next();
-                    }
+                    let key = (topic.to_owned(), queue_id.get(), group.to_owned());
+                    redeliveries.next.insert(key, ledger.next());
                     queue_mut(&mut redeliveries.groups, topic, queue_id.get()).insert(group.to_owned(), ledger);
                 }
             }
@@ -90,12 +92,16 @@ impl Redeliveries {
 
     /// Returns a timer message for each group that has this record, or the one that it is a copy of, in flight.
     pub(super) fn of(&mut self, record: &RecordView<'_>) -> Result<Vec<Bytes>, RecordError> {
-        if let Some((group, origin)) = split_v2_retry(record.topic) {
-            let unpopped = queue_mut(&mut self.unpopped_from, record.topic, record.queue_id.get());
-            if record.queue_offset >= *unpopped {
-                *unpopped = record.queue_offset + 1;
+        if let Some((group, Some(origin))) = topics::split_retry_topic(record.topic) {
+            let key = (record.topic.to_owned(), record.queue_id.get(), group.to_owned());
+            if self.next.get(&key).is_none_or(|next| record.queue_offset >= *next) {
+                self.next.insert(key.clone(), record.queue_offset + 1);
                 let topic = PopTopic::RetryV1.name(origin, group);
                 let text = timer_properties(record, group, (&topic, QueueId::ZERO), record.store_timestamp);
+                if !fits_timer_wheel(&text) {
+                    self.repeated_from.entry(key).or_insert(record.queue_offset);
+                    return Ok(Vec::new());
+                }
                 self.retry_topics.insert(topic);
                 return Ok(vec![retry_timer(record, 0, &text)?]);
             }
@@ -121,12 +127,14 @@ impl Redeliveries {
                 continue;
             }
             let key = (view.topic.to_owned(), view.queue_id.get(), group.clone());
-            if copy.is_none() && self.repeated_from.contains_key(&key) {
+            let retry = topics::split_retry_topic(view.topic);
+            let is_read_by_apache = !matches!(retry, Some((_owner, Some(_origin))));
+            if copy.is_none() && is_read_by_apache && self.repeated_from.contains_key(&key) {
                 continue;
             }
-            let (topic, queue_id) = match split_v2_retry(view.topic) {
-                Some((owner, origin)) => (PopTopic::RetryV1.name(origin, owner), QueueId::ZERO),
-                None if view.topic.starts_with(topics::RETRY_PREFIX) => (view.topic.to_owned(), view.queue_id),
+            let (topic, queue_id) = match retry {
+                Some((owner, Some(origin))) => (PopTopic::RetryV1.name(origin, owner), QueueId::ZERO),
+                Some((_owner, None)) => (view.topic.to_owned(), view.queue_id),
                 None => (PopTopic::RetryV1.name(view.topic, group), QueueId::ZERO),
             };
             let visible_at_ms = ledger
@@ -137,9 +145,11 @@ impl Redeliveries {
                 let first_popped_at_ms = ledger.first_popped_at_ms(view.queue_offset).unwrap_or(0);
                 text = properties::with(&text, names::FIRST_POP_TIME, &first_popped_at_ms.to_string());
             }
-            // The original of a copy may have expired, so the consumer offset cannot stay there.
-            if copy.is_none() && !fits_timer_wheel(&text) {
-                self.repeated_from.insert(key, view.queue_offset);
+            if !fits_timer_wheel(&text) {
+                // The original of a copy may have expired, so the consumer offset cannot stay there.
+                if copy.is_none() {
+                    self.repeated_from.entry(key).or_insert(view.queue_offset);
+                }
                 continue;
             }
             timers.push(retry_timer(&view, ledger.delivery_count(view.queue_offset), &text)?);
@@ -156,22 +166,11 @@ impl Redeliveries {
     pub(super) fn table(&self, name: &str, text: Vec<u8>) -> Result<Vec<u8>, String> {
         let unreadable = |error| format!("failed to parse {name}: {error}");
         match name {
-            CONSUMER_OFFSETS if !self.groups.is_empty() || !self.retry_topics.is_empty() => {
+            CONSUMER_OFFSETS if !self.next.is_empty() => {
                 let mut file: ConsumerOffsetSerializeWrapper = lenient::from_slice(&text).map_err(unreadable)?;
-                for (topic, queues) in &self.groups {
-                    for (queue_id, groups) in queues {
-                        for (group, ledger) in groups {
-                            let row = file.offset_table.entry(format!("{topic}@{group}")).or_default();
-                            let repeated_from = self.repeated_from.get(&(topic.clone(), *queue_id, group.clone()));
-                            row.insert(queue_id.cast_signed(), repeated_from.unwrap_or(&ledger.next()).0);
-                        }
-                    }
-                }
-                for (topic, queue_id, unpopped) in each_queue(&self.unpopped_from) {
-                    let (group, _origin) = split_v2_retry(topic).expect("only such topics are listed");
-                    let repeated_from = self.repeated_from.get(&(topic.to_owned(), queue_id, group.to_owned()));
+                for (key @ (topic, queue_id, group), next) in &self.next {
                     let row = file.offset_table.entry(format!("{topic}@{group}")).or_default();
-                    row.insert(queue_id.cast_signed(), repeated_from.unwrap_or(unpopped).0);
+                    row.insert(queue_id.cast_signed(), self.repeated_from.get(key).unwrap_or(next).0);
                 }
                 Ok(to_java_json(&file))
             }
@@ -192,11 +191,6 @@ impl Redeliveries {
             _ => Ok(text),
         }
     }
-}
-
-/// Returns the group and the topic of a name of the form `%RETRY%group+topic`.
-fn split_v2_retry(name: &str) -> Option<(&str, &str)> {
-    name.strip_prefix(topics::RETRY_PREFIX)?.split_once('+')
 }
 
 /// The ledger without the messages that the group has since consumed by pull. `None` if it has nothing in flight, or its

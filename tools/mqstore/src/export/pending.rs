@@ -4,6 +4,7 @@
 
 use super::Error;
 use super::in_flight::{Redeliveries, Relocated};
+use crate::pending::turn_of;
 use crate::reshard::stopped::StoppedStore;
 use bytes::{Bytes, BytesMut};
 use engine::Incomplete;
@@ -12,7 +13,7 @@ use protocol::body::from_slice;
 use protocol::body::offset::ConsumerOffsetSerializeWrapper;
 use protocol::message::properties::names;
 use protocol::message::record::{RecordError, RecordView};
-use protocol::message::waiting::{IN_FLIGHT_TOPIC, Progress, TRANSACTIONS_GROUP, Turn, ended_halves, key_of};
+use protocol::message::waiting::{IN_FLIGHT_TOPIC, Progress, TRANSACTIONS_GROUP, ended_halves};
 use protocol::model::names as topics;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -177,13 +178,6 @@ impl Pending {
     /// Returns the number of pending timer messages, half messages, and redeliveries of in-flight messages.
     pub(super) fn counts(&self) -> (i64, i64, i64) {
         (self.next_timer - self.redelivered, self.next_half, self.redelivered)
-    }
-}
-
-fn turn_of(timer: &RecordView<'_>) -> Turn {
-    Turn {
-        key: key_of(timer),
-        queue_offset: timer.queue_offset,
     }
 }
 

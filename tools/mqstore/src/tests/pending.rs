@@ -45,6 +45,15 @@ async fn put(shard: &Shard, (topic, queue_id): (&str, u32), properties: &str, nu
     committed(shard, &appended).await;
 }
 
+fn export(from: &Path, to: &Path) -> Export {
+    Export {
+        from: from.to_owned(),
+        from_commitlog: None,
+        to: to.to_owned(),
+        file_size: 1 << 20,
+    }
+}
+
 /// Writes three timer messages (one delivered, one recalled) and two transactions (one completed).
 async fn fill(root: &Path) {
     let done = Done {
@@ -149,12 +158,7 @@ fn pending_messages_verify_and_are_counted_by_destination_topic() {
 fn an_export_moves_pending_messages_to_queue_0_and_skips_completed_ones() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     run(fill(from.path()));
-    let export = Export {
-        from: from.path().to_owned(),
-        from_commitlog: None,
-        to: to.path().to_owned(),
-        file_size: 1 << 20,
-    };
+    let export = export(from.path(), to.path());
     let summary = export.run(&mut |_written, _all| {}).unwrap();
     assert_eq!((summary.timers, summary.transactions, summary.messages), (1, 1, 2));
     let mut found = Vec::new();
@@ -207,8 +211,9 @@ fn pop_record_in(topic: &str, group: &str, attempt: &str, offsets: &[i64]) -> Me
     MetaRecord { kind, payload }
 }
 
-/// Writes the offsets 10 to 13 of topic T, and the copy of its expired offset 5. Offset 11 has these `properties`.
-async fn fill_with_pops(root: &Path, records: Vec<MetaRecord>, properties: &str) {
+/// Writes the offsets 10 to 13 of topic T, and the copy of its expired offset 5. One offset has these `properties`.
+async fn fill_with_pops(root: &Path, records: Vec<MetaRecord>, (owner, properties): (i64, &str)) {
+    let properties = |offset| if offset == owner { properties } else { "" };
     let options = StoreOptions {
         segment_size: SEGMENT_SIZE,
         ..StoreOptions::new(root, 1)
@@ -223,8 +228,7 @@ async fn fill_with_pops(root: &Path, records: Vec<MetaRecord>, properties: &str)
     shard.begin_queue("T", 0, QueueOffset(10)).unwrap();
     shard.set_importing(false);
     for offset in 10..14 {
-        let properties = if offset == 11 { properties } else { "" };
-        put(&shard, ("T", 0), properties, 0, format!("m{offset}").as_bytes()).await;
+        put(&shard, ("T", 0), properties(offset), 0, format!("m{offset}").as_bytes()).await;
     }
     let (host, mut expired) = ("127.0.0.1:1000".parse().unwrap(), BytesMut::new());
     let fields = RecordFields {
@@ -241,7 +245,7 @@ async fn fill_with_pops(root: &Path, records: Vec<MetaRecord>, properties: &str)
         prepared_transaction_offset: 0,
         body: b"m5",
         topic: "T",
-        properties: "",
+        properties: properties(5),
     };
     fields.encode(&mut expired).unwrap();
     put(&shard, (IN_FLIGHT_TOPIC, 0), "", 0, &expired).await;
@@ -253,18 +257,13 @@ fn an_export_makes_apache_redeliver_the_in_flight_messages() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let records =
         [("g", ""), ("fifo", "a"), ("reset", "")].map(|(group, attempt)| pop_record(group, attempt, &[5, 11]));
-    run(fill_with_pops(from.path(), records.to_vec(), ""));
+    run(fill_with_pops(from.path(), records.to_vec(), (11, "")));
     let config = from.path().join("config");
     std::fs::create_dir_all(&config).unwrap();
     let offsets = r#"{"offsetTable":{"T@g":{0:5},"T@fifo":{0:5},"T@reset":{0:14}}}"#;
     std::fs::write(config.join("consumerOffset.json"), offsets).unwrap();
     std::fs::write(config.join("topics.json"), r#"{"topicConfigTable":{}}"#).unwrap();
-    let export = Export {
-        from: from.path().to_owned(),
-        from_commitlog: None,
-        to: to.path().to_owned(),
-        file_size: 1 << 20,
-    };
+    let export = export(from.path(), to.path());
     let marker = config.join("import-unfinished");
     std::fs::write(&marker, "").unwrap();
     let refused = export.run(&mut |_written, _all| {}).unwrap_err().to_string();
@@ -315,17 +314,12 @@ fn a_group_continues_at_an_in_flight_message_that_no_timer_can_hold() {
         run(fill_with_pops(
             from.path(),
             vec![in_flight],
-            &format!("x\u{1}{properties}\u{2}"),
+            (11, &format!("x\u{1}{properties}\u{2}")),
         ));
         let file = "config/consumerOffset.json";
         std::fs::create_dir_all(from.path().join("config")).unwrap();
         std::fs::write(from.path().join(file), r#"{"offsetTable":{"T@g":{0:10}}}"#).unwrap();
-        let export = Export {
-            from: from.path().to_owned(),
-            from_commitlog: None,
-            to: to.path().to_owned(),
-            file_size: 1 << 20,
-        };
+        let export = export(from.path(), to.path());
         let summary = export.run(&mut |_written, _all| {}).unwrap();
         let text = std::fs::read(to.path().join(file)).unwrap();
         let offsets: ConsumerOffsetSerializeWrapper = lenient::from_slice(&text).unwrap();
@@ -352,12 +346,7 @@ fn an_export_moves_the_unfinished_retries_of_pop_groups_to_the_topic_that_apache
     let offsets = r#"{"offsetTable":{"%RETRY%busy+T@busy":{0:11},"%RETRY%idle+T@idle":{0:2}}}"#;
     std::fs::write(config.join("consumerOffset.json"), offsets).unwrap();
     std::fs::write(config.join("topics.json"), r#"{"topicConfigTable":{}}"#).unwrap();
-    let export = Export {
-        from: from.path().to_owned(),
-        from_commitlog: None,
-        to: to.path().to_owned(),
-        file_size: 1 << 20,
-    };
+    let export = export(from.path(), to.path());
     export.run(&mut |_written, _all| {}).unwrap();
     let (store, mut timers) = (Store::find(to.path(), &[]).unwrap(), Vec::new());
     let mut scan = store.scan(ShardId::ZERO).unwrap();
@@ -389,6 +378,52 @@ fn an_export_moves_the_unfinished_retries_of_pop_groups_to_the_topic_that_apache
     assert_eq!(offsets, [14, 3, 1]);
 }
 
+#[test]
+fn a_retry_that_no_timer_can_hold_is_a_loss_in_the_plan_and_stays_in_its_topic() {
+    for (consumed, losses, expected) in [(0, Some(Loss::LargeTimers), (1, 2)), (2, None, (3, 1))] {
+        let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        run(async {
+            let shard = open(from.path()).await;
+            for size in [1, 32_700, 1] {
+                let properties = format!("x\u{1}{}\u{2}", "x".repeat(size));
+                put(&shard, ("%RETRY%g+T", 0), &properties, 0, b"").await;
+            }
+            shard.close().await.unwrap();
+        });
+        let file = "config/consumerOffset.json";
+        let offsets = format!(r#"{{"offsetTable":{{"%RETRY%g+T@g":{{0:{consumed}}}}}}}"#);
+        std::fs::create_dir_all(from.path().join("config")).unwrap();
+        std::fs::write(from.path().join(file), offsets).unwrap();
+        let plan = plan(from.path(), None, &mut |_step, _done, _all| {}).unwrap();
+        assert_eq!(plan.losses(), losses.into_iter().collect());
+        let summary = export(from.path(), to.path()).run(&mut |_written, _all| {}).unwrap();
+        let text = std::fs::read(to.path().join(file)).unwrap();
+        let offsets: ConsumerOffsetSerializeWrapper = lenient::from_slice(&text).unwrap();
+        assert_eq!(
+            (offsets.offset_table["%RETRY%g+T@g"][&0], summary.redeliveries),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_relocated_message_that_no_timer_can_hold_is_a_loss_in_the_plan() {
+    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let properties = format!("x\u{1}{}\u{2}", "x".repeat(32_700));
+    run(fill_with_pops(
+        from.path(),
+        vec![pop_record("g", "", &[5, 10])],
+        (5, &properties),
+    ));
+    std::fs::create_dir_all(from.path().join("config")).unwrap();
+    let offsets = r#"{"offsetTable":{"T@g":{0:5}}}"#;
+    std::fs::write(from.path().join("config/consumerOffset.json"), offsets).unwrap();
+    let plan = plan(from.path(), None, &mut |_step, _done, _all| {}).unwrap();
+    assert_eq!(plan.losses(), [Loss::LargeTimers].into_iter().collect());
+    let summary = export(from.path(), to.path()).run(&mut |_written, _all| {}).unwrap();
+    assert_eq!((summary.redeliveries, summary.repeating_queues), (1, 0));
+}
+
 /// Logs a record, crashes, recovers and stops without a write. The checkpoint then has the record after its snapshot.
 fn log_and_recover(root: &Path, record: &MetaRecord) {
     run(async {
@@ -414,17 +449,12 @@ fn an_export_ignores_the_pops_before_a_removal_of_consumer_offsets() {
             topic: topic.map(str::to_owned),
             consumer_group: group.map(str::to_owned),
         });
-        run(fill_with_pops(from.path(), vec![pop_record("g", "", &[10])], ""));
+        run(fill_with_pops(from.path(), vec![pop_record("g", "", &[10])], (11, "")));
         log_and_recover(from.path(), &removal.to_record());
         let file = "config/consumerOffset.json";
         std::fs::create_dir_all(from.path().join("config")).unwrap();
         std::fs::write(from.path().join(file), r#"{"offsetTable":{"T@g":{0:10}}}"#).unwrap();
-        let export = Export {
-            from: from.path().to_owned(),
-            from_commitlog: None,
-            to: to.path().to_owned(),
-            file_size: 1 << 20,
-        };
+        let export = export(from.path(), to.path());
         let summary = export.run(&mut |_written, _all| {}).unwrap();
         let text = std::fs::read(to.path().join(file)).unwrap();
         let offsets: ConsumerOffsetSerializeWrapper = lenient::from_slice(&text).unwrap();

@@ -1,5 +1,6 @@
 //! The plan of an export, from one read of the logs of a RingMQ store.
 
+use crate::export::large_timers;
 use crate::files::{self, StoreFiles};
 use crate::import::{self, Progress, source};
 use crate::migrate::digest::each_queue;
@@ -47,7 +48,7 @@ pub(crate) fn plan(root: &Path, commitlog: Option<&Path>, progress: Progress<'_>
     }
     tables.report(&mut plan, &mut unrecognized);
     let (mut pending, mut queues, mut corrupt) = (Pending::new(&store), Queues::<QueueSize>::new(), 0_u64);
-    let ended_below = ended_transactions(&tables);
+    let (ended_below, mut too_large) = (ended_transactions(&tables), 0_u64);
     let shards = store.shards(None)?;
     for (index, shard) in (0..).zip(&shards) {
         pending.begin(&store, *shard)?;
@@ -60,6 +61,7 @@ pub(crate) fn plan(root: &Path, commitlog: Option<&Path>, progress: Progress<'_>
                         if ended_below.get(&place).is_none_or(|end| record.queue_offset.0 >= *end) {
                             pending.take(&record);
                         }
+                        too_large += u64::from(large_timers::is_at_risk(&record, &pending, &tables));
                         if record.topic != IN_FLIGHT_TOPIC {
                             unrecognized.record(&record);
                         }
@@ -93,10 +95,10 @@ pub(crate) fn plan(root: &Path, commitlog: Option<&Path>, progress: Progress<'_>
         let found = format!("a slash is in the name of {}", migration::listed(nested));
         plan.loses(Loss::LmqNames, Some(messages.iter().sum()), found);
     }
-    if pending.largest_timers > 0 {
-        let timers = mqadmin::output::counted(pending.largest_timers, "pending timer message");
-        let found = format!("the properties of {timers} are near the limit of 32 KiB");
-        plan.loses(Loss::LargeTimers, Some(pending.largest_timers), found);
+    if too_large > 0 {
+        let messages = mqadmin::output::counted(too_large, "pending message");
+        let found = format!("the properties of {messages} are near the limit of 32 KiB");
+        plan.loses(Loss::LargeTimers, Some(too_large), found);
     }
     let pending = pending.end();
     // A broker finds Apache's pending messages when it first starts as the master.
