@@ -64,6 +64,8 @@ pub(crate) struct Reader {
     reading: RefCell<BTreeSet<Position>>,
     /// Notified when a block read completes.
     block_read: Notify,
+    /// When a damaged batch was last logged.
+    damage_logged_at: Cell<Option<runtime::Instant>>,
     rereads: Rereads,
     coverage: RefCell<Coverage>,
     budget: IterationBudget,
@@ -102,6 +104,7 @@ impl Reader {
             cold: RefCell::new(PageCache::new(options.cold_cache_bytes)),
             reading: RefCell::default(),
             block_read: Notify::new(),
+            damage_logged_at: Cell::default(),
             rereads: Rereads::default(),
             coverage: RefCell::default(),
             budget: IterationBudget::new(),

@@ -19,9 +19,12 @@ use runtime::Instant;
 use std::cell::Cell;
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// The size of a block. Blocks are aligned to the start of their segment.
 pub(super) const BLOCK_SIZE: u64 = 128 << 10;
+/// Every group fails at every message of a damaged range. The broker logs each message that it skips, once.
+const DAMAGE_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A part of the log in memory.
 #[derive(Clone, Debug)]
@@ -249,7 +252,14 @@ impl Reader {
 
     /// Reports a corrupt batch and evicts its blocks, so that a bad read does not stay cached.
     fn damaged(&self, position: Position, batch: Range<Position>, reason: String) -> ReadError {
-        tracing::error!(shard = self.log.id().get(), position = position.get(), %reason, "a batch of the log is damaged; its corrupt messages are not served");
+        if self
+            .damage_logged_at
+            .get()
+            .is_none_or(|at| at.elapsed() >= DAMAGE_LOG_INTERVAL)
+        {
+            self.damage_logged_at.set(Some(Instant::now()));
+            tracing::error!(shard = self.log.id().get(), position = position.get(), %reason, "a batch of the log is damaged; its corrupt messages are not served");
+        }
         self.cold
             .borrow_mut()
             .remove_where(|start| start <= batch.end.get() && start + BLOCK_SIZE > batch.start.get());

@@ -158,6 +158,27 @@ fn a_bit_that_flips_in_a_mapped_window_is_never_served() {
 }
 
 #[test]
+fn damage_is_logged_by_time_and_not_for_each_read() {
+    let ((), events) = logging::capture(|| {
+        simulated(async |machine, shard| {
+            let entries = shard.entries(shard.queue("t", 0).unwrap(), QueueOffset(5), 1).await;
+            let (at, path) = (entries.unwrap()[0].position.get(), first_segment(Path::new("/store")));
+            machine.world.flip_bit(machine.node, &path, at + 100, 0).unwrap();
+            for _minute in 0..2 {
+                for _group in 0..20 {
+                    pull(&shard, 0, 5).await.unwrap_err();
+                }
+                runtime::sleep(Duration::from_mins(1)).await;
+            }
+        });
+    });
+    let damage = events
+        .iter()
+        .filter(|(_level, text)| text.contains("a batch of the log is damaged"));
+    assert_eq!(damage.count(), 2, "{events:?}");
+}
+
+#[test]
 fn a_segment_that_is_truncated_under_its_mapping_serves_what_is_left_and_reports_the_rest() {
     let directory = tempfile::tempdir().unwrap();
     let test = async {
