@@ -25,7 +25,9 @@ fn stall_second_message(group: &Group, master: Member) {
     group
         .simulation
         .inject(master.node, Transient::WriteError, MILLION, period);
-    assert_eq!(group.send(master), Some(ResponseCode::FLUSH_SLAVE_TIMEOUT));
+    // It is longer than the records that a new master writes by itself.
+    let response = group.send_with(master, "WAIT\u{1}true\u{2}", &[b'x'; 32 << 10]);
+    assert_eq!(response, Some(ResponseCode::FLUSH_SLAVE_TIMEOUT));
 }
 
 fn with_slave_ahead() -> (Group, Member, Member) {
@@ -81,6 +83,16 @@ fn a_slave_that_is_ahead_of_its_dead_master_is_elected_with_the_batch() {
 
 #[test]
 fn a_slave_truncates_a_batch_that_the_next_master_lacks_without_ever_serving_it() {
+    rejoin_after_a_lost_batch(&[b'y'; 32 << 10]);
+}
+
+#[test]
+fn a_slave_truncates_a_batch_that_lies_beyond_the_end_of_the_next_masters_log() {
+    rejoin_after_a_lost_batch(b"short");
+}
+
+/// The master loses a batch that its slave has, and stores two messages with this body before the slave returns.
+fn rejoin_after_a_lost_batch(body: &[u8]) {
     let (group, master, slave) = with_slave_ahead();
     // The slave checkpoints its log, and persists the acknowledged position.
     group.simulation.kill(group.controller);
@@ -100,7 +112,10 @@ fn a_slave_truncates_a_batch_that_the_next_master_lacks_without_ever_serving_it(
     group.simulation.restart(master.node);
     group.await_master(master);
     group.await_that("the master is alone", || group.state().in_sync == 1);
-    group.send_ok(master, 2);
+    for _message in 0..2 {
+        let response = group.send_with(master, "WAIT\u{1}true\u{2}", body);
+        assert_eq!(response, Some(ResponseCode::SUCCESS));
+    }
     group.simulation.restart(slave.node);
     group.await_that("the slave is in sync", || group.state().in_sync == 2);
     assert!(group.has_truncated(slave));
