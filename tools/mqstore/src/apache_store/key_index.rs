@@ -152,10 +152,12 @@ fn has_slots(file: &MappedFile, header: &Header, slots: u64) -> bool {
     let slot_at = |slot: u64| HEADER_SIZE as u64 + slot * SLOT_SIZE;
     let entry = |number: u64| file.part(slot_at(slots) + number * ENTRY_SIZE, size_of::<EntryLayout>());
     let last = header.next_entry - 1;
+    let is_blank = |number| entry(number).iter().all(|byte| *byte == 0);
     IndexEntry::decode(entry(last)).is_some_and(|found| {
         let newest = |slot| file.part(slot_at(slot), size_of::<u32>()).first_chunk().copied();
         found.position.cast_signed() == header.end_phy_offset
-            && entry(0).iter().all(|byte| *byte == 0)
+            && is_blank(0)
+            && !is_blank(last)
             && u64::from(found.key_hash)
                 .checked_rem(slots)
                 .and_then(newest)
