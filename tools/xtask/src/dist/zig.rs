@@ -17,8 +17,12 @@ int __isoc23_sscanf(const char *text, const char *format, ...) {
 }
 ";
 
-/// The `cc` crate passes Rust's target triple, which Zig rejects.
-const WITHOUT_TARGET: &str = r#"for word; do shift; case $word in --target=*) ;; *) set -- "$@" "$word" ;; esac; done"#;
+/// Removes the arguments that Zig rejects: Rust's target triple, which the `cc` crate passes, and rustc's workaround for
+/// an erratum of early Cortex-A53 cores.
+const FILTER_ARGUMENTS: &str = r#"for word; do
+    shift
+    case $word in --target=* | -Wl,--fix-cortex-a53-843419) ;; *) set -- "$@" "$word" ;; esac
+done"#;
 
 /// Scripts that replace `cc` and `ar` for one target and glibc version.
 pub(super) struct Zig {
@@ -40,12 +44,12 @@ impl Zig {
         let system = format!("{}-linux-gnu.{glibc}", architecture(target));
         let script = |name: &str, body: String| {
             let path = tools.join(format!("{name}-{system}"));
-            write_program(&path, format!("#!/bin/sh\n{body} \"$@\"\n")).map(|()| path)
+            write_program(&path, format!("#!/bin/sh\n{FILTER_ARGUMENTS}\n{body} \"$@\"\n")).map(|()| path)
         };
         let zig = format!("exec {} -m ziglang", python.display());
         Ok(Zig {
             linker: script("link", format!("{zig} cc -target {system} {}", renamed.display()))?,
-            compiler: script("cc", format!("{WITHOUT_TARGET}\n{zig} cc -target {system}"))?,
+            compiler: script("cc", format!("{zig} cc -target {system}"))?,
             archiver: script("ar", format!("{zig} ar"))?,
         })
     }
