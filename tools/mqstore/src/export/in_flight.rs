@@ -4,8 +4,8 @@
 //! groups. For any other group, the export advances the offset past everything that was popped, and stores each
 //! in-flight message as a timer message for the group's retry topic, due at the end of its invisible time. Apache's
 //! revive log is not used, because its name depends on the cluster and it cannot refer to an expired message. If the
-//! properties of a message leave no room for those of a timer, the offset stays at that message instead. Where that does
-//! not help, the plan has reported a loss ([`super::large_timers`]).
+//! properties of a message leave no room for those of a timer, the offset stays at that message instead. Where that would
+//! not help, the message is skipped, after the plan has reported its loss ([`super::large_timers`]).
 //!
 //! By default, Apache's pops read only the retry topic `%RETRY%group_topic`. The messages that a group has not yet popped
 //! from `%RETRY%group+topic`, such as redelivered dead letters, therefore become such timer messages too.
@@ -46,7 +46,7 @@ pub(super) struct Redeliveries {
     retry_topics: BTreeSet<String>,
     /// The first message that has been neither popped nor made a timer message.
     next: BTreeMap<Subscription, QueueOffset>,
-    /// The first message that no timer can hold.
+    /// The first in-flight message that no timer can hold.
     repeated_from: BTreeMap<Subscription, QueueOffset>,
 }
 
@@ -95,11 +95,10 @@ impl Redeliveries {
         if let Some((group, Some(origin))) = topics::split_retry_topic(record.topic) {
             let key = (record.topic.to_owned(), record.queue_id.get(), group.to_owned());
             if self.next.get(&key).is_none_or(|next| record.queue_offset >= *next) {
-                self.next.insert(key.clone(), record.queue_offset + 1);
+                self.next.insert(key, record.queue_offset + 1);
                 let topic = PopTopic::RetryV1.name(origin, group);
                 let text = timer_properties(record, group, (&topic, QueueId::ZERO), record.store_timestamp);
                 if !fits_timer_wheel(&text) {
-                    self.repeated_from.entry(key).or_insert(record.queue_offset);
                     return Ok(Vec::new());
                 }
                 self.retry_topics.insert(topic);
@@ -127,11 +126,10 @@ impl Redeliveries {
                 continue;
             }
             let key = (view.topic.to_owned(), view.queue_id.get(), group.clone());
-            let retry = topics::split_retry_topic(view.topic);
-            let is_read_by_apache = !matches!(retry, Some((_owner, Some(_origin))));
-            if copy.is_none() && is_read_by_apache && self.repeated_from.contains_key(&key) {
+            if copy.is_none() && self.repeated_from.contains_key(&key) {
                 continue;
             }
+            let retry = topics::split_retry_topic(view.topic);
             let (topic, queue_id) = match retry {
                 Some((owner, Some(origin))) => (PopTopic::RetryV1.name(origin, owner), QueueId::ZERO),
                 Some((_owner, None)) => (view.topic.to_owned(), view.queue_id),
@@ -146,9 +144,9 @@ impl Redeliveries {
                 text = properties::with(&text, names::FIRST_POP_TIME, &first_popped_at_ms.to_string());
             }
             if !fits_timer_wheel(&text) {
-                // The original of a copy may have expired, so the consumer offset cannot stay there.
-                if copy.is_none() {
-                    self.repeated_from.entry(key).or_insert(view.queue_offset);
+                // The original of a copy may have expired, and Apache does not read `%RETRY%group+topic`.
+                if copy.is_none() && !matches!(retry, Some((_owner, Some(_origin)))) {
+                    self.repeated_from.insert(key, view.queue_offset);
                 }
                 continue;
             }

@@ -379,8 +379,8 @@ fn an_export_moves_the_unfinished_retries_of_pop_groups_to_the_topic_that_apache
 }
 
 #[test]
-fn a_retry_that_no_timer_can_hold_is_a_loss_in_the_plan_and_stays_in_its_topic() {
-    for (consumed, losses, expected) in [(0, Some(Loss::LargeTimers), (1, 2)), (2, None, (3, 1))] {
+fn a_retry_that_no_timer_can_hold_is_a_named_loss_and_repeats_no_other() {
+    for (consumed, losses, expected) in [(0, Some(Loss::LargeTimers), (3, 2)), (2, None, (3, 1))] {
         let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         run(async {
             let shard = open(from.path()).await;
@@ -396,7 +396,10 @@ fn a_retry_that_no_timer_can_hold_is_a_loss_in_the_plan_and_stays_in_its_topic()
         std::fs::write(from.path().join(file), offsets).unwrap();
         let plan = plan(from.path(), None, &mut |_step, _done, _all| {}).unwrap();
         assert_eq!(plan.losses(), losses.into_iter().collect());
+        let is_named = format!("{plan:?}").contains("offset 1 in queue 0 of %RETRY%g+T");
+        assert_eq!(is_named, losses.is_some());
         let summary = export(from.path(), to.path()).run(&mut |_written, _all| {}).unwrap();
+        assert_eq!(summary.repeating_queues, 0);
         let text = std::fs::read(to.path().join(file)).unwrap();
         let offsets: ConsumerOffsetSerializeWrapper = lenient::from_slice(&text).unwrap();
         assert_eq!(

@@ -48,7 +48,7 @@ pub(crate) fn plan(root: &Path, commitlog: Option<&Path>, progress: Progress<'_>
     }
     tables.report(&mut plan, &mut unrecognized);
     let (mut pending, mut queues, mut corrupt) = (Pending::new(&store), Queues::<QueueSize>::new(), 0_u64);
-    let (ended_below, mut too_large) = (ended_transactions(&tables), 0_u64);
+    let (ended_below, mut too_large) = (ended_transactions(&tables), Vec::new());
     let shards = store.shards(None)?;
     for (index, shard) in (0..).zip(&shards) {
         pending.begin(&store, *shard)?;
@@ -61,7 +61,12 @@ pub(crate) fn plan(root: &Path, commitlog: Option<&Path>, progress: Progress<'_>
                         if ended_below.get(&place).is_none_or(|end| record.queue_offset.0 >= *end) {
                             pending.take(&record);
                         }
-                        too_large += u64::from(large_timers::is_at_risk(&record, &pending, &tables));
+                        if large_timers::is_at_risk(&record, &pending, &tables) {
+                            too_large.push(format!(
+                                "offset {} in queue {} of {}",
+                                record.queue_offset, place.1, place.0
+                            ));
+                        }
                         if record.topic != IN_FLIGHT_TOPIC {
                             unrecognized.record(&record);
                         }
@@ -95,10 +100,12 @@ pub(crate) fn plan(root: &Path, commitlog: Option<&Path>, progress: Progress<'_>
         let found = format!("a slash is in the name of {}", migration::listed(nested));
         plan.loses(Loss::LmqNames, Some(messages.iter().sum()), found);
     }
-    if too_large > 0 {
-        let messages = mqadmin::output::counted(too_large, "pending message");
-        let found = format!("the properties of {messages} are near the limit of 32 KiB");
-        plan.loses(Loss::LargeTimers, Some(too_large), found);
+    if !too_large.is_empty() {
+        let found = format!(
+            "pending messages have nearly 32 KiB of properties: {}",
+            migration::listed(&too_large)
+        );
+        plan.loses(Loss::LargeTimers, Some(too_large.len() as u64), found);
     }
     let pending = pending.end();
     // A broker finds Apache's pending messages when it first starts as the master.
