@@ -280,6 +280,10 @@ seeds! {
     #[ignore = "ci: a regression seed"]
     operator_tiered_3025526502: TestBug;
 
+    /// The cluster counted as healthy while a half-open connection to a name server delayed every change of a topic.
+    #[ignore = "ci: a regression seed"]
+    operator_features_77: TestBug;
+
     /// A relocated in-flight message reached its `message.ttl`, which was removed before the queue's start rose.
     #[ignore = "ci: a regression seed"]
     operator_tiered_features_3025526554: TestBug;
