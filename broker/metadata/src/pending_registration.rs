@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 /// How long a topic change waits for name server registration. Clients time out after 3 s.
-const LIMIT: Duration = Duration::from_secs(1);
+pub const WAIT_LIMIT: Duration = Duration::from_secs(1);
 
 /// Tracks changes that await name server registration. A registration covers all changes made before it started.
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ impl PendingRegistration {
         self.finished.notify_waiters();
     }
 
-    /// Waits up to `LIMIT` until all changes so far are registered, because a client requests a topic's route right
+    /// Waits up to [`WAIT_LIMIT`] until all changes so far are registered, because a client requests a topic's route right
     /// after creating the topic.
     pub async fn wait_until_registered(&self) {
         let newest = self.requested.get();
@@ -74,7 +74,7 @@ impl PendingRegistration {
             }
         };
         if self.is_running.get() {
-            let _whichever = runtime::timeout(LIMIT, registered).await;
+            let _whichever = runtime::timeout(WAIT_LIMIT, registered).await;
         }
     }
 }
@@ -120,7 +120,7 @@ mod tests {
             .run_until(|| waited.get().is_some(), Duration::from_secs(5))
             .unwrap();
         let (both, timed_out) = waited.get().unwrap();
-        assert!(both >= Duration::from_millis(20) && both < LIMIT, "{both:?}");
-        assert!(timed_out >= LIMIT, "{timed_out:?}");
+        assert!(both >= Duration::from_millis(20) && both < WAIT_LIMIT, "{both:?}");
+        assert!(timed_out >= WAIT_LIMIT, "{timed_out:?}");
     }
 }

@@ -220,9 +220,10 @@ impl Registration {
                 .iter()
                 .map(|(address, (link, _task))| (link, self.status().get(address)))
         };
-        // A failing name server delays no request while another one works.
-        let any_works = states().any(|(_link, state)| state == Some(State::Registered));
-        let awaited = states().filter(|(_link, state)| !(any_works && matches!(state, Some(State::Failed(_)))));
+        // A failing or stalled name server delays no request while another one works.
+        let any_works = states().any(|(link, state)| state == Some(State::Registered) && !link.is_stalled());
+        let fails = |link: &Link, state: &Option<State>| link.is_stalled() || matches!(state, Some(State::Failed(_)));
+        let awaited = states().filter(|(link, state)| !(any_works && fails(link, state)));
         let handled = awaited.map(|(link, _state)| link.handled()).min();
         self.control
             .pending_registration

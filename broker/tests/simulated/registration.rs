@@ -2,6 +2,7 @@
 
 use crate::world::{LIMIT, World};
 use bytes::{Bytes, BytesMut};
+use metadata::pending_registration::WAIT_LIMIT;
 use protocol::body::heartbeat::{ConsumerData, HeartbeatData};
 use protocol::body::register::RegisterBrokerBody;
 use protocol::body::route::TopicRouteData;
@@ -34,6 +35,8 @@ struct Apache {
     /// Drops the broker after this many registrations in all.
     drops_after: Cell<Option<usize>>,
     rejects: Cell<bool>,
+    /// Responds to nothing, but keeps its connections open.
+    is_stalled: Cell<bool>,
 }
 
 impl Apache {
@@ -75,6 +78,9 @@ impl Apache {
 
 impl Handler for Apache {
     fn on_request(&self, connection: &Rc<Connection>, request: Frame) {
+        if self.is_stalled.get() {
+            return;
+        }
         let (mut code, mut changed) = (ResponseCode::SUCCESS, false);
         match request.request_code() {
             RequestCode::REGISTER_BROKER if self.rejects.get() => code = ResponseCode::SYSTEM_ERROR,
@@ -90,11 +96,19 @@ impl Handler for Apache {
 }
 
 fn with_apache(lines: &str, topics: usize) -> (World, Rc<Apache>) {
-    let (world, apache) = (World::new(lines, &[]), Rc::<Apache>::default());
-    let node = world.simulation.node("namesrv", IpAddr::from([10, 0, 1, 1]));
+    let world = World::new(lines, &[]);
+    let apache = start_apache(&world, 1);
+    create(&world, 0..topics);
+    world.await_that("all topics have routes", |_world| apache.count(6) == topics);
+    (world, apache)
+}
+
+fn start_apache(world: &World, host: u8) -> Rc<Apache> {
+    let (address, apache) = (IpAddr::from([10, 0, 1, host]), Rc::<Apache>::default());
+    let node = world.simulation.node(&format!("namesrv-{host}"), address);
     let handler = Rc::clone(&apache);
     world.simulation.start(node, move || {
-        let listener = TcpListener::bind(NAME_SERVER.parse().unwrap(), false).unwrap();
+        let listener = TcpListener::bind((address, 9876).into(), false).unwrap();
         let serving = remoting::serve(
             listener,
             Connections::new(Limits::default()),
@@ -104,9 +118,7 @@ fn with_apache(lines: &str, topics: usize) -> (World, Rc<Apache>) {
             serving.await;
         }
     });
-    create(&world, 0..topics);
-    world.await_that("all topics have routes", |_world| apache.count(6) == topics);
-    (world, apache)
+    apache
 }
 
 /// Starts our name server, with deleteTopicWithBrokerRegistration=true.
@@ -282,6 +294,30 @@ fn a_rejected_registration_is_reported_and_retried() {
         runtime_info(world, "nameServersUnregistered") == "0"
     });
     assert_eq!(apache.count(6), 11);
+}
+
+#[test]
+fn a_stalled_name_server_delays_only_the_first_change_and_is_awaited_again_afterwards() {
+    let (world, working) = with_apache("namesrvAddr=10.0.1.1:9876;10.0.1.2:9876\n", 1);
+    let stalled = start_apache(&world, 2);
+    world.await_that("both have the topic", |_world| stalled.count(6) == 1);
+    stalled.is_stalled.set(true);
+    create(&world, 1..2);
+    let began = world.simulation.now();
+    for number in 2..5 {
+        create(&world, number..number + 1);
+        assert_eq!(working.count(6), number + 1, "the response follows the registration");
+    }
+    let elapsed = world.simulation.now() - began;
+    assert!(elapsed < WAIT_LIMIT, "{elapsed:?}");
+
+    stalled.is_stalled.set(false);
+    world.await_that("it has caught up", |_world| stalled.count(6) == 5);
+    world.run_for(1);
+    stalled.is_stalled.set(true);
+    let began = world.simulation.now();
+    create(&world, 5..6);
+    assert!(world.simulation.now() - began >= WAIT_LIMIT);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use super::Registration;
 use super::session::{Cursor, End, Identity, Mode, Session};
 use crate::name_server_requests::{self as request, RegistrationError};
 use crate::registration_status::State;
+use metadata::pending_registration::WAIT_LIMIT;
 use runtime::Instant;
 use runtime::sync::{Notify, race};
 use std::cell::{Cell, RefCell};
@@ -29,6 +30,8 @@ pub(super) struct Link {
     /// The number of the newest request, and of the newest one that has been handled.
     requested: Cell<u64>,
     handled: Cell<u64>,
+    /// Since when requests have been pending without progress.
+    pending_since: Cell<Option<Instant>>,
     wake: Notify,
     version_counter: Cell<i64>,
 }
@@ -56,11 +59,19 @@ impl Link {
             self.changes.borrow_mut().push(Rc::clone(topics));
         }
         self.requested.set(number);
+        self.pending_since.update(|since| since.or(Some(Instant::now())));
         self.wake.notify_waiters();
     }
 
     pub(super) fn handled(&self) -> u64 {
         self.handled.get()
+    }
+
+    /// Whether a change has waited for this name server in vain, as on a half-open connection.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.pending_since
+            .get()
+            .is_some_and(|since| since.elapsed() >= WAIT_LIMIT)
     }
 
     /// Runs until the task is aborted.
@@ -199,6 +210,8 @@ impl Link {
 
     fn finish(&self, owner: &Registration, number: u64) {
         self.handled.set(number);
+        self.pending_since
+            .set((number < self.requested.get()).then(Instant::now));
         owner.report_progress();
     }
 

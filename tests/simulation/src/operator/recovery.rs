@@ -2,7 +2,7 @@
 
 use super::ledger::{self, Id, Kind, MARKER, Sent};
 use super::logs::Line;
-use super::machines::{BROKER_MACHINES, name_servers};
+use super::machines::BROKER_MACHINES;
 use super::producers::probe;
 use super::site::{Site, Stop};
 use super::topics::{BULK, QUEUES_MAX};
@@ -16,8 +16,6 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(4);
 /// The rounds outlast one registration period of 30 s, for which a name server that lost power knows no master.
 const ROUNDS: usize = 10;
-/// Longer than a registration period and the timeout of a registration together.
-const REGISTRATION_LIMIT: Duration = Duration::from_secs(60);
 
 /// The replication state that a broker reports.
 #[derive(Debug)]
@@ -32,26 +30,6 @@ impl Site {
     pub(super) fn settle(&mut self) -> Result<(), Stop> {
         self.end_faults();
         self.await_healthy()
-    }
-
-    /// Waits until every name server lists the master. Until the master has replaced a half-open connection to one, each
-    /// change of a topic waits for its registration, for as long as a request of the simulated clients may take.
-    pub(super) fn await_registered(&mut self) -> Result<(), Stop> {
-        let check = |site: &mut Site| {
-            let (link, master) = (site.link.clone(), site.machines[site.master].address.clone());
-            let name_servers = name_servers(&site.plan);
-            site.call(async move {
-                for name_server in name_servers.split(';') {
-                    let listed = link.admin().cluster_info_of(name_server).await;
-                    let groups = listed.map_err(|error| error.to_string())?.broker_addr_table;
-                    if groups.values().all(|group| group.broker_addrs.get(&0) != Some(&master)) {
-                        return Err(format!("{name_server} does not list the master {master}"));
-                    }
-                }
-                Ok(())
-            })
-        };
-        self.eventually(REGISTRATION_LIMIT, check).map_err(Stop::Failed)
     }
 
     pub(super) fn await_healthy(&mut self) -> Result<(), Stop> {

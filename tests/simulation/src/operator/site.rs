@@ -205,9 +205,6 @@ impl Site {
             if attempt >= 2 {
                 self.settle()?;
             }
-            if attempt == 4 {
-                self.await_registered()?;
-            }
             let (link, request) = (self.link.clone(), Rc::clone(&request));
             let outcome = self.call(async move {
                 let master = link.master().await.ok_or("no route")?;

@@ -280,9 +280,9 @@ seeds! {
     #[ignore = "ci: a regression seed"]
     operator_tiered_3025526502: TestBug;
 
-    /// The cluster counted as healthy while a half-open connection to a name server delayed every change of a topic.
+    /// A half-open connection to a name server delayed every change of a topic.
     #[ignore = "ci: a regression seed"]
-    operator_features_77: TestBug;
+    operator_features_77: Test("broker/tests/simulated/registration.rs::a_stalled_name_server_delays_only_the_first_change_and_is_awaited_again_afterwards");
 
     /// A relocated in-flight message reached its `message.ttl`, which was removed before the queue's start rose.
     #[ignore = "ci: a regression seed"]
