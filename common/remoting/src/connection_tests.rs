@@ -121,7 +121,7 @@ fn start(limits: Limits) -> Server {
     }
 }
 
-fn run<F: Future>(test: F) -> F::Output {
+pub(crate) fn run<F: Future>(test: F) -> F::Output {
     let io = IoPath::Blocking(runtime::probe::Refusal::Configured);
     runtime::core::run_here(&io, async {
         timeout(Duration::from_secs(60), test)

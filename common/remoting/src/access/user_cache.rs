@@ -227,6 +227,7 @@ impl ClusterUsers {
         if is_fresh() {
             return Ok(());
         }
+        let began = Instant::now();
         let lookup = async {
             let mut hosts = hosts(source).await?;
             hosts.retain(|host| *host.cluster == *self.name);
@@ -246,6 +247,8 @@ impl ClusterUsers {
         let mut users = self.users.write();
         match (found, users.fetched.get_mut(username)) {
             (Ok(state), _) => users.set(username, state),
+            // A concurrent fetch has succeeded, or has reported the failure.
+            (Err(_cause), Some(known)) if known.tried >= began => {}
             (Err(cause), Some(known)) if known.at.elapsed() < AGE_WITHOUT_BROKERS => {
                 let (cluster, cause) = (&*self.name, cause.to_string());
                 tracing::warn!(
@@ -305,4 +308,50 @@ async fn hosts(source: &impl UserSource) -> Result<Vec<UserHost>, LookupError> {
         .brokers()
         .await
         .map_err(|error| LookupError::ListBrokers(Box::new(error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connection_tests::run;
+
+    struct NoBrokers;
+
+    impl UserSource for NoBrokers {
+        type Error = LookupError;
+
+        fn rpc(&self) -> &RpcClient {
+            unreachable!("there is no broker to query")
+        }
+
+        async fn brokers(&self) -> Result<Vec<UserHost>, LookupError> {
+            runtime::yield_now().await;
+            Err(LookupError::NoBroker)
+        }
+    }
+
+    #[test]
+    fn concurrent_fetches_report_one_failure() {
+        let refreshes = async {
+            let cluster = UserCache::default().cluster("c");
+            let stale = Instant::now();
+            let fetched = Fetched {
+                tried: stale,
+                at: stale,
+                supersedes_configuration: true,
+                broker_address: String::new(),
+            };
+            cluster.users.write().fetched.insert("u".to_owned(), fetched);
+            while stale.elapsed().is_zero() {
+                runtime::yield_now().await;
+            }
+            join_all((0..FETCHES_MAX).map(|_fetch| cluster.refresh(&NoBrokers, "u", Duration::ZERO))).await
+        };
+        let (outcomes, events) = logging::capture(|| run(refreshes));
+        assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
+        let failures = events
+            .iter()
+            .filter(|(_level, text)| text.contains("failed to refresh a user"));
+        assert_eq!(failures.count(), 1, "{events:?}");
+    }
 }
