@@ -5,6 +5,9 @@ use super::{architecture, text, write, write_program};
 use crate::run;
 use std::path::{Path, PathBuf};
 
+/// Pinned, because the linker options that Zig accepts change between its releases.
+const PACKAGE: &str = "ziglang==0.17.1";
+
 /// C code is compiled with this machine's headers. From glibc 2.38 on, they rename the `sscanf` that AWS-LC calls.
 const RENAMED_FUNCTIONS: &str = "#include <stdarg.h>
 int __isoc99_vsscanf(const char *, const char *, va_list);
@@ -35,10 +38,8 @@ impl Zig {
     pub(super) fn install(top: &Path, target: &str, glibc: &str) -> Result<Zig, String> {
         let tools = top.join("zig");
         let python = tools.join("bin/python3");
-        if !run::succeeds(text(&python), &["-m", "ziglang", "version"]) {
-            run::check("python3", &["-m", "venv", text(&tools)])?;
-            run::check(text(&python), &["-m", "pip", "install", "--quiet", "ziglang"])?;
-        }
+        run::check("python3", &["-m", "venv", text(&tools)])?;
+        run::check(text(&python), &["-m", "pip", "install", "--quiet", PACKAGE])?;
         let renamed = tools.join("renamed.c");
         write(&renamed, RENAMED_FUNCTIONS)?;
         let system = format!("{}-linux-gnu.{glibc}", architecture(target));
