@@ -4,7 +4,7 @@
 //! invalid configuration; 255 if startup fails.
 
 use crate::config::{CONTROLLER_TABLE, TABLE};
-use crate::status::{StartExporter, Status};
+use crate::status::{self, StartExporter};
 use crate::{Error, NameServer, start_controller};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use logging::{handle_signals, log_to_standard_error};
@@ -253,10 +253,7 @@ fn serve(
         let published = Published::default();
         let exporter = start_exporter(&settings, published.clone());
         let publish = async |is_stopping| match &exporter {
-            Some(_exporter) => {
-                let status = async || Status::of(server.names(), server.controller(), is_stopping).await;
-                published.keep_current(status).await
-            }
+            Some(_exporter) => status::publish(&published, server.names(), server.controller(), is_stopping).await,
             None => std::future::pending().await,
         };
         let announce = async {

@@ -6,6 +6,8 @@ use controller::state::metrics::Metrics;
 use remoting::config_table::Settings;
 use remoting::published::Published;
 use runtime::background::BackgroundService;
+use runtime::sync::{Either, race};
+use std::convert::Infallible;
 
 /// Starts the exporter that the settings configure, if any.
 pub type StartExporter = fn(&Settings, Published<Status>) -> Option<BackgroundService>;
@@ -31,8 +33,26 @@ pub struct NameServerStatus {
     pub connections: remoting::Statistics,
 }
 
+/// Keeps `published` current.
+pub(crate) async fn publish(
+    published: &Published<Status>,
+    names: Option<&NameServer>,
+    controller: Option<&Service>,
+    is_stopping: bool,
+) -> Infallible {
+    let publishing = published.keep_current(async || Status::of(names, controller, is_stopping).await);
+    let measuring = async {
+        match controller {
+            Some(controller) => controller.measure_disk_usage().await,
+            None => std::future::pending().await,
+        }
+    };
+    let Either::First(never) = race(publishing, measuring).await;
+    never
+}
+
 impl Status {
-    pub(crate) async fn of(names: Option<&NameServer>, controller: Option<&Service>, is_stopping: bool) -> Status {
+    async fn of(names: Option<&NameServer>, controller: Option<&Service>, is_stopping: bool) -> Status {
         let metrics = match controller {
             Some(controller) => controller.metrics().await,
             None => None,

@@ -46,7 +46,7 @@ impl<T> Published<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Publishes the result of `state` every second. It must not wait for another server.
+    /// Publishes the result of `state` every second. It must not wait for a disk or another server.
     pub async fn keep_current(&self, state: impl AsyncFn() -> T) -> Infallible {
         loop {
             let stamped = (Arc::new(state().await), Instant::now());

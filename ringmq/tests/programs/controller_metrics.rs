@@ -72,6 +72,40 @@ fn controller_metrics_follow_a_broker() {
     assert_eq!(name_server.signal_and_wait("-TERM"), Some(0));
 }
 
+#[test]
+fn a_name_server_stays_healthy_while_the_disk_of_its_controller_is_stalled() {
+    let folder = tempfile::tempdir().unwrap();
+    let (file, store) = (path(&folder, "namesrv.conf"), path(&folder, "c"));
+    let keys = format!(
+        "bindAddress=127.0.0.1\nlistenPort=21721\nkvConfigPath={}\nenableControllerInNamesrv=true\n\
+         controllerDLegerPeers=n0-127.0.0.1:21722\ncontrollerDLegerSelfId=n0\ncontrollerStorePath={store}\n\
+         metricsExporterType=PROM\nmetricsPromExporterPort=21723",
+        path(&folder, "kv.json")
+    );
+    std::fs::write(&file, keys).unwrap();
+    let _name_server = Process::start(&["serve", "namesrv", "-c", &file]);
+    await_response(21723, "/metrics", "200", "dledger_disk_usage_bytes");
+
+    // Opening a FIFO blocks until it has a writer.
+    let created = std::process::Command::new("mkfifo")
+        .arg(format!("{store}/n0/stalled.json"))
+        .status();
+    assert!(created.unwrap().success());
+    let labels = r#"{address="127.0.0.1:21722",group="",peer_id="n0"}"#;
+    // Each step needs a newer state, so together they outlast the next measurement of the disk.
+    let mut clients = Vec::new();
+    for open in 1..=5 {
+        clients.push(TcpStream::connect("127.0.0.1:21721").unwrap());
+        await_response(
+            21723,
+            "/metrics",
+            "200",
+            &format!("\nringmq_namesrv_connections{labels} {open}\n"),
+        );
+    }
+    await_response(21723, "/readyz", "200", "ok");
+}
+
 fn await_response(port: u16, path: &str, status: &str, text: &str) {
     let limit = Instant::now() + Duration::from_secs(120);
     loop {

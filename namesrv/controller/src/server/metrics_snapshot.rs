@@ -7,8 +7,7 @@ use std::io;
 use std::path::Path;
 
 impl Controller {
-    pub(crate) async fn metrics(&self) -> Metrics {
-        let disk_usage = size_of_files(&self.options.directory).await.ok();
+    pub(crate) async fn metrics(&self, disk_usage: Option<u64>) -> Metrics {
         let own = self.options.peers.borrow().own().clone();
         let own_id = self.options.peers.borrow().own_id();
         let role = match self.leader() {
@@ -56,7 +55,7 @@ impl Controller {
     }
 }
 
-async fn size_of_files(directory: &Path) -> io::Result<u64> {
+pub(super) async fn size_of_files(directory: &Path) -> io::Result<u64> {
     let mut size = 0;
     for path in file::list(directory).await? {
         // The other files are the lock, markers and temporary files.

@@ -1,19 +1,23 @@
 //! Supervises a controller: after a disk failure its Raft instance stops for good, so the controller is restarted.
 
 use crate::server::lifecycle::StartError;
+use crate::server::metrics_snapshot::size_of_files;
 use crate::state::controller::{Controller, Ended};
 use crate::state::metrics::Metrics;
 use crate::state::options::Options;
 use runtime::JoinHandle;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
 use std::fmt;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// Delay before each restart attempt.
 const PAUSE: Duration = Duration::from_secs(1);
+const DISK_USAGE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A boxed future. An async function is compiled where it is awaited, so boxing compiles the Raft code once in this
 /// crate instead of in each binary.
@@ -24,6 +28,8 @@ pub struct Service {
     address: SocketAddr,
     current: Rc<RefCell<Option<Rc<Controller>>>>,
     watch: JoinHandle<()>,
+    directory: PathBuf,
+    disk_usage: Cell<Option<u64>>,
 }
 
 impl Service {
@@ -36,11 +42,14 @@ impl Service {
             let controller = Controller::start(options.clone()).await?;
             let address = controller.address();
             let current = Rc::new(RefCell::new(Some(controller)));
+            let directory = options.directory.clone();
             let watch = runtime::spawn(watch(Rc::clone(&current), options));
             Ok(Service {
                 address,
                 current,
                 watch,
+                directory,
+                disk_usage: Cell::default(),
             })
         })
     }
@@ -60,10 +69,18 @@ impl Service {
         })
     }
 
-    /// The controller's metrics, or `None` while it restarts.
+    /// Keeps the disk usage in [`Service::metrics`] current.
+    pub async fn measure_disk_usage(&self) -> Infallible {
+        loop {
+            self.disk_usage.set(size_of_files(&self.directory).await.ok());
+            runtime::sleep(DISK_USAGE_INTERVAL).await;
+        }
+    }
+
+    /// The controller's metrics, or `None` while it restarts. The health checks wait for them, so they use no disk.
     pub fn metrics(&self) -> Boxed<'_, Option<Metrics>> {
         let controller = self.current.borrow().clone();
-        Box::pin(async { Some(controller?.metrics().await) })
+        Box::pin(async { Some(controller?.metrics(self.disk_usage.get()).await) })
     }
 
     /// Stops the controller and its supervision.
