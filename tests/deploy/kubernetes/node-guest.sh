@@ -5,6 +5,10 @@ export PATH=/usr/local/bin:/usr/sbin:/usr/bin
 mount -t proc proc /proc
 mount -t sysfs sysfs /sys
 mount -t cgroup2 cgroup2 /sys/fs/cgroup
+# As under systemd. In the root cgroup, each busy thread of the daemons would get as much CPU time as all pods together.
+mkdir /sys/fs/cgroup/system.slice
+echo $$ >/sys/fs/cgroup/system.slice/cgroup.procs
+echo +cpu >/sys/fs/cgroup/cgroup.subtree_control
 mount -t devtmpfs devtmpfs /dev
 mount -t tmpfs run /run
 mount --make-rshared /

@@ -133,7 +133,8 @@ class Scenarios:
     def seccomp_profile(self) -> None:
         for broker in BROKERS:
             assert "I/O path: io_uring" in self.release.kubectl("logs", broker)
-            state = self.release.shell(broker, "cat /proc/1/status; ls -l /proc/1/fd")
+            # A probe's connection can close between the listing and readlink.
+            state = self.release.shell(broker, "cat /proc/1/status; readlink /proc/1/fd/* || true")
             assert "Seccomp:\t2" in state and "[io_uring]" in state, state
 
     def deleted_master(self) -> None:
