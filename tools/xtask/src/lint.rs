@@ -58,11 +58,9 @@ fn javascript() -> Result<(), String> {
 fn python() -> Result<(), String> {
     let directory = run::target().join("python");
     let directory = directory.to_string_lossy();
-    run::check("python3", &["-m", "venv", &directory])?;
+    run::install_python(&directory, &[&PYTHON_TOOLS[..], &[PYTHON_CLIENT]].concat())?;
     let check =
         |program: &str, arguments: &[&[&str]]| run::check(&format!("{directory}/bin/{program}"), &arguments.concat());
-    let install = ["install", "--quiet", "--no-compile", "--disable-pip-version-check"];
-    check("pip", &[&install, &PYTHON_TOOLS, &[PYTHON_CLIENT]])?;
     let sources = ["tests", "examples"];
     check("ruff", &[&["check", "--no-cache"], &sources])?;
     check("ty", &[&["check", "--python", &directory], &sources])

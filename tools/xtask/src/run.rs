@@ -36,6 +36,13 @@ pub(crate) fn check_with(program: &str, arguments: &[&str], variables: &[(&str, 
     }
 }
 
+/// Creates or updates a Python environment with these arguments of `pip install`.
+pub(crate) fn install_python(directory: &str, packages: &[&str]) -> Result<(), String> {
+    check("python3", &["-m", "venv", directory])?;
+    let install = ["install", "--quiet", "--no-compile", "--disable-pip-version-check"];
+    check(&format!("{directory}/bin/pip"), &[&install, packages].concat())
+}
+
 /// Runs a program and returns its standard output. An error includes all its output.
 pub(crate) fn output(program: &str, arguments: &[&str]) -> Result<String, String> {
     let output = command(program).args(arguments).output();

@@ -38,8 +38,7 @@ impl Zig {
     pub(super) fn install(top: &Path, target: &str, glibc: &str) -> Result<Zig, String> {
         let tools = top.join("zig");
         let python = tools.join("bin/python3");
-        run::check("python3", &["-m", "venv", text(&tools)])?;
-        run::check(text(&python), &["-m", "pip", "install", "--quiet", PACKAGE])?;
+        run::install_python(text(&tools), &[PACKAGE])?;
         let renamed = tools.join("renamed.c");
         write(&renamed, RENAMED_FUNCTIONS)?;
         let system = format!("{}-linux-gnu.{glibc}", architecture(target));
