@@ -70,11 +70,13 @@ impl Service {
     }
 
     /// Keeps the disk usage in [`Service::metrics`] current.
-    pub async fn measure_disk_usage(&self) -> Infallible {
-        loop {
-            self.disk_usage.set(size_of_files(&self.directory).await.ok());
-            runtime::sleep(DISK_USAGE_INTERVAL).await;
-        }
+    pub fn measure_disk_usage(&self) -> Boxed<'_, Infallible> {
+        Box::pin(async {
+            loop {
+                self.disk_usage.set(size_of_files(&self.directory).await.ok());
+                runtime::sleep(DISK_USAGE_INTERVAL).await;
+            }
+        })
     }
 
     /// The controller's metrics, or `None` while it restarts. The health checks wait for them, so they use no disk.
