@@ -55,7 +55,7 @@ pub(crate) struct ControllerClient {
 pub enum ControllerError {
     #[error("controllerAddr is empty")]
     NotConfigured,
-    /// No leader was found, and the last controller that was tried did not respond.
+    /// The reported leader, or the last controller that was tried, did not respond.
     #[error("controller {address}: {source}")]
     Unreachable { address: String, source: RequestError },
     /// No leader was found, and the last controller that was tried is not the leader.
@@ -70,6 +70,18 @@ pub enum ControllerError {
     InvalidHeader(#[from] HeaderError),
     #[error("failed to parse a controller's response: {0}")]
     InvalidBody(#[from] BodyError),
+}
+
+impl ControllerError {
+    /// The error to report once another controller has redirected to `leader`. The leader's own failure is the cause.
+    fn after_redirect(self, leader: Option<&str>, remark: &str) -> ControllerError {
+        match &self {
+            ControllerError::Unreachable { address, .. } if leader == Some(address) => self,
+            _ => ControllerError::NotLeader {
+                remark: remark.to_owned(),
+            },
+        }
+    }
 }
 
 /// The state of a replica group, as the controllers report it.
@@ -217,10 +229,8 @@ impl ControllerClient {
         while let Some(address) = self.next(&tried) {
             match self.invoke(&address, code, header, body.clone()).await {
                 Ok(frame) if frame.response_code() == ResponseCode::CONTROLLER_NOT_LEADER => {
-                    last_error = ControllerError::NotLeader {
-                        remark: frame.remark().unwrap_or_default().into_owned(),
-                    };
                     let leader = self.fetch_peers(&address).await;
+                    last_error = last_error.after_redirect(leader.as_deref(), &frame.remark().unwrap_or_default());
                     self.leader.replace(leader);
                 }
                 Ok(frame) => {
@@ -315,5 +325,23 @@ impl ControllerClient {
             Bytes::new(),
         );
         GroupState::read(&response.await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redirect_does_not_hide_the_failure_of_the_leader() {
+        let after = |leader| {
+            let failure = ControllerError::Unreachable {
+                address: "a:9878".to_owned(),
+                source: RequestError::TimedOut { limit: REQUEST_TIMEOUT },
+            };
+            failure.after_redirect(leader, "not the leader").to_string()
+        };
+        assert!(after(Some("a:9878")).starts_with("controller a:9878: "));
+        assert_eq!([after(Some("b:9878")), after(None)], ["not the leader"; 2]);
     }
 }
