@@ -161,7 +161,7 @@ class Scenarios:
         """More than the limit passes through each broker's cgroup, to be read again from the disk."""
         self.release.admin("updateTopic -c DefaultCluster -t large -r 4 -w 4")
         run(str(self.release.programs / "mqbench"), "produce", "--topic=large", "--size=1048576", "--quantity=640",
-            "--connections=4", "--cores=1", "--verify", "--quiet")
+            "--connections=1", "--cores=1", "--verify", "--quiet")
         self.release.await_health()
         assert not self.release.restarted(), self.release.restarted()
         for broker in BROKERS:
