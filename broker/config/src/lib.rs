@@ -52,6 +52,7 @@ use remoting::config_table::{ConfigTable, Key, Kind, Status};
 use remoting::tls::TlsOptions;
 use std::fmt;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 /// Returns the table of all keys.
 pub fn table() -> &'static ConfigTable {
@@ -91,6 +92,13 @@ const FAMILIES: [&[Key]; 12] = [
 ];
 
 impl BrokerConfig {
+    /// How long a stopping broker keeps serving, if enableShutdownGracefully is set.
+    #[must_use]
+    pub fn shutdown_wait(&self) -> Option<Duration> {
+        let wait = Duration::from_secs(self.shutdown_wait_time_seconds.max(0).unsigned_abs());
+        self.enable_shutdown_gracefully.then_some(wait)
+    }
+
     /// The port for clients that use the VIP channel.
     #[must_use]
     pub fn vip_port(&self) -> u16 {

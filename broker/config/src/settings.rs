@@ -240,13 +240,6 @@ impl Settings {
         Some(Duration::from_secs(60 * if minutes <= 10 { 30 } else { minutes }))
     }
 
-    /// How long a stopping broker keeps serving, if enableShutdownGracefully is set.
-    #[must_use]
-    pub fn shutdown_wait(&self) -> Option<Duration> {
-        let wait = Duration::from_secs(self.config.shutdown_wait_time_seconds.max(0).unsigned_abs());
-        self.config.enable_shutdown_gracefully.then_some(wait)
-    }
-
     /// The number of brokers that must grant a queue lock, if lockInStrictMode requires grants from other brokers.
     #[must_use]
     pub fn lock_quorum(&self) -> Option<usize> {

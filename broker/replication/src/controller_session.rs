@@ -142,6 +142,9 @@ pub async fn start(
         first_response: Notify::new(),
     })
     .register();
+    if replica.stop.stopping_since().is_some() {
+        session.update(|state| state.shut_down(Shutdown::Leaving));
+    }
     runtime::spawn(Rc::clone(&session).run());
     runtime::spawn(Rc::clone(&session).maintain_sync_state_set());
     runtime::spawn(Rc::clone(&session).sample_disk());
@@ -210,7 +213,7 @@ impl ControllerSession {
                     last_error.clear();
                     self.set_fenced(false).await;
                     self.apply(state).await;
-                    if !awaits_election {
+                    if !awaits_election || self.state().is_leaving() {
                         self.first_response.notify_one();
                     }
                     HEARTBEAT_INTERVAL
@@ -292,7 +295,13 @@ impl ControllerSession {
         self.replica_state
             .note(|trust| self.state().judge(trust, &group, &ruling, following));
         let (is_new_obstacle, is_new_succession) = self.update(|state| state.on_ruling(&ruling));
-        if is_new_obstacle && let Some(obstacle) = &ruling.obstacle {
+        if ruling.obstacle.is_some() && self.state().is_leaving() {
+            // There is nowhere to forward to, and this broker can be elected only after its next start.
+            self.replica.stop.end_wait();
+            if is_new_obstacle {
+                tracing::warn!("stopping without the rest of the wait, because the group has no master");
+            }
+        } else if is_new_obstacle && let Some(obstacle) = &ruling.obstacle {
             tracing::error!("the controllers cannot elect a master: {obstacle}");
         }
         if is_new_succession {
@@ -378,12 +387,11 @@ impl ControllerSession {
 
     /// Requests a restart within the process. Returns false, and does nothing, if the broker is already stopping.
     fn restart_once(&self) -> bool {
-        match self.update(|state| state.shut_down(Shutdown::Stopping)) {
-            Shutdown::None => self.replica.stop.restart(),
-            Shutdown::Leaving => self.replica.stop.stop(),
-            Shutdown::Stopping => return false,
+        let is_first = self.update(|state| state.shut_down(Shutdown::Stopping)) != Shutdown::Stopping;
+        if is_first {
+            self.replica.stop.restart();
         }
-        true
+        is_first
     }
 
     /// Applies the group state and the role that the controllers report.

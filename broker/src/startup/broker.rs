@@ -31,6 +31,7 @@ use replication::stop::StopSignal;
 use replication::table_files::{self, TableFiles, import};
 use replication::tail_recovery::fixed_roles;
 use replication::{apache, controller_session, in_flight, master, registration, slave, slave_offsets};
+use runtime::Instant;
 use runtime::mailbox::Mailboxes;
 use runtime::sync::{Notify, join_all};
 use shard::consumer_offsets::Rewinds;
@@ -194,13 +195,32 @@ impl Broker {
 
     /// Requests a shutdown; [`Broker::run_core`] then returns on every core.
     pub fn stop(&self) {
-        self.stop.stop();
+        self.stop.stop(Instant::now());
     }
 
-    /// Whether the broker stopped in order to restart.
+    /// Continues the shutdown of the broker that this one replaces after a restart.
+    pub fn continue_stop(&self, since: Instant) {
+        self.stop.stop(since);
+    }
+
+    /// When the shutdown was requested.
+    #[must_use]
+    pub fn stopping_since(&self) -> Option<Instant> {
+        self.stop.stopping_since()
+    }
+
+    /// How much longer a stopping broker serves its clients, if enableShutdownGracefully is set.
+    #[must_use]
+    pub fn rest_of_wait(&self) -> Option<Duration> {
+        let elapsed = self.stopping_since()?.elapsed();
+        Some(self.settings.config.latest().shutdown_wait()?.saturating_sub(elapsed))
+    }
+
+    /// Whether the broker has ended in order to restart. A stopping one restarts only to serve the rest of its wait.
     #[must_use]
     pub fn restart_requested(&self) -> bool {
-        self.stop.is_restart()
+        let has_time = self.stopping_since().is_none() || self.rest_of_wait().is_some_and(|rest| !rest.is_zero());
+        self.stop.is_restart() && has_time
     }
 
     /// Waits until the broker serves clients and has registered with the name servers. Only one task may wait.
@@ -308,7 +328,7 @@ impl Broker {
             }
             self.run_control(core, &control, replica_state).await;
             // A demoted master can no longer complete its deliveries, and must not delay its restart.
-            if !self.restart_requested() {
+            if !self.stop.is_restart() {
                 let _elapsed = runtime::timeout(DRAIN_TIMEOUT, core.delivery.stop_delay_levels()).await;
             }
             files.write_changed().await;
@@ -422,18 +442,16 @@ impl Broker {
         registration.first_round().await;
         self.ready.notify_one();
         self.stop.requested().await;
-        let session = session.filter(|_session| !self.restart_requested());
-        let mut wait = core
-            .settings()
-            .shutdown_wait()
-            .filter(|_wait| !self.restart_requested());
+        let session = session.filter(|_session| !self.stop.is_restart());
+        let mut wait = self.rest_of_wait();
         if let Some(session) = &session {
             wait = Rc::clone(session).leave(wait).await;
         }
+        // A broker that is deposed, or must truncate its log, serves the rest of the time after its restart.
+        let wait = wait.filter(|_wait| !self.stop.is_restart());
         if let Some(wait) = wait {
             registration.unregister().await;
             runtime::service_manager::serving_before_stop(wait);
-            // A broker that must restart to truncate its log cannot serve any longer.
             let _whichever = runtime::timeout(wait, self.stop.requested()).await;
         }
         if let Some(session) = &session {
@@ -443,7 +461,7 @@ impl Broker {
             registration.unregister().await;
         }
         // A deposed master cannot complete its sends.
-        if !self.restart_requested() {
+        if !self.stop.is_restart() {
             let _elapsed = runtime::timeout(DRAIN_TIMEOUT, in_flight::shut(&core.replica)).await;
         }
         let is_fenced = |core: Rc<Core>| async move { core.own_shards().any(|shard| shard.stats().fenced.is_some()) };

@@ -14,7 +14,7 @@ use replication::{ReplicationSource, apache};
 use runtime::background::BackgroundService;
 use runtime::core::CoreOptions;
 use runtime::probe::{IoPath, Refusal};
-use runtime::sync::{Either, race};
+use runtime::sync::race;
 use shard::map::CONTROL_CORE;
 use std::error::Error;
 use std::ffi::OsString;
@@ -249,11 +249,19 @@ pub struct Prepared {
 /// # Errors
 /// The store is in use, has another format, or is in an unusable directory; or the configured I/O path is unavailable.
 pub fn prepare(config: BrokerConfig) -> Result<Prepared, StartError> {
+    prepare_within(config, None)
+}
+
+/// Exits the process after `limit`, because a stopping broker must not wait for its peers indefinitely.
+fn prepare_within(config: BrokerConfig, limit: Option<Duration>) -> Result<Prepared, StartError> {
     if let Err(error) = runtime::machine::raise_open_files() {
         tracing::warn!(%error, "failed to raise RLIMIT_NOFILE");
     }
     let mut settings = Settings::new(config.clone())?;
     let open = async {
+        if let Some(limit) = limit {
+            runtime::spawn(exit_after(limit));
+        }
         config::access::protect_secrets(&settings.config).await;
         replication::register_identity(&mut settings).await?;
         open_planned_store(&settings).await
@@ -293,17 +301,23 @@ impl Prepared {
         let mut prepared = self;
         loop {
             let config = prepared.config.clone();
-            if !prepared.run_once(&task)? || runtime::signal::stop_requested() {
+            let ended = prepared.run_once(&task)?;
+            let (since, rest) = (ended.stopping_since(), ended.rest_of_wait());
+            if !ended.restart_requested() || since.is_none() && runtime::signal::stop_requested() {
                 return Ok(());
             }
+            drop(ended);
             // Otherwise the new cores take the freed caches for sparsely used pages, which then stay resident as a whole.
             runtime::allocator::release_memory();
-            prepared = prepare(config.latest())?;
+            prepared = prepare_within(config.latest(), rest)?;
+            if let Some(since) = since {
+                prepared.broker.continue_stop(since);
+            }
         }
     }
 
-    /// Returns whether the broker requested a restart.
-    fn run_once(self, task: &Arc<Work>) -> Result<bool, StartError> {
+    /// Returns the broker once it has ended.
+    fn run_once(self, task: &Arc<Work>) -> Result<Arc<Broker>, StartError> {
         let Prepared { broker, cores, .. } = self;
         let (task, handle) = (Arc::clone(task), Arc::clone(&broker));
         let work = move |core| {
@@ -321,7 +335,7 @@ impl Prepared {
         };
         let ended = runtime::core::run_cores(&cores, work);
         ended.map_err(StartError::EventLoop)?;
-        Ok(handle.restart_requested())
+        Ok(handle)
     }
 }
 
@@ -349,6 +363,8 @@ impl EmbeddedProxy {
 /// blocked, for example by a long recovery or a wait for a peer, the process exits and the next startup recovers the
 /// store.
 pub async fn ready_unless_stopped(broker: &Arc<Broker>, proxy: EmbeddedProxy) {
+    // There is a rest only after a restart within a graceful stop.
+    let limit = broker.rest_of_wait().unwrap_or_default().max(START_GRACE);
     let stopped = Arc::clone(broker);
     let stopping = runtime::spawn(async move {
         if runtime::signal::terminated().await.is_ok() {
@@ -361,12 +377,16 @@ pub async fn ready_unless_stopped(broker: &Arc<Broker>, proxy: EmbeddedProxy) {
         if !runtime::signal::stop_requested() {
             std::future::pending::<()>().await;
         }
-        runtime::sleep(START_GRACE).await;
+        exit_after(limit).await;
     };
-    if let Either::Second(()) = race(broker.ready(), overdue).await {
-        tracing::info!("stopping before startup has completed");
-        std::process::exit(0);
-    }
+    race(broker.ready(), overdue).await;
+}
+
+/// Ends a startup that a stop has overtaken.
+async fn exit_after(limit: Duration) {
+    runtime::sleep(limit).await;
+    tracing::info!("stopping before startup has completed");
+    std::process::exit(0);
 }
 
 /// Stops the broker when the process receives a termination signal.

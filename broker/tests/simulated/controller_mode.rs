@@ -36,8 +36,8 @@ use protocol::message::record::Records;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::{Connections, Limits, NoRequests, RpcClient};
-use runtime::file;
 use runtime::sim::{DiskImage, MILLION, NodeId, Options, Simulation, Transient};
+use runtime::{Instant, file};
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -83,7 +83,12 @@ struct Group {
     checkpoint_bytes: Rc<Cell<Option<u64>>>,
 }
 
-async fn run_broker(conf: String, checkpoint_bytes: Option<u64>) -> Result<bool, String> {
+/// Returns whether the broker must restart. `stopping` is the start of a stop that such a restart continues.
+async fn run_broker(
+    conf: String,
+    checkpoint_bytes: Option<u64>,
+    stopping: &Cell<Option<Instant>>,
+) -> Result<bool, String> {
     let machine = Machine {
         cpus: 1,
         host_name: "host".to_owned(),
@@ -112,9 +117,13 @@ async fn run_broker(conf: String, checkpoint_bytes: Option<u64>) -> Result<bool,
         .await
         .map_err(|error| error.to_string())?;
     let broker = Broker::with_origin(settings, layout, 1, origin);
+    if let Some(since) = stopping.take() {
+        broker.continue_stop(since);
+    }
     runtime::spawn(start::stop_on_signal(Arc::clone(&broker)));
     let ended = Arc::clone(&broker).run_core(0).await;
     ended.map_err(|error| error.to_string())?;
+    stopping.set(broker.stopping_since().filter(|_since| broker.restart_requested()));
     Ok(broker.restart_requested())
 }
 
@@ -175,11 +184,12 @@ impl Group {
         );
         let (restarts, failures) = (Rc::clone(&self.restarts), Rc::clone(&self.failures));
         let checkpoint_bytes = Rc::clone(&self.checkpoint_bytes);
+        let stopping = Rc::default();
         self.simulation.start(node, move || {
-            let checkpoint_bytes = checkpoint_bytes.get();
+            let (checkpoint_bytes, stopping) = (checkpoint_bytes.get(), Rc::clone(&stopping));
             let (conf, restarts, failures) = (conf.clone(), Rc::clone(&restarts), Rc::clone(&failures));
             async move {
-                match run_broker(conf, checkpoint_bytes).await {
+                match run_broker(conf, checkpoint_bytes, &stopping).await {
                     Ok(true) => restarts.borrow_mut().push(node),
                     Ok(false) => {}
                     Err(failure) => failures.borrow_mut().push(failure),

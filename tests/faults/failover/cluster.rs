@@ -137,15 +137,17 @@ impl Cluster {
         &self.running[&service]
     }
 
+    /// Makes the caller responsible for ending the process.
+    pub(crate) fn take(&mut self, service: Service) -> Process {
+        self.running.remove(&service).expect("the service is running")
+    }
+
     pub(crate) fn kill(&mut self, service: Service) {
-        self.running.remove(&service).expect("the service is running").kill();
+        self.take(service).kill();
     }
 
     pub(crate) fn stop(&mut self, service: Service) {
-        self.running
-            .remove(&service)
-            .expect("the service is running")
-            .stop_cleanly(LIMIT);
+        self.take(service).stop_cleanly(LIMIT);
     }
 
     /// Sends SIGTERM to all services of a host and to its proxy at once, and waits until they have exited.

@@ -1,8 +1,7 @@
-//! Each server stops gracefully with all its processes at once, as in a node drain, under Java clients with default
-//! settings. Each server also runs a proxy, and the gRPC client knows all three.
+//! Graceful stops, in which a broker serves until its clients have moved.
 
-use super::cluster::{CLIENTS, Cluster, SERVERS};
-use std::time::Duration;
+use super::cluster::{CLIENTS, Cluster, SERVERS, Service, WATCHED, partner, watched_address};
+use std::time::{Duration, Instant};
 use tests::harness::{Client, Process, Programs, Server, build_maven, counter};
 use tests::hosts::address;
 use tests::servers_on_hosts::name_servers;
@@ -10,6 +9,8 @@ use tests::servers_on_hosts::name_servers;
 /// Longer than the invisible time, which a pop that was lost with its proxy has to wait out.
 const LIMIT: Duration = Duration::from_secs(150);
 
+/// Each server stops with all its processes at once, as in a node drain, under Java clients with default settings. Each
+/// server also runs a proxy, and the gRPC client knows all three.
 #[test]
 #[ignore = "long: the brokers of each server forward for 70 s"]
 fn stopping_each_server_in_turn_fails_no_send() {
@@ -49,6 +50,32 @@ fn stopping_each_server_in_turn_fails_no_send() {
         "{totals:?}"
     );
     assert_eq!(counter(&totals[1], "outOfOrder"), 0, "{totals:?}");
+}
+
+#[test]
+#[ignore = "long: the broker serves for 40 s"]
+fn a_master_that_is_deposed_during_its_stop_serves_for_the_rest_of_the_wait() {
+    let mut cluster = Cluster::new(Programs::Current).unwrap_or_else(|why| skip::because(&why));
+    cluster.broker_keys = "enableShutdownGracefully=true\nshutdownWaitTimeSeconds=40\n";
+    cluster.start();
+    let (host, _epoch) = cluster.await_in_sync();
+    let mut master = cluster.take(Service::Broker(WATCHED, host));
+    // The slave never acknowledges the end of the log, so the handover cannot succeed.
+    let slave = Service::Broker(WATCHED, partner(host));
+    cluster.process(slave).pause();
+    let signaled = Instant::now();
+    master.terminate();
+    master.await_line("the stop", LIMIT, |line| line.contains("stopping the broker"));
+    master.pause();
+    cluster.kill(slave);
+    cluster.start_one(slave);
+    cluster.await_route(SERVERS[0], partner(host));
+    master.resume();
+    master.await_boot(LIMIT);
+    master.await_line("the wait", LIMIT, |line| line.contains("serving clients for"));
+    cluster.mqadmin(&format!("getBrokerConfig -b {}", watched_address(host)));
+    master.stop_cleanly(LIMIT);
+    assert!(signaled.elapsed() >= Duration::from_secs(40));
 }
 
 fn proxy(cluster: &Cluster, host: u8) -> Process {

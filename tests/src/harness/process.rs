@@ -107,7 +107,7 @@ impl Process {
 
     /// Sends SIGTERM and waits for the process to exit.
     pub fn stop(mut self, limit: Duration) -> (ExitStatus, Vec<String>) {
-        self.signal(Signal::TERM);
+        self.terminate();
         let status = self.await_end(limit);
         self.drain();
         (status, std::mem::take(&mut self.seen))
@@ -118,6 +118,11 @@ impl Process {
         let name = self.name.clone();
         let (status, lines) = self.stop(limit);
         assert!(status.success(), "{name} exited with {status}:\n{}", lines.join("\n"));
+    }
+
+    /// Sends SIGTERM without waiting.
+    pub fn terminate(&self) {
+        self.signal(Signal::TERM);
     }
 
     /// Sends SIGKILL.

@@ -145,6 +145,10 @@ impl SessionState {
         &self.succession.sources
     }
 
+    pub(super) fn is_leaving(&self) -> bool {
+        self.shutdown == Shutdown::Leaving
+    }
+
     pub(super) fn is_stopping(&self) -> bool {
         self.shutdown == Shutdown::Stopping
     }

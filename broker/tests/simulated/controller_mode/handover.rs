@@ -9,6 +9,7 @@ use protocol::message::record::Records;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::{Connections, Limits, NoRequests, RequestError, RpcClient};
+use runtime::Instant;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -350,6 +351,63 @@ fn a_master_that_stops_gracefully_forwards_until_clients_have_moved() {
     group.run_for(10);
     assert_eq!(group.send(master), None);
     group.send_ok(slave, 1);
+}
+
+/// Stops a master that then learns of a failover instead of its handover. Returns when its stop began.
+fn depose_while_stopping(group: &Group, master: Member, slave: Member) -> Instant {
+    group.send_ok(master, 1);
+    let began = group.simulation.now();
+    group.simulation.partition(master.node, slave.node);
+    group.simulation.stop(master.node);
+    group.step();
+    group.simulation.partition(master.node, group.controller);
+    group.await_master(slave);
+    group.simulation.heal_all();
+    began
+}
+
+#[test]
+fn a_master_that_is_deposed_during_a_graceful_stop_forwards_for_the_rest_of_the_wait() {
+    let (group, master, slave) = Group::pair("enableShutdownGracefully=true");
+    let began = depose_while_stopping(&group, master, slave);
+    group.run_for(10);
+    group.send_ok(master, 1);
+    assert_eq!(group.messages(slave), 2);
+    group.run_for(68 - (group.simulation.now() - began).as_secs());
+    group.send_ok(master, 1);
+    group.run_for(4);
+    assert!(!group.simulation.is_running(master.node));
+    assert_eq!(group.state().master, Some(slave.address()));
+}
+
+#[test]
+fn a_graceful_stop_ends_early_if_the_group_has_lost_its_master() {
+    // The successor dies after a handover, before the restart of a deposed master, and after that restart.
+    for (is_deposed, seconds) in [(false, 3), (true, 0), (true, 8)] {
+        let (group, master, slave) = Group::pair("enableShutdownGracefully=true");
+        if is_deposed {
+            depose_while_stopping(&group, master, slave);
+        } else {
+            group.simulation.stop(master.node);
+        }
+        group.run_for(seconds);
+        assert_eq!(group.state().master, Some(slave.address()));
+        group.simulation.kill(slave.node);
+        group.run_for(15);
+        assert!(!group.simulation.is_running(master.node), "{is_deposed}, {seconds}");
+        if seconds > 0 {
+            group.simulation.restart(master.node);
+            group.await_master(master);
+        }
+    }
+}
+
+#[test]
+fn a_master_that_is_deposed_during_an_immediate_stop_exits() {
+    let (group, master, slave) = Group::pair("");
+    depose_while_stopping(&group, master, slave);
+    group.run_for(10);
+    assert!(!group.simulation.is_running(master.node));
 }
 
 #[test]
