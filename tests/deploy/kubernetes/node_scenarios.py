@@ -160,7 +160,8 @@ class Scenarios:
     def memory_limit(self) -> None:
         """More than the limit passes through each broker's cgroup, to be read again from the disk."""
         self.release.admin("updateTopic -c DefaultCluster -t large -r 4 -w 4")
-        run(str(self.release.programs / "mqbench"), "produce", "--topic=large", "--size=1048576", "--quantity=640",
+        # The emulated master can take over 1.2 s to write 1 MiB, and would then give up its role as if its disk had stalled.
+        run(str(self.release.programs / "mqbench"), "produce", "--topic=large", "--size=262144", "--quantity=2560",
             "--connections=1", "--cores=1", "--verify", "--quiet")
         self.release.await_health()
         assert not self.release.restarted(), self.release.restarted()
